@@ -22,8 +22,10 @@ from .errors import (
     ClientError,
     Forbidden,
     HistoryFull,
+    InputMismatchWarning,
     InvalidRequest,
     LimitExceeded,
+    NotExecuted,
     NotPaused,
     OutcomeUnknown,
     PayloadError,
@@ -55,6 +57,7 @@ from .hooks import Recovery
 from .message import FailedMessage, Failure, Message
 from .retry import Retry
 from .steps import step
+from .worker.progress import NO_STATE
 from .worker.steps import idempotency_key, step_attempt
 
 __version__ = "0.2.0"
@@ -108,9 +111,12 @@ __all__ = [
     "Forbidden",
     "Handle",
     "HistoryFull",
+    "InputMismatchWarning",
     "InvalidRequest",
     "LimitExceeded",
     "Message",
+    "NO_STATE",
+    "NotExecuted",
     "NotPaused",
     "OutcomeUnknown",
     "PayloadError",

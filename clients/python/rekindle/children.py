@@ -46,7 +46,11 @@ class Child:
         end, waiter = self._end, Answer(loop=self._instance.loop)
         if not end.done():
             end.add_done_callback(lambda _: None if waiter.done() else waiter.set_result(None))
-            await waiter
+            try:
+                await waiter
+            except asyncio.CancelledError:
+                self._instance.note_cancelled_call()
+                raise
         return decode(end.result(), self._type)
 
     def __await__(self) -> Generator[Any, None, Any]:
@@ -102,7 +106,9 @@ async def start(instance: Instance, started: Answer, end: Answer | None, type: A
     try:
         delivery: Delivery = await started
         decode(delivery, None)
-    except (asyncio.CancelledError, SessionError):
+    except (asyncio.CancelledError, SessionError) as error:
+        if isinstance(error, asyncio.CancelledError):
+            instance.note_cancelled_call()
         if end is not None:
             end.cancel()
         raise

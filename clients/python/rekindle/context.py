@@ -15,9 +15,10 @@ from .durations import Duration, milliseconds, seconds
 from .errors import Aborted, Timeout, UsageError, printable
 from .message import Message, member_index
 from .retry import Retry
-from .worker import batches
+from .worker import batches, places
 from .worker.compensations import Compensation, needed_keywords
 from .worker.introspection import Answer
+from .worker.progress import NO_STATE
 from .worker.scope import current_step
 from .worker.steps import Step
 
@@ -47,7 +48,7 @@ class Context:
         role: The role's name, such as `shop` or `trainer[3]`.
         incarnation: Increases each time the role restarts. For diagnostics only: it differs on replay.
         restored: The state of the checkpoint from which the role resumes, or None. For a pair of functions, the
-            directory.
+            directory. For a checkpoint without state, `NO_STATE`, which is false but not None.
     """
 
     __slots__ = ("_checkpoint_every", "_instance", "incarnation", "restored", "role", "session")
@@ -208,7 +209,8 @@ class Context:
 
         Returns:
             The members' replies that have a payload, in the order of the items, each with the index of its `item`. It
-            saves no checkpoint once it has one.
+            saves no checkpoint once it has one. The item of a member that crashes goes to another member, once. If that
+            fails too, the item's reply has the label `crash`.
 
         Raises:
             UsageError: The items differ from those before a restart, or every member has ended and items remain.
@@ -262,7 +264,11 @@ class Context:
         """
         _, end, type = self._request_child("call", app, input, key, type, timeout, sizes, (False, True))
         assert end is not None
-        return children.decode(await end, type)
+        try:
+            return children.decode(await end, type)
+        except asyncio.CancelledError:
+            self._instance.note_cancelled_call()
+            raise
 
     async def start(
         self,
@@ -356,14 +362,16 @@ class Context:
             key: Names the step. It may be used repeatedly.
             fn: A coroutine function, or a function, which runs in a thread.
             retry: A policy, or a number of attempts. Default: one attempt.
-            timeout: Fails an attempt with `StepTimeout`. A coroutine is cancelled; a thread continues unobserved.
+            timeout: Fails an attempt with `StepTimeout`. A coroutine is cancelled. A thread cannot be, so a retry
+                waits for it, and a success that comes after the last attempt is compensated.
             idempotent: If a crash interrupts the step, run it again.
-            unknown: If a crash interrupts the step, call this with the same arguments and use its result.
+            unknown: If a crash interrupts the step, call this with the same arguments and use its result. It raises
+                `NotExecuted` to have the step run. After any other exception the outcome stays unknown.
             compensate: Undoes the step if the session is cancelled, times out or fails. It receives the step's result,
                 followed by `args` and `kwargs` if it requires them, and must be idempotent.
 
         Raises:
-            OutcomeUnknown: A crash interrupted the step, and neither `idempotent` nor `unknown` is given.
+            OutcomeUnknown: A crash interrupted the step, which is not `idempotent`, and no lookup has answered.
             StepError: `fn` raised an exception that cannot be recorded as it is.
             PayloadError: The result cannot be saved.
             UsageError: `compensate` does not accept those arguments. The step has not run.
@@ -379,12 +387,14 @@ class Context:
         undo_keywords = {} if compensate is None else needed_keywords(name, compensate, args, kwargs)
         step = Step(instance, instance.progress.key(f"step/{key}"), name, fn, args)
         step.keywords, step.idempotent, step.unknown = kwargs, idempotent, unknown
+        step.place = places.caller() or places.definition(fn) or f"role `{self.role}`"
         if retry:
             step.retry = retry if isinstance(retry, Retry) else Retry() if retry is True else Retry(attempts=retry)
         if timeout is not None:
             step.timeout = seconds(timeout)
         if compensate is not None:
             undo = (step.key, name, compensate, args)
+            step.undo = Compensation(*undo, 0, "", b"", undo_keywords).bind
             step.on_success = lambda order, content_type, body: instance.compensations.append(
                 Compensation(*undo, order, content_type, bytes(body), undo_keywords)
             )
@@ -392,7 +402,7 @@ class Context:
         try:
             return await step.answer
         except asyncio.CancelledError:
-            instance.expect_races()
+            instance.note_cancelled_call()
             step.abandon()
             raise
 
@@ -402,7 +412,7 @@ class Context:
         try:
             await self._start_timer("sleep", duration)
         except asyncio.CancelledError:
-            instance.expect_races()
+            instance.note_cancelled_call()
             raise
 
     def now(self) -> datetime:
@@ -434,7 +444,8 @@ class Context:
         encoded = codecs.check_size(codecs.encode(value), "the streamed value", codecs.LOGGED_BYTES)
         fields = '"type":"stream"'
         if (scope := current_step.get()) is None:
-            self._enter("stream").progress.note_call()
+            # The agent does not record it, so it does not show that a restored role has passed its checkpoint.
+            self._enter("stream").progress.calls += 1
         elif scope[0].is_running(scope[1]):
             fields += f',"step":{scope[1]}'
         else:
@@ -450,7 +461,7 @@ class Context:
         else:
             raise UsageError("`ctx.stream_sync` is for synchronous steps; in a coroutine use `await ctx.stream(value)`")
 
-    async def checkpoint(self, state: Any = None, load: Callable[..., Any] | None = None) -> None:
+    async def checkpoint(self, state: Any = NO_STATE, load: Callable[..., Any] | None = None) -> None:
         """Marks the head of a loop, and saves `state` if a checkpoint is due and no other call is pending.
 
         A role that resumes here starts from its first line with `ctx.restored` set, and must reach this call without
@@ -467,15 +478,22 @@ class Context:
         progress = instance.progress
         if load is None and type(state) in (tuple, list) and len(state) == 2 and all(map(callable, state)):
             state, load = state
-        is_new = progress.pass_checkpoint()
+        is_new = progress.pass_checkpoint(state)
         if load is not None and (restored := progress.take_unloaded_directory()) and not is_new:
             from .worker import directories
 
             await directories.call(load, restored.path)
         if is_new and self._checkpoint_every and progress.checkpoint_calls % self._checkpoint_every == 0:
             instance.checkpoint_due = True
-        if is_new and not instance.checkpoint_due and state is None and load is None:
-            instance.checkpoint_locally()
+        if not progress.can_restore(state):
+            if instance.checkpoint_due:
+                instance.warn_once(
+                    f"{places.caller()}: a state of None is not saved, because `ctx.restored` would look like a first "
+                    "start; call `ctx.checkpoint()` without an argument, or wrap the state in a tuple"
+                )
+            return
+        if is_new and not instance.checkpoint_due and (state is None or state is NO_STATE) and load is None:
+            instance.checkpoint_locally(state)
         if not (is_new and instance.checkpoint_due and instance.can_checkpoint()):
             return
         directory = None
@@ -536,7 +554,7 @@ class Context:
         try:
             delivery: Delivery = await answer
         except asyncio.CancelledError:
-            instance.expect_races()
+            instance.note_cancelled_call()
             if answer.done() and not answer.cancelled() and answer.exception() is None:
                 mailbox.put_back(answer.result())
             raise

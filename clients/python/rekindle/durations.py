@@ -11,17 +11,20 @@ Duration = float | timedelta | str
 _UNITS = {
     name: length
     for names, length in [
-        ("us", 1e-6),
-        ("ms msec millisecond milliseconds", 1e-3),
+        ("ns nsec nanos nanosecond nanoseconds", 1e-9),
+        ("us \u00b5s \u03bcs usec microsecond microseconds", 1e-6),
+        ("ms msec msecs millis millisecond milliseconds", 1e-3),
         ("s sec secs second seconds", 1),
         ("m min mins minute minutes", 60),
         ("h hr hrs hour hours", 3600),
         ("d day days", 86400),
-        ("w week weeks", 604800),
+        ("w wk wks week weeks", 604800),
+        ("month months", 2630016),
+        ("y yr yrs year years", 31557600),
     ]
     for name in names.split()
 }
-_PART = r"(\d+(?:\.\d+)?)\s*([a-z]+)\s*"
+_PART = r"([0-9]+(?:\.[0-9]+)?)\s*([a-zA-Z\u00b5\u03bc]+)\s*"
 
 
 def seconds(duration: Duration) -> float:
@@ -48,6 +51,12 @@ def milliseconds(duration: Duration, name: str) -> int:
 
 
 def _parse(duration: float | str) -> float:
-    if isinstance(duration, str) and re.fullmatch(f"(?:{_PART})+", duration.strip()):
-        return sum(float(number) * _UNITS[unit] for number, unit in re.findall(_PART, duration))
+    if not isinstance(duration, str):
+        return float(duration)
+    if re.fullmatch(f"(?:{_PART})+", duration.strip()):
+        parts = re.findall(_PART, duration)
+        # A lone capital M could mean minutes or months.
+        return sum(float(number) * _UNITS[unit if unit == "M" else unit.lower()] for number, unit in parts)
+    if not duration.strip().isascii() or duration.strip().startswith("-"):
+        raise ValueError(duration)
     return float(duration)

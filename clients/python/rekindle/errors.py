@@ -73,9 +73,15 @@ class StepTimeout(StepError, Timeout):
 
 
 class OutcomeUnknown(StepError):
-    """A crash interrupted a step that has neither `idempotent=True` nor `unknown=`. Its effect may have happened."""
+    """A crash interrupted a step that is not idempotent, and no lookup has answered. Its effect may have happened."""
 
     code = "OUTCOME_UNKNOWN"
+
+
+class NotExecuted(RekindleError):
+    """Raise this in a step's `unknown=` lookup if the effect did not happen. The step then runs."""
+
+    code = "NOT_EXECUTED"
 
 
 class Aborted(BaseException):
@@ -164,6 +170,10 @@ class SessionExists(ClientError):
     """The id belongs to a session of another app."""
 
     code = "SESSION_EXISTS"
+
+
+class InputMismatchWarning(UserWarning):
+    """`start` returned an existing session whose input differs from the given one, which is not used."""
 
 
 class SessionEnded(ClientError):

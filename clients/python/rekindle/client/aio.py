@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import asyncio
 from collections.abc import AsyncGenerator, Generator, Iterable, Mapping, Sequence
 from datetime import datetime
@@ -11,7 +12,8 @@ import grpc
 
 from ..app import App
 from ..durations import Duration, seconds
-from ..errors import Timeout
+from ..errors import ClientError, Timeout
+from . import inputs
 from . import apps_pb2 as pb
 from . import feeds, messages, settings
 from .models import LogLine, Question, SessionInfo, StreamEvent
@@ -74,6 +76,10 @@ class AsyncClient:
         request = messages.start(app, input, id, sizes, timeout, delay, labels)
         annotation = messages.result_type(app)
         reply = await _call(Attempts(self._router), "Start", request)
+        if not reply.created and id is not None:
+            with contextlib.suppress(ClientError):
+                known = await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=request.id))
+                inputs.warn_if_other(request, known)
         return AsyncHandle(self._router, request.id, annotation, reply.created)
 
     def session(self, id: object, app: App | None = None) -> AsyncHandle:

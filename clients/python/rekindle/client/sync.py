@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
@@ -11,7 +12,8 @@ import grpc
 
 from ..app import App
 from ..durations import Duration, seconds
-from ..errors import Timeout
+from ..errors import ClientError, Timeout
+from . import inputs
 from . import apps_pb2 as pb
 from . import feeds, messages, settings
 from .models import LogLine, Question, SessionInfo, StreamEvent
@@ -73,7 +75,12 @@ class Client:
         """
         request = messages.start(app, input, id, sizes, timeout, delay, labels)
         annotation = messages.result_type(app)
-        return Handle(self._router, request.id, annotation, _call(Attempts(self._router), "Start", request).created)
+        created = _call(Attempts(self._router), "Start", request).created
+        if not created and id is not None:
+            # The session has started, so a failure to read it must not fail this call.
+            with contextlib.suppress(ClientError):
+                inputs.warn_if_other(request, _call(Attempts(self._router), "Get", pb.AppGetRequest(id=request.id)))
+        return Handle(self._router, request.id, annotation, created)
 
     def session(self, id: object, app: App | None = None) -> Handle:
         """Returns the handle of a session without contacting the cluster. `app` decodes the result."""

@@ -155,6 +155,8 @@ def _scalar(cls: Any, strict: bool) -> Decoder:
         import numpy
 
         accepted, build = () if strict else (list,), numpy.array
+    elif "numpy.timedelta64" in names:
+        accepted, build = (int, float), lambda value: cls(round(value * 1e9), "ns")
     elif "numpy.generic" in names:
         accepted = (bool, int, float, str)
     elif issubclass(cls, float):

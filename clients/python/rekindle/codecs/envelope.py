@@ -9,6 +9,7 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Callable, Mapping, Sequence
+from importlib import import_module
 from typing import Any
 
 from ..errors import PayloadError
@@ -22,6 +23,7 @@ Encoded = tuple[str, Sequence[Part]]
 """A content type and the pieces of the body. The pieces may share memory with the encoded value."""
 
 _ALIGNMENT = 16
+_USER_DEFINED = 2
 
 scan: Callable[[str, int], tuple[Any, int]] = vars(json.JSONDecoder())["scan_once"]
 """Parses the JSON value at an index and returns its end too. Raises `StopIteration` if no value starts there."""
@@ -50,7 +52,8 @@ def dump(document: Any, default: Callable[[Any], Any] | None = None) -> bytes:
 class Writer:
     """Collects the buffers of one envelope."""
 
-    def __init__(self) -> None:
+    def __init__(self, set_order: bool = False) -> None:
+        self.set_order = set_order
         self.tags = 0
         self._parts: list[Part] = []
         self._length = 0
@@ -72,12 +75,11 @@ class Writer:
     def array(self, array: Any, kind: str = "ndarray") -> dict[str, Any]:
         """Appends a numpy array. Only an array that is not C-contiguous is copied."""
         import numpy
-        from numpy.lib.format import dtype_to_descr
 
         if array.dtype.hasobject:
             raise PayloadError(f"cannot encode a numpy array of dtype {array.dtype}: convert it with `.tolist()`")
         data = numpy.ascontiguousarray(array).reshape(-1).view(numpy.uint8).data if array.nbytes else b""
-        return self.buffer(kind, data, repr(dtype_to_descr(array.dtype)), list(array.shape))
+        return self.buffer(kind, data, repr(_describe(array.dtype)), list(array.shape))
 
     def number(self, value: float) -> Any:
         """Returns an int or float, or a placeholder if JSON parsers would reject it."""
@@ -115,13 +117,49 @@ def read(body: Body, kinds: Mapping[str, Callable[..., Any]]) -> Any:
     return json.loads(body[4:end], object_hook=build)
 
 
+def _describe(dtype: Any) -> Any:
+    """numpy describes the types of other packages, such as bfloat16, as raw bytes, so those go by their names."""
+    from numpy.lib.format import dtype_to_descr
+
+    if not _has_extension(dtype):
+        return dtype_to_descr(dtype)
+    if dtype.names is not None:
+        formats, offsets = zip(*((_describe(dtype.fields[it][0]), dtype.fields[it][1]) for it in dtype.names))
+        return {"names": dtype.names, "formats": formats, "offsets": offsets, "itemsize": dtype.itemsize}
+    if dtype.subdtype is not None:
+        return {"base": _describe(dtype.base), "shape": dtype.shape}
+    if dtype.type.__module__ != "ml_dtypes" or not dtype.isnative:
+        raise PayloadError(f"cannot encode a numpy array of dtype {dtype}: convert it with `.astype()`")
+    return dtype.name
+
+
+def _has_extension(dtype: Any) -> bool:
+    if dtype.names is not None:
+        return any(_has_extension(dtype[name]) for name in dtype.names)
+    return bool(dtype.base.isbuiltin == _USER_DEFINED or (dtype.subdtype and _has_extension(dtype.base)))
+
+
+def _dtype(description: Any) -> Any:
+    import numpy
+    from numpy.lib.format import descr_to_dtype
+
+    if isinstance(description, dict):
+        if "base" in description:
+            return numpy.dtype((_dtype(description["base"]), description["shape"]))
+        fields: Any = description | {"formats": [_dtype(it) for it in description["formats"]]}
+        return numpy.dtype(fields)
+    if isinstance(description, str) and description[:1].isalpha() and description not in numpy.sctypeDict:
+        # The import registers its types with numpy.
+        import_module("ml_dtypes")
+    return descr_to_dtype(description)
+
+
 def _array(data: memoryview, description: str, shape: list[int]) -> Any:
     from ast import literal_eval
 
     import numpy
-    from numpy.lib.format import descr_to_dtype
 
-    dtype = descr_to_dtype(literal_eval(description))
+    dtype = _dtype(literal_eval(description))
     if dtype.hasobject:
         raise ValueError("arrays of objects are not supported")
     return numpy.ndarray(shape, dtype, bytearray(data) if data.readonly else data)

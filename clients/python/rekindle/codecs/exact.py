@@ -17,25 +17,27 @@ from functools import lru_cache, partial
 from typing import Any
 
 from ..errors import PayloadError, summary
-from . import envelope, generics, responses
+from . import envelope, generics, responses, sets
 from .envelope import JSON, TAG, Body, Encoded, Writer
 from .plain import TEXT_TYPES, lineage, unsupported
 from .references import name_of, resolve, variable_of
 
 EXACT = "application/vnd.rekindle.exact"
 
+_IMMUTABLE_TYPE, _HEAP_TYPE = 1 << 8, 1 << 9
+
 Encoder = Callable[[Any, Writer], Any]
 
 
-def encode(value: Any) -> Encoded:
-    """Encodes a value with its types.
+def encode(value: Any, set_order: bool = False) -> Encoded:
+    """Encodes a value with its types. With `set_order`, its sets also keep their order.
 
     Raises:
         PayloadError: It would not come back equal and of the same type.
     """
     if value is None:
         return "", ()
-    writer = Writer()
+    writer = Writer(set_order)
     try:
         return writer.finish(EXACT, envelope.dump(_walk(value, writer)))
     except RecursionError:
@@ -111,6 +113,65 @@ def _members(value: Any) -> Iterable[Any]:
         return [list(value)]
 
 
+def _set(value: Any, writer: Writer) -> Any:
+    is_frozen = isinstance(value, frozenset)
+    if writer.set_order and is_frozen and sets.have_portable_hashes(value):
+        return writer.tag("frozenset", _walk(list(value), writer))
+    if writer.set_order and not is_frozen and (layout := sets.layout(value)):
+        return writer.tag("set", *_walk([list(value), *layout], writer))
+    return writer.tag("call", name_of(frozenset if is_frozen else set), _walk(_members(value), writer))
+
+
+def _subclass(base: type) -> Encoder:
+    """Encodes an instance of a subclass of a built-in type, without calling the subclass's own methods."""
+
+    def encode(value: Any, writer: Writer) -> Any:
+        try:
+            name = name_of(type(value))
+        except PayloadError:
+            # The step has run by now, and a string or number of a local class is still equal to the plain one.
+            if base in (list, dict, set):
+                raise
+            return _walk(_PLAIN_COPIES[base](value), writer)
+        attributes = _slots(value) | getattr(value, "__dict__", {})
+        # An attribute dict, such as EasyDict, is its own `__dict__`.
+        fields = [_PLAIN_COPIES[base](value), None if getattr(value, "__dict__", None) is value else attributes]
+        return writer.tag("subclass", name, *_walk(fields, writer))
+
+    return encode
+
+
+def _build_subclass(name: str, content: Any, attributes: dict[str, Any] | None) -> Any:
+    cls, base = resolve(name), type(content)
+    if base in (list, dict, set):
+        value = base.__new__(cls)
+        base.__init__(value, content)
+    else:
+        value = base.__new__(cls, content)
+    for attribute, item in ({"__dict__": value} if attributes is None else attributes).items():
+        object.__setattr__(value, attribute, item)
+    return value
+
+
+_PLAIN_COPIES: dict[type, Callable[[Any], Any]] = {
+    str: str.__str__,
+    int: int.__int__,
+    float: float.__float__,
+    bytes: lambda value: bytes(memoryview(value)),
+    tuple: lambda value: tuple(tuple.__iter__(value)),
+    list: list.copy,
+    dict: lambda value: dict(dict.items(value)),
+    set: lambda value: set(set.__iter__(value)),
+}
+
+
+def _builtin_base(cls: type) -> type | None:
+    """The built-in type that holds all of an instance's state besides its attributes."""
+    native = [base for base in cls.__mro__[:-1] if base.__flags__ & _IMMUTABLE_TYPE or not base.__flags__ & _HEAP_TYPE]
+    native = [base for base in native if base.__module__ != "typing"]
+    return native[0] if len(native) == 1 and native[0] in _PLAIN_COPIES and native[0] is not cls else None
+
+
 def _attributes(value: Any) -> dict[str, Any]:
     names = [field.name for field in dataclasses.fields(value)]
     return {name: getattr(value, name) for name in names if hasattr(value, name)} | getattr(value, "__dict__", {})
@@ -134,7 +195,7 @@ def _exception(error: BaseException, writer: Writer) -> Any:
     return writer.tag("exception", name_of(type(error)), _walk(list(arguments), writer), _walk(attributes, writer))
 
 
-def _slots(error: BaseException) -> dict[str, Any]:
+def _slots(error: object) -> dict[str, Any]:
     members = (item for base in type(error).__mro__ if "__slots__" in vars(base) for item in vars(base).items())
     names = [name for name, member in members if isinstance(member, types.MemberDescriptorType)]
     return {name: getattr(error, name) for name in names if hasattr(error, name)}
@@ -159,8 +220,9 @@ _ENCODERS: dict[type, Encoder] = {
     bytes: lambda value, writer: writer.buffer("bytes", value),
     bytearray: lambda value, writer: writer.buffer("bytearray", bytes(value)),
     tuple: _tagged("tuple", iter),
-    set: _call(_members),
-    frozenset: _call(_members),
+    set: _set,
+    frozenset: _set,
+    sets.OrderedFrozenset: _set,
     range: _call(lambda value: (value.start, value.stop, value.step)),
     collections.deque: _call(lambda value: (list(value), value.maxlen)),
     collections.Counter: _call(lambda value: [dict(value)]),
@@ -214,6 +276,8 @@ def _encoder(cls: type) -> Encoder:
         return lambda value, writer: _walk(timezone(value.utcoffset(None)), writer)
     if package in ("pydantic", "pydantic_core"):
         return _pydantic_value
+    if (base := _builtin_base(cls)) is not None:
+        return _subclass(base)
     raise unsupported(cls)
 
 
@@ -279,6 +343,7 @@ _KINDS: dict[str, Callable[..., Any]] = {
     "call": lambda name, arguments: resolve(name)(*arguments),
     "dict": dict,
     "exception": _build_exception,
+    "frozenset": sets.build_frozen,
     "headers": _headers,
     "invalid": _validation_error,
     "moment": lambda name, text, zone, fold: resolve(name).fromisoformat(text).replace(tzinfo=zone, fold=fold),
@@ -287,7 +352,9 @@ _KINDS: dict[str, Callable[..., Any]] = {
     "object": _object,
     "partial": lambda function, arguments, keywords: partial(function, *arguments, **keywords),
     "rebuilt": lambda call: call(),
+    "set": sets.build,
     "state": _state,
+    "subclass": _build_subclass,
     "tuple": lambda *items: items,
     "validate": _validate,
 }

@@ -151,8 +151,10 @@ def _converter(cls: type) -> Callable[[Any, Writer], Any]:
         return lambda value, writer: writer.buffer("bytes", bytes(value))
     if "numpy.ndarray" in names and "numpy.MaskedArray" not in names:
         return lambda value, writer: writer.array(value)
-    if "numpy.generic" in names and "numpy.longdouble" not in names:
-        return lambda value, _: value.item()
+    if names & {"numpy.datetime64", "numpy.timedelta64"}:
+        return _numpy_time
+    if "numpy.generic" in names and not names & {"numpy.longdouble", "numpy.clongdouble"}:
+        return _numpy_item
     if names & TEXT_TYPES:
         return lambda value, _: str(value)
     if issubclass(cls, date | time):
@@ -171,6 +173,25 @@ def _converter(cls: type) -> Callable[[Any, Writer], Any]:
 
         return lambda value, _: to_jsonable_python(value)
     raise unsupported(cls)
+
+
+def _numpy_item(value: Any, writer: Writer) -> Any:
+    if getattr(value.dtype, "names", None):
+        return [value[name] for name in value.dtype.names]
+    return value.item()
+
+
+def _numpy_time(value: Any, writer: Writer) -> Any:
+    """For the units that `datetime` and `timedelta` lack, such as nanoseconds, `item` returns a bare count."""
+    item = value.item()
+    if not isinstance(item, int):
+        return item
+    if value.dtype.kind == "M":
+        return str(value)
+    try:
+        return float(value / type(value)(1, "s"))
+    except TypeError:
+        raise PayloadError(f"cannot encode {value!r} as seconds: convert it to days or a shorter unit") from None
 
 
 def _dump_model(model: Any, by_alias: bool) -> Any:

@@ -224,7 +224,9 @@ class Session:
         if frame is None:
             return False
         self._by_instance[frame.instance].outbox.append(frame)
-        if frame.header["outcome"] == "unknown" and not self._plan.strict and not self._is_baseline:
+        # A lookup that failed leaves its exception, and may be retried.
+        is_unknown = frame.header["outcome"] == "unknown" and not frame.body
+        if is_unknown and not self._plan.strict and not self._is_baseline:
             self._outcome.inconclusive = self._is_over = True
         return True
 

@@ -29,7 +29,7 @@ async def receive(instance: Instance, family: str, take: Literal["each", "availa
         try:
             await batch.answer
         except asyncio.CancelledError:
-            instance.expect_races()
+            instance.note_cancelled_call()
             batch.answer = Answer(loop=instance.loop)
             batch.answer.cancel()
             raise

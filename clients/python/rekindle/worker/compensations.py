@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import inspect
 from collections.abc import Callable, Iterable, Mapping
+from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..codecs import Encoded, exact
@@ -35,6 +36,12 @@ class Compensation(NamedTuple):
         step.keywords, step.compensates = self.keywords, self.order
         step.begin_attempt()
         await step.answer
+
+    def bind(self, result: Any) -> Callable[[], Any]:
+        """Returns the call that undoes the step, given its result."""
+        takes_result, takes_arguments = self._parameters()
+        arguments = ((result,) if takes_result else ()) + (self.arguments if takes_arguments else ())
+        return partial(self.function, *arguments, **self.keywords)
 
     def for_checkpoint(self) -> tuple[Any, ...]:
         """Returns the fields to save.

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import contextvars
+import os
 import select
 import socket
 import struct
@@ -52,14 +53,32 @@ class Connection:
         self._blocked = False
         self._batch_deadline = 0.0
         self._pool: BufferPool | None = None
+        self._is_disowned = False
 
     def listen(self, receive: Callable[[int, Header, Body], None]) -> None:
         """Calls `receive` for each frame."""
         self._receive = receive
         self._loop.add_reader(self._socket, self._on_readable)
 
+    def disown(self) -> None:
+        """Lets go of the socket in a forked child, whose copy of the queued frames the parent sends.
+
+        The child must not keep the socket open either, or the agent would not see the parent's end.
+        """
+        if self._is_disowned:
+            return
+        self._is_disowned = True
+        self._batch.clear()
+        self._unsent.clear()
+        # The event loop's epoll set is shared with the parent, so the descriptor is replaced and not unregistered.
+        null = os.open(os.devnull, os.O_RDWR)
+        os.dup2(null, self._socket.fileno(), inheritable=False)
+        os.close(null)
+
     def write(self, instance: int, header: str, parts: Sequence[Part] = ()) -> None:
         """Queues a frame. The caller may change the memory of `parts` afterwards."""
+        if self._is_disowned:
+            return
         head = header.encode()
         if not parts:
             self._batch.append(PREFIX.pack(instance, len(head), 0) + head)

@@ -10,7 +10,7 @@ from functools import cached_property
 
 from ..app import App
 from ..codecs.envelope import Body, Part
-from . import introspection, primitives, tasks
+from . import introspection, primitives, tasks, timers
 from .connection import Header
 from .idle import IdleSweeper
 from .instance import Instance
@@ -44,6 +44,7 @@ class Host:
         loop.set_task_factory(tasks.create)
         tasks.order_as_completed()
         primitives.track()
+        timers.track(loop)
 
     @cached_property
     def threads(self) -> Executor:

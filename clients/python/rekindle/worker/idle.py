@@ -46,6 +46,8 @@ class IdleSweeper:
             # A later frame in either direction brings such an instance back.
             if not instance.has_requests() or instance.running_steps:
                 continue
+            if any(straggler.step.undo is not None for straggler in instance.stragglers):
+                continue
             if instance not in busy and instance.is_blocked():
                 instance.write(f'{{"type":"idle","seen":{instance.seen}}}')
             elif remaining > 1:

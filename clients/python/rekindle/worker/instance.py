@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import inspect
 import json
+import sys
 import time
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any
 
@@ -15,13 +17,13 @@ from ..codecs import failures
 from ..codecs.envelope import Body, Encoded, Part
 from ..context import Context
 from ..errors import Aborted, AppError, PayloadError, TerminalError, summary, terminal_error
-from . import introspection, mistakes
+from . import introspection, mistakes, stragglers, timers
 from .cancellation import Cancellation
 from .compensations import Compensation
 from .connection import Header
 from .introspection import Answer
 from .mailbox import Mailbox
-from .progress import Progress
+from .progress import NoState, Progress
 from .scope import current_instance
 from .steps import Step
 from .tasks import RoleTask
@@ -61,6 +63,14 @@ class Instance:
         """By the request of their current attempt or backoff."""
         self.running_steps: set[Step] = set()
         self.compensations: list[Compensation] = []
+        self.stragglers: set[stragglers.Straggler] = set()
+        self.repeated_changes: dict[int, int] = {}
+        """See `mutations.repeat`."""
+        self.role_function: Callable[..., Any] | None = None
+        self.woken_by_timer: str | None = None
+        """Where the timer of asyncio was set that has run the role's code since the last answer."""
+        self.has_crashed = False
+        self._warnings: set[str] = set()
         self.checkpoint_due = False
         self.checkpoint_holds = 0
         """While positive, the role is at a place to which it could not return from a checkpoint."""
@@ -137,7 +147,26 @@ class Instance:
         """Adds a line to the session's log."""
         self.write(f'{{"type":"log","level":{quote(level)},"text":{quote(text[:_LOG_CHARACTERS])}}}')
 
-    def checkpoint_locally(self) -> None:
+    def warn(self, text: str) -> None:
+        """Logs a warning. If the session no longer listens, it goes to the agent's log."""
+        if self.aborted or self._gone:
+            print(f"WARNING session `{self.start['session']}`, role `{self.start['role']}`: {text}", file=sys.stderr)
+        else:
+            self.log("warning", text)
+
+    def warn_once(self, text: str) -> None:
+        """Logs a warning that starts with a line of the app, unless that line has had one."""
+        if (place := text.partition(": ")[0]) not in self._warnings:
+            self._warnings.add(place)
+            self.warn(text)
+
+    def diverge(self, cause: str) -> None:
+        """Stops a replay that would differ from the recorded run, in a way that the role cannot catch."""
+        header = json.dumps({"type": "failed", "error": cause, "traceback": "", "diverged": True})
+        self.write(header)
+        self._abort(is_abandoned=True, failure=header)
+
+    def checkpoint_locally(self, state: NoState | None) -> None:
         """Tells the agent where a role without state is, so that a crash repeats only the round that it interrupts."""
         now = time.monotonic()
         # The copies of a voting role would each choose their own moments.
@@ -145,7 +174,7 @@ class Instance:
             return
         if self.can_checkpoint():
             self._local_checkpoint_at = now + _LOCAL_CHECKPOINT_INTERVAL
-            content_type, parts = self.progress.save(None, None, [])
+            content_type, parts = self.progress.save(state, None, [])
             self.write(f'{{"type":"checkpoint","content_type":"{content_type}","local":true}}', parts)
 
     def _spend(self, fields: str, encoded: Encoded) -> None:
@@ -187,6 +216,8 @@ class Instance:
 
     def _deliver(self, kind: str, header: Header, body: Body) -> None:
         self.now_ms = max(self.now_ms, header.get("now") or 0)
+        if kind != "run":
+            self.woken_by_timer = None
         if kind == "message":
             if "taken" in header:
                 self.progress.taken = header["taken"]
@@ -215,6 +246,17 @@ class Instance:
     def expect_races(self) -> None:
         """Notes that several requests may be pending although the role has only one task."""
         self._concurrent = True
+
+    def note_cancelled_call(self) -> None:
+        """Notes that a task has stopped waiting for an answer."""
+        self._concurrent = True
+        place, self.woken_by_timer = self.woken_by_timer, None
+        if place is not None and self._in_role and not self.closed:
+            timers.record_cancellation(self, place)
+
+    def has_tasks(self) -> bool:
+        """Whether the role has tasks besides its main one."""
+        return bool(self._tasks)
 
     def has_requests(self) -> bool:
         """Whether the agent has yet to answer something."""
@@ -314,7 +356,7 @@ class Instance:
             raise Aborted
         terminal = None if failure is None else terminal_error(failure)
         # A replay does not repeat a crash, so cleanup that the crash triggers must have no recorded effects.
-        self.closed = failure is not None and terminal is None and not self._stopping()
+        self.closed = self.has_crashed = failure is not None and terminal is None and not self._stopping()
         if self._cancellation is not None:
             await self._finish_cleanup(self._cancellation)
         elif self._tasks and failure is None:
@@ -329,6 +371,8 @@ class Instance:
         if self.steps:
             with mistakes.report_slow_steps(self, failure):
                 await self._finish_steps()
+        if self.stragglers:
+            await stragglers.wait(self)
         self.closed = True
         if failure is not None and not (self.cancelled and isinstance(failure, asyncio.CancelledError)):
             if terminal is None and not self._stopping():
@@ -345,10 +389,11 @@ class Instance:
             arguments = role.arguments(self.start.get("content_type", ""), input)
         except PayloadError as error:
             raise TerminalError(f"the input of role `{role.name}` does not decode: {error}") from None
+        self.progress.source = getattr(getattr(inspect.unwrap(role.function), "__code__", None), "co_filename", "")
         restored = None
         if checkpoint is not None:
             restored, self.compensations = self.progress.restore(*checkpoint)
-        self._in_role = True
+        self._in_role, self.role_function = True, role.function
         try:
             self.loaded = await self.host.loader.load(role.name)
             if self.recovery is not None and (hook := self.host.app.recovery_hooks.get(role.name)):
@@ -414,20 +459,21 @@ class Instance:
             self._cancellation.spread()
         self.notify()
 
-    def _abort(self, is_abandoned: bool) -> None:
+    def _abort(self, is_abandoned: bool, failure: str | None = None) -> None:
         self.closed = self.aborted = True
         self._answers.clear()
         for answer in self._forget_requests():
             answer.set_exception(Aborted())
             answer.exception()  # Marks it as retrieved, because not every future has a waiter.
         # The loop holds only a weak reference to a task.
-        self._aborting = self.host.context.copy().run(asyncio.Task, self._confirm_abort(is_abandoned), loop=self.loop)
+        confirmation = self._confirm_abort(is_abandoned, failure)
+        self._aborting = self.host.context.copy().run(asyncio.Task, confirmation, loop=self.loop)
 
     def _cancel_tasks(self) -> list[asyncio.Task[Any]]:
         steps = (step.task for step in self.running_steps if step.task is not None)
         return [task for task in (self._main, *self._tasks, *steps) if task.cancel()]
 
-    async def _confirm_abort(self, is_abandoned: bool) -> None:
+    async def _confirm_abort(self, is_abandoned: bool, failure: str | None) -> None:
         """Lets `Aborted` unwind the tasks, and cancels the others until they end.
 
         Threads cannot be stopped. They are waited for, unless the runtime has abandoned their round.
@@ -442,4 +488,4 @@ class Instance:
             else:
                 await asyncio.sleep(_RECANCEL_INTERVAL)
         self.host.write(self.id, '{"type":"aborted"}', ())
-        self._leave()
+        self._leave(failure)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextvars
 from collections.abc import Collection, Iterator
 from types import FrameType
 from typing import TYPE_CHECKING, Any
@@ -38,6 +39,20 @@ def runnable_instances(loop: Any) -> set[Instance | None]:
     """The instances with a callback that runs in the next iteration."""
     # Threads append to the queue, so it is copied before it is iterated.
     return {handle._context.get(current_instance) for handle in loop._ready.copy()}
+
+
+def is_woken(loop: Any, instance: Instance) -> bool:
+    """Whether a callback of the instance other than a timer is about to run."""
+    handles = (handle for handle in loop._ready.copy() if not isinstance(handle, asyncio.TimerHandle))
+    return any(handle._context.get(current_instance) is instance for handle in handles)
+
+
+def callback_context(frame: FrameType) -> contextvars.Context | None:
+    """The context of the callback that the loop runs in this frame, if it does."""
+    if frame.f_code is not asyncio.Handle._run.__code__:
+        return None
+    context: contextvars.Context = frame.f_locals["self"]._context
+    return context
 
 
 def instances_with_timers(loop: Any) -> set[Instance | None]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import sys
 import threading
 
@@ -18,6 +19,7 @@ class SessionLogHandler(logging.Handler):
         super().__init__()
         self._loop = loop
         self._loop_thread = threading.get_ident()
+        self._process = os.getpid()
         self._print_others = print_others
 
     def emit(self, record: logging.LogRecord) -> None:
@@ -25,7 +27,8 @@ class SessionLogHandler(logging.Handler):
         try:
             step = current_step.get()
             instance = step[0].instance if step else current_instance.get()
-            if instance is None:
+            # A forked child inherits the context, but not the connection.
+            if instance is None or os.getpid() != self._process:
                 if self._print_others:
                     print(f"{record.levelname} {record.name}: {self.format(record)}", file=sys.stderr)
             elif threading.get_ident() == self._loop_thread:

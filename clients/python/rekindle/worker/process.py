@@ -13,7 +13,7 @@ import threading
 
 from ..errors import UsageError
 from ..loader import load
-from . import buffers, debugger, logs, mistakes, tasks
+from . import buffers, debugger, logs, mistakes, tasks, watchdog
 from .connection import Connection
 from .host import Host
 
@@ -40,6 +40,8 @@ def serve(file: str) -> None:
         loop.run_until_complete(host.loader.load(role))
     connection.listen(host.receive)
     connection.write(0, json.dumps({"type": "hello", "protocol": 2, "shared_memory": buffers.AVAILABLE}))
+    watchdog.start(loop)
+    os.register_at_fork(after_in_child=connection.disown)
     # Modules live as long as the process, so the collector need not traverse them again.
     gc.freeze()
     loop.run_until_complete(connection.closed)

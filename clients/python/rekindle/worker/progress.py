@@ -1,27 +1,49 @@
 """The counters behind step keys, `ctx.random` and `ctx.uuid`, and the checkpoints that carry them.
 
 A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It usually
-repeats the `ctx.checkpoint` call that saved, at the head of its loop; that call does not count a second time.
+repeats the `ctx.checkpoint` call that saved, at the head of its loop; that call does not count a second time. After
+a checkpoint at the end of a loop, the next call belongs to a new round, and counts.
 """
 
 from __future__ import annotations
 
+import contextlib
+from collections.abc import Callable
+from functools import partial
 from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
 from .. import codecs
 from ..codecs import Body, Encoded, exact
-from ..errors import printable
+from ..errors import PayloadError, printable
+from . import places
 from .compensations import Compensation
 from .connection import Header
+from .draws import Draws
 
 if TYPE_CHECKING:
     from random import Random
     from uuid import UUID
 
     from .directories import SavedDirectory
+    from .loops import Site, Stop
 
 _MAX_NAME_BYTES = 800
+_DRAWING_METHODS = ("random", "getrandbits")
+
+
+class NoState:
+    """The type of `NO_STATE`."""
+
+    def __bool__(self) -> bool:
+        return False
+
+    def __repr__(self) -> str:
+        return "rekindle.NO_STATE"
+
+
+NO_STATE = NoState()
+"""`ctx.restored` after a checkpoint without state. It is false, but not None."""
 
 
 class Progress:
@@ -35,6 +57,10 @@ class Progress:
         """Branches that the runtime has taken for the role. The rounds that they ended are hidden from it."""
         self.dispatching: tuple[Any, ...] | None = None
         """The position of `ctx.dispatch`, while it saves a checkpoint and until it has resumed from one."""
+        self.source = ""
+        """The file of the role's function. The lines that a checkpoint names are valid only while it is unchanged."""
+        self.crashed: set[str] = set()
+        """The members of pools that `ctx.dispatch` has seen crash."""
         self._start = start
         self._occurrences: dict[str, int] = {}
         self._uuids = 0
@@ -47,6 +73,14 @@ class Progress:
         self._dispatch_draws: tuple[int, Any] = (0, None)
         """At its last call of `ctx.dispatch`."""
         self._saved_draws: tuple[int, Any] | None = None
+        """Set until the role is back at its checkpoint, or beyond it."""
+        self._saved_calls = 0
+        self._saved_record: tuple[str, bytes] = ("", b"")
+        self._stop: Stop | None = None
+        """Where the restored checkpoint was saved, if the code is still the same."""
+        self._passed: set[Site] = set()
+        self._uuid_draws = Draws(lambda: self._uuids, partial(setattr, self, "_uuids"))
+        self._random_draws = Draws(lambda: self._random and self._random.getstate(), self._set_random)
         self._directory: SavedDirectory | None = None
 
     def key(self, name: str) -> str:
@@ -70,21 +104,18 @@ class Progress:
         """Notes a call that the agent records."""
         self.calls += 1
         if self._saved_draws is not None:
-            if self._loop_comes_first:
-                self._load_draws(*self._saved_draws)
-            self._saved_draws = None
+            self._end_resumption()
 
     @property
     def random(self) -> Random:
         """The role's random number generator."""
-        if self._random is None:
-            from random import Random
-
-            self._random = Random(self._digest("random"))
-        return self._random
+        generator = self._generator()
+        self._random_draws.prepare(places.site())
+        return generator
 
     def uuid(self) -> UUID:
         """Returns the role's next UUID."""
+        self._uuid_draws.prepare(places.site())
         self._uuids += 1
         return self.derive_uuid(f"uuid/{self._uuids}")
 
@@ -94,22 +125,31 @@ class Progress:
 
         return UUID(bytes=self._digest(purpose), version=4)
 
-    def pass_checkpoint(self) -> bool:
+    def pass_checkpoint(self, state: Any) -> bool:
         """Counts a call of `ctx.checkpoint`.
 
-        Returns False if it repeats the call that saved the restored checkpoint.
+        Returns False if it repeats the call that saved the restored checkpoint, or one on the way there.
         """
         self._tasks = 0
         if self._saved_draws is not None:
-            self._load_draws(*self._saved_draws)
-            self._saved_draws = None
-            return False
+            if self._is_repeat(state):
+                self._return_to_checkpoint()
+                return False
+            if self._is_on_the_way():
+                return False
+            self._catch_up()
         self._enter_loop()
         if self.dispatching is None:
             self._head_draws = self._draws()
+        self._uuid_draws.begin_round()
+        self._random_draws.begin_round()
         self.checkpoint_calls += 1
         self._occurrences.clear()
         return True
+
+    def can_restore(self, state: Any) -> bool:
+        """With None for a state, the role would take a restore for its first start, and repeat its earlier calls."""
+        return state is not None or bool(self._loop_comes_first)
 
     def begin_dispatch(self) -> tuple[Any, ...] | None:
         """Returns the position of the `ctx.dispatch` that saved the restored checkpoint, once.
@@ -120,17 +160,26 @@ class Progress:
         position, self.dispatching = self.dispatching, None
         if position is not None:
             if self._saved_draws is not None:
-                self.pass_checkpoint()
+                self._tasks = 0
+                self._return_to_checkpoint()
             self._load_draws(*self._dispatch_draws)
+        self._catch_up()
         self._enter_loop()
         self._dispatch_draws = self._draws()
         return position
 
     def save(self, state: Any, directory: bytes | None, compensations: list[Compensation]) -> Encoded:
         """Encodes a checkpoint."""
+        from . import loops
+
         uuids, random = self._draws() if self.dispatching is None else self._head_draws
         record = {
-            "state": state,
+            "state": None if state is NO_STATE else state,
+            "is_stateless": state is NO_STATE,
+            "source": places.version(self.source),
+            "stop": tuple(loops.stop_at(places.site())),
+            "positions": [sorted(draws.positions.items()) for draws in (self._uuid_draws, self._random_draws)],
+            "crashed": sorted(self.crashed),
             "directory": directory,
             "calls": self.checkpoint_calls,
             "loop_comes_first": self._loop_comes_first,
@@ -141,20 +190,30 @@ class Progress:
             "random": random,
             "compensations": [compensation.for_checkpoint() for compensation in compensations],
         }
-        return codecs.check_size(exact.encode(record), "the checkpoint")
+        return codecs.check_size(exact.encode(record, set_order=True), "the checkpoint")
 
     def restore(self, content_type: str, body: Body) -> tuple[Any, list[Compensation]]:
         """Decodes a checkpoint. Returns the value of `ctx.restored` and the compensations."""
         record = exact.decode(content_type, body)
-        self.checkpoint_calls = record["calls"]
+        self.checkpoint_calls = self._saved_calls = record["calls"]
+        self.crashed = set(record.get("crashed", ()))
         self._loop_comes_first = record["loop_comes_first"]
         self.taken, self.dispatching = record["taken"], record["dispatching"]
         self._saved_draws = self._head_draws = (record["uuids"], record["random"])
         self._dispatch_draws = record.get("dispatch_draws") or self._saved_draws
-        # If the loop comes first, the code before it runs again and must draw the values that it drew the first time.
-        if not self._loop_comes_first:
-            self._load_draws(*self._saved_draws)
+        positions: list[list[tuple[Site, Any]]] = [[], []]
+        # `begin_dispatch` places the draws of a role that saved inside `ctx.dispatch`.
+        if self.dispatching is None and record.get("source") == places.version(self.source):
+            from .loops import Stop
+
+            self._stop, positions = Stop(*record["stop"]), record["positions"]
+            self._saved_record = content_type, bytes(body)
+        for draws, saved, its in zip((self._uuid_draws, self._random_draws), self._saved_draws, positions):
+            draws.restore(saved, dict(its), self._stop, from_start=bool(self._loop_comes_first))
         state = record["state"]
+        # Version 0.2 saved no state as None.
+        if record.get("is_stateless", not self.can_restore(state)):
+            state = NO_STATE
         if record["directory"] is not None:
             from .directories import SavedDirectory
 
@@ -179,13 +238,71 @@ class Progress:
         if self._loop_comes_first is None:
             self._loop_comes_first = not self.calls
 
+    def _is_repeat(self, state: Any) -> bool:
+        if self._stop is None or self.dispatching is not None or self._directory is not None:
+            return True
+        from .loops import portable
+
+        site = portable(places.site())
+        if site and self._stop.site and site != self._stop.site:
+            return False
+        saved = exact.decode(*self._saved_record)["state"]
+        return self._stop.is_head or _is_same_state(saved, None if state is NO_STATE else state)
+
+    def _is_on_the_way(self) -> bool:
+        from .loops import Order, order
+
+        site = places.site()
+        if self._stop is None or site in self._passed:
+            return False
+        self._passed.add(site)
+        return order(site, self._stop) in (Order.BEFORE, Order.OUTER)
+
+    def _return_to_checkpoint(self) -> None:
+        assert self._saved_draws is not None
+        self.checkpoint_calls = self._saved_calls
+        self._load_draws(*self._saved_draws)
+        self._uuid_draws.begin_round()
+        self._random_draws.begin_round()
+        self._end_resumption()
+
+    def _end_resumption(self) -> None:
+        self._saved_draws, self._stop, self._saved_record = None, None, ("", b"")
+        self._uuid_draws.settle()
+        self._random_draws.settle()
+        if self._random is not None:
+            for method in _DRAWING_METHODS:
+                vars(self._random).pop(method, None)
+
+    def _catch_up(self) -> None:
+        self._uuid_draws.catch_up()
+        self._random_draws.catch_up()
+
+    def _generator(self) -> Random:
+        if self._random is None:
+            from random import Random
+
+            self._random = generator = Random(self._digest("random"))
+            if self._stop is not None:
+                vars(generator).update({it: partial(self._draw, getattr(generator, it)) for it in _DRAWING_METHODS})
+        return self._random
+
+    def _draw(self, method: Callable[..., Any], *arguments: Any) -> Any:
+        """A role may draw through a variable, without another use of `ctx.random`."""
+        if self._stop is not None:
+            self._random_draws.prepare_held(places.site())
+        return method(*arguments)
+
     def _draws(self) -> tuple[int, Any]:
-        return self._uuids, self._random and self._random.getstate()
+        return self._uuids, self._random_draws.read()
 
     def _load_draws(self, uuids: int, random: Any) -> None:
-        self._uuids = uuids
-        if random is not None:
-            self.random.setstate(random)
+        self._uuid_draws.move_to(uuids)
+        self._random_draws.move_to(random)
+
+    def _set_random(self, state: Any) -> None:
+        if state is not None:
+            self._generator().setstate(state)
         elif self._random is not None:
             self._random.seed(self._digest("random"))
 
@@ -195,3 +312,14 @@ class Progress:
         start = self._start
         text = f"{start['seed']}\0{start['role']}\0{purpose}"
         return blake2b(text.encode(), digest_size=16).digest()
+
+
+def _is_same_state(saved: Any, state: Any) -> bool:
+    """A role may rebuild its state with other containers, and arrays have no plain equality."""
+    with contextlib.suppress(Exception):
+        if saved == state:
+            return True
+    for encode in (codecs.encode, exact.encode):
+        with contextlib.suppress(PayloadError):
+            return codecs.join(encode(saved)) == codecs.join(encode(state))
+    return False

@@ -13,7 +13,7 @@ from ..errors import UsageError
 
 _END = object()
 _SAMPLE_BYTES = 32 << 10
-"""The digest covers so much of each end of a buffer, which bounds its cost for large items."""
+"""The digest in the checkpoints of version 0.2 covers only so much of each end of a buffer."""
 
 
 class Source:
@@ -26,6 +26,7 @@ class Source:
     def __init__(self, items: Iterable[Any] | AsyncIterable[Any]) -> None:
         self.digest = 0
         """Identifies the items taken so far, and their order."""
+        self._sampled_digest: int | None = None
         self._sync: Iterator[Any] = iter(() if isinstance(items, AsyncIterable) else items)
         self._async: AsyncIterator[Any] | None = aiter(items) if isinstance(items, AsyncIterable) else None
         self._ahead: list[Encoded | BaseException | None] = []
@@ -33,19 +34,24 @@ class Source:
         # in memory.
         self.reads_ahead = not isinstance(items, AsyncIterable | Collection)
 
-    async def skip(self, count: int, digest: int) -> None:
-        """Passes over the items that were sent before a checkpoint.
+    async def skip(self, count: int, digest: int, is_sampled: bool, wanted: Collection[int]) -> dict[int, Encoded]:
+        """Passes over the items that were sent before a checkpoint. Returns the `wanted` ones by their numbers.
 
         Raises:
             UsageError: They do not have this digest.
         """
-        for _ in range(count):
-            await self.take()
-        if self.digest != digest:
+        self._sampled_digest = 0 if is_sampled else None
+        kept: dict[int, Encoded] = {}
+        for number in range(count):
+            if (item := await self.take()) is not None and number in wanted:
+                kept[number] = copy(item)
+        found, self._sampled_digest = self._sampled_digest if is_sampled else self.digest, None
+        if found != digest:
             raise UsageError(
                 f"`items` must yield the same items on replay, but they differ from the {count} that `ctx.dispatch` "
                 "sent before its checkpoint; fix their order, for example by sorting them, or produce them in a step"
             )
+        return kept
 
     def read_ahead(self) -> None:
         """Prepares the next item. An exception is kept until that item is taken."""
@@ -64,12 +70,19 @@ class Source:
         if isinstance(item, BaseException):
             raise item
         for part in item[1] if item else ():
-            self.digest = crc32(part if len(part) <= 2 * _SAMPLE_BYTES else _sample(part), self.digest ^ len(part))
+            self.digest = crc32(part, self.digest ^ len(part))
+            if self._sampled_digest is not None:
+                self._sampled_digest = crc32(_sample(part), self._sampled_digest ^ len(part))
         return item
 
 
-def _sample(part: Part) -> bytes:
-    return b"".join((part[:_SAMPLE_BYTES], part[-_SAMPLE_BYTES:]))
+def copy(item: Encoded) -> Encoded:
+    """Separates an item from the memory of its value, which the source may reuse."""
+    return item[0], (b"".join(item[1]),)
+
+
+def _sample(part: Part) -> Part:
+    return part if len(part) <= 2 * _SAMPLE_BYTES else b"".join((part[:_SAMPLE_BYTES], part[-_SAMPLE_BYTES:]))
 
 
 def _encode(item: Any) -> Encoded | None:

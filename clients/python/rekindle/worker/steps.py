@@ -13,15 +13,21 @@ from typing import TYPE_CHECKING, Any
 from .. import codecs
 from ..codecs import exact, failures
 from ..codecs.envelope import Body, Encoded
-from ..errors import OutcomeUnknown, PayloadError, StepTimeout, UsageError, summary
+from ..errors import NotExecuted, OutcomeUnknown, PayloadError, StepTimeout, UsageError, summary, terminal_error
 from ..retry import Retry
+from . import mutations
 from .connection import Header
 from .fingerprint import fingerprint
 from .introspection import Answer
 from .scope import current_instance, current_step
+from .stragglers import Straggler
 
 if TYPE_CHECKING:
     from .instance import Instance
+
+# The code of an attempt that has timed out is waited for so many seconds, or so many times its timeout if that is more.
+_OVERDUE_SECONDS = 30
+_OVERDUE_TIMEOUTS = 10
 
 # Not `Step.attempt`, because a thread that has timed out may still run during the next attempt.
 _attempt: contextvars.ContextVar[int] = contextvars.ContextVar("rekindle_attempt")
@@ -66,6 +72,10 @@ class Step:
     unknown: Callable[..., Any] | None = None
     on_success: Callable[[int, str, Body], None] | None = None
     """Registers the compensation, given the order and the payload of the outcome."""
+    undo: Callable[[Any], Callable[[], Any]] | None = None
+    """Binds the compensation to a result that came too late to be recorded."""
+    place: str | None = None
+    """The line of the app that calls the step. None for a step of the runtime."""
     compensates: int | None = None
     task: asyncio.Task[Any] | None = None
 
@@ -87,6 +97,16 @@ class Step:
         self._grace: float | None = None
         self._timers: list[asyncio.TimerHandle] = []
         self._context = contextvars.copy_context()
+        self._in_doubt = False
+        """An earlier attempt may have taken effect, and no lookup has answered since."""
+        self._looks_up = False
+        self._deadline: float | None = None
+        self._is_overdue = False
+        """The attempt has timed out, and stays open until its code has ended."""
+        self._stragglers: dict[int, Straggler] = {}
+        self._watch: mutations.Watch | None = None
+        self._is_shared = False
+        self._ran_request = 0
 
     def begin_attempt(self) -> None:
         """Asks the agent for the next attempt."""
@@ -95,6 +115,8 @@ class Step:
         begin = "false" if self.idempotent and self.on_success is None else "true"
         key = quote(f"{self.key}/{self.attempt}")
         fields = f',"key":{key},"name":{quote(self.name)},"attempt":{self.attempt},"begin":{begin}'
+        if self.timeout is not None:
+            fields += f',"timeout_ms":{min(max(1, round(self.timeout * 1000)), 1 << 50)}'
         if self.compensates is not None:
             fields += f',"compensates":{self.compensates}'
         elif self.on_success is None:
@@ -121,7 +143,7 @@ class Step:
     def receive(self, kind: str, header: Header, body: Body) -> None:
         """Handles a frame for the current request."""
         if kind == "run":
-            self._run(bool(header.get("unknown")))
+            self._run(bool(header.get("unknown")), bool(header.get("timed_out")))
             return
         del self.instance.steps[self._request]
         if kind == "result":
@@ -129,8 +151,17 @@ class Step:
                 self._conclude(header, body)
             except PayloadError as error:
                 self._raise(error)
+            except mutations.Unrepeatable as error:
+                self.instance.diverge(
+                    f"{self.place}: step `{self.name}` changed an object that it was given, and the replay cannot "
+                    f"repeat that: {error}; return the new value from the step instead"
+                )
         elif not self.answer.done():
             self.begin_attempt()
+
+    def for_undo(self) -> Step:
+        """Returns the identity under which the compensation of a late success runs."""
+        return Step(self.instance, f"undo/{self.key}/late", f"compensate {self.name}", self.function, ())
 
     def encode_result(self, value: Any) -> Encoded:
         """Encodes what an attempt returned."""
@@ -154,12 +185,17 @@ class Step:
     def _conclude(self, header: Header, body: Body) -> None:
         """Uses only what was recorded, so that the first run and a replay behave alike."""
         content_type = header.get("content_type", "")
+        if content_type == mutations.CONTENT_TYPE:
+            content_type, body, changes, is_shared = mutations.unwrap(body)
+            if self._ran_request != self._request:
+                mutations.repeat(self._roots(), changes, is_shared, self.instance.repeated_changes)
+        self._in_doubt = header["outcome"] == "unknown"
         if header["outcome"] == "ok":
             if self.on_success is not None:
                 self.on_success(header["order"], content_type, bytes(body))
             if not self.answer.done():
                 self.answer.set_result(exact.decode(content_type, body))
-        elif header["outcome"] == "error":
+        elif content_type:
             self.failed(*failures.decode(content_type, body))
         else:
             self._raise(self._unknown_error())
@@ -167,6 +203,9 @@ class Step:
     def _raise(self, error: Exception) -> None:
         if not self.answer.done():
             self.answer.set_exception(error)
+
+    def _roots(self) -> tuple[Any, ...]:
+        return (self.function, self.unknown, *self.arguments, *self.keywords.values())
 
     def _unknown_error(self) -> OutcomeUnknown:
         return OutcomeUnknown(
@@ -176,19 +215,29 @@ class Step:
 
     # Running an attempt
 
-    def _run(self, interrupted: bool) -> None:
-        function = self.function
-        if interrupted and not self.idempotent:
-            if self.unknown is None:
-                self._complete(self._request, "unknown", ("", ()), self._unknown_error())
-                return
-            function = self.unknown
+    def _run(self, interrupted: bool, timed_out: bool) -> None:
+        """With `timed_out`, the attempt blocked the event loop of an earlier process beyond its timeout."""
+        self._in_doubt = (self._in_doubt or interrupted) and not self.idempotent
+        if self._in_doubt and self.unknown is None and not timed_out:
+            self._complete(self._request, "unknown", ("", ()), self._unknown_error())
+            return
+        self.has_run, self._ran_request = True, self._request
+        self.instance.running_steps.add(self)
+        self._looks_up = self._in_doubt and not timed_out
+        if timed_out:
+            self._fail(self._timeout_error(), is_cut_short=True)
+            return
+        instance, function = self.instance, self.unknown if self._looks_up and self.unknown else self.function
+        if self.place is not None and mutations.may_change(function, self._roots()[2:]):
+            process_state = mutations.process_state(instance.role_function, function, instance.loaded)
+            self._watch, self._is_shared = mutations.Watch(self._roots(), process_state), instance.has_tasks()
+        self._call(function)
+
+    def _call(self, function: Callable[..., Any]) -> None:
         if replacements := self.instance.host.replacements:
             names = (function, self.name) if function is self.function and self.compensates is None else (function,)
             if fake := next((fake for step, fake in replacements if step in names), None):
                 function = partial(fake, *function.args, **function.keywords) if isinstance(function, partial) else fake
-        self.has_run = True
-        self.instance.running_steps.add(self)
         context = self._context.copy()
         context.run(self._launch, self._request, partial(function, *self.arguments, **self.keywords), context)
 
@@ -197,6 +246,7 @@ class Step:
         current_step.set((self, request))
         _attempt.set(self.attempt)
         if self.timeout is not None:
+            self._deadline = self.instance.loop.time() + self.timeout
             self._set_timer(self.timeout, self._time_out)
         if self._grace is not None:
             self._set_timer(self._grace, self._interrupt)
@@ -223,9 +273,11 @@ class Step:
             resume(self._finish, request, value, None)
 
     def _start_task(self, request: int, call: Callable[[], Awaitable[Any]]) -> None:
-        if self.is_running(request):
+        if self.is_running(request) and not self._is_overdue:
             self.task = asyncio.Task(self._await(request, call), loop=self.instance.loop)
             self.task.add_done_callback(partial(self._on_task_done, request))
+        else:
+            self._finish(request, None, asyncio.CancelledError())
 
     async def _await(self, request: int, call: Callable[[], Awaitable[Any]]) -> None:
         try:
@@ -245,43 +297,120 @@ class Step:
     def _set_timer(self, delay: float, expire: Callable[[], None]) -> None:
         self._timers.append(self.instance.loop.call_later(delay, expire))
 
+    def _timeout_error(self) -> StepTimeout:
+        return StepTimeout(f"step `{self.name}` did not finish within {self.timeout or 0:g} s")
+
+    def _may_overlap(self) -> bool:
+        return self._looks_up or (self.idempotent and self.undo is None)
+
+    def _overdue_limit(self) -> float:
+        if self._may_overlap():
+            return self.instance.host.app.cancel_grace_ms / 1000
+        return max(_OVERDUE_SECONDS, _OVERDUE_TIMEOUTS * (self.timeout or 0))
+
     def _time_out(self) -> None:
-        self._give_up(StepTimeout(f"step `{self.name}` did not finish within {self.timeout:g} s"))
+        error = self._timeout_error()
+        is_retried = not self.answer.done() and self._decide(error)[1]
+        if self.task is None and not self._looks_up:
+            following = "the next attempt waits for it" if is_retried else "it may yet take effect"
+            self.instance.warn(f"{error}, but its thread still runs; {following}")
+        if self._looks_up or not is_retried:
+            self._give_up(error)
+            return
+        self._is_overdue = True
+        if self.task is not None:
+            self.task.cancel()
+        self._set_timer(self._overdue_limit(), lambda: self._give_up(error, may_retry=self._may_overlap()))
 
     def _interrupt(self) -> None:
         self._give_up(OutcomeUnknown(f"step `{self.name}` was interrupted because the session is stopping"))
 
-    def _give_up(self, error: Exception) -> None:
-        if self.task is not None:
+    def _give_up(self, error: Exception, may_retry: bool = True) -> None:
+        """Ends the attempt, although its code has not ended."""
+        if self.task is not None and not self._is_overdue:
             self.task.cancel()
-        self._finish(self._request, None, error)
+        if not self._looks_up:
+            self._stragglers[self._request] = Straggler(self, self._overdue_limit())
+        self._fail(error, is_cut_short=True, may_retry=may_retry)
 
     def is_running(self, request: int) -> bool:
         """Whether the attempt with this request number is still running."""
         return request == self._request and self in self.instance.running_steps
 
     def _finish(self, request: int, value: Any, error: BaseException | None) -> None:
+        """Takes what the code of an attempt returned or raised."""
+        if self.is_running(request) and self._has_blocked_past_deadline():
+            self.instance.warn(f"{self._timeout_error()}, but could not be cancelled: the event loop was blocked")
+            self.task, self._deadline = None, None
+            if not self._looks_up and (self.answer.done() or not self._decide(self._timeout_error())[1]):
+                self._give_up(self._timeout_error())
+            self._is_overdue = self.is_running(request) and not self._looks_up
         if not self.is_running(request):
-            return
-        self.instance.running_steps.remove(self)
-        self.task = None
+            if (straggler := self._stragglers.pop(request, None)) is not None:
+                straggler.end(value, error)
+        elif error is None:
+            self._succeed(value)
+        elif self._looks_up and isinstance(error, NotExecuted) and not self.instance.aborted:
+            self._stop_timers()
+            self._looks_up = self._in_doubt = False
+            self._call(self.function)
+        else:
+            self._fail(self._timeout_error() if self._is_overdue else error, is_cut_short=self._is_overdue)
+
+    def _has_blocked_past_deadline(self) -> bool:
+        is_late = self._deadline is not None and self.instance.loop.time() > self._deadline
+        return is_late and self.task is not None and not self._is_overdue
+
+    def _succeed(self, value: Any) -> None:
+        if self._is_overdue:
+            self.instance.warn(f"step `{self.name}` still succeeded after its timeout, so it is not attempted again")
+        try:
+            encoded = self.encode_result(value)
+        except PayloadError as refusal:
+            error = type(refusal)(f"the result of step `{self.name}` cannot be saved: {refusal}")
+            outcome = "unknown" if self._looks_up else "error"
+            self._complete(self._request, outcome, failures.encode(error, False), error)
+        else:
+            self._complete(self._request, "ok", encoded, None)
+
+    def _fail(self, error: BaseException, is_cut_short: bool, may_retry: bool = True) -> None:
+        """`is_cut_short` means that the function did not get to report whether it took effect."""
+        error, retry = self._decide(error)
+        is_unknown = self.unknown is not None and not self.idempotent and (self._looks_up or is_cut_short)
+        if self._looks_up and terminal_error(error) is None:
+            cause = error
+            error = OutcomeUnknown(
+                f"step `{self.name}` may have taken effect, and its lookup failed with {summary(cause)}; "
+                "a lookup raises `rekindle.NotExecuted` if the effect did not happen"
+            )
+            error.__cause__ = cause
+        self._complete(
+            self._request, "unknown" if is_unknown else "error", failures.encode(error, retry and may_retry), error
+        )
+
+    def _decide(self, error: BaseException) -> tuple[BaseException, bool]:
+        """Returns the error to record, and whether the policy allows another attempt."""
+        try:
+            return error, self.retry is not None and self.retry.allows(error, self.attempt)
+        except Exception as predicate_error:
+            return predicate_error, False
+
+    def _stop_timers(self) -> None:
+        self.task, self._deadline, self._is_overdue = None, None, False
         while self._timers:
             self._timers.pop().cancel()
-        retry = False
-        if error is None:
-            try:
-                self._complete(request, "ok", self.encode_result(value), None)
-                return
-            except PayloadError as refusal:
-                error = type(refusal)(f"the result of step `{self.name}` cannot be saved: {refusal}")
-        else:
-            try:
-                retry = self.retry is not None and self.retry.allows(error, self.attempt)
-            except Exception as predicate_error:
-                error = predicate_error
-        self._complete(request, "error", failures.encode(error, retry), error)
 
     def _complete(self, request: int, outcome: str, encoded: Encoded, error: BaseException | None) -> None:
+        self.instance.running_steps.discard(self)
+        self._stop_timers()
+        watch, self._watch = self._watch, None
+        is_shared = self._is_shared or self.instance.has_tasks() or self.answer.done()
+        if watch is not None and (changes := watch.changes(is_shared)):
+            self.instance.warn_once(
+                f"{self.place}: an object that step `{self.name}` was given changed while the step ran; a replay "
+                "skips the step, and stops if it cannot repeat the change; return the new value from the step instead"
+            )
+            encoded = mutations.wrap(encoded, changes, is_shared)
         line = "" if error is None else f',"error":{quote(summary(error))}'
         header = f'{{"type":"complete","request":{request},"outcome":"{outcome}","content_type":"{encoded[0]}"{line}}}'
         self.instance.write(header, encoded[1])

@@ -64,7 +64,8 @@ def reaches(handle, status):
 def test_an_id_runs_once_and_its_history_is_kept(client, start, effects):
     handle = start("plain", "hello", id="Order_17.a:b", labels={"shop": "north"})
     assert handle.created and handle.result(TIMEOUT) == "hello"
-    again = start("plain", "other", id=handle.id)
+    with pytest.warns(rekindle.InputMismatchWarning):
+        again = start("plain", "other", id=handle.id)
     assert not again.created and again.result(0) == "hello"
     assert effects() == ["hello"]
     info = client.session(handle.id).status()

@@ -234,6 +234,10 @@ def test_exact_models_and_huge_integers():
     assert through_exact(1 << 20_000) == through_plain(1 << 20_000) == 1 << 20_000
 
 
+def test_a_str_subclass_keeps_its_type():
+    assert type(through_exact(Text("a"))) is Text
+
+
 def refused_values():
     @dataclasses.dataclass
     class Local:
@@ -241,7 +245,7 @@ def refused_values():
 
     cycle = []
     cycle.append(cycle)
-    return [object(), Local(), Text("a"), lambda: 1, cycle, np.array([None]), np.ma.array([1]), iter(())]
+    return [object(), Local(), lambda: 1, cycle, np.array([None]), np.ma.array([1]), iter(())]
 
 
 @pytest.mark.parametrize("value", refused_values())

@@ -37,7 +37,7 @@ def test_a_thread_that_timed_out_keeps_its_number(solo):
         retried.set()
 
     async def role(ctx):
-        await ctx.step("slow", slow, timeout=0.2, retry=rekindle.Retry(attempts=100, initial=0.01))
+        await ctx.step("slow", slow, idempotent=True, timeout=0.2, retry=rekindle.Retry(attempts=100, initial=0.01))
 
-    run(solo(role))
+    run(solo(role, cancel_grace=0))
     assert reported.wait(120) and seen == [1]

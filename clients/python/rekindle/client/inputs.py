@@ -1,0 +1,21 @@
+"""Tells the caller of `start` that an existing session keeps its own input."""
+
+from __future__ import annotations
+
+import warnings
+
+from .. import codecs
+from ..errors import InputMismatchWarning, PayloadError
+from . import apps_pb2 as pb
+
+
+def warn_if_other(request: pb.AppStartRequest, session: pb.AppSession) -> None:
+    """JSON is compared by value, because another client may have written it."""
+    given, known = ((it.input.content_type, it.input.data) for it in (request, session))
+    try:
+        is_same = given == known or (given[0] == known[0] == codecs.JSON and codecs.decode(*given) == codecs.decode(*known))
+    except PayloadError:
+        is_same = False
+    if not is_same:
+        text = f"session `{request.id}` already exists with another input, which it keeps; use another id to run this one"
+        warnings.warn(text, InputMismatchWarning, stacklevel=3)

@@ -1,0 +1,84 @@
+"""The position of `ctx.uuid` or `ctx.random`, through a restore.
+
+A restored role runs the code before its loop again, which must draw the values that it drew the first time. Every other
+draw must continue from the checkpoint. The line that draws tells which of the two it is.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from .loops import Site, Stop
+
+_MAX_SITES = 64
+
+
+class Draws:
+    """Moves a generator, whose position `read` returns and `write` sets."""
+
+    def __init__(self, read: Callable[[], Any], write: Callable[[Any], None]) -> None:
+        self.read = read
+        self._write = write
+        self.positions: dict[Site, Any] = {}
+        """Where each line began to draw, in the last round in which it did."""
+        self._this_round: set[Site] = set()
+        self._stop: Stop | None = None
+        self._continuation: list[Any] = []
+        """Holds the position for new draws while the generator repeats old ones."""
+
+    def restore(self, saved: Any, positions: dict[Site, Any], stop: Stop | None, from_start: bool) -> None:
+        """With `from_start`, draws whose place is unknown are taken to precede the loop."""
+        self.positions, self._stop, self._continuation = positions, stop, [saved]
+        if not from_start:
+            self.catch_up()
+
+    def prepare(self, site: Site) -> None:
+        """Moves the generator for a draw from this line."""
+        if self._stop is None and site in self._this_round:
+            return
+        from . import loops
+
+        key, is_first = loops.portable(site), site not in self._this_round
+        self._this_round.add(site)
+        if self._stop is not None and (repeats := self._repeats(site, self._stop)) is not None:
+            if not repeats or key not in self.positions:
+                self.catch_up()
+            elif is_first:
+                self._continuation = self._continuation or [self.read()]
+                self._write(self.positions[key])
+        if is_first and (key in self.positions or len(self.positions) < _MAX_SITES):
+            self.positions[key] = self.read()
+
+    def prepare_held(self, site: Site) -> None:
+        """Like `prepare`, for a generator that the role keeps in a variable."""
+        if self._stop is not None and self._repeats(site, self._stop) is False:
+            self.catch_up()
+
+    def catch_up(self) -> None:
+        """Continues with new values."""
+        if self._continuation:
+            self._write(self._continuation.pop())
+
+    def settle(self) -> None:
+        """The role is back at its checkpoint, or beyond it."""
+        self.catch_up()
+        self._stop = None
+
+    def move_to(self, position: Any) -> None:
+        """Like `settle`, at a known position."""
+        self._continuation = [position]
+        self.settle()
+
+    def begin_round(self) -> None:
+        """Notes a call of `ctx.checkpoint`."""
+        self._this_round.clear()
+
+    @staticmethod
+    def _repeats(site: Site, stop: Stop) -> bool | None:
+        from .loops import Order, order
+
+        place = order(site, stop)
+        # After a checkpoint at the end of a round, the role may continue with the next round of an outer loop.
+        return None if place is None else place is not Order.AFTER and (place is not Order.OUTER or stop.is_head)

@@ -1,0 +1,304 @@
+"""Records what a step changes in the objects that it is given, and repeats that on replay, which skips the step.
+
+The objects are the arguments, the owner of a bound method and the variables of a closure. Containers, arrays and the
+app's own objects are followed. Connections and other objects of libraries are not, nor are global variables, which
+belong to the process and not to the role.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import os
+import sys
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from enum import Enum
+from functools import lru_cache, partial
+from itertools import chain
+from types import BuiltinMethodType, CellType, FunctionType, MethodType, SimpleNamespace
+from typing import Any, NamedTuple
+from zlib import crc32
+
+from .. import codecs
+from ..codecs import Body, Encoded, exact
+from ..codecs.plain import lineage
+from ..errors import PayloadError
+
+CONTENT_TYPE = "application/vnd.rekindle.changes"
+
+_SCALARS = frozenset({type(None), bool, int, float, str, bytes})
+_LIBRARIES = (os.path.dirname(os.__file__) + os.sep, os.path.dirname(os.path.dirname(__file__)) + os.sep)
+
+Path = tuple[int, ...]
+"""Leads from a step's function and arguments to an object, by positions in `_Kind.read`."""
+
+
+class Unrepeatable(Exception):
+    """A recorded change cannot be repeated."""
+
+
+class _Kind(NamedTuple):
+    read: Callable[[Any], list[Any]]
+    write: Callable[[Any, list[Any]], None] | None = None
+    """None for an object that only leads to others."""
+
+
+class _Change(NamedTuple):
+    path: Path
+    before: int
+    after: int
+    kept: int
+    """So many leading items are unchanged, so a list that grows is not recorded again by each step."""
+    items: list[Any] | None
+    """The items that follow, or None if they cannot be encoded."""
+    moved: dict[int, Path]
+    """Those of them that are objects which the role had before."""
+
+
+class Watch:
+    """The contents of a step's objects at the start of an attempt."""
+
+    def __init__(self, roots: tuple[Any, ...], process_state: set[int]) -> None:
+        self._paths: dict[int, Path] = {}
+        self._objects: list[tuple[Any, _Kind, list[Any]]] = []
+        pending: list[tuple[Any, Path]] = [(roots, ())]
+        while pending:
+            value, path = pending.pop()
+            kind = _kind(value.__class__)
+            if kind is None or id(value) in self._paths or id(value) in process_state:
+                continue
+            items = kind.read(value)
+            if kind is _OBJECT and _holds_resource(items):
+                continue
+            self._paths[id(value)] = path
+            self._objects.append((value, kind, items))
+            if not _SCALARS.issuperset(map(type, items)):
+                pending += [(item, (*path, at)) for at, item in enumerate(items) if type(item) not in _SCALARS]
+
+    def changes(self, is_shared: bool) -> list[_Change]:
+        """With `is_shared`, other tasks of the role ran meanwhile, and it is they who assign to its variables."""
+        changes = []
+        for value, kind, before in self._objects:
+            if kind.write is None or (is_shared and kind is _CELL):
+                continue
+            after = kind.read(value)
+            kept = _common_prefix(before, after)
+            if kept == len(before) == len(after) or (kind is _OBJECT and _holds_resource(after)):
+                continue
+            added = [value.copy()] if kind is _ARRAY else after[kept:]
+            moved = {at: self._paths[id(item)] for at, item in enumerate(added) if id(item) in self._paths}
+            items = [None if at in moved else item for at, item in enumerate(added)]
+            digests = _outline(before), _digest(after)
+            changes.append(_Change(self._paths[id(value)], *digests, kept, items if _encodes(items) else None, moved))
+        return changes
+
+
+def may_change(function: Callable[..., Any], arguments: Iterable[Any]) -> bool:
+    """Whether a step has anything to watch."""
+    is_plain = type(function) is FunctionType and function.__closure__ is None
+    return not (is_plain and _SCALARS.issuperset(map(type, arguments)))
+
+
+def process_state(role: Callable[..., Any] | None, step: Callable[..., Any], loaded: Any) -> set[int]:
+    """The ids of the objects that outlive a role: global variables, those around its function, and `ctx.loaded`."""
+    ids, functions = {id(loaded), *map(id, getattr(step, "__globals__", {}).values())}, [role]
+    seen: set[int] = set()
+    while functions:
+        if isinstance(function := functions.pop(), FunctionType) and id(function) not in seen:
+            seen.add(id(function))
+            ids.update(map(id, function.__globals__.values()))
+            for cell in function.__closure__ or ():
+                ids.update(map(id, (cell, *_CELL.read(cell))))
+                functions += _CELL.read(cell)
+    return ids
+
+
+def wrap(outcome: Encoded, changes: list[_Change], is_shared: bool) -> Encoded:
+    """Adds the changes to the payload of an outcome."""
+
+    def encode(changes: Iterable[_Change]) -> Encoded:
+        record = (*codecs.join(outcome), [tuple(change) for change in changes], is_shared)
+        content_type, parts = exact.encode(record, set_order=True)
+        return CONTENT_TYPE, [content_type.encode() + b"\n", *parts]
+
+    try:
+        # A larger outcome needs a blob store, which a step with a small result must not come to depend on.
+        return codecs.check_size(encode(changes), "it", codecs.LOGGED_BYTES)
+    except PayloadError:
+        return encode(change._replace(items=None) for change in changes)
+
+
+def unwrap(body: Body) -> tuple[str, bytes, list[_Change], bool]:
+    """The inverse of `wrap`."""
+    content_type, _, record = body.partition(b"\n")
+    inner_type, inner, changes, is_shared = exact.decode(content_type.decode(), record)
+    return inner_type, inner, [_Change(*change) for change in changes], is_shared
+
+
+def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repeated: dict[int, int]) -> None:
+    """Makes the recorded changes.
+
+    Args:
+        is_shared: The role's other tasks may have made them. The replay has then made them already.
+        repeated: The outline in which earlier calls left each object. Concurrent steps may change the same one.
+
+    Raises:
+        Unrepeatable: An object is neither as the step found it nor as it left it, or a new item was not recorded.
+    """
+    finder, writes = _Finder(roots), []
+    for change in changes:
+        try:
+            value = finder.find(change.path)
+            kind, items = finder.read(value)
+            if _digest(items) == change.after:
+                continue
+            if kind.write is None or _outline(items) not in (change.before, repeated.get(id(value))):
+                raise LookupError
+            if change.items is None:
+                raise Unrepeatable(f"what it put into a `{type(value).__name__}` is too large or cannot be encoded")
+            added = [finder.find(change.moved[at]) if at in change.moved else it for at, it in enumerate(change.items)]
+        except LookupError:
+            if is_shared:
+                continue
+            raise Unrepeatable("that object is not as it was when the step ran") from None
+        writes.append((value, kind.read, kind.write, items[: change.kept] + added))
+    for value, read, write, items in writes:
+        write(value, items)
+        repeated[id(value)] = _outline(read(value))
+
+
+class _Finder:
+    """Follows paths, and reads each object once."""
+
+    def __init__(self, roots: tuple[Any, ...]) -> None:
+        self._roots = roots
+        self._contents: dict[int, tuple[_Kind, list[Any]]] = {}
+
+    def find(self, path: Path) -> Any:
+        value = self._roots
+        for at in path:
+            value = self.read(value)[1][at]
+        return value
+
+    def read(self, value: Any) -> tuple[_Kind, list[Any]]:
+        if id(value) not in self._contents:
+            if (kind := _kind(value.__class__)) is None:
+                raise LookupError
+            self._contents[id(value)] = kind, kind.read(value)
+        return self._contents[id(value)]
+
+
+def _common_prefix(before: list[Any], after: list[Any]) -> int:
+    for at, (old, new) in enumerate(zip(before, after)):
+        if old is not new and not (type(old) is type(new) and type(old) in _SCALARS and old == new):
+            return at
+    return min(len(before), len(after))
+
+
+def _outline(items: list[Any]) -> int:
+    """Covers only the types of nested objects, whose earlier contents are gone when a change is found."""
+    return _digest([item if type(item) in _SCALARS else type(item).__name__ for item in items])
+
+
+def _digest(items: list[Any]) -> int:
+    try:
+        return crc32(codecs.join(exact.encode(items))[1])
+    except PayloadError:
+        return _outline(items)
+
+
+def _encodes(value: Any) -> bool:
+    try:
+        exact.encode(value)
+    except PayloadError:
+        return False
+    return True
+
+
+def _holds_resource(items: list[Any]) -> bool:
+    """An object with a connection or a lock is a client, whose bookkeeping is not the role's state."""
+    return any(type(it) not in _SCALARS and _kind(it.__class__) is None and not _encodes(it) for it in items)
+
+
+def _pairs(items: list[Any]) -> Iterator[tuple[Any, Any]]:
+    return zip(items[::2], items[1::2])
+
+
+def _write_sequence(value: Any, items: list[Any]) -> None:
+    value.clear()
+    value.extend(items)
+
+
+def _write_set(value: set[Any], items: list[Any]) -> None:
+    value.difference_update(value.difference(items))
+    value.update(items)
+
+
+def _write_mapping(value: dict[Any, Any], items: list[Any]) -> None:
+    value.clear()
+    for key, item in _pairs(items):
+        value[key] = item
+
+
+def _read_object(value: Any) -> list[Any]:
+    names = [field.name for field in dataclasses.fields(value)] if dataclasses.is_dataclass(value) else []
+    attributes = {name: getattr(value, name) for name in names if hasattr(value, name)}
+    return list(chain.from_iterable((attributes | getattr(value, "__dict__", {})).items()))
+
+
+def _write_object(value: Any, items: list[Any]) -> None:
+    getattr(value, "__dict__", {}).clear()
+    for name, item in _pairs(items):
+        object.__setattr__(value, name, item)
+
+
+def _read_cell(cell: CellType) -> list[Any]:
+    try:
+        return [cell.cell_contents]
+    except ValueError:
+        return []
+
+
+def _write_cell(cell: CellType, items: list[Any]) -> None:
+    if items:
+        cell.cell_contents = items[0]
+    else:
+        del cell.cell_contents
+
+
+def _read_array(array: Any) -> list[Any]:
+    if not array.flags.writeable or array.dtype.hasobject or not array.nbytes:
+        return []
+    return [crc32(array.reshape(-1).view("uint8") if array.flags.c_contiguous else array.tobytes())]
+
+
+_OBJECT = _Kind(_read_object, _write_object)
+_CELL = _Kind(_read_cell, _write_cell)
+_ARRAY = _Kind(_read_array, lambda array, items: array.__setitem__(..., items[0]))
+_KINDS: list[tuple[tuple[type, ...], _Kind]] = [
+    ((list, deque), _Kind(list, _write_sequence)),
+    ((dict,), _Kind(lambda value: list(chain.from_iterable(value.items())), _write_mapping)),
+    ((set,), _Kind(list, _write_set)),
+    ((bytearray,), _Kind(lambda value: [bytes(value)], lambda value, items: _write_sequence(value, items[0]))),
+    ((tuple,), _Kind(list)),
+    ((CellType,), _CELL),
+    ((FunctionType,), _Kind(lambda value: [*(value.__closure__ or ()), *(value.__defaults__ or ())])),
+    ((MethodType, BuiltinMethodType), _Kind(lambda value: [value.__self__])),
+    ((partial,), _Kind(lambda value: [value.func, *value.args, *value.keywords.values()])),
+]
+
+
+@lru_cache(maxsize=1024)
+def _kind(cls: type) -> _Kind | None:
+    if issubclass(cls, type | Enum | BaseException):
+        return None
+    for bases, kind in _KINDS:
+        if issubclass(cls, bases):
+            return kind
+    names = lineage(cls)
+    if "numpy.ndarray" in names:
+        return None if "numpy.MaskedArray" in names else _ARRAY
+    file = getattr(sys.modules.get(cls.__module__), "__file__", None)
+    is_own = file is not None and not file.startswith(_LIBRARIES) and "-packages" + os.sep not in file
+    is_data = dataclasses.is_dataclass(cls) or "pydantic.BaseModel" in names or cls is SimpleNamespace
+    return _OBJECT if is_own or is_data else None

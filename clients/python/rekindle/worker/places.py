@@ -1,0 +1,61 @@
+"""Finds the lines of the app's code that led to a call of this package."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import sys
+from collections.abc import Callable, Iterator
+from functools import cache, partial
+from types import FrameType
+from typing import TYPE_CHECKING, Any
+from zlib import crc32
+
+from ..errors import printable
+
+if TYPE_CHECKING:
+    from .loops import Site
+
+_PACKAGE = os.path.dirname(os.path.dirname(__file__)) + os.sep
+_ASYNCIO = os.path.dirname(asyncio.__file__) + os.sep
+_EVENTS = _ASYNCIO + "events.py"
+
+
+def app_frames() -> Iterator[FrameType]:
+    """The frames of the running task or callback outside this package and asyncio, innermost first."""
+    frame: FrameType | None = sys._getframe(1)
+    while frame is not None and (file := frame.f_code.co_filename) != _EVENTS:
+        if not file.startswith((_PACKAGE, _ASYNCIO)):
+            yield frame
+        frame = frame.f_back
+
+
+def caller() -> str | None:
+    """The innermost line of the app, such as `app.py:12`. None if a call of the context is a task of its own."""
+    frame = next(app_frames(), None)
+    return None if frame is None else name(frame.f_code.co_filename, frame.f_lineno)
+
+
+def definition(function: Callable[..., Any]) -> str | None:
+    """The first line of a function that is written in Python."""
+    code = getattr(function.func if isinstance(function, partial) else function, "__code__", None)
+    return None if code is None else name(code.co_filename, code.co_firstlineno)
+
+
+def name(file: str, line: int) -> str:
+    """Leaves out the directory, which differs between hosts."""
+    return printable(f"{os.path.basename(file)}:{line}")
+
+
+def site() -> Site:
+    """The app's frames that led to the running call."""
+    frames = (frame for frame in app_frames() if frame.f_globals.get("__name__") != "random")
+    return tuple((frame.f_code.co_filename, frame.f_code.co_name, frame.f_lineno) for frame in frames)[::-1]
+
+
+@cache
+def version(file: str) -> int:
+    """Changes with the file, whose lines may then have moved."""
+    import linecache
+
+    return crc32("".join(linecache.getlines(file)).encode(errors="backslashreplace"))

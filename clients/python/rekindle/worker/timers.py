@@ -1,0 +1,62 @@
+"""Makes a replay wait for a timer of asyncio that cancelled a call of the context, as in `asyncio.wait_for`.
+
+A replay answers at once, so the call would beat the timer. The cancellation therefore adds a step that does nothing to
+the journal. The agent withholds the later answers until the replay requests that step, which it does when the same
+timer has fired again. If the replay goes another way, the agent stops it with the step's name, which holds the line.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from . import introspection, places
+from .scope import current_instance
+from .steps import Step
+
+if TYPE_CHECKING:
+    from .instance import Instance
+
+
+def track(loop: asyncio.AbstractEventLoop) -> None:
+    """Makes the timers that roles set on `loop` tell their instance when they fire."""
+    if "call_at" in vars(loop):
+        return
+    original = loop.call_at
+
+    def call_at(
+        when: float, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None
+    ) -> asyncio.TimerHandle:
+        instance = current_instance.get() if context is None else context.get(current_instance)
+        if instance is None:
+            return original(when, callback, *args, context=context)
+        return original(when, _fire, instance, places.caller(), callback, args, context=context)
+
+    vars(loop)["call_at"] = call_at
+
+
+def _fire(instance: Instance, place: str | None, callback: Callable[..., Any], args: tuple[Any, ...]) -> None:
+    # While the role is still reacting to an answer, a cancellation is the answer's doing.
+    if instance.has_requests() and not introspection.is_woken(instance.loop, instance):
+        instance.expect_races()
+        instance.woken_by_timer = place or "a task of the role"
+    callback(*args)
+
+
+def record_cancellation(instance: Instance, place: str) -> None:
+    """Warns, and adds the step."""
+    instance.warn_once(
+        f"{place}: a timer of asyncio cancelled a call of `ctx`, so each replay has to wait for that timer again; "
+        "use `ctx.sleep`, or the `timeout=` of `ctx.receive`, `ctx.step` or `ctx.call`"
+    )
+    name = f"asyncio timer at {place} cancels a ctx call"
+    step = Step(instance, instance.progress.key("asyncio-timer"), name, _nothing, ())
+    step.idempotent = True
+    step.begin_attempt()
+    step.abandon()
+
+
+async def _nothing() -> None:
+    pass

@@ -1,0 +1,178 @@
+"""A replay or a restore must compute what the first run did. `crash="everywhere"` compares the results."""
+
+import asyncio
+import dataclasses
+import json
+import random
+from pathlib import Path
+
+import numpy as np
+import pytest
+
+import rekindle
+from rekindle import codecs, durations
+from rekindle.codecs import exact
+from rekindle.testing import run
+
+
+def test_a_checkpoint_without_state_is_not_a_first_start(solo):
+    charges = []
+
+    async def role(ctx):
+        if ctx.restored is None:
+            await ctx.step("charge", charges.append, 1, unknown=int)
+        await ctx.checkpoint()
+        await ctx.sleep(1)
+
+    run(solo(role), crash="everywhere")
+    assert charges == [1]
+
+
+async def checkpoint_at_the_end(ctx):
+    order, rng = ctx.uuid(), ctx.random
+    done, seen = ctx.restored or (0, [])
+    while done < 5:
+        seen += [str(ctx.uuid()), rng.random()]
+        if done in (1, 4):
+            seen.append(await ctx.step("key", rekindle.idempotency_key, idempotent=True))
+        done += 1
+        await ctx.checkpoint((done, seen))
+    return str(order), seen
+
+
+async def draws_before_the_loop(ctx):
+    order, salt = ctx.uuid(), ctx.random.random()
+    first, seen = ctx.restored or (await ctx.step("first", int, idempotent=True), [])
+    for done in range(first, 3):
+        ticket = ctx.uuid()
+        await ctx.checkpoint((done, seen))
+        seen += [str(ticket), str(ctx.uuid()), await ctx.step("key", rekindle.idempotency_key, idempotent=True)]
+    return str(order), salt, seen
+
+
+async def two_checkpoints_in_a_round(ctx):
+    done, seen = ctx.restored or (0, [])
+    while done < 3:
+        await ctx.checkpoint((done, seen))
+        seen.append(await ctx.step("key", rekindle.idempotency_key, idempotent=True))
+        done += 1
+        await ctx.checkpoint((done, seen))
+    return seen
+
+
+async def pops_from_a_set(ctx):
+    todo, seen = ctx.restored or ({f"page-{n}" for n in range(20)}, [])
+    while len(todo) > 14:
+        await ctx.checkpoint((todo, seen))
+        seen.append(todo.pop())
+        await ctx.sleep(1)
+    return seen + list(todo)
+
+
+@dataclasses.dataclass
+class Chat:
+    lines: list
+    turns: int = 0
+
+
+def answer(chat, scores):
+    chat.lines.append({"text": "answer"})
+    chat.turns += 1
+    scores += 1
+
+
+async def step_changes_its_arguments(ctx):
+    lines, scores = ["question"], np.zeros(2)
+    chat = Chat(lines)
+    await ctx.step("answer", answer, chat, scores=scores, idempotent=True)
+    await ctx.step("bound", lines.append, "bound", idempotent=True)
+    await ctx.step("closure", lambda: lines[1].update(seen=True), idempotent=True)
+    await ctx.sleep(1)
+    return lines, chat.turns, scores.tolist()
+
+
+async def timer_cancels_a_sleep(ctx):
+    with pytest.raises(asyncio.TimeoutError):
+        await asyncio.wait_for(ctx.sleep("1h"), 0.001)
+
+
+@pytest.mark.parametrize(
+    "role",
+    [
+        checkpoint_at_the_end,
+        draws_before_the_loop,
+        two_checkpoints_in_a_round,
+        pops_from_a_set,
+        step_changes_its_arguments,
+    ],
+)
+def test_every_crash_gives_the_same_result(solo, role):
+    assert run(solo(role), crash="everywhere")
+
+
+def test_the_journal_has_the_timer_that_cancelled_a_call(solo):
+    events = rekindle.testing.simulate(solo(timer_cancels_a_sleep)).events["a"]
+    assert any("asyncio timer at test_replay_identity.py:" in event for event in events)
+
+
+def test_a_change_that_cannot_be_repeated_stops_the_replay(solo):
+    async def role(ctx):
+        items = []
+        await ctx.step("fill", items.append, object(), idempotent=True)
+        await ctx.sleep(1)
+        return len(items)
+
+    assert run(solo(role)) == 1
+    with pytest.raises(Exception, match=r"test_replay_identity.py:\d+: step `fill` changed an object"):
+        run(solo(role), crash="everywhere")
+
+
+def copy(value, **options):
+    return exact.decode(*codecs.join(exact.encode(value, **options)))
+
+
+@pytest.mark.parametrize("seed", range(30))
+def test_a_restored_set_keeps_its_order_through_further_changes(seed):
+    def change(value, rng):
+        return [value.pop() if value and rng.random() < 0.4 else value.add(rng.randrange(999)) for _ in range(seed * 9)]
+
+    original = set()
+    change(original, random.Random(seed))
+    restored, frozen = copy((original, frozenset(original)), set_order=True)
+    assert list(frozen) == list(frozenset(original))
+    assert change(restored, random.Random(0)) == change(original, random.Random(0))
+    assert list(restored) == list(original)
+
+
+@pytest.mark.parametrize("value", ["text", 7, 0.5, b"data", (1, 2), [1], {"a": 1}, {1}])
+def test_subclasses_of_builtin_types_keep_their_type(value, monkeypatch):
+    cls = type("Tagged", (type(value),), {"__module__": __name__})
+    monkeypatch.setitem(globals(), "Tagged", cls)
+    original = cls(value)
+    original.tag = "x"
+    restored = copy(original)
+    assert (type(restored), restored, restored.tag) == (cls, value, "x")
+
+
+def test_numpy_times_keep_their_meaning_in_messages():
+    moment, span = np.datetime64("2026-01-02T03:04:05.123456789"), np.timedelta64(1500000000, "ns")
+    encoded = codecs.join(codecs.encode([moment, span]))
+    assert codecs.decode(*encoded) == ["2026-01-02T03:04:05.123456789", 1.5]
+    assert codecs.decode(*encoded, tuple[np.datetime64, np.timedelta64]) == (moment, span)
+
+
+def test_bfloat16_arrays_keep_their_dtype():
+    import ml_dtypes
+
+    array = np.array([1.5, -2], ml_dtypes.bfloat16)
+    for restored in (copy(array), codecs.decode(*codecs.join(codecs.encode(array)))):
+        assert restored.dtype == array.dtype and restored.tolist() == [1.5, -2]
+    assert copy(np.zeros(2, [("weight", ml_dtypes.bfloat16)])).dtype["weight"] == array.dtype
+
+
+def test_durations_match_the_shared_vectors():
+    vectors = json.loads((Path(__file__).parents[3] / "conformance" / "durations.json").read_text())
+    assert {text: durations.milliseconds(text, "it") for text in vectors["valid"]} == vectors["valid"]
+    for text in vectors["invalid"]:
+        with pytest.raises(ValueError, match="not a duration"):
+            durations.seconds(text)
