@@ -164,7 +164,7 @@ function actions({ id, status, finished_ms }, perform) {
 
 /** @param {Session} session */
 function recoveries({ recoveries, started_ms }) {
-  if (recoveries.length === 0) return note("Nothing has failed.");
+  if (recoveries.length === 0) return note("No role has been restarted.");
   const fates = (/** @type {string[]} */ roles, /** @type {string} */ kind, /** @type {string} */ text) =>
     foldNames(roles).map((name) => html("li", { class: kind }, html("b", {}, name), html("span", {}, text)));
   const cards = recoveries.map(({ time_ms, cause, restarted, unaffected }, at) => {
