@@ -13,8 +13,7 @@ jobs:
   build:
     strategy:
       matrix:
-        # The oldest runners, because the packages need the glibc on which they were built.
-        runner: [ubuntu-22.04, ubuntu-22.04-arm]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 90
     steps:
@@ -24,7 +23,21 @@ jobs:
       - name: The tag matches the version
         if: github.ref_type == 'tag'
         run: grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - run: make dist
+      # The packages need the glibc and libstdc++ on which they were built, so the build runs in an older system than the runner's.
+      - name: Build on Ubuntu 22.04
+        run: |
+          rustup toolchain install
+          docker run --rm --volume "$PWD:/src" --workdir /src \
+            --volume "$HOME/.cargo:/root/.cargo" --volume "$HOME/.rustup:/root/.rustup" ubuntu:22.04 bash -ec '
+              tools/scripts/install-packages.sh build-essential ca-certificates git python3-venv
+              git config --global --add safe.directory /src
+              PATH=/root/.cargo/bin:$PATH make dist PACKAGES="wheel tarball deb"'
+          sudo chown -R "$(id -u):$(id -g)" . "$HOME/.cargo" "$HOME/.rustup"
+      - name: The binary needs at most glibc 2.35
+        run: |
+          newest=$(objdump -T target/release/rekindle | grep -o 'GLIBC_2\.[0-9]*' | sort -V | tail -1)
+          test "${newest#GLIBC_2.}" -le 35
+      - run: tools/packaging/dist.sh target/release/rekindle target/dist image
       - run: tools/packaging/check.sh target/dist wheel tarball deb image
       - uses: actions/upload-artifact@v4
         with:
