@@ -68,6 +68,21 @@ async def producer(ctx):
         await ctx.send("peer", "item")
 
 @app.role()
+async def forking(ctx):
+    await ctx.output("once")
+    if not (child := os.fork()):
+        time.sleep(0.02)
+        logging.info("in the child")
+        os._exit(0)
+    os.waitpid(child, 0)
+
+@app.role()
+async def blocking(ctx):
+    os.dup2(os.open("stderr", os.O_WRONLY | os.O_CREAT), 2)
+    while not os.fstat(2).st_size:
+        time.sleep(0.05)
+
+@app.role()
 async def debugged(ctx):
     secret = 6 * 7
     breakpoint()
@@ -226,3 +241,16 @@ def test_breakpoint_uses_the_named_terminal_and_stdin_is_free(agent, tmp_path):
     agent.start("debugged")
     assert agent.expect("output")["body"] == b'""'
     assert "(Pdb) 42" in (tmp_path / "out").read_text()
+
+
+def test_a_forked_child_sends_no_frames(agent):
+    agent.start("forking")
+    agent.expect("output")
+    agent.expect("done")
+
+
+def test_a_blocked_event_loop_reports_its_stack(agent, tmp_path):
+    agent.start("blocking", instance=7)
+    agent.expect("done")
+    report = json.loads((tmp_path / "stderr").read_text().removeprefix("rekindle-stall "))
+    assert report["instance"] == 7 and "in blocking" in report["stack"]
