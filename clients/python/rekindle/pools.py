@@ -7,12 +7,11 @@ from collections.abc import AsyncIterable, Iterable
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
-from .codecs import Encoded
 from .errors import UsageError
 from .message import Message, member_index
 from .worker import batches
 from .worker.progress import NO_STATE
-from .worker.sources import Source, copy
+from .worker.sources import Source
 
 if TYPE_CHECKING:
     from .context import Context
@@ -33,10 +32,8 @@ class _Position:
     size: int = 0
     retired: set[str] = field(default_factory=set)
     """The members that have been told to stop, have ended or have crashed. The others are `active`."""
-    orphans: list[int] = field(default_factory=list)
-    """The items of crashed members. They come after the others, because they may crash the next member too."""
-    crashes: dict[int, str] = field(default_factory=dict)
-    """The last member that crashed with each item, until another one has finished it."""
+    dead_letters: dict[int, str] = field(default_factory=dict)
+    """The member that crashed with each of these items."""
     has_whole_digest: bool = False
 
     def retire(self, member: str) -> bool:
@@ -85,60 +82,33 @@ async def dispatch(
         position.start_at_head(family, size, pool["asks_first"])
     # A restored role would repeat the calls of the source or of another task, so those end the checkpoints.
     own_calls, source = progress.calls, Source(items)
-    # The agent leaves this out for older sessions, whose journals have the sends in another order.
-    reassigns: bool = instance.start["families"][family].get("may_crash", False)
-    unfinished: dict[int, Encoded] = {}
     if position.taken:
-        wanted = {*position.holding.values(), *position.orphans} if reassigns else ()
-        unfinished = await source.skip(position.taken, digest, not position.has_whole_digest, wanted)
+        await source.skip(position.taken, digest, not position.has_whole_digest)
         # The role that saved the checkpoint had come this far.
         source.read_ahead()
     replies: list[Message[Any]] = []
+    answered: set[int] = set()
 
     async def feed_free_members() -> None:
         nonlocal own_calls
         while position.free:
-            number, item = position.taken, await source.take()
-            if item is not None:
-                position.taken += 1
-            elif position.orphans:
-                number = position.orphans.pop(0)
-                item = unfinished[number]
-            elif reassigns and position.holding:
-                # A member that has been told to stop could not take over from one that crashes.
-                return
-            member = position.free.popleft()
+            member = position.free[0]
+            item = None if member in progress.crashed else await source.take()
+            position.free.popleft()
             own_calls += 1
             if item is None:
                 await ctx.send(member, pool["stop"])
                 position.retire(member)
                 continue
-            if reassigns:
-                unfinished[number] = copy(item)
             await ctx._send_encoded(member, pool["item"], item)
-            position.holding[member] = number
-
-    def release(member: str) -> None:
-        if (number := position.holding.pop(member, None)) is not None:
-            unfinished.pop(number, None)
-            position.crashes.pop(number, None)
+            position.holding[member] = position.taken
+            position.taken += 1
 
     def note_crash(member: str) -> None:
-        # A member that was down before it got the item says nothing about that item.
-        was_down = member in progress.crashed
         progress.crashed.add(member)
-        number = position.holding.get(member)
-        if number is None or any(reply.item == number for reply in replies):
-            return
-        if not reassigns:
-            instance.log("error", f"item {number} of `ctx.dispatch` is lost, because `{member}` has crashed")
-            return
-        del position.holding[member]
-        if was_down or number not in position.crashes:
-            position.orphans.append(number)
-        if not was_down:
-            position.crashes[number] = member
-            instance.log("warning", f"`{member}` crashed with item {number} of `ctx.dispatch`")
+        if (number := position.holding.pop(member, None)) is not None and number not in answered:
+            position.dead_letters[number] = member
+            instance.log("error", f"item {number} of `ctx.dispatch` is a dead letter, because `{member}` has crashed")
 
     await feed_free_members()
     while position.active:
@@ -151,10 +121,9 @@ async def dispatch(
             if header.get("content_type") and sender in position.holding:
                 replies.append(Message(sender, header["label"], header["content_type"], body, type))
                 replies[-1].item = position.holding[sender]
+                answered.add(position.holding[sender])
             if header["label"] == "crash":
                 note_crash(sender)
-            if reassigns and (header.get("ready") or header.get("ended")):
-                release(sender)
             if not header.get("ended"):
                 if header.get("ready"):
                     position.free.append(sender)
@@ -167,7 +136,7 @@ async def dispatch(
             await feed_free_members()
         if may_save and progress.calls == own_calls and position.active and not replies:
             counts = (position.active, position.taken, position.holding, size, position.retired)
-            losses = (position.orphans, position.crashes, True)
+            losses = (position.dead_letters, True)
             progress.dispatching = (source.digest, list(position.free), position.label, *counts, *losses)
             try:
                 await ctx.checkpoint(NO_STATE if state is ... else state)
@@ -176,9 +145,8 @@ async def dispatch(
         await feed_free_members()
     if await source.take() is not None:
         raise UsageError(f"every member of `{family}` has ended after {position.taken} items, and more remain")
-    for number in sorted({*position.orphans, *position.crashes}):
-        instance.log("error", f"item {number} of `ctx.dispatch` is a dead letter: each member that got it has crashed")
-        replies.append(Message(position.crashes.get(number, family), "crash", "", b""))
+    for number, member in position.dead_letters.items():
+        replies.append(Message(member, "crash", "", b""))
         replies[-1].item = number
     return sorted(replies, key=lambda reply: reply.item or 0)
 

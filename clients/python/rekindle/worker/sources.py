@@ -34,24 +34,21 @@ class Source:
         # in memory.
         self.reads_ahead = not isinstance(items, AsyncIterable | Collection)
 
-    async def skip(self, count: int, digest: int, is_sampled: bool, wanted: Collection[int]) -> dict[int, Encoded]:
-        """Passes over the items that were sent before a checkpoint. Returns the `wanted` ones by their numbers.
+    async def skip(self, count: int, digest: int, is_sampled: bool) -> None:
+        """Passes over the items that were sent before a checkpoint.
 
         Raises:
             UsageError: They do not have this digest.
         """
         self._sampled_digest = 0 if is_sampled else None
-        kept: dict[int, Encoded] = {}
-        for number in range(count):
-            if (item := await self.take()) is not None and number in wanted:
-                kept[number] = copy(item)
+        for _ in range(count):
+            await self.take()
         found, self._sampled_digest = self._sampled_digest if is_sampled else self.digest, None
         if found != digest:
             raise UsageError(
                 f"`items` must yield the same items on replay, but they differ from the {count} that `ctx.dispatch` "
                 "sent before its checkpoint; fix their order, for example by sorting them, or produce them in a step"
             )
-        return kept
 
     def read_ahead(self) -> None:
         """Prepares the next item. An exception is kept until that item is taken."""
@@ -74,11 +71,6 @@ class Source:
             if self._sampled_digest is not None:
                 self._sampled_digest = crc32(_sample(part), self._sampled_digest ^ len(part))
         return item
-
-
-def copy(item: Encoded) -> Encoded:
-    """Separates an item from the memory of its value, which the source may reuse."""
-    return item[0], (b"".join(item[1]),)
 
 
 def _sample(part: Part) -> Part:

@@ -6,7 +6,6 @@ import pytest
 
 import rekindle
 from rekindle import testing
-from rekindle.worker.instance import Instance
 
 JOBS = Path(__file__).resolve().parent / "jobs"
 
@@ -15,35 +14,41 @@ def app_of(protocol):
     return rekindle.App("test", protocol=JOBS / "jobs.scr", global_protocol=protocol)
 
 
-@pytest.fixture(autouse=True)
-def current_session(monkeypatch):
-    """The members of every pool here may crash, whichever agent runs it."""
-    original = Instance.__init__
-
-    def start(self, host, id, header, *rest):
-        for family in header.get("families", {}).values():
-            family["may_crash"] = True
-        original(self, host, id, header, *rest)
-
-    monkeypatch.setattr(Instance, "__init__", start)
-
-
-def test_dispatch_gives_the_item_of_a_crashed_member_to_another():
+def test_dispatch_returns_the_item_of_a_crashed_member_as_a_dead_letter():
     app = app_of("Mortal")
 
     @app.role("reader")
     async def reader(ctx):
-        return [reply.payload for reply in await ctx.dispatch("worker", range(2))]
+        return [[reply.item, reply.label, reply.sender] for reply in await ctx.dispatch("worker", range(2))]
 
     @app.role("worker", count=2)
     async def worker(ctx):
         while (message := await ctx.receive("reader")).label != "stop":
-            await ctx.sleep(ctx.index)
             if ctx.index == 2:
                 raise ValueError("broken")
             await ctx.send("reader", "ready", message.payload)
 
-    assert testing.run(app) == [0, 1]
+    assert testing.run(app) == [[0, "ready", "worker[1]"], [1, "crash", "worker[2]"]]
+
+
+def test_a_later_dispatch_gives_no_item_to_a_crashed_member():
+    app = app_of("MortalTwice")
+
+    @app.role("reader")
+    async def reader(ctx):
+        first = await ctx.dispatch("worker", range(2), label="item")
+        second = await ctx.dispatch("worker", range(2, 6), label="again")
+        return [reply.payload for reply in first + second]
+
+    @app.role("worker", count=2)
+    async def worker(ctx):
+        for stop in ("stop", "end"):
+            while (message := await ctx.receive("reader")).label != stop:
+                if ctx.index == 1:
+                    raise ValueError("broken")
+                await ctx.send("reader", "ready", message.payload)
+
+    assert testing.run(app) == [None, 1, 2, 3, 4, 5]
 
 
 def test_dispatch_gives_no_further_item_to_a_crashed_member():
@@ -61,7 +66,6 @@ def test_dispatch_gives_no_further_item_to_a_crashed_member():
             await ctx.sleep(1)
             await ctx.send("reader", "ready", message.payload)
 
-    # The item crashes the other member too, after all other items, and becomes a dead letter.
     assert testing.run(app) == [0, None, *range(2, 10)]
 
 
