@@ -91,6 +91,38 @@ def test_a_revision_carries_its_compiled_code_and_dependencies(cluster, project)
     assert until(lambda: [(line.level, line.text) for line in handle.logs()]) == [("warning", "2 packages")]
 
 
+def test_a_revision_follows_the_tsconfig_and_carries_generated_packages(cluster, project):
+    source = """
+        import { App } from "rekindle";
+        import client from "@orm/client";
+        import models from "@generated/models";
+        class Row { constructor(values: object) { Object.assign(this, values); } }
+        class User extends Row { name!: string; }
+        export const values = [new User({ name: "Ada" }).name, client, models];
+        export const app = new App("generated").role("a", async () => values);
+    """
+    files = {
+        "package.json": {"dependencies": {"@orm/client": "1"}},
+        "tsconfig.json": {"extends": "./base.json"},
+        "base.json": {"compilerOptions": {"target": "es2020"}},
+        "node_modules/@orm/client/package.json": {},
+        "node_modules/@orm/client/index.js": "module.exports = require('.orm/client') + require('./.data/rows')",
+        "node_modules/@orm/client/.data/rows.js": "module.exports = ' rows'",
+        "node_modules/@orm/client/.env": "SECRET=1",
+        "node_modules/.orm/client/index.js": "module.exports = 'generated'",
+        "node_modules/.unused/index.js": "",
+        "node_modules/@generated/models/index.js": "module.exports = 'models'",
+        "app.ts": source,
+    }
+    write(project, files)
+    run(cluster, "node", APPS.parents[1] / "typescript/bin/prepare.js", "app.ts", "manifest.json", cwd=project)
+    carried, bundle = json.loads((project / "manifest.json").read_text())["files"], project.with_name("bundle")
+    assert not [path for path in carried if path.endswith(".env") or ".unused" in path]
+    write(bundle, {path: (project / source).read_text() for path, source in carried.items()})
+    printed = run(cluster, "node", "-p", "require('./.rekindle/app.ts/app.js').values.join()", cwd=bundle).stdout
+    assert printed == "Ada,generated rows,models\n"
+
+
 def test_a_forgotten_rejection_restarts_only_its_role(cluster, project):
     source = """
         const { App } = require("rekindle");

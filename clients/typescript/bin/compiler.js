@@ -6,7 +6,16 @@ const path = require("node:path");
 const { findUpwards } = require("./packages.js");
 
 /** The options of the user's tsconfig.json that change what a program does. */
-const INHERITED = /^(experimentalDecorators|emitDecoratorMetadata|useDefineForClassFields|jsx.*)$/;
+const INHERITED = new Set([
+  ...["experimentalDecorators", "emitDecoratorMetadata", "useDefineForClassFields", "esModuleInterop"],
+  ...["importsNotUsedAsValues", "preserveValueImports", "verbatimModuleSyntax", "preserveConstEnums"],
+  ...["strict", "strictNullChecks", "alwaysStrict"],
+  ...["jsx", "jsxFactory", "jsxFragmentFactory", "jsxImportSource"],
+]);
+/** The compiler's codes for a file that is missing or unreadable. */
+const UNREADABLE = [5012, 5083, 6053];
+/** The compiler's code for an option whose value it does not know. */
+const UNKNOWN_VALUE = 6046;
 
 /**
  * The project's compiler, or else the one behind `tsc`.
@@ -30,6 +39,32 @@ function loadCompiler() {
 }
 
 /**
+ * The options with which the program behaves as the project's own build does. The output is always ES2022, which every
+ * supported Node runs, so the semantics of class fields that the project's `target` implies are made explicit.
+ * @param {typeof import("typescript")} ts
+ * @returns {import("typescript").CompilerOptions}
+ */
+function projectOptions(ts) {
+  const config = findUpwards(process.cwd(), "tsconfig.json");
+  const host = { ...ts.sys, onUnRecoverableConfigFileDiagnostic: () => undefined };
+  const parsed = config === undefined ? undefined : ts.getParsedCommandLineOfConfigFile(config, {}, host);
+  if (parsed === undefined) return {};
+  const { options } = parsed;
+  const errors = parsed.errors.map(({ code, messageText }) => ({
+    code,
+    text: ts.flattenDiagnosticMessageText(messageText, " "),
+  }));
+  const inherited = Object.fromEntries(Object.entries(options).filter(([name]) => INHERITED.has(name)));
+  const unreadable = errors.find(({ code }) => UNREADABLE.includes(code));
+  if (unreadable !== undefined) console.error(`warning: ${config} applies only in part: ${unreadable.text}`);
+  const isTooNew = errors.some(({ code, text }) => code === UNKNOWN_VALUE && /'--(target|module)'/.test(text));
+  const isNodeModule = (options.module ?? 0) >= ts.ModuleKind.Node16 && (options.module ?? 0) <= ts.ModuleKind.NodeNext;
+  const defaultIsModern = isNodeModule || isTooNew || unreadable !== undefined || parseInt(ts.version) >= 6;
+  const isModern = options.target === undefined ? defaultIsModern : options.target >= ts.ScriptTarget.ES2022;
+  return { useDefineForClassFields: isModern, ...inherited };
+}
+
+/**
  * Compiles files and those that they import. Throws if one has a syntax error.
  * @param {string[]} roots
  * @param {import("typescript").CompilerOptions} options
@@ -38,16 +73,13 @@ function loadCompiler() {
  */
 function compile(roots, options, inherit = false) {
   const ts = loadCompiler();
-  const config = inherit ? findUpwards(process.cwd(), "tsconfig.json") : undefined;
-  const host = { ...ts.sys, onUnRecoverableConfigFileDiagnostic: () => undefined };
-  const configured = config === undefined ? undefined : ts.getParsedCommandLineOfConfigFile(config, {}, host)?.options;
   const program = ts.createProgram(roots, {
-    ...Object.fromEntries(Object.entries(configured ?? {}).filter(([name]) => INHERITED.test(name))),
+    esModuleInterop: true,
+    ...(inherit ? projectOptions(ts) : {}),
     target: ts.ScriptTarget.ES2022,
     module: ts.ModuleKind.Node16,
     moduleResolution: ts.ModuleResolutionKind.Node16,
     allowJs: true,
-    esModuleInterop: true,
     resolveJsonModule: true,
     rewriteRelativeImportExtensions: true,
     noLib: true,

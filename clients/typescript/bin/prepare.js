@@ -73,7 +73,8 @@ function prepare(file, out) {
     path.relative(".", source),
     source,
   ]);
-  const files = Object.fromEntries([...built, ...dependencyFiles(process.cwd())]);
+  const code = [file, ...outputs.map((output) => output.file)];
+  const files = Object.fromEntries([...built, ...dependencyFiles(process.cwd(), code)]);
   fs.writeFileSync(out, JSON.stringify({ ...JSON.parse(manifest), files }));
 }
 
