@@ -45,6 +45,9 @@ async function history() {
   assert.deepEqual(await handle.result(), ["a", "b"]);
   assert.deepEqual(await all(handle.outputs("main", { after: 1, follow: false })), ["b"]);
   assert.deepEqual([handle.created, (await start("steps", null, options)).handle.created], [true, false]);
+  const again = (/** @type {unknown} */ input) => client.start("scenarios-typescript", input, options);
+  const { input } = await handle.status();
+  assert.deepEqual([(await again(input)).inputDiffers, (await again("other")).inputDiffers], [false, true]);
   const { status, steps, labels, finished } = await client.session(options.id).status();
   assert.deepEqual([status, steps.map(({ name }) => name), labels], ["completed", ["effect", "effect"], options.labels]);
   assert.ok(finished instanceof Date);

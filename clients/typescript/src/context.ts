@@ -16,6 +16,8 @@ export interface Message<T = unknown> {
   readonly label: string;
   /** `undefined` if the message has none. */
   readonly payload: T;
+  /** In a reply of `dispatch`, the position of its item, from 0. */
+  readonly item?: number;
 }
 
 /** The payload of an `on failure` branch. */
@@ -97,11 +99,18 @@ export type Compensate<T> = (result: T, attempt: Attempt) => unknown;
 export interface StepOptions<T> {
   /** A policy, or a number of attempts. Default: one attempt. */
   retry?: Retry | number;
-  /** Fails an attempt with `StepTimeout` and aborts its signal. A later result is ignored. */
+  /**
+   * Fails an attempt with `StepTimeout` and aborts its signal. A retry first waits for the function to end, and takes its
+   * result if it succeeds. If it keeps running, only an `idempotent` step without a compensation is retried. A success
+   * after the step has failed is logged and compensated.
+   */
   timeout?: Duration;
   /** If a crash interrupts the step, run it again. */
   idempotent?: boolean;
-  /** If a crash interrupts the step, call this and use its result. */
+  /**
+   * If a crash or a timeout interrupts the step, call this and use its result. It throws `NotExecuted` if the effect did
+   * not happen, and the step then runs. After any other error the outcome stays unknown, and a retry calls it again.
+   */
   unknown?: StepFunction<T>;
   /** Runs if the session is cancelled, times out or fails. A role with checkpoints needs `app.compensation`. */
   compensate?: Compensate<T>;
@@ -132,7 +141,7 @@ export interface Context {
   readonly recovery: Restart | undefined;
   /** Which copy of a role with `replicas` this is, from 0. For diagnostics only: copies must behave alike. */
   readonly replica: number | undefined;
-  /** The state of the checkpoint from which the role resumes, or `undefined`. */
+  /** The state of the checkpoint from which the role resumes, or `undefined`. `true` if it has no state. */
   readonly restored: unknown;
 
   /** The number of members of a family, by default of the role's own. After a resize the roles restart with it. */
@@ -162,6 +171,9 @@ export interface Context {
 
   /**
    * Sends each item to whichever member of a pool is free, then tells all members to stop.
+   *
+   * The item of a member that takes a `crash` branch is handed out once more. If that fails too, or no member is left, it
+   * becomes a dead letter: a reply with the label `crash` and no payload.
    *
    * @param family The pool. The protocol supplies the labels.
    * @param items Must yield the same items on replay. After a checkpoint, those already sent are skipped.
@@ -198,7 +210,7 @@ export interface Context {
    * Runs a side effect and records its result or error. A replay returns the record instead.
    *
    * @param key Names the step. It may be used repeatedly.
-   * @throws OutcomeUnknown if a crash interrupted the step, and neither `idempotent` nor `unknown` is given.
+   * @throws OutcomeUnknown if a crash interrupted the step, it is not `idempotent`, and no lookup answered.
    * @throws StepError in place of an error whose class the app's `errors` does not list.
    * @throws PayloadError if the result would not come back equal and of the same type.
    */

@@ -22,6 +22,11 @@ export class UsageError extends RekindleError {
   override readonly code: string = "USAGE";
 }
 
+/** A replay cannot repeat what the first run did. The session pauses. */
+export class ReplayDiffers extends RekindleError {
+  override readonly code: string = "REPLAY_DIFFERS";
+}
+
 /** A value cannot be encoded, or its parser rejects it. */
 export class PayloadError extends RekindleError {
   override readonly code: string = "PAYLOAD";
@@ -59,7 +64,12 @@ export class StepTimeout extends StepError {
   override readonly code: string = "STEP_TIMEOUT";
 }
 
-/** A crash interrupted a step that has neither `idempotent` nor `unknown`. Its effect may have happened. */
+/** Throw this in a step's `unknown` lookup if the effect did not happen. The step then runs. */
+export class NotExecuted extends RekindleError {
+  override readonly code: string = "NOT_EXECUTED";
+}
+
+/** A crash interrupted a step that is not `idempotent`, and no `unknown` lookup answered. Its effect may have happened. */
 export class OutcomeUnknown extends StepError {
   override readonly code: string = "OUTCOME_UNKNOWN";
 }

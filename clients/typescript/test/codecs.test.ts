@@ -84,7 +84,7 @@ test("frames are read however they are cut, and their headers are valid Unicode"
 
 test("durations and retry policies", () => {
   assert.deepEqual([0.2, -1, "1h 30m", "1.1s"].map(milliseconds), [1, 0, 5_400_000, 1100]);
-  for (const bad of [NaN, "", "5", "5 lightyears"]) assert.throws(() => milliseconds(bad), /not a duration/);
+  for (const bad of [NaN, "", "-5", "5 lightyears"]) assert.throws(() => milliseconds(bad), /not a duration/);
   const policy = new RetryPolicy({ on: RangeError, attempts: 3, max: 300 });
   assert.deepEqual(
     [1, 2, 3, 5000].map((attempt) => policy.delayMs(attempt)),

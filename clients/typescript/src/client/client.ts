@@ -1,6 +1,8 @@
 import { randomUUID } from "node:crypto";
+import { isDeepStrictEqual } from "node:util";
 
 import type { App } from "../app.js";
+import { decode, encode } from "../codecs/plain.js";
 import { type Duration, milliseconds } from "../durations.js";
 import { Handle } from "./handle.js";
 import { sessionInfo, sizeEntries, statusNumber, toPayload } from "./messages.js";
@@ -63,7 +65,10 @@ export class Client {
     this.#router = new Router(resolveSettings(options));
   }
 
-  /** Starts a session, or returns the one that already has this id, running or finished. */
+  /**
+   * Starts a session, or returns the one that already has this id, running or finished. If that has another input, the
+   * handle has `inputDiffers`, and the process emits an `InputMismatchWarning`.
+   */
   async start<Result = unknown>(
     app: App | string,
     input?: unknown,
@@ -79,7 +84,18 @@ export class Client {
       6: labelEntries(options.labels),
       15: sizeEntries(options.sizes),
     });
-    return new Handle(this.#router, id, reply.boolean(1));
+    const differs = !reply.boolean(1) && (await this.#hasOtherInput(id, input));
+    if (differs) {
+      const problem = `session \`${id}\` exists with another input, so this input was ignored; use a new id`;
+      process.emitWarning(problem, "InputMismatchWarning");
+    }
+    return new Handle(this.#router, id, reply.boolean(1), differs);
+  }
+
+  async #hasOtherInput(id: string, input: unknown): Promise<boolean> {
+    // The start has succeeded, also if the token may not read the session.
+    const session = await this.session(id).status().catch(() => undefined);
+    return session !== undefined && !isDeepStrictEqual(session.input ?? null, decode(encode(input)) ?? null);
   }
 
   /** Returns the handle of a session without contacting the cluster. */

@@ -36,10 +36,13 @@ export class Handle<Result = unknown> {
   readonly id: string;
   /** Whether `start` created the session, and did not find it. */
   readonly created: boolean;
+  /** Whether `start` found a session with another input, and so ignored its own. */
+  readonly inputDiffers: boolean;
   readonly #router: Router;
 
   /** @internal */
-  constructor(router: Router, id: string, created: boolean) {
+  constructor(router: Router, id: string, created: boolean, inputDiffers = false) {
+    this.inputDiffers = inputDiffers;
     this.#router = router;
     this.id = id;
     this.created = created;

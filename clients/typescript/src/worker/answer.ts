@@ -31,15 +31,6 @@ export class Answer<T> {
   abandon(): void {
     this.done = true;
   }
-
-  /** Rejects when the signal aborts. */
-  rejectOn(signal: AbortSignal | undefined): void {
-    if (signal === undefined) return;
-    const abort = (): void => this.reject(signal.reason);
-    const release = (): void => signal.removeEventListener("abort", abort);
-    signal.addEventListener("abort", abort);
-    this.promise.then(release, release);
-  }
 }
 
 /** An `Answer` of any type, for those who only end it. */

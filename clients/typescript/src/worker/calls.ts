@@ -34,9 +34,10 @@ export class RoleContext implements Context {
   readonly recovery: Restart | undefined;
   readonly replica: number | undefined;
   readonly joined: boolean;
-  readonly restored: unknown;
   readonly #instance: Instance;
   readonly #checkpointEvery: number | undefined;
+  readonly #restored: unknown;
+  #readsRestored = false;
 
   constructor(instance: Instance, role: Role, checkpoint: Payload | undefined) {
     this.#instance = instance;
@@ -52,7 +53,12 @@ export class RoleContext implements Context {
     const saved = exact.decode(checkpoint) as Checkpoint;
     instance.progress.restore(saved.position);
     instance.compensations = saved.compensations.map((it) => loadCompensation(it, instance.app));
-    this.restored = saved.state;
+    this.#restored = saved.state;
+  }
+
+  get restored(): unknown {
+    this.#readsRestored = true;
+    return this.#restored;
   }
 
   get index(): number {
@@ -89,7 +95,7 @@ export class RoleContext implements Context {
       const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
       const answer = new Answer<Delivery>();
       instance.mailbox.receive(from, answer, () => instance.request({ type: "receive", from }));
-      answer.rejectOn(signal);
+      instance.rejectOn(signal, answer);
       if (timeoutMs !== undefined && !answer.done) {
         const timer = this.#startTimer(timeoutMs);
         const expire = (): void => answer.reject(new Timeout(`no message from ${from ?? "any role"} arrived in time`));
@@ -169,26 +175,16 @@ export class RoleContext implements Context {
       if (misspelt !== undefined) throw new UsageError(`step \`${key}\` has no option \`${misspelt}\``);
       const policy = retry === undefined ? undefined : new RetryPolicy(retry);
       const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
-      const names = { key: instance.progress.key(`step/${key}`), name: String(key).slice(0, NAME_CHARACTERS) };
-      const onSuccess =
-        compensate &&
-        ((order: number, { contentType, body }: Payload): void => {
-          // The copy releases the buffer that the frame was read into.
-          instance.compensations.push({
-            ...names,
-            order,
-            result: { contentType, body: Buffer.from(body) },
-            undo: compensate,
-          });
-        });
       return instance.step({
-        ...names,
+        key: instance.progress.key(`step/${key}`),
+        name: String(key).slice(0, NAME_CHARACTERS),
         run: fn,
         retry: policy,
         timeoutMs,
         idempotent,
         unknown,
-        onSuccess,
+        compensate,
+        origin: new Error(),
       }) as Promise<T>;
     });
   }
@@ -199,7 +195,7 @@ export class RoleContext implements Context {
       const timer = this.#startTimer(
         milliseconds(duration instanceof Date ? duration.getTime() - instance.nowMs : duration),
       );
-      timer.rejectOn(signal);
+      instance.rejectOn(signal, timer);
       return timer.promise;
     });
   }
@@ -239,17 +235,19 @@ export class RoleContext implements Context {
     }
   }
 
-  checkpoint(state?: unknown): Promise<void> {
-    return this.#checkpoint(state, undefined);
+  checkpoint(...state: [unknown?]): Promise<void> {
+    return this.#checkpoint(state.length === 0 ? true : state[0], undefined);
   }
 
   #checkpoint(state: unknown, dispatching: Dispatching | undefined): Promise<void> {
     return this.#call("checkpoint", async (instance) => {
       const { progress, app } = instance;
-      if (!progress.passCheckpoint(dispatching !== undefined)) return;
-      if (this.#checkpointEvery && progress.position.checkpointCalls % this.#checkpointEvery === 0)
-        instance.checkpointDue = true;
-      if (!instance.checkpointDue || !instance.canCheckpoint) return;
+      const maySave = progress.passCheckpoint(dispatching !== undefined);
+      if (maySave === undefined) return;
+      if (this.#checkpointEvery && progress.passes % this.#checkpointEvery === 0) instance.checkpointDue = true;
+      // The role would take such a restore for its first start, and repeat the calls before its loop.
+      const looksNew = state === undefined && this.#readsRestored && !progress.position.loopComesFirst;
+      if (!maySave || looksNew || !instance.checkpointDue || !instance.canCheckpoint) return;
       const compensations = instance.compensations.map((it) => saveCompensation(it, app));
       const saved: Checkpoint = { state, position: progress.save(dispatching), compensations };
       const stopped = instance.stopsAtCheckpoint || undefined;
@@ -285,6 +283,7 @@ export class RoleContext implements Context {
     try {
       rejectInStep(name);
       if (instance.closed) return new Promise(() => undefined);
+      instance.checkTurn();
       if (instance.owesCancellation) {
         instance.owesCancellation = false;
         return Promise.reject(instance.cancellation);
@@ -304,10 +303,10 @@ function rejectInStep(call: string): void {
   }
 }
 
-function decodeMessage<T>({ sender, label, payload }: Delivery, parse: Parser<T> | undefined): Message<T> {
+function decodeMessage<T>({ sender, label, payload, item }: Delivery, parse: Parser<T> | undefined): Message<T> {
   try {
     const value = plain.decode(payload, payload.contentType === "" ? undefined : parse);
-    return { sender, index: memberIndex(sender), label, payload: value };
+    return { sender, index: memberIndex(sender), label, payload: value, ...(item === undefined ? {} : { item }) };
   } catch (error) {
     const { message, cause } = error as Error;
     throw new PayloadError(`the payload of \`${label}\` from \`${sender}\` does not decode: ${message}`, { cause });

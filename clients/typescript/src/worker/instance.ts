@@ -4,8 +4,10 @@ import type { App } from "../app.js";
 import { NO_VALUE, type Payload, checkSize } from "../codecs/envelope.js";
 import * as plain from "../codecs/plain.js";
 import { summary, traceback } from "../describe.js";
+import { after } from "../durations.js";
 import { AppError, CancelledError, StepError, TerminalError } from "../errors.js";
 import { Answer, type Pending, whenBlocked } from "./answer.js";
+import type { RunningAttempt } from "./attempt.js";
 import { RoleContext } from "./calls.js";
 import type { ChildNews } from "./children.js";
 import { type Compensation, undoingStep } from "./compensations.js";
@@ -16,7 +18,8 @@ import { declaredName } from "./names.js";
 import { Outbox } from "./outbox.js";
 import { Progress } from "./progress.js";
 import { scope } from "./scope.js";
-import { type RunningAttempt, Step, type StepPlan } from "./steps.js";
+import { lineOf } from "./sites.js";
+import { Step, type StepPlan } from "./steps.js";
 
 const LOG_CHARACTERS = 16_000;
 
@@ -45,6 +48,12 @@ export class Instance {
   owesCancellation = false;
   /** The role's code may no longer call the agent, because the role has failed or ended. */
   closed = false;
+  /** Counts the times that the role's code was resumed. */
+  turns = 0;
+  /** The role runs because of a frame, and has not blocked since. */
+  #isInTurn = false;
+  readonly #racingLines = new Set<string>();
+  #holds = 0;
   #aborted = false;
   #gone = false;
   #seen = 0;
@@ -67,6 +76,7 @@ export class Instance {
 
   run(input: Payload, checkpoint: Payload | undefined): void {
     this.#seen = checkpoint === undefined ? 1 : 2;
+    this.#beginTurn();
     scope.run({ instance: this }, () => this.#live(input, checkpoint)).catch((error: unknown) => this.#fail(error));
   }
 
@@ -105,14 +115,62 @@ export class Instance {
     return step.answer.promise;
   }
 
+  /** Keeps the instance from ending or being evicted, for `ms` or until the returned function is called. */
+  hold(ms: number): () => void {
+    let isHeld = true;
+    const release = (): void => {
+      if (!isHeld) return;
+      isHeld = false;
+      clear();
+      this.#holds -= 1;
+      this.host.watch(this);
+      this.notify();
+    };
+    const clear = after(ms, release);
+    this.#holds += 1;
+    return release;
+  }
+
   /** Waits at a checkpoint until `abort` or `cancel`. */
   stop(): Promise<void> {
     return (this.#stopped = new Answer<void>()).promise;
   }
 
-  /** Adds a line to the session's log. */
+  /** Adds a line to the session's log, or to the agent's if the instance has ended. */
   log(level: string, text: string): void {
-    this.write({ type: "log", level, text: text.slice(0, LOG_CHARACTERS) });
+    const line = text.slice(0, LOG_CHARACTERS);
+    if (this.#aborted || this.#gone) process.stderr.write(`${level}: ${this.start.session}: ${line}\n`);
+    else this.write({ type: "log", level, text: line });
+  }
+
+  /**
+   * Notices that something other than the agent, such as `setTimeout`, resumed the role while a call was pending. A replay
+   * answers that call at once, so the race could have another winner. A timer records the event: the agent then holds
+   * back the later answers until the replay has come here too, and stops it if it does not.
+   */
+  checkTurn(origin?: Error): void {
+    if (this.#isInTurn || this.closed) return;
+    this.#beginTurn();
+    if (this.#answers().length === 0) return;
+    const line = lineOf(origin ?? new Error());
+    const cause = `a timer or I/O outside ctx overtook a pending ctx call before ${line}`;
+    this.write({ type: "sleep", request: (this.#requests += 1), key: this.progress.key(cause), ms: 0 });
+    if (this.#racingLines.has(line)) return;
+    this.#racingLines.add(line);
+    this.log("warning", `${cause}. A replay may stop there; use \`ctx.sleep\`, a \`timeout\` option or a step instead`);
+  }
+
+  /** Rejects a call when the signal aborts. */
+  rejectOn(signal: AbortSignal | undefined, answer: Pending & { promise: Promise<unknown> }): void {
+    if (signal === undefined) return;
+    const origin = new Error();
+    const abort = (): void => {
+      if (!answer.done) this.checkTurn(origin);
+      answer.reject(signal.reason);
+    };
+    const release = (): void => signal.removeEventListener("abort", abort);
+    signal.addEventListener("abort", abort);
+    answer.promise.then(release, release);
   }
 
   /** Handles a rejection of the role's code that nothing awaits. */
@@ -130,7 +188,8 @@ export class Instance {
   reportIfIdle(): void {
     const requests = this.steps.size + this.timers.size + this.children.size;
     const waits = requests > 0 || this.mailbox.hasRequests || !this.outbox.isEmpty;
-    if (waits && this.running.size === 0 && this.#inbox.length === 0) this.write({ type: "idle", seen: this.#seen });
+    const isBusy = this.running.size > 0 || this.#holds > 0 || this.#inbox.length > 0;
+    if (waits && !isBusy) this.write({ type: "idle", seen: this.#seen });
   }
 
   /** Queues a frame for `deliverNext`. */
@@ -145,6 +204,7 @@ export class Instance {
     const next = this.#inbox.shift();
     if (next === undefined) return false;
     const [header, payload] = next;
+    if (header.type !== "run" && header.type !== "due") this.#beginTurn();
     if ("now" in header) this.nowMs = Math.max(this.nowMs, header.now);
     switch (header.type) {
       case "message":
@@ -186,6 +246,13 @@ export class Instance {
     }
   }
 
+  #beginTurn(): void {
+    const turn = (this.turns += 1);
+    this.#isInTurn = true;
+    // Streams and other sources of the standard library continue in further ticks.
+    setImmediate(() => (this.#isInTurn &&= this.turns !== turn));
+  }
+
   async #until(condition: () => boolean): Promise<void> {
     while (!condition()) await new Promise<void>((resolve) => (this.#wake = resolve));
   }
@@ -221,7 +288,7 @@ export class Instance {
       // The agent cannot apply the grace period, because it learns of the error only after the steps.
       if (isTerminal) step.interruptAfter(this.app.cancelGraceMs);
     }
-    await this.#until(() => this.steps.size === 0 && this.outbox.isEmpty);
+    await this.#until(() => this.steps.size === 0 && this.outbox.isEmpty && this.#holds === 0);
     if (ending.status === "fulfilled") return { result: ending.value };
     const error: unknown = ending.reason;
     if (error === this.cancellation && error !== undefined) return {};

@@ -13,6 +13,8 @@ export interface Delivery {
   readonly ended?: boolean;
   /** The lanes of the sender's family have ended. */
   readonly last?: boolean;
+  /** In a reply of `dispatch`, the number of its item. */
+  readonly item?: number;
 }
 
 interface Receiver {

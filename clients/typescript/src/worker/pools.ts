@@ -8,6 +8,9 @@ import type { Instance } from "./instance.js";
 import type { Delivery } from "./mailbox.js";
 import { Source } from "./source.js";
 
+/** The label of the message that the runtime sends for a member that stays down. */
+const CRASH = "crash";
+
 /** What a checkpoint inside `dispatch` saves. One from an earlier release lacks the optional keys. */
 export interface Dispatching {
   free: string[];
@@ -18,6 +21,10 @@ export interface Dispatching {
   sent: number;
   /** The number of the item that each busy member has. */
   holding: Map<string, number>;
+  /** The items of crashed members that wait for another member. */
+  waiting?: number[];
+  /** The items that have been handed out a second time. */
+  reassigned?: Set<number>;
   size: number;
   /** The draws on entry to `dispatch`. */
   draws?: number;
@@ -57,28 +64,52 @@ export async function dispatch(
     );
   }
   const position = resumed?.size === size ? resumed : atHead(pool, family, size, resumed);
-  position.draws = progress.position.draws;
+  position.draws = progress.draws.last;
   position.label = pool.item;
   // A restored role would repeat the calls of the source or of another task, so those end the checkpoints.
   let ownCalls = progress.calls;
   const source = new Source(items);
-  if (resumed !== undefined) await source.skip(resumed.sent, resumed.digest);
-  const replies: { item: number; delivery: Delivery }[] = [];
+  const waiting = (position.waiting ??= resumed?.waiting ?? []);
+  const reassigned = (position.reassigned ??= resumed?.reassigned ?? new Set());
+  const { holding } = position;
+  if (resumed) await source.skip(resumed.sent, resumed.digest, new Set([...waiting, ...holding.values()]));
+  const crashed = (progress.position.crashed ??= new Map<string, number>());
+  const replies: (Delivery & { item: number })[] = [];
+  const nextItem = async (): Promise<number | undefined> => {
+    const item = await source.take();
+    if (item === undefined) return waiting.shift();
+    source.unfinished.set(position.sent, item);
+    return position.sent++;
+  };
+  const giveUp = (item: number, sender: string): void => {
+    instance.log("error", `item ${item} of \`${family}\` is a dead letter, because \`${sender}\` crashed`);
+    replies.push({ item, sender, label: CRASH, payload: NO_VALUE });
+  };
   const feedFreeMembers = async (): Promise<void> => {
     for (const member of position.free.splice(0)) {
-      const item = await source.take();
+      const item = crashed.get(member) === size ? undefined : await nextItem();
       ownCalls += 1;
-      await feeder.send(member, item === undefined ? pool.stop : pool.item, item ?? NO_VALUE);
       if (item === undefined) retire(position, member);
-      else position.holding.set(member, position.sent++);
+      else holding.set(member, item);
+      await feeder.send(member, item === undefined ? pool.stop : pool.item, source.unfinished.get(item ?? -1) ?? NO_VALUE);
     }
   };
   await feedFreeMembers();
   while (position.active > 0) {
     ownCalls += 1;
     for (const delivery of await instance.receiveBatch(family, "available")) {
-      const item = position.holding.get(delivery.sender);
-      if (item !== undefined && delivery.payload.contentType !== "") replies.push({ item, delivery });
+      const item = holding.get(delivery.sender);
+      if (delivery.label === CRASH) crashed.set(delivery.sender, size);
+      if (item !== undefined && delivery.label === CRASH && !reassigned.has(item)) {
+        reassigned.add(item);
+        waiting.push(item);
+        holding.delete(delivery.sender);
+      } else if (item !== undefined) {
+        if (delivery.label === CRASH) giveUp(item, delivery.sender);
+        else if (delivery.payload.contentType !== "") replies.push({ ...delivery, item });
+        if (delivery.ready || delivery.ended) source.unfinished.delete(item);
+        if (delivery.ready) holding.delete(delivery.sender);
+      }
       if (!delivery.ended) {
         if (delivery.ready) position.free.push(delivery.sender);
       } else if (retire(position, delivery.sender) && delivery.ready && !delivery.last) {
@@ -97,7 +128,8 @@ export async function dispatch(
   if ((await source.take()) !== undefined) {
     throw new UsageError(`every member of \`${family}\` has ended after ${position.sent} items, and more remain`);
   }
-  return replies.sort((a, b) => a.item - b.item).map(({ delivery }) => delivery);
+  for (const item of waiting) giveUp(item, family);
+  return replies.sort((a, b) => a.item - b.item);
 }
 
 /** Returns whether the member was active. */

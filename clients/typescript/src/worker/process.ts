@@ -9,6 +9,7 @@ import { CancelledError, UsageError } from "../errors.js";
 import { frameWriter, readFrames } from "./connection.js";
 import { Host } from "./host.js";
 import { scope } from "./scope.js";
+import { startWatchdog } from "./watchdog.js";
 
 const LOG_LEVELS = [
   ["debug", "debug"],
@@ -32,6 +33,7 @@ export async function serve(app: App): Promise<void> {
   routeConsole();
   process.on("unhandledRejection", containRejection);
   host.write(0n, { type: "hello", protocol: 2 });
+  startWatchdog();
 }
 
 /** Sends what roles and steps print to their session's log. */

@@ -1,8 +1,9 @@
 /**
  * The counters behind step keys, `ctx.random` and `ctx.uuid`.
  *
- * A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It usually
- * repeats the `ctx.checkpoint` call that saved, at the head of its loop; that call does not count a second time.
+ * A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It repeats the
+ * `ctx.checkpoint` call that saved if that is at the head of its loop, and not if it is at the end. Keys do not depend on
+ * which: a checkpoint begins a new round only if the role has called the agent since the last one.
  *
  * A role that resumes inside `ctx.dispatch` produces the items again. So that checkpoint does not save the current
  * draws, but those at the role's own last checkpoint and those on entry to `ctx.dispatch`.
@@ -10,6 +11,7 @@
 
 import { createHash } from "node:crypto";
 
+import { Draws, type Prologue } from "./draws.js";
 import type { Start } from "./frames.js";
 import type { Dispatching } from "./pools.js";
 
@@ -17,12 +19,18 @@ const MAX_NAME_BYTES = 800;
 
 /** What a checkpoint keeps of the counters. */
 export interface Position {
+  /** The number of the round. */
   checkpointCalls: number;
+  /** All calls of `ctx.checkpoint`. A checkpoint from an earlier release lacks this and `prologue`. */
+  passes?: number;
+  prologue?: Prologue;
   /** The role did not call the agent before its first `ctx.checkpoint`. */
   loopComesFirst: boolean;
   draws: number;
   /** The branches that the runtime has taken for the role. The rounds that they ended are hidden from it. */
   taken: number;
+  /** The pool members that have taken a `crash` branch, with the size of their family at the time. */
+  crashed?: Map<string, number>;
   /** Set in a checkpoint that `ctx.dispatch` has saved, and until it has resumed from that. */
   dispatching?: Dispatching;
 }
@@ -31,18 +39,27 @@ export class Progress {
   position: Position = { checkpointCalls: 0, loopComesFirst: false, draws: 0, taken: 0 };
   /** This incarnation's calls that the agent records. */
   calls = 0;
+  /** The calls of `ctx.checkpoint`. */
+  passes = 0;
+  readonly draws = new Draws();
   readonly #occurrences = new Map<string, number>();
+  /** The value of `calls` when the round began. */
+  #roundCalls = 0;
   /** The draws at the role's own last `ctx.checkpoint`. */
   #loopDraws = 0;
   /** Set from a restore until the role has caught up with the checkpoint. */
-  #savedDraws: number | undefined;
+  #isCatchingUp = false;
 
   constructor(private readonly start: Start) {}
 
   restore(saved: Position): void {
-    this.#savedDraws = this.#loopDraws = saved.draws;
-    // If the loop comes first, the code before it runs again and must draw the values that it drew the first time.
-    this.position = { ...saved, draws: saved.loopComesFirst ? 0 : saved.draws };
+    const { draws, passes, loopComesFirst } = saved;
+    const prologue = passes === undefined ? { draws, sites: new Map() } : saved.prologue;
+    this.position = saved;
+    this.passes = passes ?? saved.checkpointCalls;
+    this.#loopDraws = draws;
+    this.#isCatchingUp = true;
+    this.draws.restore(draws, prologue, loopComesFirst);
   }
 
   /** Returns the next key for a step or timer. */
@@ -57,7 +74,7 @@ export class Progress {
 
   /** Returns what a checkpoint keeps. */
   save(dispatching: Dispatching | undefined): Position {
-    return { ...this.position, draws: this.#loopDraws, dispatching };
+    return { ...this.position, passes: this.passes, draws: this.#loopDraws, prologue: this.draws.prologue, dispatching };
   }
 
   /** Returns the position of the `ctx.dispatch` that saved the restored checkpoint, once. */
@@ -65,30 +82,34 @@ export class Progress {
     const { dispatching } = this.position;
     this.position.dispatching = undefined;
     if (dispatching === undefined) return undefined;
-    this.position.draws = dispatching.draws ?? this.#loopDraws;
-    this.#savedDraws = undefined;
+    this.draws.last = dispatching.draws ?? this.#loopDraws;
+    this.#catchUp();
     return dispatching;
   }
 
   /** Notes a call that the agent records. */
   noteCall(): void {
-    if (this.#savedDraws !== undefined && this.position.loopComesFirst) this.position.draws = this.#savedDraws;
-    this.#savedDraws = undefined;
+    this.#catchUp();
     this.calls += 1;
   }
 
-  /** Counts a call of `ctx.checkpoint`. Returns false if it repeats the call that saved the restored checkpoint. */
-  passCheckpoint(isInDispatch: boolean): boolean {
-    if (this.#savedDraws !== undefined) {
-      this.position.draws = this.#savedDraws;
-      this.#savedDraws = undefined;
-      return false;
+  /**
+   * Counts a call of `ctx.checkpoint`, and returns whether it may save. Returns undefined if the role has done nothing
+   * since it was restored.
+   */
+  passCheckpoint(isInDispatch: boolean): boolean | undefined {
+    if (this.#isCatchingUp) return this.#catchUp();
+    const isFirst = this.position.checkpointCalls === 0;
+    if (isFirst) this.position.loopComesFirst = this.calls === 0;
+    this.passes += 1;
+    if (isFirst || this.calls > this.#roundCalls) {
+      this.position.checkpointCalls += 1;
+      this.#roundCalls = this.calls;
+      this.#occurrences.clear();
     }
-    if (this.position.checkpointCalls === 0) this.position.loopComesFirst = this.calls === 0;
-    if (!isInDispatch) this.#loopDraws = this.position.draws;
-    this.position.checkpointCalls += 1;
-    this.#occurrences.clear();
-    return true;
+    if (isInDispatch) return true;
+    this.#loopDraws = this.draws.last;
+    return this.draws.endRound();
   }
 
   random(): number {
@@ -107,9 +128,13 @@ export class Progress {
     return bytes.toString("hex", 0, 16).replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   }
 
+  #catchUp(): undefined {
+    this.#isCatchingUp = false;
+    return void this.draws.catchUp();
+  }
+
   #draw(): string {
-    this.position.draws += 1;
-    return `draw/${this.position.draws}`;
+    return `draw/${this.draws.next()}`;
   }
 
   #digest(purpose: string): Buffer {

@@ -2,18 +2,16 @@
 
 import { AsyncResource } from "node:async_hooks";
 
-import { NO_VALUE, type Payload, checkSize } from "../codecs/envelope.js";
+import type { Payload } from "../codecs/envelope.js";
 import * as exact from "../codecs/exact.js";
 import * as failures from "../codecs/failures.js";
-import type { Attempt, StepFunction } from "../context.js";
-import { summary } from "../describe.js";
-import { after } from "../durations.js";
-import { OutcomeUnknown, PayloadError, PayloadTooLarge, StepTimeout } from "../errors.js";
+import type { Compensate, StepFunction } from "../context.js";
+import { ReplayDiffers } from "../errors.js";
 import type { RetryPolicy } from "../retry.js";
 import { Answer } from "./answer.js";
-import type { Outcome, StepFrame } from "./frames.js";
+import { CHANGED, RunningAttempt, describeChange, unknownError } from "./attempt.js";
+import type { StepFrame } from "./frames.js";
 import type { Instance } from "./instance.js";
-import { scope } from "./scope.js";
 
 export interface StepPlan {
   readonly key: string;
@@ -23,31 +21,27 @@ export interface StepPlan {
   readonly timeoutMs?: number;
   readonly idempotent?: boolean;
   readonly unknown?: StepFunction<unknown>;
-  /** Registers the compensation, given the order and the payload of the outcome. */
-  readonly onSuccess?: (order: number, result: Payload) => void;
+  readonly compensate?: Compensate<never>;
+  /** Its stack leads to the call of `ctx.step`. */
+  readonly origin?: Error;
   /** The order of the step that this one undoes. */
   readonly compensates?: number;
-}
-
-/** An attempt whose function has started. */
-export interface RunningAttempt {
-  readonly request: number;
-  readonly controller: AbortController;
 }
 
 /** Frames drive it, not the code that awaits `answer`, so a side effect is recorded even if the role has moved on. */
 export class Step {
   readonly answer = new Answer<unknown>();
-  /** Carries the caller's `AsyncLocalStorage`, such as a trace, into the function. */
   readonly #caller = new AsyncResource("RekindleStep");
   #attempt = 0;
   #request = 0;
   #backingOff = false;
   /** False while all attempts were replayed. */
   #hasRun = false;
+  /** The last outcome was unknown, so the next attempt asks the lookup. */
+  #isInDoubt = false;
   #graceMs: number | undefined;
-  /** Starts the grace period of the running attempt. */
-  #startGrace: ((ms: number) => void) | undefined;
+  /** The run of the current attempt, unless it is replayed. */
+  #running: RunningAttempt | undefined;
 
   constructor(
     private readonly instance: Instance,
@@ -56,10 +50,12 @@ export class Step {
 
   /** Asks the agent for the next attempt. */
   beginAttempt(): void {
-    const { key, name, idempotent, onSuccess, compensates } = this.plan;
+    const { key, name, idempotent, compensate, compensates } = this.plan;
+    const { app } = this.instance;
     const attempt = (this.#attempt += 1);
-    const begin = !idempotent || onSuccess !== undefined;
+    const begin = !idempotent || compensate !== undefined;
     this.#backingOff = false;
+    this.#running = undefined;
     this.#request = this.instance.request({
       type: "step",
       key: `${key}/${attempt}`,
@@ -67,7 +63,7 @@ export class Step {
       attempt,
       begin,
       compensates,
-      grace_ms: onSuccess === undefined && compensates === undefined ? this.instance.app.cancelGraceMs : undefined,
+      grace_ms: compensate === undefined && compensates === undefined ? app.cancelGraceMs : undefined,
     });
     this.instance.steps.set(this.#request, this);
   }
@@ -80,9 +76,9 @@ export class Step {
 
   /** Lets the current attempt run for `graceMs` more at most, unless it has a compensation. */
   interruptAfter(graceMs: number): void {
-    if (this.plan.onSuccess !== undefined) return;
+    if (this.plan.compensate !== undefined) return;
     this.#graceMs = graceMs;
-    this.#startGrace?.(graceMs);
+    this.#running?.interruptAfter(graceMs);
   }
 
   /** Handles a frame for the current request. */
@@ -92,12 +88,26 @@ export class Step {
     if (header.type === "fired") return this.beginAttempt();
     // Only the record is used, so that the first run and a replay behave alike.
     try {
-      if (header.outcome === "unknown") throw this.#unknownError();
-      if (header.outcome === "error") return this.#failed(failures.decode(payload, this.instance.app.errors));
-      this.plan.onSuccess?.(header.order, payload);
-      this.answer.resolve(exact.decode(payload));
+      if (header.outcome === "ok") return this.#succeeded(header.order, payload);
+      if (payload.contentType === "") throw unknownError(this.plan);
+      this.#isInDoubt = header.outcome === "unknown";
+      this.#failed(failures.decode(payload, this.instance.app.errors));
     } catch (error) {
       this.answer.reject(error);
+    }
+  }
+
+  #succeeded(order: number, { contentType: marked, body }: Payload): void {
+    const { instance, plan } = this;
+    const { key, name, compensate: undo } = plan;
+    const [contentType = "", changed] = marked.split(CHANGED);
+    // The copy releases the buffer that the frame was read into.
+    if (undo) instance.compensations.push({ key, name, order, result: { contentType, body: Buffer.from(body) }, undo });
+    // A session that is stopping must get through its replay, to register the later compensations.
+    if (changed !== undefined && this.#running === undefined && !instance.start.stopping) {
+      instance.interrupt(new ReplayDiffers(describeChange(plan, changed)));
+    } else {
+      this.answer.resolve(exact.decode({ contentType, body }));
     }
   }
 
@@ -112,83 +122,10 @@ export class Step {
     this.instance.steps.set(this.#request, this);
   }
 
-  #run(interrupted: boolean): void {
-    const { instance, plan } = this;
-    const run = interrupted && !plan.idempotent ? plan.unknown : plan.run;
-    if (run === undefined) return this.#complete("unknown", NO_VALUE, summary(this.#unknownError()));
+  #run(wasInterrupted: boolean): void {
     this.#hasRun = true;
-    const attempt: RunningAttempt = { request: this.#request, controller: new AbortController() };
-    const argument: Attempt = {
-      attempt: this.#attempt,
-      get idempotencyKey() {
-        return instance.progress.deriveUuid(`step/${plan.key}`);
-      },
-      get signal() {
-        return attempt.controller.signal;
-      },
-    };
-    const timers: (() => void)[] = [];
-    const finish = (conclude: () => void): void => {
-      if (!instance.running.delete(attempt)) return;
-      this.#startGrace = undefined;
-      for (const clear of timers) clear();
-      conclude();
-      instance.notify();
-    };
-    const timeOut = (): void => {
-      const error = new StepTimeout(`step \`${plan.name}\` did not finish within ${String(plan.timeoutMs)} ms`);
-      finish(() => this.#threw(error));
-      attempt.controller.abort(error);
-    };
-    const interrupt = (): void => {
-      const error = new OutcomeUnknown(`step \`${plan.name}\` was interrupted because the session is stopping`);
-      finish(() => this.#complete("unknown", NO_VALUE, summary(error)));
-      attempt.controller.abort(error);
-    };
-    if (plan.timeoutMs !== undefined) timers.push(after(plan.timeoutMs, timeOut));
-    this.#startGrace = (ms) => void timers.push(after(ms, interrupt));
-    if (this.#graceMs !== undefined) this.#startGrace(this.#graceMs);
-    instance.running.add(attempt);
-    this.#caller
-      .runInAsyncScope(() => scope.run({ instance, attempt }, async () => await run(argument)))
-      .then(
-        (value) => finish(() => this.#returned(value)),
-        (error: unknown) => finish(() => this.#threw(error)),
-      );
-  }
-
-  #returned(value: unknown): void {
-    try {
-      this.#complete("ok", checkSize(exact.encode(value), "it"), undefined);
-    } catch (error) {
-      const type = error instanceof PayloadTooLarge ? PayloadTooLarge : PayloadError;
-      this.#fail(
-        new type(`the result of step \`${this.plan.name}\` cannot be saved: ${(error as Error).message}`),
-        false,
-      );
-    }
-  }
-
-  #threw(error: unknown): void {
-    try {
-      this.#fail(error, this.plan.retry?.allows(error, this.#attempt) ?? false);
-    } catch (predicateError) {
-      this.#fail(predicateError, false);
-    }
-  }
-
-  #fail(error: unknown, retry: boolean): void {
-    this.#complete("error", failures.encode(error, retry, this.instance.app.errors), summary(error));
-  }
-
-  #complete(outcome: Outcome, payload: Payload, error: string | undefined): void {
-    this.instance.write({ type: "complete", request: this.#request, outcome, error }, payload);
-  }
-
-  #unknownError(): OutcomeUnknown {
-    return new OutcomeUnknown(
-      `a crash interrupted step \`${this.plan.name}\`, and its effect may have happened; ` +
-        "pass `idempotent: true` to run it again, or `unknown` to look up its result",
-    );
+    this.#running = new RunningAttempt(this.instance, this.plan, this.#request, this.#attempt);
+    this.#running.start(this.#caller, wasInterrupted || this.#isInDoubt);
+    if (this.#graceMs !== undefined) this.#running.interruptAfter(this.#graceMs);
   }
 }

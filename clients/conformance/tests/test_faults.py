@@ -1,0 +1,54 @@
+"""No effect happens twice, and no replay differs silently. ../README.md describes the scenarios."""
+
+import pytest
+from conftest import LANGUAGES, TIMEOUT, Session, reaches, result, until
+
+import rekindle
+
+
+@pytest.fixture
+def session(cluster, tmp_path):
+    return Session(cluster, LANGUAGES["typescript"].format("faults"), tmp_path)
+
+
+def logged(handle, text):
+    return until(lambda: any(text in line.text for line in handle.logs()))
+
+
+def test_an_outcome_stays_unknown_until_a_lookup_answers(session):
+    handle = session.start("lookup", "kill")
+    assert "no answer" in reaches(handle, "paused").reason
+    assert session.effects() == ["charge", "lookup", "lookup"]
+    (session.directory / "reachable").touch()
+    handle.resume()
+    assert handle.result(TIMEOUT) == "found"
+    assert session.effects() == ["charge", "lookup", "lookup", "lookup"]
+
+
+def test_a_step_runs_again_if_its_lookup_finds_nothing(session):
+    (session.directory / "reachable").touch()
+    assert result(session.start("lookup", "kill", "absent")) == "charged"
+    assert session.effects() == ["charge", "lookup", "charge"]
+
+
+def test_a_checkpoint_without_a_state_counts_as_restored(session):
+    assert result(session.start("stateless", "exception")) is True
+    assert session.effects() == ["setup"]
+
+
+def test_a_checkpoint_at_the_end_of_a_loop_keeps_keys_and_uuids(session):
+    handle = session.start("rounds", "exception")
+    result(handle)
+    assert session.effects() == ["setup", *handle.outputs()]
+    batches, tokens = zip(*map(str.split, handle.outputs()))
+    assert len(set(batches)) == 1 and len({*batches, *tokens}) == 4
+    assert session.crashes() == ["1", "3", "5"]
+
+
+def test_a_timer_that_overtakes_a_call_replays_alike_or_stops(session):
+    handle = session.start("timer", "exception")
+    try:
+        assert [result(handle)] == session.effects()
+    except rekindle.SessionPaused as paused:
+        assert "timer" in paused.reason and session.effects() == ["timer"]
+    assert session.effects() == ["call"] or logged(handle, "replay")

@@ -1,0 +1,220 @@
+/** Runs one attempt of a step, and reports its outcome. */
+
+import type { AsyncResource } from "node:async_hooks";
+
+import { NO_VALUE, type Payload, checkSize } from "../codecs/envelope.js";
+import * as exact from "../codecs/exact.js";
+import * as failures from "../codecs/failures.js";
+import type { Attempt, StepFunction } from "../context.js";
+import { summary } from "../describe.js";
+import { after } from "../durations.js";
+import { NotExecuted, OutcomeUnknown, PayloadError, PayloadTooLarge, StepTimeout, TerminalError } from "../errors.js";
+import { watchCaptures } from "./captures.js";
+import type { Outcome } from "./frames.js";
+import type { Instance } from "./instance.js";
+import { scope } from "./scope.js";
+import { lineOf } from "./sites.js";
+import type { StepPlan } from "./steps.js";
+import { onBehalfOf } from "./watchdog.js";
+
+/** Follows the content type of an outcome whose function changed a variable of the role, and precedes its name. */
+export const CHANGED = ";changed=";
+
+/** The least time that a function gets to end after its timeout, if a second run or an undo depends on its result. */
+const OVERRUN_MS = 30_000;
+
+export class RunningAttempt {
+  readonly controller = new AbortController();
+  readonly #timers: (() => void)[] = [];
+  /** The lookup has not answered yet, so the effect may have happened. */
+  #isLookingUp = false;
+  #timeout: StepTimeout | undefined;
+  /** Lets the instance end, which waits for the compensation of a late success. */
+  #release: (() => void) | undefined;
+  #changedVariable: (() => string | undefined) | undefined;
+
+  constructor(
+    private readonly instance: Instance,
+    private readonly plan: StepPlan,
+    readonly request: number,
+    private readonly number: number,
+  ) {}
+
+  /**
+   * @param caller Carries the caller's `AsyncLocalStorage`, such as a trace, into the function.
+   * @param isInDoubt An earlier run may have had its effect.
+   */
+  start(caller: AsyncResource, isInDoubt: boolean): void {
+    const { instance, plan } = this;
+    this.#isLookingUp = isInDoubt && !plan.idempotent;
+    instance.running.add(this);
+    if (this.#isLookingUp && plan.unknown === undefined) {
+      return this.#finish(() => this.#complete("unknown", NO_VALUE, summary(unknownError(plan))));
+    }
+    const deadline = performance.now() + (plan.timeoutMs ?? Infinity);
+    if (plan.timeoutMs !== undefined) this.#timers.push(after(plan.timeoutMs, () => this.#timeOut()));
+    caller
+      .runInAsyncScope(() => scope.run({ instance, attempt: this }, () => this.#run()))
+      // The timer cannot fire while the function blocks the event loop.
+      .finally(() => performance.now() > deadline && this.#timeOut())
+      .then(
+        (value) => this.#succeeded(value),
+        (error: unknown) => this.#finish(() => this.#threw(this.#timeout ?? error)),
+      )
+      .catch((error: unknown) => this.#warn(`could not be compensated after its timeout: ${summary(error)}`))
+      .finally(() => this.#release?.());
+  }
+
+  /** Gives up on the function after `ms`, because the session is stopping. */
+  interruptAfter(ms: number): void {
+    if (!this.instance.running.has(this)) return;
+    const interrupt = (): void => {
+      const error = new OutcomeUnknown(`step \`${this.plan.name}\` was interrupted because the session is stopping`);
+      this.#finish(() => this.#complete("unknown", NO_VALUE, summary(error)));
+      this.controller.abort(error);
+    };
+    this.#timers.push(after(ms, interrupt));
+  }
+
+  async #run(): Promise<unknown> {
+    const { plan, instance } = this;
+    if (this.#isLookingUp && plan.unknown !== undefined) {
+      try {
+        return await this.#call(plan.unknown);
+      } catch (error) {
+        if (!(error instanceof NotExecuted) || this.controller.signal.aborted) throw error;
+      }
+      this.#isLookingUp = false;
+    }
+    const { turns } = instance;
+    const changed = plan.compensates === undefined ? watchCaptures(plan.run) : undefined;
+    // If the role has run meanwhile, the change may be its own.
+    this.#changedVariable = () => (instance.turns === turns ? changed?.() : undefined);
+    return await this.#call(plan.run);
+  }
+
+  #call(run: StepFunction<unknown>): unknown {
+    return onBehalfOf(this.instance.id, () => run(this.#argument()));
+  }
+
+  #argument(): Attempt {
+    const { instance, plan, controller } = this;
+    return {
+      attempt: this.number,
+      get idempotencyKey() {
+        return instance.progress.deriveUuid(`step/${plan.key}`);
+      },
+      get signal() {
+        return controller.signal;
+      },
+    };
+  }
+
+  /** A function cannot be stopped from outside. If a retry would follow, it gets time to end, and its result still counts. */
+  #timeOut(): void {
+    if (this.#timeout !== undefined || !this.instance.running.has(this)) return;
+    const { instance, plan } = this;
+    const error = (this.#timeout = this.#timeoutError());
+    const mayOverlap = (plan.idempotent === true && plan.compensate === undefined) || this.#isLookingUp;
+    const overrunMs = mayOverlap ? instance.app.cancelGraceMs : Math.max(OVERRUN_MS, 10 * (plan.timeoutMs ?? 0));
+    const giveUp = (): void => {
+      const consequence = mayOverlap ? "" : "; it is not retried, because its effect could happen twice";
+      this.#warn(`timed out and still runs${consequence}; pass its \`signal\` to what it waits for`);
+      this.#finish(() => this.#threw(error, mayOverlap));
+    };
+    let isRetried: boolean;
+    try {
+      isRetried = plan.retry?.allows(error, this.number) ?? false;
+    } catch {
+      // `#threw` reports the error of the predicate.
+      isRetried = false;
+    }
+    if (isRetried) {
+      this.#timers.push(after(overrunMs, giveUp));
+    } else {
+      if (plan.compensate !== undefined) this.#release = instance.hold(overrunMs);
+      this.#finish(() => this.#threw(error));
+    }
+    this.controller.abort(error);
+  }
+
+  async #succeeded(value: unknown): Promise<void> {
+    const { instance, plan } = this;
+    if (instance.running.has(this)) {
+      if (this.#timeout !== undefined) this.#warn("succeeded after its timeout, so it is not retried");
+      return this.#finish(() => this.#returned(value));
+    }
+    if (this.#timeout === undefined || this.#isLookingUp) return;
+    const undo = plan.compensate;
+    this.#warn(`still ran after its timeout, and has succeeded; ${undo ? "it is compensated now" : "its effect stays"}`);
+    const argument = { ...this.#argument(), signal: new AbortController().signal };
+    await scope.run({ instance, attempt: this }, () => undo?.(value as never, argument));
+  }
+
+  #finish(conclude: () => void): void {
+    if (!this.instance.running.delete(this)) return;
+    for (const clear of this.#timers) clear();
+    conclude();
+    this.instance.notify();
+  }
+
+  #returned(value: unknown): void {
+    try {
+      this.#complete("ok", checkSize(exact.encode(value), "it"), undefined);
+    } catch (error) {
+      const type = error instanceof PayloadTooLarge ? PayloadTooLarge : PayloadError;
+      const problem = `the result of step \`${this.plan.name}\` cannot be saved: ${(error as Error).message}`;
+      this.#fail("error", new type(problem), false);
+    }
+  }
+
+  #threw(thrown: unknown, mayRetry = true): void {
+    const { plan } = this;
+    let [error, retry] = [thrown, false];
+    try {
+      retry = mayRetry && (plan.retry?.allows(thrown, this.number) ?? false);
+    } catch (predicateError) {
+      error = predicateError;
+    }
+    if (this.#isLookingUp && !(error instanceof TerminalError)) {
+      const problem = `the lookup of step \`${plan.name}\` failed, so its effect may have happened: ${summary(error)}`;
+      error = new OutcomeUnknown(problem, { cause: error });
+    }
+    // After a timeout the effect may have happened too, so a retry asks the lookup first.
+    const isInDoubt = this.#isLookingUp || (this.#timeout && plan.unknown !== undefined && !plan.idempotent);
+    this.#fail(isInDoubt ? "unknown" : "error", error, retry);
+  }
+
+  #fail(outcome: Outcome, error: unknown, retry: boolean): void {
+    this.#complete(outcome, failures.encode(error, retry, this.instance.app.errors), summary(error));
+  }
+
+  #complete(outcome: Outcome, { contentType, body }: Payload, error: string | undefined): void {
+    const variable = outcome === "ok" ? this.#changedVariable?.() : undefined;
+    if (variable !== undefined) this.instance.log("warning", describeChange(this.plan, variable));
+    const payload = { contentType: contentType + (variable ? CHANGED + variable.slice(0, 64) : ""), body };
+    this.instance.write({ type: "complete", request: this.request, outcome, error }, payload);
+  }
+
+  #timeoutError(): StepTimeout {
+    return new StepTimeout(`step \`${this.plan.name}\` did not finish within ${String(this.plan.timeoutMs)} ms`);
+  }
+
+  #warn(text: string): void {
+    this.instance.log("warning", `step \`${this.plan.name}\` ${text}`);
+  }
+}
+
+export function unknownError({ name }: StepPlan): OutcomeUnknown {
+  return new OutcomeUnknown(
+    `a crash interrupted step \`${name}\`, and its effect may have happened; ` +
+      "pass `idempotent: true` to run it again, or `unknown` to look up its result",
+  );
+}
+
+export function describeChange({ name, origin }: StepPlan, variable: string): string {
+  return (
+    `step \`${name}\` at ${lineOf(origin ?? new Error())} changed the role's variable \`${variable}\`. A replay skips ` +
+    "the step and would miss the change, so it stops there; return the new value from the step instead"
+  );
+}

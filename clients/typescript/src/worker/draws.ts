@@ -1,0 +1,93 @@
+/**
+ * Numbers the values of `ctx.random` and `ctx.uuid`.
+ *
+ * A restored role runs the code before its loop again, which must get the values that it got the first time, and then
+ * continues with new ones. The loop's first round also precedes the first checkpoint if that is at the end of the loop.
+ * So the draws before the first checkpoint are remembered by call site, and a site that draws again later is in the loop.
+ */
+
+import { callSite } from "./sites.js";
+
+const REMEMBERED_DRAWS = 1024;
+/** Finding a call site takes microseconds, so only so many draws of each round are looked at. */
+const EXAMINED_DRAWS = 64;
+
+/** What a checkpoint keeps of the draws before the first checkpoint. */
+export interface Prologue {
+  draws: number;
+  /** The numbers that each call site drew. Those of a site in the loop are removed. */
+  sites: Map<string, number[]>;
+}
+
+export class Draws {
+  /** The number of the last value. */
+  last = 0;
+  #prologue: Prologue = { draws: 0, sites: new Map() };
+  #isFirstRound = true;
+  #examined = 0;
+  /** Set from a restore until the role has caught up with the checkpoint. */
+  #repeating: { last: number; limit: number; used: Map<string, number> } | undefined;
+
+  /** Undefined before the role's own first checkpoint. */
+  get prologue(): Prologue | undefined {
+    return this.#isFirstRound ? undefined : this.#prologue;
+  }
+
+  /** @param loopComesFirst Unknown call sites, as after an upgrade, then repeat the prologue's numbers in order. */
+  restore(last: number, prologue: Prologue | undefined, loopComesFirst: boolean): void {
+    this.last = last;
+    if (prologue === undefined) return;
+    this.#prologue = prologue;
+    this.#isFirstRound = false;
+    this.#repeating = { last: 0, limit: loopComesFirst ? prologue.draws : 0, used: new Map() };
+  }
+
+  /** The role has made a call or reached a checkpoint, so it has left the code that it repeats. */
+  catchUp(): void {
+    this.#repeating = undefined;
+  }
+
+  /** Notes the role's own checkpoint. Returns false if it is too early to tell the prologue from the loop. */
+  endRound(): boolean {
+    const isUndecided = this.#isFirstRound && this.last > 0;
+    if (this.#isFirstRound) this.#prologue.draws = this.last;
+    this.#isFirstRound = false;
+    this.#examined = 0;
+    return !isUndecided;
+  }
+
+  /** Returns the number of the next value. */
+  next(): number {
+    const repeated = this.#repeat();
+    if (repeated !== undefined) return repeated;
+    const { sites } = this.#prologue;
+    this.last += 1;
+    if (this.#isFirstRound) {
+      if (this.last > REMEMBERED_DRAWS) return this.last;
+      const site = callSite();
+      sites.set(site, [...(sites.get(site) ?? []), this.last]);
+    } else if (this.#prologue.draws > 0 && this.#examined++ < EXAMINED_DRAWS) {
+      for (const site of this.#matches(callSite())) sites.set(site, []);
+    }
+    return this.last;
+  }
+
+  /** The callers of a function are missing from its sites once it has waited, so one site may be the start of another. */
+  #matches(site: string): string[] {
+    return [...this.#prologue.sites.keys()].filter((known) => known.startsWith(site) || site.startsWith(known));
+  }
+
+  #repeat(): number | undefined {
+    const repeating = this.#repeating;
+    if (repeating === undefined || this.#prologue.draws === 0) return undefined;
+    const here = callSite();
+    const site = this.#prologue.sites.has(here) ? here : (this.#matches(here)[0] ?? here);
+    const numbers = this.#prologue.sites.get(site);
+    if (numbers?.length === 0) return undefined;
+    const used = repeating.used.get(site) ?? 0;
+    repeating.used.set(site, used + 1);
+    const number = numbers?.[used] ?? (repeating.last < repeating.limit ? repeating.last + 1 : undefined);
+    repeating.last = number ?? repeating.last;
+    return number;
+  }
+}
