@@ -14,6 +14,7 @@ import struct
 import sys
 from collections.abc import Iterator
 from enum import Enum
+from functools import lru_cache
 from typing import Any
 
 _EMPTY, _TAKEN, _DELETED = range(3)
@@ -113,12 +114,17 @@ def have_portable_hashes(members: Any) -> bool:
     return _PORTABLE.issuperset(map(type, members)) or all(map(_has_portable_hash, members))
 
 
+@lru_cache(maxsize=1024)
+def _hashes_by_address(cls: type) -> bool:
+    return inspect.getattr_static(cls, "__hash__") is object.__hash__
+
+
 def _has_portable_hash(value: Any) -> bool:
     if isinstance(value, tuple | frozenset):
         return have_portable_hashes(value)
     if value is None:
         return sys.version_info >= (3, 12)
-    if isinstance(value, type) or inspect.getattr_static(type(value), "__hash__") is object.__hash__:
+    if isinstance(value, type) or _hashes_by_address(value.__class__):
         return False
     if dataclasses.is_dataclass(value) and not isinstance(value, Enum):
         return have_portable_hashes([getattr(value, it.name) for it in dataclasses.fields(value) if it.compare])

@@ -14,8 +14,9 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
 from functools import lru_cache, partial
-from itertools import chain
-from types import BuiltinMethodType, CellType, FunctionType, MethodType, SimpleNamespace
+from itertools import chain, islice
+from operator import is_
+from types import BuiltinMethodType, CellType, FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
 from zlib import crc32
 
@@ -28,6 +29,8 @@ CONTENT_TYPE = "application/vnd.rekindle.changes"
 
 _SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 _LIBRARIES = (os.path.dirname(os.__file__) + os.sep, os.path.dirname(os.path.dirname(__file__)) + os.sep)
+_MAX_PROCESS_OBJECTS = 5000
+_MAX_PROCESS_MEMBERS = 500
 
 Path = tuple[int, ...]
 """Leads from a step's function and arguments to an object, by positions in `_Kind.read`."""
@@ -58,13 +61,14 @@ class _Change(NamedTuple):
 class Watch:
     """The contents of a step's objects at the start of an attempt."""
 
-    def __init__(self, roots: tuple[Any, ...], process_state: set[int]) -> None:
+    def __init__(self, roots: tuple[Any, ...], process_state: dict[int, Any]) -> None:
+        self._process_state = process_state
         self._paths: dict[int, Path] = {}
         self._objects: list[tuple[Any, _Kind, list[Any]]] = []
         pending: list[tuple[Any, Path]] = [(roots, ())]
         while pending:
             value, path = pending.pop()
-            kind = _kind(value.__class__)
+            kind = _kind_of(value)
             if kind is None or id(value) in self._paths or id(value) in process_state:
                 continue
             items = kind.read(value)
@@ -78,12 +82,16 @@ class Watch:
     def changes(self, is_shared: bool) -> list[_Change]:
         """With `is_shared`, other tasks of the role ran meanwhile, and it is they who assign to its variables."""
         changes = []
+        of_process: set[int] | None = None
         for value, kind, before in self._objects:
             if kind.write is None or (is_shared and kind is _CELL):
                 continue
             after = kind.read(value)
             kept = _common_prefix(before, after)
             if kept == len(before) == len(after) or (kind is _OBJECT and _holds_resource(after)):
+                continue
+            of_process = of_process or _with_members(self._process_state)
+            if id(value) in of_process:
                 continue
             added = [value.copy()] if kind is _ARRAY else after[kept:]
             moved = {at: self._paths[id(item)] for at, item in enumerate(added) if id(item) in self._paths}
@@ -99,17 +107,36 @@ def may_change(function: Callable[..., Any], arguments: Iterable[Any]) -> bool:
     return not (is_plain and _SCALARS.issuperset(map(type, arguments)))
 
 
-def process_state(role: Callable[..., Any] | None, step: Callable[..., Any], loaded: Any) -> set[int]:
-    """The ids of the objects that outlive a role: global variables, those around its function, and `ctx.loaded`."""
-    ids, functions = {id(loaded), *map(id, getattr(step, "__globals__", {}).values())}, [role]
+def process_state(role: Callable[..., Any] | None, step: Callable[..., Any], loaded: Any) -> dict[int, Any]:
+    """By id, the objects that outlive a role: global variables, those around its function, and `ctx.loaded`."""
+    objects, functions = [loaded, *getattr(step, "__globals__", {}).values()], [role]
     seen: set[int] = set()
     while functions:
         if isinstance(function := functions.pop(), FunctionType) and id(function) not in seen:
             seen.add(id(function))
-            ids.update(map(id, function.__globals__.values()))
+            objects += function.__globals__.values()
             for cell in function.__closure__ or ():
-                ids.update(map(id, (cell, *_CELL.read(cell))))
+                objects += (cell, *_CELL.read(cell))
                 functions += _CELL.read(cell)
+    return dict(zip(map(id, objects), objects))
+
+
+def _with_members(objects: dict[int, Any]) -> set[int]:
+    """Adds the nearest members, such as `CLIENTS["mail"]`. Not the items of lists, which may be a log of arguments."""
+    ids, pending = set(objects), deque(objects.values())
+    limit = len(ids) + _MAX_PROCESS_OBJECTS
+    while pending and len(ids) < limit:
+        value = pending.popleft()
+        if type(value) is ModuleType and _is_own(value):
+            value = vars(value)
+        if issubclass(type(value), dict):
+            members = list(islice(dict.values(value), _MAX_PROCESS_MEMBERS))
+        else:
+            members = _read_object(value) if _kind_of(value) is _OBJECT else []
+        for member in members:
+            if type(member) not in _SCALARS and id(member) not in ids:
+                ids.add(id(member))
+                pending.append(member)
     return ids
 
 
@@ -182,13 +209,15 @@ class _Finder:
 
     def read(self, value: Any) -> tuple[_Kind, list[Any]]:
         if id(value) not in self._contents:
-            if (kind := _kind(value.__class__)) is None:
+            if (kind := _kind_of(value)) is None:
                 raise LookupError
             self._contents[id(value)] = kind, kind.read(value)
         return self._contents[id(value)]
 
 
 def _common_prefix(before: list[Any], after: list[Any]) -> int:
+    if all(map(is_, before, after)):
+        return min(len(before), len(after))
     for at, (old, new) in enumerate(zip(before, after)):
         if old is not new and not (type(old) is type(new) and type(old) in _SCALARS and old == new):
             return at
@@ -217,7 +246,7 @@ def _encodes(value: Any) -> bool:
 
 def _holds_resource(items: list[Any]) -> bool:
     """An object with a connection or a lock is a client, whose bookkeeping is not the role's state."""
-    return any(type(it) not in _SCALARS and _kind(it.__class__) is None and not _encodes(it) for it in items)
+    return any(type(it) not in _SCALARS and _kind_of(it) is None and not _encodes(it) for it in items)
 
 
 def _pairs(items: list[Any]) -> Iterator[tuple[Any, Any]]:
@@ -288,6 +317,17 @@ _KINDS: list[tuple[tuple[type, ...], _Kind]] = [
 ]
 
 
+def _kind_of(value: object) -> _Kind | None:
+    """Ignores `__class__`, by which a mock or a proxy claims a type whose operations it may lack."""
+    cls: type = type(value)
+    return _kind(cls)
+
+
+def _is_own(module: ModuleType | None) -> bool:
+    file = getattr(module, "__dict__", {}).get("__file__")
+    return file is not None and not file.startswith(_LIBRARIES) and "-packages" + os.sep not in file
+
+
 @lru_cache(maxsize=1024)
 def _kind(cls: type) -> _Kind | None:
     if issubclass(cls, type | Enum | BaseException):
@@ -298,7 +338,5 @@ def _kind(cls: type) -> _Kind | None:
     names = lineage(cls)
     if "numpy.ndarray" in names:
         return None if "numpy.MaskedArray" in names else _ARRAY
-    file = getattr(sys.modules.get(cls.__module__), "__file__", None)
-    is_own = file is not None and not file.startswith(_LIBRARIES) and "-packages" + os.sep not in file
     is_data = dataclasses.is_dataclass(cls) or "pydantic.BaseModel" in names or cls is SimpleNamespace
-    return _OBJECT if is_own or is_data else None
+    return _OBJECT if is_data or _is_own(sys.modules.get(cls.__module__)) else None

@@ -5,6 +5,7 @@ import dataclasses
 import json
 import random
 from pathlib import Path
+from unittest import mock
 
 import numpy as np
 import pytest
@@ -125,6 +126,25 @@ def test_a_change_that_cannot_be_repeated_stops_the_replay(solo):
     assert run(solo(role)) == 1
     with pytest.raises(Exception, match=r"test_replay_identity.py:\d+: step `fill` changed an object"):
         run(solo(role), crash="everywhere")
+
+
+CHATS = {"support": Chat([])}
+
+
+def test_a_member_of_a_global_variable_is_not_replayed(solo):
+    async def role(ctx):
+        for _ in range(2):
+            await ctx.step("answer", answer, CHATS["support"], 0, idempotent=True)
+        await ctx.sleep(1)
+
+    run(solo(role), crash="everywhere")
+
+
+def test_a_step_takes_a_mock_of_a_container(solo):
+    async def role(ctx):
+        return await ctx.step("use", bool, mock.Mock(spec=dict))
+
+    assert run(solo(role)) is True
 
 
 def copy(value, **options):
