@@ -81,7 +81,7 @@ class Watch:
 
     def changes(self, is_shared: bool) -> list[_Change]:
         """With `is_shared`, other tasks of the role ran meanwhile, and it is they who assign to its variables."""
-        changes = []
+        changed = []
         of_process: set[int] | None = None
         for value, kind, before in self._objects:
             if kind.write is None or (is_shared and kind is _CELL):
@@ -91,14 +91,21 @@ class Watch:
             if kept == len(before) == len(after) or (kind is _OBJECT and _holds_resource(after)):
                 continue
             of_process = of_process or _with_members(self._process_state)
-            if id(value) in of_process:
-                continue
+            if id(value) not in of_process:
+                changed.append((value, kind, before, after, kept))
+        changes, changed_ids = [], {id(it[0]) for it in changed}
+        for value, kind, before, after, kept in changed:
             added = [value.copy()] if kind is _ARRAY else after[kept:]
             moved = {at: self._paths[id(item)] for at, item in enumerate(added) if id(item) in self._paths}
             items = [None if at in moved else item for at, item in enumerate(added)]
-            digests = _outline(before), _digest(after)
+            # Another task may replace an item once more before the result arrives, which an outline would not show.
+            is_exact = is_shared and _replaces_object(before, after) and not self._reaches(before, changed_ids)
+            digests = _digest(before) if is_exact else _outline(before), _digest(after)
             changes.append(_Change(self._paths[id(value)], *digests, kept, items if _encodes(items) else None, moved))
         return changes
+
+    def _reaches(self, items: list[Any], ids: set[int]) -> bool:
+        return not ids.isdisjoint(Watch(tuple(items), self._process_state)._paths)
 
 
 def may_change(function: Callable[..., Any], arguments: Iterable[Any]) -> bool:
@@ -177,9 +184,10 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
         try:
             value = finder.find(change.path)
             kind, items = finder.read(value)
-            if _digest(items) == change.after:
+            if (digest := _digest(items)) == change.after:
                 continue
-            if kind.write is None or _outline(items) not in (change.before, repeated.get(id(value))):
+            is_as_found = digest == change.before or _outline(items) in (change.before, repeated.get(id(value)))
+            if kind.write is None or not is_as_found:
                 raise LookupError
             if change.items is None:
                 raise Unrepeatable(f"what it put into a `{type(value).__name__}` is too large or cannot be encoded")
@@ -222,6 +230,11 @@ def _common_prefix(before: list[Any], after: list[Any]) -> int:
         if old is not new and not (type(old) is type(new) and type(old) in _SCALARS and old == new):
             return at
     return min(len(before), len(after))
+
+
+def _replaces_object(before: list[Any], after: list[Any]) -> bool:
+    remaining = set(map(id, after))
+    return any(type(item) not in _SCALARS and id(item) not in remaining for item in before)
 
 
 def _outline(items: list[Any]) -> int:

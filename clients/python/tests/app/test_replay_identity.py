@@ -128,6 +128,49 @@ def test_a_change_that_cannot_be_repeated_stops_the_replay(solo):
         run(solo(role), crash="everywhere")
 
 
+class Crawler:
+    async def fetch(self, page):
+        if page == "slow":
+            EVENTS["started"].set()
+            await EVENTS["second"].wait()
+        elif page == "first":
+            await EVENTS["started"].wait()
+        else:
+            EVENTS["second"].set()
+        return {"page": page}
+
+
+EVENTS = {}
+
+
+def test_a_replay_does_not_undo_the_assignment_of_another_task(solo):
+    async def role(ctx):
+        EVENTS.update(started=asyncio.Event(), second=asyncio.Event())
+        crawler = Crawler()
+        crawler.last = {"page": "none"}
+
+        async def crawl():
+            for page in ("first", "second"):
+                crawler.last = await ctx.step(page, crawler.fetch, page)
+
+        await asyncio.gather(crawl(), ctx.step("slow", crawler.fetch, "slow"))
+        await ctx.sleep(1)
+        await ctx.sleep(1)
+        return crawler.last
+
+    assert run(solo(role), crash=("a", 4)) == {"page": "second"}
+
+
+def test_a_replay_repeats_a_replacement_beside_another_task(solo):
+    async def role(ctx):
+        pages = {"last": ["none"]}
+        await asyncio.gather(ctx.step("set", pages.update, last=["first"], idempotent=True), ctx.sleep(1))
+        await ctx.sleep(1)
+        return pages
+
+    assert run(solo(role), crash="everywhere") == {"last": ["first"]}
+
+
 CHATS = {"support": Chat([])}
 
 
