@@ -31,6 +31,8 @@ _SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 _LIBRARIES = (os.path.dirname(os.__file__) + os.sep, os.path.dirname(os.path.dirname(__file__)) + os.sep)
 _MAX_PROCESS_OBJECTS = 5000
 _MAX_PROCESS_MEMBERS = 500
+_FIRST_ARGUMENT = 2
+"""A step's function and its lookup precede the arguments."""
 
 Path = tuple[int, ...]
 """Leads from a step's function and arguments to an object, by positions in `_Kind.read`."""
@@ -184,7 +186,7 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
         try:
             value = finder.find(change.path)
             kind, items = finder.read(value)
-            if (digest := _digest(items)) == change.after:
+            if (digest := _digest(items)) == change.after or (is_shared and _may_be_undone(change, items)):
                 continue
             is_as_found = digest == change.before or _outline(items) in (change.before, repeated.get(id(value)))
             if kind.write is None or not is_as_found:
@@ -200,6 +202,12 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
     for value, read, write, items in writes:
         write(value, items)
         repeated[id(value)] = _outline(read(value))
+
+
+def _may_be_undone(change: _Change, items: list[Any]) -> bool:
+    """Another task may have set a flag or a counter and reset it since, which looks like a change yet to be made."""
+    is_scalar = change.items is not None and not change.moved and _SCALARS.issuperset(map(type, change.items))
+    return is_scalar and change.kept < len(items) and change.path[0] < _FIRST_ARGUMENT
 
 
 class _Finder:

@@ -239,3 +239,35 @@ def test_durations_match_the_shared_vectors():
     for text in vectors["invalid"]:
         with pytest.raises(ValueError, match="not a duration"):
             durations.seconds(text)
+
+
+def test_a_replay_keeps_a_flag_that_another_task_has_reset(solo):
+    events = []
+
+    class Box:
+        def __init__(self):
+            self.flag = False
+
+        async def fetch(self, number):
+            if number == 9:
+                events.append(asyncio.Event())
+                await events[-1].wait()
+            while number == 1 and not events:
+                await asyncio.sleep(0.01)
+            if number == 2:
+                events[-1].set()
+
+    async def role(ctx):
+        box = Box()
+
+        async def flip_twice():
+            for number in (1, 2):
+                await ctx.step("a", box.fetch, number, idempotent=True)
+                box.flag = not box.flag
+
+        await asyncio.gather(flip_twice(), ctx.step("b", box.fetch, 9, idempotent=True))
+        await ctx.sleep(1)
+        await ctx.sleep(1)
+        return box.flag
+
+    assert run(solo(role), crash=("a", 4)) is False
