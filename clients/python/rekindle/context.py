@@ -48,7 +48,7 @@ class Context:
         role: The role's name, such as `shop` or `trainer[3]`.
         incarnation: Increases each time the role restarts. For diagnostics only: it differs on replay.
         restored: The state of the checkpoint from which the role resumes, or None. For a pair of functions, the
-            directory. For a checkpoint without state, `NO_STATE`, which is false but not None.
+            directory. If None would hide that earlier calls are done, `NO_STATE`, which is false.
     """
 
     __slots__ = ("_checkpoint_every", "_instance", "incarnation", "restored", "role", "session")
@@ -461,7 +461,7 @@ class Context:
         else:
             raise UsageError("`ctx.stream_sync` is for synchronous steps; in a coroutine use `await ctx.stream(value)`")
 
-    async def checkpoint(self, state: Any = NO_STATE, load: Callable[..., Any] | None = None) -> None:
+    async def checkpoint(self, state: Any = None, load: Callable[..., Any] | None = None) -> None:
         """Marks the head of a loop, and saves `state` if a checkpoint is due and no other call is pending.
 
         A role that resumes here starts from its first line with `ctx.restored` set, and must reach this call without
@@ -486,12 +486,7 @@ class Context:
         if is_new and self._checkpoint_every and progress.checkpoint_calls % self._checkpoint_every == 0:
             instance.checkpoint_due = True
         if not progress.can_restore(state):
-            if instance.checkpoint_due:
-                instance.warn_once(
-                    f"{places.caller()}: a state of None is not saved, because `ctx.restored` would look like a first "
-                    "start; call `ctx.checkpoint()` without an argument, or wrap the state in a tuple"
-                )
-            return
+            state = NO_STATE
         if is_new and not instance.checkpoint_due and (state is None or state is NO_STATE) and load is None:
             instance.checkpoint_locally(state)
         if not (is_new and instance.checkpoint_due and instance.can_checkpoint()):
