@@ -44,6 +44,7 @@ def start(api, id, order, params=None, **keys):
 def events(response):
     """Yields each server-sent event as (name, id, data)."""
     assert response.headers["content-type"] == "text/event-stream"
+    assert response.headers["x-accel-buffering"] == "no"
     fields = {}
     for line in response.iter_lines():
         name, _, value = line.partition(": ")

@@ -95,5 +95,6 @@ fn respond(events: Feed<Event>) -> Response {
     // The comment makes proxies and clients see the response before the first event.
     let events = stream::iter([Event::default().comment("open")]).chain(events);
     let events: BoxStream<'static, Result<Event, std::convert::Infallible>> = events.map(Ok).boxed();
-    Sse::new(events).keep_alive(KeepAlive::default()).into_response()
+    // Without the header, nginx holds events back until its buffer is full.
+    ([("x-accel-buffering", "no")], Sse::new(events).keep_alive(KeepAlive::default())).into_response()
 }
