@@ -48,8 +48,7 @@ impl Survivor {
         let disk = data_dir::open(directory, &cluster, node, limits)?;
         let replayed = replay(disk.as_ref()).map_err(unreadable)?;
         let identity = participation::stored(disk.as_ref()).map_err(unreadable)?;
-        let release = env!("CARGO_PKG_VERSION").to_owned();
-        let from = contents(Header { cluster, identity, index: replayed.index, release, bytes: 0 }, &replayed.state, 0);
+        let from = contents(Header::new(cluster, identity, replayed.index), &replayed.state, 0);
         let voters = replayed.members.into_iter().filter(|(id, _)| replayed.voters.contains(id));
         let agents = replayed.state.agents().map(|agent| agent.id.0.clone()).collect();
         Ok(Survivor {

@@ -11,8 +11,10 @@ use bytes::Bytes;
 use rekindle_proto::payload::Format;
 use rekindle_statemachine::apps::blobs::Reference;
 use rekindle_statemachine::apps::{Apps, history};
+use rekindle_statemachine::ids::Generation;
 
 use super::log_store::corrupt;
+use super::types::EntryBytes;
 use crate::state::app_hub::AppHub;
 use crate::state::history_buffer::{PREFIX, TABLE, on_disk};
 use crate::storage::writer::Writer;
@@ -87,8 +89,20 @@ impl HistoryStore {
     pub(crate) fn export(&self, from: &[u8]) -> io::Result<Option<Page>> {
         let records = self.scan(from, END_KEY, usize::MAX)?;
         let Some((last, _)) = records.last() else { return Ok(None) };
-        let pairs: Vec<(&[u8], &[u8])> = records.iter().map(|(key, value)| (&key[..], &value[..])).collect();
-        Ok(Some(Page { records: RECORDS.encode(&pairs).into(), next: [&last[..], &[0]].concat() }))
+        let next = [&last[..], &[0]].concat();
+        Ok(Some(Page { records: page(records), next }))
+    }
+
+    /// The pages of a backup of the state after the entry at `index`, without the records that later entries wrote. Blocks.
+    pub(crate) fn pages_as_of(self, apps: Apps, index: u64) -> impl Iterator<Item = io::Result<Bytes>> {
+        let mut from = Vec::new();
+        let mut next = move || -> io::Result<Option<Bytes>> {
+            let records = self.scan(&from, END_KEY, usize::MAX)?;
+            let Some((last, _)) = records.last() else { return Ok(None) };
+            from = [&last[..], &[0]].concat();
+            Ok(Some(page(records.into_iter().filter(|(key, _)| !history::is_later(key, &apps, index)))))
+        };
+        std::iter::from_fn(move || next().transpose())
     }
 
     pub(super) async fn import(&self, records: &[u8]) -> io::Result<()> {
@@ -96,26 +110,37 @@ impl HistoryStore {
     }
 }
 
-/// The blobs that the records of such writes refer to, without those of sessions that the state no longer has.
-pub(crate) fn references(writes: &[Op], apps: &Apps) -> Vec<Reference> {
-    let records = writes.iter().filter_map(|write| match write {
-        Op::Put { key, value, .. } => history::values(key.strip_prefix(PREFIX)?, value),
-        Op::Delete { .. } | Op::DeleteRange { .. } => None,
-    });
-    let mut found = Vec::new();
-    for (session, values) in records {
-        found.extend(values.iter().filter_map(Reference::of).map(|reference| (session, reference)));
+/// The blobs that records refer to, by session.
+#[derive(Default)]
+pub(crate) struct References(Vec<(Generation, Reference)>);
+
+impl References {
+    pub(crate) fn note(&mut self, writes: &[Op]) {
+        let records = writes.iter().filter_map(|write| match write {
+            Op::Put { key, value, .. } => history::values(key.strip_prefix(PREFIX)?, value),
+            Op::Delete { .. } | Op::DeleteRange { .. } => None,
+        });
+        for (session, values) in records {
+            self.0.extend(values.iter().filter_map(Reference::of).map(|reference| (session, reference)));
+        }
     }
-    let kept = apps.history().among(&found.iter().map(|(session, _)| *session).collect());
-    found.retain(|(session, _)| kept.contains(session) || apps.session(*session).is_some());
-    found.into_iter().map(|(_, reference)| reference).collect()
+
+    /// Without those of sessions that the state no longer has.
+    pub(crate) fn kept_by(mut self, apps: &Apps) -> Vec<Reference> {
+        let kept = apps.history().among(&self.0.iter().map(|(session, _)| *session).collect());
+        self.0.retain(|(session, _)| kept.contains(session) || apps.session(*session).is_some());
+        self.0.into_iter().map(|(_, reference)| reference).collect()
+    }
+}
+
+/// Encodes records. [`EntryBytes`] has the encoding of `Vec<u8>`, and is copied at once instead of byte by byte.
+pub(crate) fn page(records: impl IntoIterator<Item = (Vec<u8>, Bytes)>) -> Bytes {
+    let pairs: Vec<_> = records.into_iter().map(|(key, value)| (key, EntryBytes(value))).collect();
+    RECORDS.encode(&pairs).into()
 }
 
 /// The writes that store an exported page.
 pub(crate) fn puts(records: &[u8]) -> io::Result<Vec<Op>> {
-    let pairs: Vec<(Vec<u8>, Vec<u8>)> = RECORDS.decode(records).map_err(corrupt)?;
-    Ok(pairs
-        .into_iter()
-        .map(|(key, value)| Op::Put { table: TABLE, key: on_disk(&key), value: value.into() })
-        .collect())
+    let pairs: Vec<(Vec<u8>, EntryBytes)> = RECORDS.decode(records).map_err(corrupt)?;
+    Ok(pairs.into_iter().map(|(key, EntryBytes(value))| Op::Put { table: TABLE, key: on_disk(&key), value }).collect())
 }

@@ -1,42 +1,51 @@
 //! `SaveCluster`: the whole state, for a file.
 
+use bytes::Bytes;
 use futures::stream::{self, BoxStream};
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use rekindle_proto::v1;
 use tonic::{Request, Response, Status};
 
 use super::archived::unreadable;
 use super::cluster::{ClusterService, stopping};
-use crate::backup;
+use crate::backup::file::{FileWriter, Header};
 
 type Pieces = BoxStream<'static, Result<v1::SavedPiece, Status>>;
 
 const PIECE_BYTES: usize = 256 << 10;
+/// A larger history is streamed.
+const LOOKAHEAD_BYTES: usize = 16 << 20;
+/// The same for a client of an earlier release, which cannot verify a streamed file.
+const LEGACY_LOOKAHEAD_BYTES: usize = 2 << 30;
 
 pub(super) async fn save(
     service: &ClusterService,
     request: Request<v1::SaveClusterRequest>,
 ) -> Result<Response<Pieces>, Status> {
-    let (_, v1::SaveClusterRequest {}) = service.admission.admit(request).await?;
+    let (_, v1::SaveClusterRequest { streamed }) = service.admission.admit(request).await?;
     service.before_reading(false).await?;
-    Ok(Response::new(pieces(service).take_until(service.stop.clone().cancelled_owned()).boxed()))
+    let pieces = pieces(service, if streamed { LOOKAHEAD_BYTES } else { LEGACY_LOOKAHEAD_BYTES });
+    Ok(Response::new(pieces.take_until(service.stop.clone().cancelled_owned()).boxed()))
 }
 
-/// The file, as of now. It is made when the first piece is asked for, and entries are applied meanwhile.
-fn pieces(service: &ClusterService) -> impl Stream<Item = Result<v1::SavedPiece, Status>> + Send + use<> {
-    let (view, index) = service.replica.with_state(|state, index| (state.view(), index));
-    let (cluster, identity) = (service.cluster.clone(), service.members.participation.affiliation().identity());
-    let limiter = service.saving.clone();
-    let store = service.consensus.history().clone();
-    let assemble =
-        move || backup::history(&store).map(|history| backup::parts(cluster, identity, index, &view, history));
-    let made = async move { limiter.work(assemble).await.ok_or_else(stopping)?.map_err(unreadable) };
-    stream::once(made).flat_map(|parts| match parts {
-        Ok(parts) => stream::iter(parts.into_iter().flat_map(|part| {
-            let starts = (0..part.len()).step_by(PIECE_BYTES);
-            starts.map(move |start| Ok(v1::SavedPiece { data: part.slice(start..part.len().min(start + PIECE_BYTES)) }))
-        }))
-        .left_stream(),
-        Err(error) => stream::iter([Err(error.into())]).right_stream(),
-    })
+/// The file, as of now. The history is read as fast as the client receives it, and entries are applied meanwhile.
+fn pieces(
+    service: &ClusterService,
+    lookahead_bytes: usize,
+) -> impl Stream<Item = Result<v1::SavedPiece, Status>> + Send + use<> {
+    let (view, apps, index) = service.replica.with_state(|state, index| (state.view(), state.apps().clone(), index));
+    let header = Header::new(service.cluster.clone(), service.members.participation.affiliation().identity(), index);
+    let pages = service.consensus.history().clone().pages_as_of(apps, index);
+    let start = (FileWriter::new(header, view, pages, lookahead_bytes), service.saving.clone());
+    let parts = stream::try_unfold(start, |(mut writer, limiter)| async move {
+        let (parts, writer) = limiter.work(move || (writer.next_parts(), writer)).await.ok_or_else(stopping)?;
+        let parts = parts.map_err(unreadable)?;
+        Ok::<_, Status>((!parts.is_empty()).then_some((parts, (writer, limiter))))
+    });
+    parts.map_ok(|parts| stream::iter(parts.into_iter().flat_map(cut).map(Ok).collect::<Vec<_>>())).try_flatten()
+}
+
+fn cut(part: Bytes) -> impl Iterator<Item = v1::SavedPiece> {
+    let starts = (0..part.len()).step_by(PIECE_BYTES);
+    starts.map(move |start| v1::SavedPiece { data: part.slice(start..part.len().min(start + PIECE_BYTES)) })
 }

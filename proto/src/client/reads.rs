@@ -90,7 +90,7 @@ impl Client {
 
     /// The whole state of the cluster, as the next bytes of a file.
     pub async fn save_cluster(&self) -> Result<Streaming<v1::SavedPiece>, ClientError> {
-        let request = v1::SaveClusterRequest {};
+        let request = v1::SaveClusterRequest { streamed: true };
         self.read(false, request, |mut node, request| async move { node.save_cluster(request).await }).await
     }
 

@@ -16,6 +16,7 @@ use rekindle_protocol::image::RoleId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use super::Apps;
 use super::command::{AppEffect, HistoryWrite};
 use super::payload::Payload;
 use super::session::Outputs;
@@ -239,6 +240,23 @@ pub fn outputs_key(generation: Generation, role: RoleId, last: u64) -> Vec<u8> {
 
 pub fn snapshot_key(id: &SessionId) -> Vec<u8> {
     [&[SNAPSHOTS][..], &prefix::<16>(&id.0)].concat()
+}
+
+/// Whether the record with this key was written after the entry at `index`, which left the state `apps`.
+pub fn is_later(key: &[u8], apps: &Apps, index: u64) -> bool {
+    let details = key.strip_prefix(&[DETAILS]).and_then(<[u8]>::split_first_chunk);
+    let (generation, chunk) = match (summary_generation(key), details) {
+        (Some(generation), _) => (generation, &[][..]),
+        (None, Some((generation, chunk))) => (Generation(u64::from_be_bytes(*generation)), chunk),
+        (None, None) => return false,
+    };
+    let Some(session) = apps.session(generation) else { return generation.0 > index };
+    match chunk.split_first_chunk().map(|(role, last)| (u16::from_be_bytes(*role), last.try_into())) {
+        Some((role, Ok(last))) => {
+            session.roles.get(usize::from(role)).is_none_or(|role| u64::from_be_bytes(last) > role.outputs.before())
+        }
+        _ => chunk.is_empty(),
+    }
 }
 
 /// Moves a role's recent outputs to the store, and returns their size there.

@@ -67,8 +67,9 @@ fn what_a_node_is_part_of() {
 #[test]
 fn a_cluster_in_a_file() {
     let (cluster, release) = ("test".to_owned(), "0.1.0".to_owned());
-    let header = backup::Header { cluster, identity: Some(ClusterIdentity::of_byte(7)), index: 41, release, bytes: 5 };
-    check("cluster_snapshot_header", backup::HEADER, &header);
+    let header =
+        backup::file::Header { cluster, identity: Some(ClusterIdentity::of_byte(7)), index: 41, release, bytes: 5 };
+    check("cluster_snapshot_header", backup::file::HEADER, &header);
 }
 
 #[test]
