@@ -182,7 +182,7 @@ impl Manifest {
                 input: schedule.input.map(|input| Payload::json(input.get())).unwrap_or_default(),
                 overlap: schedule.overlap == Overlap::Allow,
             };
-            Times::check(&schedule).map(|()| schedule)
+            Times::check(schedule)
         };
         Ok(RevisionSpec {
             app: self.name,

@@ -16,6 +16,7 @@ mod snapshots;
 mod spreading;
 mod stores;
 mod values;
+mod zones;
 
 use std::sync::Arc;
 

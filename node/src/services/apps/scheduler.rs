@@ -38,11 +38,13 @@ pub(crate) struct Scheduler {
     is_history_full: bool,
     /// By revision and schedule: the last tick, and the one after it.
     ticks: BTreeMap<(RevisionId, usize), (EntryTime, Option<EntryTime>)>,
+    /// When `ticks` is computed again, because the zone files may have been updated.
+    ticks_expire: EntryTime,
 }
 
 impl Scheduler {
     pub(crate) fn new(cluster: ClusterService) -> Self {
-        Scheduler { cluster, is_history_full: false, ticks: BTreeMap::new() }
+        Scheduler { cluster, is_history_full: false, ticks: BTreeMap::new(), ticks_expire: EntryTime(0) }
     }
 
     pub(crate) async fn run(mut self) {
@@ -114,6 +116,10 @@ impl Scheduler {
         now: EntryTime,
         commands: &mut Vec<AppCommand>,
     ) -> Option<EntryTime> {
+        if now >= self.ticks_expire {
+            self.ticks.clear();
+            self.ticks_expire = EntryTime(now.0.saturating_add(MAX_SLEEP_MS));
+        }
         let (apps, known) = (state.apps(), std::mem::take(&mut self.ticks));
         for (name, app) in apps.apps().filter(|(_, app)| !app.ticks.is_empty()) {
             let Some((id, revision)) = apps.latest(name) else { continue };

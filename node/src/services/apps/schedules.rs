@@ -1,52 +1,112 @@
-//! When schedules tick. Only the leader evaluates cron expressions and time zones; the log has the resulting times.
+//! When schedules tick. Only the leader evaluates cron expressions and time zones; the log has the resulting times, so nodes with
+//! different zone data reach the same state.
+//!
+//! When clocks change, the rules are those of Vixie cron. A schedule with `*` in its minutes or hours follows the clock, and ticks in
+//! both passes of a repeated hour. Any other ticks once for each time of day: in the first pass, or at the end of a skipped hour.
 
 use chrono::{DateTime, SecondsFormat};
-use chrono_tz::Tz;
 use croner::Cron;
 use rekindle_statemachine::apps::revision::Schedule;
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 
+use super::zones::Zone;
+
 /// Ticks that were missed in this time, as during an election, all fire. Of older ones only the last fires.
 const CATCH_UP_MS: u64 = 60_000;
+/// In seconds. A zone's offset changes at most once in this time, and by at most this much.
+const DAY: i64 = 86_400;
 
 pub(super) struct Times {
     cron: Cron,
-    zone: Tz,
+    zone: Zone,
+    has_fixed_times: bool,
 }
 
 impl Times {
     pub(super) fn parse(schedule: &Schedule) -> Result<Self, String> {
-        let Schedule { name, cron, timezone, .. } = schedule;
-        let cron =
-            cron.parse().map_err(|error| format!("schedule `{name}`: `{cron}` is not a cron expression: {error}"))?;
-        let unknown = |_| format!("schedule `{name}`: `{timezone}` is not an IANA time zone, such as `Europe/Berlin`");
-        Ok(Times { cron, zone: timezone.parse().map_err(unknown)? })
+        let Schedule { name, cron: text, timezone, .. } = schedule;
+        let cron: Cron = (expression(text).parse())
+            .map_err(|error| format!("schedule `{name}`: `{text}` is not a cron expression: {error}"))?;
+        let unknown = || format!("schedule `{name}`: `{timezone}` is not an IANA time zone, such as `Europe/Berlin`");
+        let fields: Vec<&str> = text.split_whitespace().collect();
+        let has_wildcard = fields.iter().skip(usize::from(fields.len() > 5)).take(2).any(|it| it.starts_with('*'));
+        let has_fixed_times = !has_wildcard && !cron.pattern.hours.is_all_set();
+        Ok(Times { cron, zone: Zone::find(timezone).ok_or_else(unknown)?, has_fixed_times })
     }
 
-    /// For a deployment: also rejects a date that does not exist, such as 30 February.
-    pub(super) fn check(schedule: &Schedule) -> Result<(), String> {
-        let (Schedule { name, cron, .. }, epoch) = (schedule, EntryTime(0));
-        let never = || format!("schedule `{name}`: `{cron}` matches no date\nhint: the day comes before the month");
-        Times::parse(schedule)?.next(epoch, epoch).map(drop).ok_or_else(never)
-    }
-
-    fn zoned(&self, time: EntryTime) -> Option<DateTime<Tz>> {
-        Some(DateTime::from_timestamp((time.0 / 1_000).try_into().ok()?, 0)?.with_timezone(&self.zone))
+    /// For a deployment: also rejects a date that does not exist, such as 30 February. Returns the schedule in the spelling that a
+    /// leader of an earlier release reads too.
+    pub(super) fn check(schedule: Schedule) -> Result<Schedule, String> {
+        let (Schedule { name, cron, .. }, times) = (&schedule, Times::parse(&schedule)?);
+        if times.first_from(0).is_none() {
+            return Err(format!("schedule `{name}`: `{cron}` matches no date\nhint: the day comes before the month"));
+        }
+        Ok(Schedule { cron: expression(cron).to_owned(), timezone: times.zone.name, ..schedule })
     }
 
     /// The tick after `last` that is to fire next. It is in the past if it was missed.
     pub(super) fn next(&self, last: EntryTime, now: EntryTime) -> Option<EntryTime> {
-        let time = |time: DateTime<Tz>| time.timestamp_millis().try_into().ok().map(EntryTime);
-        let horizon = EntryTime(now.0.saturating_sub(CATCH_UP_MS));
-        if last < horizon
-            && let Some(missed) = time(self.cron.find_previous_occurrence(&self.zoned(horizon)?, true).ok()?)
-            && missed > last
-        {
-            return Some(missed);
-        }
-        // When clocks go back, a local time comes twice, and its first occurrence may lie before `last`.
-        self.cron.iter_after(self.zoned(last)?).filter_map(time).find(|next| *next > last)
+        let first = self.first_from(second(last)? + 1)?;
+        let horizon = second(EntryTime(now.0.saturating_sub(CATCH_UP_MS)))?;
+        let is_after_missed_ticks = |time| self.first_from(time).is_none_or(|tick| tick > horizon);
+        entry_time(if first > horizon { first } else { bisect(first, horizon + 1, is_after_missed_ticks) - 1 })
     }
+
+    /// The ticks at or after a time.
+    pub(super) fn since(&self, from: EntryTime) -> impl Iterator<Item = EntryTime> {
+        let first = i64::try_from(from.0.div_ceil(1_000)).ok().and_then(|from| self.first_from(from));
+        std::iter::successors(first, |tick| self.first_from(tick + 1)).map_while(entry_time)
+    }
+
+    /// The first tick at or after a Unix time.
+    fn first_from(&self, mut time: i64) -> Option<i64> {
+        loop {
+            let (offset, earlier) = (self.zone.offset(time)?, self.zone.offset(time - DAY)?);
+            let mut local = time + offset;
+            if self.has_fixed_times && offset != earlier {
+                // Continue at the local time that the clock had reached before it changed.
+                let change = self.change_in(time - DAY, time);
+                local = if change == time { change + earlier } else { local.max(change + earlier) };
+            }
+            let found = self.cron.find_next_occurrence(&DateTime::from_timestamp(local, 0)?, true).ok()?;
+            let tick = time.max(found.timestamp() - offset);
+            let end = tick.min(time + DAY);
+            time = if self.zone.offset(end)? != offset {
+                self.change_in(time, end)
+            } else if end == tick {
+                return Some(tick);
+            } else {
+                end.max(tick - 2 * DAY)
+            };
+        }
+    }
+
+    /// The time after `from`, and at most `to`, at which the zone's offset changes.
+    fn change_in(&self, from: i64, to: i64) -> i64 {
+        let offset = self.zone.offset(from);
+        bisect(from, to, |time| self.zone.offset(time) != offset)
+    }
+}
+
+fn expression(text: &str) -> &str {
+    if text.trim().eq_ignore_ascii_case("@midnight") { "@daily" } else { text }
+}
+
+/// The first number for which `holds` is true, given that it is false for `low` and true for `high`.
+fn bisect(mut low: i64, mut high: i64, holds: impl Fn(i64) -> bool) -> i64 {
+    while high - low > 1 {
+        let middle = low.midpoint(high);
+        (low, high) = if holds(middle) { (low, middle) } else { (middle, high) };
+    }
+    high
+}
+
+fn second(time: EntryTime) -> Option<i64> {
+    (time.0 / 1_000).try_into().ok()
+}
+
+fn entry_time(second: i64) -> Option<EntryTime> {
+    u64::try_from(second).ok()?.checked_mul(1_000).map(EntryTime)
 }
 
 pub(super) fn session_id(app: &str, schedule: &str, at: EntryTime) -> SessionId {
@@ -58,19 +118,62 @@ pub(super) fn session_id(app: &str, schedule: &str, at: EntryTime) -> SessionId 
 mod tests {
     use super::*;
 
-    fn times(cron: &str, timezone: &str) -> Result<Times, String> {
+    fn schedule(cron: &str, timezone: &str) -> Schedule {
         let (name, cron, timezone) = ("s".to_owned(), cron.to_owned(), timezone.to_owned());
-        let schedule = Schedule { name, cron, timezone, input: <_>::default(), overlap: false };
-        Times::check(&schedule).and_then(|()| Times::parse(&schedule))
+        Schedule { name, cron, timezone, input: <_>::default(), overlap: false }
+    }
+
+    fn times(cron: &str, timezone: &str) -> Result<Times, String> {
+        Times::parse(&Times::check(schedule(cron, timezone))?)
+    }
+
+    fn at(text: &str) -> EntryTime {
+        let time = DateTime::parse_from_rfc3339(text).expect("a time");
+        EntryTime(time.timestamp_millis().try_into().expect("after 1970"))
+    }
+
+    fn text(time: EntryTime) -> String {
+        session_id("a", "s", time).0.replace("a:s:", "")
     }
 
     fn next(cron: &str, last: &str, now: &str) -> String {
-        let at = |text| {
-            let time = DateTime::parse_from_rfc3339(text).expect("a time");
-            EntryTime(time.timestamp_millis().try_into().expect("after 1970"))
-        };
-        let next = times(cron, "Europe/Berlin").expect("valid").next(at(last), at(now)).expect("a tick");
-        session_id("a", "s", next).0.replace("a:s:", "")
+        text(times(cron, "Europe/Berlin").expect("valid").next(at(last), at(now)).expect("a tick"))
+    }
+
+    /// The next four ticks in UTC, as day and time.
+    fn ticks(cron: &str, zone: &str, after: &str) -> String {
+        let times = times(cron, zone).expect("valid");
+        let ticks = std::iter::successors(Some(at(after)), |last| times.next(*last, *last));
+        ticks.skip(1).take(4).map(|tick| text(tick)[8..16].to_owned()).collect::<Vec<_>>().join(" ")
+    }
+
+    #[test]
+    fn a_wildcard_ticks_in_both_passes_of_a_repeated_hour() {
+        let ticks = |cron, after| ticks(cron, "Europe/Berlin", after);
+        assert_eq!(ticks("*/5 * * * *", "2026-10-25T00:50:00Z"), "25T00:55 25T01:00 25T01:05 25T01:10");
+        assert_eq!(ticks("*/5 * * * *", "2026-10-25T01:50:00Z"), "25T01:55 25T02:00 25T02:05 25T02:10");
+        assert_eq!(ticks("0 */30 2 * * *", "2026-10-24T12:00:00Z"), "25T00:00 25T00:30 25T01:00 25T01:30");
+        assert_eq!(ticks("@hourly", "2026-10-24T22:00:00Z"), "24T23:00 25T00:00 25T01:00 25T02:00");
+        assert_eq!(ticks("30 * * * *", "2026-03-28T23:00:00Z"), "28T23:30 29T00:30 29T01:30 29T02:30");
+    }
+
+    #[test]
+    fn a_time_of_day_ticks_once_when_clocks_change() {
+        let berlin = |cron, after| ticks(cron, "Europe/Berlin", after);
+        assert_eq!(berlin("0,30 2 * * *", "2026-10-24T12:00:00Z"), "25T00:00 25T00:30 26T01:00 26T01:30");
+        assert_eq!(berlin("30 2 * * *", "2026-10-25T01:10:00Z"), "26T01:30 27T01:30 28T01:30 29T01:30");
+        assert_eq!(berlin("30 2,14 * * *", "2026-03-28T12:00:00Z"), "28T13:30 29T01:00 29T12:30 30T00:30");
+        assert_eq!(berlin("0 12 1 */3 *", "2026-01-02T00:00:00Z"), "01T10:00 01T10:00 01T10:00 01T11:00");
+        let havana = ticks("@midnight", "america/havana", "2026-03-06T12:00:00Z");
+        assert_eq!(havana, "07T05:00 08T05:00 09T04:00 10T04:00");
+    }
+
+    #[test]
+    fn a_schedule_is_stored_in_the_usual_spelling() {
+        for (given, usual) in [("utc", "UTC"), ("europe/berlin", "Europe/Berlin")] {
+            let stored = Times::check(schedule("@Midnight", given)).expect("valid");
+            assert_eq!((stored.cron.as_str(), stored.timezone.as_str()), ("@daily", usual));
+        }
     }
 
     #[test]
