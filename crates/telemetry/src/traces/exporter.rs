@@ -24,6 +24,9 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(8);
 const MAX_RETRY_AFTER: Duration = Duration::from_hours(1);
 const MAX_PEM_BYTES: u64 = 4 << 20;
+const MAX_REPLY_BYTES: u64 = 1 << 20;
+/// Of a collector's message in the log.
+const MAX_MESSAGE_CHARS: usize = 300;
 
 /// The URL for traces at the collector with this base URL.
 pub fn collector(url: &str) -> Result<String, String> {
@@ -112,6 +115,7 @@ impl Exporter {
     }
 
     /// Sends one request. Failures that may pass are retried, no sooner than the collector's `Retry-After` allows.
+    /// A request of which the collector rejects some spans fails, and is not retried.
     pub(super) async fn send(&self, json: &str) -> Result<()> {
         let body = if self.gzip {
             let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
@@ -129,7 +133,10 @@ impl Exporter {
             let request = if self.gzip { request.header("content-encoding", "gzip") } else { request };
             let body = body.clone();
             let (error, delay) = match tokio::task::spawn_blocking(move || request.send(body)).await? {
-                Ok(response) if response.status().is_success() => return Ok(()),
+                Ok(mut response) if response.status().is_success() => {
+                    let read = move || response.body_mut().with_config().limit(MAX_REPLY_BYTES).read_to_vec();
+                    return check_reply(&tokio::task::spawn_blocking(read).await?.unwrap_or_default());
+                }
                 Ok(response) => {
                     let error = anyhow!("HTTP status {}", response.status());
                     if !matches!(response.status().as_u16(), 429 | 502..=504) {
@@ -147,6 +154,22 @@ impl Exporter {
             tokio::time::sleep(backoff.next_wait().max(delay.unwrap_or_default())).await;
         }
     }
+}
+
+/// Reads the `partialSuccess` of a reply. A message without rejected spans is a warning.
+fn check_reply(body: &[u8]) -> Result<()> {
+    let reply: serde_json::Value = serde_json::from_slice(body).unwrap_or_default();
+    let partial = &reply["partialSuccess"];
+    let message: String =
+        partial["errorMessage"].as_str().unwrap_or_default().chars().take(MAX_MESSAGE_CHARS).collect();
+    // The JSON encoding allows a 64-bit integer as a number or as text.
+    let count = &partial["rejectedSpans"];
+    match count.as_u64().or_else(|| count.as_str()?.parse().ok()).unwrap_or(0) {
+        0 if message.is_empty() => {}
+        0 => tracing::warn!(warning = message, "the --otlp collector accepted traces with a warning"),
+        rejected => bail!("the collector rejected {rejected} spans: {message:?}"),
+    }
+    Ok(())
 }
 
 /// A list such as `a=1,b=x%20y`.
@@ -179,6 +202,13 @@ fn tls(option: &dyn Fn(&str) -> Option<String>) -> Result<TlsConfig> {
     let mut config = TlsConfig::builder();
     if let Some(file) = option("CERTIFICATE") {
         config = config.root_certs(RootCerts::new_with_certs(&certificates(&file)?));
+    } else {
+        // `SSL_CERT_FILE` and `SSL_CERT_DIR` apply. A host without any CA keeps the built-in ones.
+        let system = rustls_native_certs::load_native_certs().certs;
+        let system: Vec<_> = system.iter().map(|der| Certificate::from_der(der).to_owned()).collect();
+        if !system.is_empty() {
+            config = config.root_certs(RootCerts::new_with_certs(&system));
+        }
     }
     if let Some((chain, file)) = option("CLIENT_CERTIFICATE").zip(option("CLIENT_KEY")) {
         let key = PrivateKey::from_pem(read(&file)?.as_bytes()).with_context(|| format!("{file} holds no PEM key"))?;
@@ -223,6 +253,48 @@ mod tests {
         let named = [base, ("OTEL_RESOURCE_ATTRIBUTES", "team=a%20b, service.name=x"), ("OTEL_SERVICE_NAME", "y")];
         let resource = exporter(None, &named).expect("on").resource;
         assert_eq!((resource["team"].as_str(), resource["service.name"].as_str()), ("a b", "y"));
+    }
+
+    #[test]
+    fn the_cas_of_the_system_are_trusted() {
+        let system = rustls_native_certs::load_native_certs().certs;
+        match tls(&|_| None).expect("valid settings").root_certs() {
+            RootCerts::Specific(trusted) => {
+                assert!(trusted.iter().map(Certificate::der).eq(system.iter().map(|der| &der[..])));
+            }
+            _ => assert!(system.is_empty()),
+        }
+    }
+
+    #[tokio::test]
+    async fn rejected_spans_do_not_count_as_sent() {
+        let replies = [
+            (r#"{"partialSuccess":{"rejectedSpans":"3","errorMessage":"too old"}}"#, Some("3 spans: \"too old\"")),
+            (r#"{"partialSuccess":{"rejectedSpans":2}}"#, Some("2 spans")),
+            (r#"{"partialSuccess":{"errorMessage":"deprecated"}}"#, None),
+            (r#"{"partialSuccess":{}}"#, None),
+            ("OK", None),
+        ];
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let url = format!("http://{}", listener.local_addr().expect("an address"));
+        let collector = std::thread::spawn(move || {
+            for (reply, _) in replies {
+                let mut stream = BufReader::new(listener.accept().expect("a request").0);
+                (&mut stream).lines().map_while(Result::ok).find(String::is_empty);
+                stream.read_exact(&mut [0; 2]).expect("the body");
+                let head = format!("HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length: {}", reply.len());
+                write!(stream.get_mut(), "{head}\r\n\r\n{reply}").expect("sent");
+            }
+        });
+        let exporter = exporter(Some(&url), &[]).expect("on");
+        for (reply, expected) in replies {
+            match (exporter.send("{}").await, expected) {
+                (Ok(()), None) => {}
+                (Err(error), Some(expected)) if error.to_string().contains(expected) => {}
+                (outcome, _) => panic!("{reply}: {outcome:?}"),
+            }
+        }
+        collector.join().expect("one request for each reply");
     }
 
     #[test]
