@@ -73,7 +73,7 @@ pub(crate) struct Global {
     #[arg(short, long, global = true, env = "REKINDLE_OUTPUT", value_enum, default_value_t = Format::Text)]
     pub(crate) output: Format,
     /// Timeout for connecting to the cluster and receiving a response
-    #[arg(long, global = true, env = "REKINDLE_TIMEOUT", default_value = "10s", value_parser = rekindle_files::parse_duration)]
+    #[arg(long, global = true, env = "REKINDLE_TIMEOUT", default_value = "10s", value_parser = rekindle_files::parse_duration_or_seconds)]
     pub(crate) timeout: Duration,
     /// File with a token that authenticates the client to a cluster that has a secret; see `cluster token create`
     #[arg(long, global = true, env = variables::TOKEN_FILE, value_name = "FILE")]

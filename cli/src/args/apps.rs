@@ -7,7 +7,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use clap::{Args, Subcommand};
 use rekindle_client::apps::millis;
 use rekindle_client::apps::views::parse_status;
-use rekindle_files::parse_duration;
+use rekindle_files::{parse_duration, parse_duration_or_seconds};
 use rekindle_proto::v1::AppStatus;
 
 use super::run::own_address;
@@ -67,10 +67,10 @@ pub(crate) struct AppStart {
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) label: Vec<(String, String)>,
     /// For an app: start after this time
-    #[arg(long, value_name = "TIME", value_parser = parse_duration, conflicts_with = "from")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_seconds, conflicts_with = "from")]
     pub(crate) delay: Option<Duration>,
     /// For an app: cancel the session if it has not finished in this time, counted from the end of --delay
-    #[arg(long, value_name = "TIME", value_parser = parse_duration)]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_seconds)]
     pub(crate) session_timeout: Option<Duration>,
 }
 

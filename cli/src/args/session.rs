@@ -43,7 +43,7 @@ pub(crate) enum Session {
         #[command(flatten)]
         sizes: Sizes,
         /// Time until the deadline, such as `30s`. Workers receive the deadline, but it does not end the session
-        #[arg(long = "deadline", alias = "within", value_name = "TIME", value_parser = rekindle_files::parse_duration)]
+        #[arg(long = "deadline", alias = "within", value_name = "TIME", value_parser = rekindle_files::parse_duration_or_seconds)]
         within: Option<Duration>,
         /// Start from a file that `session snapshot` wrote for another session of the same protocol
         #[arg(long, value_name = "SNAPSHOT")]

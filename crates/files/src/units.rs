@@ -8,6 +8,20 @@ use crate::text::quoted;
 
 /// Deadlines computed from longer durations could overflow.
 const MAX_DURATION: Duration = Duration::from_hours(10_000 * 365 * 24);
+const SECOND_NS: u128 = 1_000_000_000;
+/// The names of each unit of time, and its length in nanoseconds. A month has 30.44 days, and a year 365.25.
+const UNITS: [(&str, u128); 10] = [
+    ("ns nsec nanos nanosecond nanoseconds", 1),
+    ("us µs usec microsecond microseconds", 1_000),
+    ("ms msec msecs millis millisecond milliseconds", 1_000_000),
+    ("s sec secs second seconds", SECOND_NS),
+    ("m min mins minute minutes", 60 * SECOND_NS),
+    ("h hr hrs hour hours", 3_600 * SECOND_NS),
+    ("d day days", 86_400 * SECOND_NS),
+    ("w wk wks week weeks", 604_800 * SECOND_NS),
+    ("month months", 2_630_016 * SECOND_NS),
+    ("y yr yrs year years", 31_557_600 * SECOND_NS),
+];
 
 /// Parses a size such as `512MiB`, `2 GB`, `1.5Gi` or `4096`. Units with an `i` are powers of 1024, others of 1000.
 pub fn parse_size(text: &str) -> Result<u64, String> {
@@ -47,7 +61,16 @@ pub fn format_size(bytes: u64) -> String {
 
 /// Parses a duration such as `250ms`, `1.5h`, `1h 30m` or `5 Minutes`. A unit is required, except for `0`.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
-    let plain = text.split_whitespace().collect::<Vec<_>>().join(" ");
+    let plain = text.trim();
+    if plain.len() < 20 && seconds(plain).is_some_and(|seconds| seconds > 0.0) {
+        return Err(format!("the duration {plain} has no unit: write \"{plain}s\" for seconds, or use ms, m, h or d"));
+    }
+    parse_duration_or_seconds(text)
+}
+
+/// Parses a duration as the SDKs do (`clients/conformance/durations.json`): a number without a unit is seconds.
+pub fn parse_duration_or_seconds(text: &str) -> Result<Duration, String> {
+    let plain = text.trim();
     if plain.split(|character: char| !character.is_alphabetic()).any(|unit| unit == "M") {
         let minutes = quoted(&plain.to_lowercase());
         return Err(format!(
@@ -55,20 +78,43 @@ pub fn parse_duration(text: &str) -> Result<Duration, String> {
             quoted(text)
         ));
     }
-    let spelled = plain.to_lowercase().replace("millisecond", "msec").replace("msecs", "msec");
-    match humantime::parse_duration(&spelled) {
-        Ok(duration) if duration <= MAX_DURATION => Ok(duration),
-        Ok(_) | Err(humantime::DurationError::NumberOverflow) => {
-            Err(format!("{} is out of range: a duration is from 1ns to 10000 years", quoted(text)))
+    let duration = match (seconds(plain), nanoseconds(&plain.to_lowercase())) {
+        (Some(seconds), _) => Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX),
+        (None, Some(nanoseconds)) => Duration::from_nanos_u128(nanoseconds.min(Duration::MAX.as_nanos())),
+        (None, None) => {
+            return Err(format!(
+                "{} is not a duration: write a number and a unit, such as \"250ms\", \"30s\", \"1.5h\" or \"1h 30m\"",
+                quoted(text)
+            ));
         }
-        Err(_) if plain.len() < 20 && plain.parse::<f64>().is_ok() && plain.starts_with(|it: char| it.is_numeric()) => {
-            Err(format!("the duration {plain} has no unit: write \"{plain}s\" for seconds, or use ms, m, h or d"))
-        }
-        Err(_) => Err(format!(
-            "{} is not a duration: write a number and a unit, such as \"250ms\", \"30s\", \"1.5h\" or \"1h 30m\"",
-            quoted(text)
-        )),
+    };
+    if duration > MAX_DURATION {
+        return Err(format!("{} is out of range: a duration is from 1ns to 10000 years", quoted(text)));
     }
+    Ok(duration)
+}
+
+fn seconds(text: &str) -> Option<f64> {
+    text.parse().ok().filter(|_| text.starts_with(|first: char| first.is_ascii_digit()))
+}
+
+/// The sum of one or more numbers with units. It saturates.
+fn nanoseconds(mut text: &str) -> Option<u128> {
+    let mut total = None;
+    while !text.is_empty() {
+        let (number, rest) = text.split_at(text.find(|it: char| !it.is_ascii_digit() && it != '.')?);
+        let rest = rest.trim_start();
+        let (unit, rest) = rest.split_at(rest.find(|it: char| !it.is_alphabetic()).unwrap_or(rest.len()));
+        let &(_, unit) = UNITS.iter().find(|(names, _)| names.split(' ').any(|name| name == unit))?;
+        let (whole, fraction) = number.split_once('.').unwrap_or((number, "0"));
+        if whole.is_empty() || fraction.is_empty() || fraction.contains('.') {
+            return None;
+        }
+        let fraction = fraction.bytes().rev().fold(0, |rest, digit| (rest + u128::from(digit - b'0') * unit) / 10);
+        let part = whole.parse().unwrap_or(u128::MAX).saturating_mul(unit).saturating_add(fraction);
+        (total, text) = (Some(part.saturating_add(total.unwrap_or(0))), rest.trim_start());
+    }
+    total
 }
 
 #[cfg(test)]
@@ -108,6 +154,19 @@ mod tests {
             ("1h 30m", 5_400_000),
         ] {
             assert_eq!(parse_duration(text), Ok(Duration::from_millis(milliseconds)), "{text}");
+        }
+    }
+
+    #[test]
+    fn durations_are_read_as_the_sdks_read_them() {
+        let vectors = include_str!("../../../clients/conformance/durations.json");
+        let vectors: serde_json::Value = serde_json::from_str(vectors).expect("JSON");
+        for (text, milliseconds) in vectors["valid"].as_object().expect("a map") {
+            let expected = Duration::from_millis(milliseconds.as_u64().expect("a number"));
+            assert_eq!(parse_duration_or_seconds(text), Ok(expected), "{text}");
+        }
+        for text in vectors["invalid"].as_array().expect("a list") {
+            assert!(parse_duration_or_seconds(text.as_str().expect("text")).is_err(), "{text}");
         }
     }
 
