@@ -52,12 +52,6 @@ impl Times {
         entry_time(if first > horizon { first } else { bisect(first, horizon + 1, is_after_missed_ticks) - 1 })
     }
 
-    /// The ticks at or after a time.
-    pub(super) fn since(&self, from: EntryTime) -> impl Iterator<Item = EntryTime> {
-        let first = i64::try_from(from.0.div_ceil(1_000)).ok().and_then(|from| self.first_from(from));
-        std::iter::successors(first, |tick| self.first_from(tick + 1)).map_while(entry_time)
-    }
-
     /// The first tick at or after a Unix time.
     fn first_from(&self, mut time: i64) -> Option<i64> {
         loop {
