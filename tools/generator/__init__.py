@@ -1,0 +1,1 @@
+"""Runs random programs on a real cluster, and checks them against a model."""

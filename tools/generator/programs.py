@@ -1,0 +1,212 @@
+"""Generates programs. A program is JSON, which the app in `tools/generator-app/` runs."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from random import Random
+from typing import Any, Literal
+
+Ending = Literal["return", "fail", "cancel"]
+
+
+@dataclass
+class Op:
+    """An operation, with an id that is unique in its program and the program's children.
+
+    Kinds without further fields: `draw` reads a UUID, a random number and the time; `output` emits the id; `ask`
+    waits for a signal; `raise` raises an exception the first time.
+    """
+
+    kind: str
+    id: int
+
+
+@dataclass
+class Step(Op):
+    """A step with one effect.
+
+    Attributes:
+        name: The step's key, which other steps share.
+        recovery: The option that decides what follows an interruption.
+        thread: The function is synchronous.
+        errors: So many calls raise an exception before the effect.
+        crash: The first call that gets so far kills its process, before or after the effect.
+        lookup_errors: So many lookups raise an exception.
+        timeout: "hang": the first call never returns. "late": each call has its effect after the timeout.
+        catch: The role catches `OutcomeUnknown`. Otherwise the session pauses, and is resumed.
+    """
+
+    name: str
+    recovery: Literal["none", "idempotent", "lookup"]
+    thread: bool = False
+    compensate: bool = False
+    attempts: int = 1
+    backoff_ms: int = 0
+    errors: int = 0
+    crash: Literal["before", "after"] | None = None
+    lookup_errors: int = 0
+    timeout: Literal["hang", "late"] | None = None
+    catch: bool = True
+
+
+@dataclass
+class Sleep(Op):
+    """A timer. The longer ones evict the session."""
+
+    ms: int
+
+
+@dataclass
+class Checkpoint(Op):
+    """A checkpoint. A restored role either repeats the call, as at the head of a loop, or continues after it."""
+
+    repeat: bool
+
+
+@dataclass
+class Tasks(Op):
+    """`gather` waits for all branches. `race` waits for the first, and cancels the others."""
+
+    branches: list[list[Op]]
+
+
+@dataclass
+class Round(Op):
+    """The role that `kind` names runs `ops`. With `abandon` it never replies, so the runtime takes a branch.
+
+    `helper` has an `on failure` branch, `timed` is the same role with an `after` branch, and `fragile` has a `crash`
+    branch.
+    """
+
+    ops: list[Op]
+    abandon: bool
+
+
+@dataclass
+class Program:
+    """What one session does.
+
+    Attributes:
+        ops: The operations of the role `main`.
+        setup: What `helper` does before its loop, unless it is restored.
+        helper_checkpoint: Where in its loop `helper` calls `checkpoint`, without state.
+        first_draw: The id of a UUID that `main` draws in its first line, also when it is restored.
+        cancel_ms: When the client cancels the session, if that is its `ending`.
+    """
+
+    ops: list[Op]
+    ending: Ending = "return"
+    setup: list[Op] = field(default_factory=list)
+    helper_checkpoint: Literal["head", "tail"] | None = None
+    first_draw: int | None = None
+    cancel_ms: int = 0
+
+
+@dataclass
+class Child(Op):
+    """A child session."""
+
+    program: Program
+
+
+def generate(seed: int) -> Program:
+    """Returns the same program for the same seed."""
+    return _Generator(seed).program(is_child=False)
+
+
+def walk(ops: list[Op]) -> Iterator[Op]:
+    """Yields the operations of one session, including the nested ones."""
+    for op in ops:
+        yield op
+        for nested in op.branches if isinstance(op, Tasks) else [op.ops] if isinstance(op, Round) else []:
+            yield from walk(nested)
+
+
+class _Generator:
+    def __init__(self, seed: int) -> None:
+        self._random = Random(seed)
+        self._ids = 0
+        # Each program omits some kinds, so that the others meet more often (swarm testing).
+        self._omitted = set(self._random.sample(sorted(_MAIN.keys() - {"step"}), self._random.randrange(8)))
+        self._kills = self._random.choice([0, 0, 1, 2])
+
+    def program(self, is_child: bool) -> Program:
+        if is_child:
+            return Program(self._ops(_CHILD, 1, 3), self._pick("return", "return", "fail"))
+        program = Program(self._ops(_MAIN, 3, 10), self._pick("return", "return", "fail", "cancel"))
+        if any(op.kind in ("helper", "timed") for op in program.ops):
+            program.setup = self._ops({"step": 3, "draw": 1}, 0, 2)
+            program.helper_checkpoint = self._pick(None, "head", "head", "tail")
+        program.first_draw = self._id() if self._chance(0.3) else None
+        program.cancel_ms = self._pick(0, 30, 100, 300, 1000, 2000) if program.ending == "cancel" else 0
+        for op in program.ops:
+            if isinstance(op, Step) and op.lookup_errors >= op.attempts:
+                op.catch = self._chance(0.5)
+        return program
+
+    def _ops(self, weights: dict[str, int], least: int, most: int) -> list[Op]:
+        kinds = [kind for kind in weights if kind not in self._omitted]
+        count = self._random.randint(least, most)
+        return [self._op(kind) for kind in self._random.choices(kinds, [weights[kind] for kind in kinds], k=count)]
+
+    def _op(self, kind: str) -> Op:
+        id = self._id()
+        if kind == "step":
+            return self._step(id)
+        if kind == "sleep":
+            return Sleep(kind, id, self._pick(1, 20, 500))
+        if kind == "checkpoint":
+            return Checkpoint(kind, id, self._chance(0.5))
+        if kind in ("gather", "race"):
+            weights = _BRANCH if kind == "gather" else {"step": 2, "sleep": 1}
+            return Tasks(kind, id, [self._ops(weights, 1, 2) for _ in range(self._pick(2, 2, 3))])
+        if kind in ("helper", "timed", "fragile"):
+            return Round(kind, id, self._ops(_ROUND, 0, 3), self._chance(0.3))
+        if kind == "child":
+            return Child(kind, id, self.program(is_child=True))
+        return Op(kind, id)
+
+    def _step(self, id: int) -> Step:
+        step = Step("step", id, self._pick("a", "a", "b"), self._pick("none", "idempotent", "lookup"))
+        step.thread, step.compensate = self._chance(0.3), self._chance(0.5)
+        step.attempts, step.backoff_ms = self._pick(1, 1, 3, 4), self._pick(0, 5, 5, 300)
+        if self._kills and self._chance(0.4):
+            self._kills -= 1
+            step.crash = self._pick("before", "after", "after")
+            step.lookup_errors = self._pick(0, 1, 1, 2) if step.recovery == "lookup" else 0
+        elif self._chance(0.15):
+            step.timeout = "late" if step.thread else "hang"
+        elif self._chance(0.3):
+            step.errors = self._pick(1, 2, 100)
+        return step
+
+    def _id(self) -> int:
+        self._ids += 1
+        return self._ids
+
+    def _chance(self, probability: float) -> bool:
+        return self._random.random() < probability
+
+    def _pick(self, *choices: Any) -> Any:
+        return self._random.choice(choices)
+
+
+_BRANCH = {"step": 6, "sleep": 2, "draw": 1, "child": 1}
+_ROUND = {"step": 8, "sleep": 1, "draw": 2, "raise": 1}
+_CHILD = {"step": 6, "sleep": 1, "draw": 1, "checkpoint": 2, "raise": 1}
+_MAIN = {
+    "step": 12,
+    "checkpoint": 8,
+    "draw": 3,
+    "sleep": 3,
+    "raise": 3,
+    "output": 2,
+    "ask": 2,
+    "gather": 2,
+    "race": 2,
+    "child": 1,
+    "helper": 4,
+    "timed": 1,
+    "fragile": 1,
+}
