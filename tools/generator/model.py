@@ -175,7 +175,7 @@ class _Checker:
             self._require(all(it.value == receipt for it in undos), "undo", f"{name} was undone with another result")
             self._require(len(undos) == 1 or undos[0].pid in self._history.killed, "undo", f"{name} was undone twice")
         elif step.compensate and effects and (is_stopped or value == "timeout"):
-            # A kill may lose the outcome for good if no option recovers it, or if the role never returns to the step.
+            # After a kill, the outcome stays unknown if no option recovers it or the role never returns to the step.
             is_recoverable = step.recovery != "none" and not (lookup_failed or step.timeout) and seen[0].role == "main"
             is_excused = was_killed and value != receipt and not is_recoverable
             self._require(is_excused, "undo", f"{name} was not undone")

@@ -1,4 +1,4 @@
-"""Reports the stack that blocks the event loop. The agent notices the stall itself, but cannot see the stack."""
+"""Writes the stack that blocks the event loop to standard error, which goes to the log of the agent."""
 
 from __future__ import annotations
 
