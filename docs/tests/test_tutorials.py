@@ -1,4 +1,4 @@
-"""Runs the tutorials against the binary that $REKINDLE names. The example workers must be beside it, and the
+"""Runs the tutorials and task pages against the binary that $REKINDLE names. The example workers must be beside it, and the
 `rekindle` package must be installed in this Python, as `make test-docs` arranges.
 """
 
@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 import tutorial
-from pages import ROOT
+from pages import ROOT, find_files
 
 # Text that each page promises and its commands must print.
 EXPECTED = {
@@ -20,12 +20,21 @@ EXPECTED = {
         "refunded the receipt for lamp",
     ],
     "docs/tutorials/quickstart.md": ['"book: paid 42"', "same index"],
-    "docs/tutorials/python-workers.md": [
+    "docs/deployment-files/python-workers.md": [
         "reader: 4 lines, {'one': 1, 'fish': 8, 'two': 1, 'red': 1, 'blue': 2, 'black': 1, 'old': 1, 'new': 1}"
     ],
     "docs/tutorials/first-cluster.md": ["released 1.4.0"],
-    "docs/guides/typed-workers.md": [],
+    "docs/deployment-files/typed-workers.md": [],
 }
+# A page with an `output` block is run without being listed above.
+PAGES = sorted(
+    set(EXPECTED)
+    | {
+        str(page.relative_to(ROOT))
+        for page in find_files(ROOT / "docs", ".md")
+        if tutorial.promised_lines(page.read_text(encoding="utf-8"))
+    }
+)
 
 
 @pytest.fixture
@@ -46,18 +55,19 @@ def checkout(tmp_path):
     shutil.rmtree(directory, ignore_errors=True)
 
 
-@pytest.mark.parametrize("page", EXPECTED)
+@pytest.mark.parametrize("page", PAGES)
 def test_page_works_as_printed(page, checkout, rekindle):
     text = (ROOT / page).read_text(encoding="utf-8")
-    assert "rekindle " in tutorial.script(text)
+    assert "rekindle" in tutorial.script(text)
     output = tutorial.run(text, checkout, rekindle)
-    for expected in EXPECTED[page]:
+    assert tutorial.missing_lines(text, output) == [], output
+    for expected in EXPECTED.get(page, []):
         assert expected in text
         assert expected in output, output
 
 
 def test_every_tutorial_is_run():
-    assert {str(page.relative_to(ROOT)) for page in (ROOT / "docs/tutorials").glob("*.md")} <= set(EXPECTED)
+    assert {str(page.relative_to(ROOT)) for page in (ROOT / "docs/tutorials").glob("*.md")} <= set(PAGES)
 
 
 def test_a_failing_command_fails_the_page(tmp_path, rekindle):
@@ -65,3 +75,8 @@ def test_a_failing_command_fails_the_page(tmp_path, rekindle):
     with pytest.raises(tutorial.TutorialFailed) as failure:
         tutorial.run(page, tmp_path, rekindle)
     assert str(failure.value) == "exit status 1\nit's here\nfailed: false\n"
+
+
+def test_output_that_was_not_printed_is_reported():
+    page = "```output\ntook … ms\npaid   42\nrefunded (once)\nfirst…last\n```\n"
+    assert tutorial.missing_lines(page, "it took 17 ms\npaid 42\nfirst\nlast\n") == ["refunded (once)", "first…last"]

@@ -2,6 +2,7 @@
 
 * A block after a line that holds only a file name in backticks is written to that file.
 * An `sh` block is executed, unless it follows a `<!-- not run … -->` comment.
+* Each line of an `output` block must occur in what the page prints. `…` stands for any text within a line.
 * Other blocks only illustrate.
 
 The only change to the commands is that each loopback address with a port is replaced by a free one.
@@ -35,10 +36,25 @@ def script(text: str) -> str:
     for block in blocks(text):
         file = re.fullmatch(r"`([\w./-]+)`", block.caption)
         if file:
-            parts.append(f"printf %s {shlex.quote(block.code)} > {file[1]}\n")
+            parts.append(f"mkdir -p {Path(file[1]).parent}; printf %s {shlex.quote(block.code)} > {file[1]}\n")
         elif block.language == "sh" and not block.caption.startswith("<!-- not run"):
             parts.append(block.code)
     return "".join(parts)
+
+
+def promised_lines(text: str) -> list[str]:
+    lines = (line.strip() for block in blocks(text) if block.language == "output" for line in block.code.splitlines())
+    return [line for line in lines if line]
+
+
+def missing_lines(text: str, printed: str) -> list[str]:
+    """The lines of the page's `output` blocks that were not printed. Runs of spaces count as one."""
+    printed = re.sub(" +", " ", printed)
+    return [
+        line
+        for line in promised_lines(text)
+        if not re.search(".*".join(map(re.escape, re.sub(" +", " ", line).split("…"))), printed)
+    ]
 
 
 def with_free_addresses(commands: str) -> str:

@@ -60,7 +60,7 @@ fn the_page_for_python_does_what_it_says() {
     if !has_python() {
         return;
     }
-    let page = fs::read_to_string(root().join("docs/tutorials/python-workers.md")).expect("the page");
+    let page = fs::read_to_string(root().join("docs/deployment-files/python-workers.md")).expect("the page");
     let folder = tempfile::tempdir().expect("a folder");
     write_files(&page, folder.path());
     let commands = "chmod +x *.py && python3 -c 'import test_splitter; test_splitter.test_a_line_becomes_words()'";
