@@ -14,6 +14,7 @@ mod children;
 pub mod command;
 mod control;
 pub mod directive;
+pub mod extensions;
 pub mod history;
 mod index;
 pub mod journal;
@@ -41,6 +42,7 @@ use self::history::History;
 pub use self::index::AppIndex;
 use self::revision::{App, Revision, RevisionId, RevisionSpec};
 use self::session::AppSession;
+use crate::features::Level;
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::shared::{Shared, SharedMap};
 
@@ -170,6 +172,7 @@ pub(crate) struct ApplyContext<'a> {
     /// The index of the entry.
     pub(crate) entry: u64,
     pub(crate) cluster: &'a dyn Cluster,
+    pub(crate) level: Level,
 }
 
 /// The rest of the replicated state, as applications see it.

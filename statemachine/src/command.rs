@@ -219,7 +219,7 @@ impl Command {
         match self {
             Command::Report(report) => report.needs(),
             Command::PauseSession { .. } => Some(Feature::OperatorPause),
-            Command::App(_) => Some(Feature::Applications),
+            Command::App(command) => Some(command.needs()),
             Command::RegisterAgent { traits, .. } if traits.is_reserved() => Some(Feature::Namespaces),
             Command::StartSession { from, .. } if from.iter().any(|role| role.blob().is_some()) => {
                 Some(Feature::LargeBeginnings)

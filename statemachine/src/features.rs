@@ -57,6 +57,8 @@ pub enum Feature {
     ExhaustedAgents,
     /// A role under retention `durable` can move to another agent's disk.
     DurableMoves,
+    /// The [`extensions`](crate::apps::extensions) of applications, and the rules and commands that use them.
+    Extensions,
 }
 
 impl Feature {
@@ -76,6 +78,7 @@ impl Feature {
             | Feature::ExhaustedAgents
             | Feature::DurableMoves
             | Feature::InheritedSteps => Level(5),
+            Feature::Extensions => Level(6),
         }
     }
 }
@@ -86,7 +89,7 @@ impl Level {
     /// The lowest that this build speaks.
     pub const LOWEST: Level = Level::FIRST;
     /// The highest that this build speaks.
-    pub const HIGHEST: Level = Level(5);
+    pub const HIGHEST: Level = Level(6);
 
     /// Whether a feature is there.
     pub const fn has(self, feature: Feature) -> bool {

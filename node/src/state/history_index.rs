@@ -175,6 +175,7 @@ mod tests {
             finished: None,
             labels: [("customer".to_owned(), number.to_string())].into(),
             agent: None,
+            extension: <_>::default(),
         }
     }
 

@@ -11,6 +11,7 @@ use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use super::command::{AppEffect, AppReply, Refusal, Start, StartChild};
+use super::extensions::StartExtension;
 use super::journal::{ChildOutcome, ChildRequest};
 use super::payload::{Payload, truncated};
 use super::revision::RevisionId;
@@ -132,6 +133,7 @@ fn start(
         seed: seed.as_bytes().first_chunk().copied().unwrap_or_default(),
         host: None,
         network: network.clone().unwrap_or_default(),
+        extension: StartExtension::default(),
     };
     let depth = parent.parent.map_or(1, |parent| parent.depth + 1);
     let started = if depth > limits::CHILD_DEPTH {

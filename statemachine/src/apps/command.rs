@@ -6,11 +6,13 @@ use std::sync::Arc;
 use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
+use super::extensions::{RevisionExtension, SavedExtension, StartExtension};
 use super::journal::Report;
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
 use super::saved::Restore;
 use super::spread::{DelegationId, Place, Stage};
+use crate::features::Feature;
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, SessionId};
 use crate::shared::Shared;
 
@@ -55,6 +57,19 @@ pub enum AppCommand {
     StartChild(Box<StartChild>),
 }
 
+impl AppCommand {
+    /// The feature without which it cannot be applied.
+    pub fn needs(&self) -> Feature {
+        let is_extended = match self {
+            AppCommand::Deploy(spec) => spec.extension != RevisionExtension::default(),
+            AppCommand::Start(start) => start.extension != StartExtension::default(),
+            AppCommand::Restore(restore) => restore.saved.extension != SavedExtension::default(),
+            _ => false,
+        };
+        if is_extended { Feature::Extensions } else { Feature::Applications }
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartChild {
     pub parent: Generation,
@@ -71,7 +86,9 @@ pub struct Host {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Start {
+    #[serde(skip)]
     pub app: String,
     pub id: SessionId,
     pub input: Payload,
@@ -84,6 +101,8 @@ pub struct Start {
     pub host: Option<Host>,
     /// If the sizes are not the app's own: a revision, and its protocol compiled at those sizes.
     pub network: Option<(RevisionId, Shared<Network>)>,
+    #[serde(skip)]
+    pub extension: StartExtension,
 }
 
 /// A schedule's time has come.

@@ -8,6 +8,7 @@ use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use super::command::Host;
+use super::extensions::AssignmentExtension;
 use super::journal::{FiredTimer, Journal, Report, Signal};
 use super::payload::Payload;
 use super::resources::Resources;
@@ -72,7 +73,9 @@ pub struct StreamEvent {
 
 /// Everything that an agent needs to run a session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Assignment {
+    #[serde(skip)]
     pub id: SessionId,
     pub generation: Generation,
     pub epoch: Epoch,
@@ -95,6 +98,8 @@ pub struct Assignment {
     /// Set if the previous assignment ended with the loss of its agent.
     pub loss: Option<String>,
     pub notices: Notices,
+    #[serde(skip)]
+    pub extension: AssignmentExtension,
 }
 
 /// What has happened to a session in the cluster, and that its journal does not show yet.
@@ -156,6 +161,7 @@ impl From<&AppSession> for Assignment {
                 .filter(|_| session.epoch == session.epoch_after_loss)
                 .map(|it| it.cause.clone()),
             notices: session.into(),
+            extension: AssignmentExtension { level: session.extension.level },
         }
     }
 }

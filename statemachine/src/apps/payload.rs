@@ -8,6 +8,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::command::Refusal;
 use super::limits;
+use crate::tagged::Leading;
 
 pub const JSON: &str = "application/json";
 
@@ -49,6 +50,22 @@ impl Payload {
             return Err(Refusal::Limit(format!("the content type of {what} exceeds {} bytes", limits::LABEL_BYTES)));
         }
         Ok(())
+    }
+}
+
+/// A payload without its content type.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Data(#[serde(serialize_with = "write_bytes", deserialize_with = "read_bytes")] Bytes);
+
+impl Leading for Payload {
+    type Rest = Data;
+
+    fn split(&self) -> (&str, Data) {
+        (&self.content_type, Data(self.data.clone()))
+    }
+
+    fn join(content_type: String, Data(data): Data) -> Self {
+        Payload { content_type, data }
     }
 }
 

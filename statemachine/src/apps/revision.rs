@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::blobs::Reference;
 use super::command::{AppEffect, AppReply, Refusal};
+use super::extensions::RevisionExtension;
 use super::payload::{Payload, read_bytes, write_bytes};
 use super::roles::{self, Hosting, ProtocolSource, RoleSettings};
 use super::{ApplyContext, limits, replication, resources};
@@ -51,7 +52,9 @@ pub struct Revision {
 
 /// The keys are those of the manifest in `docs/reference/worker-protocol-2.md`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct RevisionSpec {
+    #[serde(skip)]
     pub app: String,
     /// At the app's own sizes. A session may have another: see [`AppSession::network`](super::session::AppSession::network).
     pub network: Shared<Network>,
@@ -77,6 +80,8 @@ pub struct RevisionSpec {
     /// The label over whose values a session's roles are spread, or [`OVER_HOSTS`](super::spread::OVER_HOSTS).
     pub spread: Option<String>,
     pub schedules: Vec<Schedule>,
+    #[serde(skip)]
+    pub extension: RevisionExtension,
 }
 
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
@@ -118,11 +123,11 @@ pub(super) mod shared_spec {
     use super::{Arc, Deserialize, RevisionSpec, Serialize};
 
     pub(in crate::apps) fn serialize<S: Serializer>(spec: &Arc<RevisionSpec>, to: S) -> Result<S::Ok, S::Error> {
-        RevisionSpec::serialize(spec, to)
+        Serialize::serialize(&**spec, to)
     }
 
     pub(in crate::apps) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<RevisionSpec>, D::Error> {
-        RevisionSpec::deserialize(from).map(Arc::new)
+        Deserialize::deserialize(from).map(Arc::new)
     }
 }
 

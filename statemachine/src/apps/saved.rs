@@ -9,6 +9,7 @@ use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use super::command::{AppReply, Refusal, Start};
+use super::extensions::{SavedExtension, StartExtension};
 use super::journal::{Event, Journal, Question, Signal};
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec};
@@ -20,7 +21,9 @@ use crate::ids::{EntryTime, Epoch, SessionId};
 use crate::shared::Shared;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Saved {
+    #[serde(skip)]
     pub app: String,
     pub network: Shared<Network>,
     seed: [u8; 16],
@@ -37,6 +40,8 @@ pub struct Saved {
     version: u64,
     /// Their journals are of another kind.
     external: Vec<String>,
+    #[serde(skip)]
+    pub extension: SavedExtension,
 }
 
 /// Starts a session from a copy.
@@ -76,6 +81,7 @@ impl Saved {
             past_steps: session.past_steps.clone(),
             version: session.version,
             external: external_roles(spec),
+            extension: SavedExtension::default(),
         })
     }
 
@@ -157,6 +163,7 @@ pub(super) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
         seed: saved.seed,
         host: None,
         network: Some((*revision, saved.network.clone())),
+        extension: StartExtension::default(),
     };
     scheduling::start_from(context, &start, Some(saved))
 }

@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rekindle_protocol::mutants::Mutant;
 
 use super::command::{AppEffect, AppReply, Host, Refusal, Start, Tick};
+use super::extensions::StartExtension;
 use super::history::{Kind, app_hash};
 use super::journal::{ChildOutcome, Recovery, Verdict};
 use super::payload::Payload;
@@ -142,6 +143,7 @@ pub(super) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
             seed: tick.seed,
             host: None,
             network: None,
+            extension: StartExtension::default(),
         };
         start(context, &request)
     };
@@ -174,7 +176,7 @@ pub(super) fn wake(
     let host = host.filter(|host| {
         context.cluster.accepts(host, &session.id) && context.index.load(host) < limits::SESSIONS_PER_AGENT
     });
-    let cluster = context.cluster;
+    let (cluster, level) = (context.cluster, context.level);
     context.change(generation, |session, _, effects| {
         if let Some(agent) = lost {
             session.note_recovery(Recovery {
@@ -198,8 +200,7 @@ pub(super) fn wake(
             (session.phase, session.admitted) = (Phase::Ready, true);
         }
         if let Some(host) = host.filter(|_| session.phase == Phase::Ready && session.layout.is_none()) {
-            session.epoch.0 += 1;
-            (session.phase, session.sequence) = (Phase::Running(host.clone()), 0);
+            session.assign(host, level);
             effects.push(AppEffect::Direct { host: host.clone(), session: generation });
         }
     })?;

@@ -8,12 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use super::children::{Child, Parent};
 use super::command::{AppEffect, Host, Start};
+use super::extensions::SessionExtension;
 use super::journal::{ChildOutcome, Failures, Journal, LogLine, Question, Recovery, Retry, Signal};
 use super::limits;
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec};
 use super::spread::Layout;
 use super::summary::{BranchSummary, Status, StepSummary};
+use crate::features::{Feature, Level};
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 use crate::shared::Shared;
 
@@ -21,7 +23,9 @@ use crate::shared::Shared;
 const PARTICIPANT_BYTES: usize = 1 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct AppSession {
+    #[serde(skip)]
     pub id: SessionId,
     pub generation: Generation,
     pub revision: RevisionId,
@@ -71,6 +75,8 @@ pub struct AppSession {
     pub(super) bytes: u64,
     /// Of its outputs in the history store.
     pub(super) spilled_bytes: u64,
+    #[serde(skip)]
+    pub extension: SessionExtension,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -228,6 +234,7 @@ impl AppSession {
             log: Log::default(),
             bytes: 0,
             spilled_bytes: 0,
+            extension: SessionExtension::default(),
         };
         session.measure();
         session
@@ -247,6 +254,15 @@ impl AppSession {
         match &self.phase {
             Phase::Running(host) => Some(host),
             _ => None,
+        }
+    }
+
+    /// Begins a new epoch on an agent.
+    pub(super) fn assign(&mut self, host: &Host, level: Level) {
+        self.epoch.0 += 1;
+        (self.phase, self.sequence) = (Phase::Running(host.clone()), 0);
+        if level.has(Feature::Extensions) {
+            self.extension.level = level;
         }
     }
 
@@ -313,7 +329,8 @@ impl AppSession {
         let outputs = self.roles.iter().flat_map(|role| &role.outputs.recent).map(Payload::size);
         let signals = self.signals.iter().map(|signal| signal.payload.size());
         let network = self.network.as_ref().map_or(0, |network| network.roles.len() * PARTICIPANT_BYTES);
-        let own = size_of::<Self>() + self.input.size() + network;
+        // The estimate is replicated, so it must not depend on the fields that this build has added.
+        let own = size_of::<Self>() - size_of::<SessionExtension>() + self.input.size() + network;
         self.bytes = (own + roles.chain(outputs).chain(signals).sum::<usize>()) as u64 + self.log.bytes;
     }
 }

@@ -208,11 +208,10 @@ pub(super) fn place(context: &mut ApplyContext<'_>, place: &Place) -> Result<App
     if !is_home || !is_valid || (session.epoch, session.revision) != place.planned_for {
         return Err(Refusal::Stale);
     }
-    let entry = context.entry;
+    let (entry, level) = (context.entry, context.level);
     context.change(place.session, |session, _, effects| {
         if is_new {
-            session.epoch.0 += 1;
-            (session.phase, session.sequence) = (Phase::Running(place.home.clone()), 0);
+            session.assign(&place.home, level);
         }
         let mut delegations = session.layout.take().map(|layout| layout.delegations).unwrap_or_default();
         for share in place.shares.iter().filter(|share| share.host != place.home) {

@@ -6,6 +6,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Trigger;
 use serde::{Deserialize, Serialize};
 
+use super::extensions::{DetailsExtension, SummaryExtension};
 use super::journal::{Attempt, BACKOFF_KEY, DEADLINE_KEY, Event, Question, Recovery, StepOutcome, Verdict};
 use super::payload::Payload;
 use super::revision::Revision;
@@ -32,7 +33,9 @@ pub enum Status {
 
 /// What a listing shows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Summary {
+    #[serde(skip)]
     pub id: SessionId,
     pub generation: Generation,
     pub app: String,
@@ -43,10 +46,14 @@ pub struct Summary {
     pub finished: Option<EntryTime>,
     pub labels: BTreeMap<String, String>,
     pub agent: Option<AgentId>,
+    #[serde(skip)]
+    pub extension: SummaryExtension,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct Details {
+    #[serde(skip)]
     pub input: Payload,
     pub result: Option<Payload>,
     pub result_role: RoleId,
@@ -55,6 +62,8 @@ pub struct Details {
     pub branches: Vec<BranchSummary>,
     pub recoveries: Vec<Recovery>,
     pub log: Log,
+    #[serde(skip)]
+    pub extension: DetailsExtension,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -190,6 +199,7 @@ impl Summary {
             finished: None,
             labels: session.labels.clone(),
             agent: session.host().map(|host| host.agent.clone()),
+            extension: SummaryExtension::default(),
         }
     }
 }
@@ -241,6 +251,7 @@ impl Details {
             branches: session.branches.clone(),
             recoveries: session.recoveries.clone(),
             log: session.log.clone(),
+            extension: DetailsExtension::default(),
         }
     }
 }

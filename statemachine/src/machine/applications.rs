@@ -66,10 +66,10 @@ impl StateMachine {
     }
 
     pub(super) fn apply_to_apps(&mut self, entry: u64, command: &AppCommand) -> Result<Reply, Rejection> {
-        let State { agents, duties, sessions, apps, time, .. } = &mut self.state;
+        let State { agents, duties, sessions, apps, time, level, .. } = &mut self.state;
         let cluster = &ClusterView { agents, duties, sessions };
         let (index, effects) = (&mut self.app_index, &mut self.app_effects);
-        let mut context = ApplyContext { state: apps, index, effects, now: *time, entry, cluster };
+        let mut context = ApplyContext { state: apps, index, effects, now: *time, entry, cluster, level: *level };
         context.apply(command).map(Reply::App).map_err(Rejection::App)
     }
 

@@ -58,6 +58,7 @@ pub(crate) fn try_spec_of(protocol: &str, sizes: &[(&str, u16)], external: &[&st
         durable_messages: false,
         spread: None,
         schedules: Vec::new(),
+        extension: <_>::default(),
     })
 }
 
@@ -67,7 +68,18 @@ pub(crate) fn id(text: &str) -> SessionId {
 
 pub(crate) fn start(name: &str) -> Start {
     let (app, input, labels) = (APP.to_owned(), Payload::default(), BTreeMap::new());
-    Start { app, id: id(name), input, timeout_ms: None, delay_ms: 0, labels, seed: [7; 16], host: None, network: None }
+    Start {
+        app,
+        id: id(name),
+        input,
+        timeout_ms: None,
+        delay_ms: 0,
+        labels,
+        seed: [7; 16],
+        host: None,
+        network: None,
+        extension: <_>::default(),
+    }
 }
 
 #[derive(Default)]

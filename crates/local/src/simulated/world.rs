@@ -95,8 +95,18 @@ impl World {
         }
         let input = world.store_if_large(input);
         let (id, labels) = (world.session.clone(), BTreeMap::new());
-        let start =
-            Start { app, id, input, timeout_ms: None, delay_ms: 0, labels, seed: [0; 16], host: None, network: None };
+        let start = Start {
+            app,
+            id,
+            input,
+            timeout_ms: None,
+            delay_ms: 0,
+            labels,
+            seed: [0; 16],
+            host: None,
+            network: None,
+            extension: <_>::default(),
+        };
         world.apply(AppCommand::Start(Box::new(start)))?;
         Ok(world)
     }

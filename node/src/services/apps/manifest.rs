@@ -204,6 +204,7 @@ impl Manifest {
             source: if network.families.is_empty() { ProtocolSource::default() } else { source },
             needs_sizes: defaulted,
             network,
+            extension: <_>::default(),
         })
     }
 }

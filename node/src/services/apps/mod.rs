@@ -122,6 +122,7 @@ impl v1::applications_server::Applications for AppsService {
             seed: rand::random(),
             host,
             network,
+            extension: <_>::default(),
         };
         let commit = |input| self.commit(&caller, None, AppCommand::Start(Box::new(Start { input, ..start })));
         let reply = values::commit_with(&self.cluster, (&id, "the input"), input, commit).await?;
