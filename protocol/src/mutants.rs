@@ -48,6 +48,12 @@ pub enum Mutant {
     StoredDeletedEarly,
     /// A checkpoint of an application's role deletes no stored message.
     StoredNeverDeleted,
+    /// A rollback leaves a message that is no longer sent in its channel.
+    OrphanSurvives,
+    /// An output is released before the stable line has passed it.
+    OutputReleasedEarly,
+    /// A rollback does not compensate a step that was running when it began.
+    CompensationLost,
 }
 
 impl Mutant {
@@ -61,6 +67,10 @@ impl Mutant {
     /// The mutants that its comparison of checkpoints with brute force must detect.
     pub const CHECKPOINT_MUTANTS: [Mutant; 3] =
         [Mutant::InTransitNotStored, Mutant::StoredDeletedEarly, Mutant::StoredNeverDeleted];
+
+    /// The mutants that its simulation of rollbacks must detect.
+    pub const ROLLBACK_MUTANTS: [Mutant; 3] =
+        [Mutant::OrphanSurvives, Mutant::OutputReleasedEarly, Mutant::CompensationLost];
 
     /// All others.
     pub const ALL: [Mutant; 13] = [

@@ -101,6 +101,23 @@ impl Cursor {
         self.plain(role).chain(lanes).filter(move |transition| transition.edge.action.peer == peer)
     }
 
+    /// The sends that a client can make for an external role: all but those that begin a branch of the runtime.
+    pub fn answers<'a>(&self, role: &'a Participant) -> impl Iterator<Item = Transition<'a>> {
+        self.transitions(role).filter(move |it| {
+            it.edge.action.direction == Direction::Send
+                && self.node().is_none_or(|node| !role.node(node).starts_fallback(&it.edge.action))
+        })
+    }
+
+    /// The sends that one signal makes for an external role. A multicast has several.
+    pub fn answers_with<'a>(&self, role: &'a Participant, label: &str) -> Vec<Transition<'a>> {
+        let mut fitting: Vec<_> = self.answers(role).filter(|it| it.edge.action.label == label).collect();
+        if !fitting.iter().all(Transition::is_in_lane) {
+            fitting.truncate(1);
+        }
+        fitting
+    }
+
     pub fn find<'a>(
         &self,
         role: &'a Participant,

@@ -1,6 +1,5 @@
 //! Plays an external role: it receives whatever is sent to it, and sends what clients signal.
 
-use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{Network, Transition};
 use rekindle_statemachine::apps::journal::{Event, Question, Record, Signal};
 use rekindle_statemachine::apps::payload::Payload;
@@ -31,11 +30,7 @@ pub(super) fn advance(slot: &mut Slot, network: &Network, context: &mut Context)
 
 /// The sends that clients can make now.
 fn answers<'a>(track: &Track, network: &'a Network) -> impl Iterator<Item = Transition<'a>> {
-    let (machine, cursor) = (track.machine(network), &track.progress.cursor);
-    cursor.transitions(machine).filter(move |it| {
-        it.edge.action.direction == Direction::Send
-            && cursor.node().is_none_or(|node| !machine.node(node).starts_fallback(&it.edge.action))
-    })
+    track.progress.cursor.answers(track.machine(network))
 }
 
 /// Whether a client could let the role continue.
@@ -86,10 +81,7 @@ pub(super) fn next_answer<'a>(track: &Track, network: &Network, context: &'a Con
 /// One signal makes all sends of a multicast.
 fn send(track: &mut Track, network: &Network, context: &mut Context, signal: &Signal) {
     track.advance_clock(signal.time);
-    let mut fitting: Vec<_> = answers(track, network).filter(|it| it.edge.action.label == signal.label).collect();
-    if !fitting.iter().all(Transition::is_in_lane) {
-        fitting.truncate(1);
-    }
+    let fitting = track.progress.cursor.answers_with(track.machine(network), &signal.label);
     let copies = fitting.len();
     for transition in fitting {
         context.send(track, network, transition, signal.payload.clone(), copies);
