@@ -44,7 +44,7 @@ pub mod spec;
 mod state;
 mod steps;
 mod tables;
-mod tagged;
+pub mod tagged;
 pub mod tokens;
 pub mod traits;
 mod view;

@@ -85,6 +85,21 @@ impl<E: DeserializeOwned + Default> Visitor<'_> for HeadVisitor<E> {
     }
 }
 
+/// For `#[serde(with = "crate::tagged::whole")]`: a value of a new type as MessagePack with names, so that the type can grow.
+pub mod whole {
+    use serde::de::{DeserializeOwned, Error as _};
+    use serde::ser::Error as _;
+    use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+    pub fn serialize<T: Serialize, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
+        to.serialize_bytes(&rmp_serde::to_vec_named(value).map_err(S::Error::custom)?)
+    }
+
+    pub fn deserialize<'de, T: DeserializeOwned, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+        rmp_serde::from_slice(<&[u8]>::deserialize(from)?).map_err(D::Error::custom)
+    }
+}
+
 /// Implements the serde traits for a struct with `#[serde(remote = "Self")]` that skips its first field and its `extension`.
 ///
 /// The derived inherent functions `serialize` and `deserialize` omit both, so name the trait when calling one directly.
@@ -115,9 +130,10 @@ macro_rules! extensible {
                     }
                 }
 
-                let (crate::tagged::Head::<String, _>(text, extension), rest, Body(body)) =
+                let (crate::tagged::Head::<String, _>(text, extension), rest, Body(mut body)) =
                     serde::Deserialize::deserialize(from)?;
-                Ok($name { $first: <$leading as crate::tagged::Leading>::join(text, rest), extension, ..body })
+                (body.$first, body.extension) = (<$leading as crate::tagged::Leading>::join(text, rest), extension);
+                Ok(body)
             }
         }
     };
