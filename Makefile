@@ -13,7 +13,7 @@ RUNS ?= 1000000
 
 .PHONY: run build quick test test-rust test-python test-docs compat verify lint fmt-check clippy lint-python corpus fix bless
 .PHONY: bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image dist check-dist setup venv
-.PHONY: test-typescript test-conformance lint-javascript setup-node
+.PHONY: test-typescript test-conformance lint-javascript setup-node site docs
 
 # The main job: a crawl whose worker F1 is killed together with the leader of the cluster.
 # `--workspace` selects the same features as `make test`, which can then reuse the compiled dependencies.
@@ -52,9 +52,19 @@ test-typescript: setup-node
 test-conformance: build venv setup-node
 	$(IN_VENV) python -m pytest clients/conformance/tests
 
-# Checks the links of all Markdown pages, and runs the tutorials as printed.
+# Checks the links of all Markdown pages, and runs the tutorials and task pages as printed.
 test-docs: build venv
 	$(IN_VENV) python -m pytest docs/tests
+
+# The manual as a site in $(TARGET)/site. Needs Python 3.11. Fails on a broken link or anchor.
+site: venv setup-node
+	$(IN_VENV) NO_MKDOCS_2_WARNING=1 mkdocs build --config-file tools/site/mkdocs.yml --site-dir "$(abspath $(TARGET))/site"
+
+# The same with the Rust SDK's API reference, which compiles the SDK's dependencies.
+docs: setup site
+	$(CARGO) doc --locked --no-deps -p rekindle-sdk
+	cp -R $(TARGET)/doc $(TARGET)/site/api/rust
+	@echo "to read it: python3 -m http.server --bind 127.0.0.1 --directory $(TARGET)/site"
 
 # Fails if a program or a data directory of an earlier release would no longer work. The tests show that it can fail.
 compat: build venv setup-node
