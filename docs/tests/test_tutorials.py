@@ -2,9 +2,7 @@
 `rekindle` package must be installed in this Python, as `make test-docs` arranges.
 """
 
-import os
 import shutil
-from pathlib import Path
 
 import pytest
 import tutorial
@@ -19,7 +17,8 @@ EXPECTED = {
         "the manager rejected the order",
         "refunded the receipt for lamp",
     ],
-    "docs/tutorials/quickstart.md": ['"book: paid 42"', "same index"],
+    "docs/tutorials/quickstart.md": ['"book: paid 42"'],
+    "docs/deployment-files/crawler.md": ["same index"],
     "docs/deployment-files/python-workers.md": [
         "reader: 4 lines, {'one': 1, 'fish': 8, 'two': 1, 'red': 1, 'blue': 2, 'black': 1, 'old': 1, 'new': 1}"
     ],
@@ -38,13 +37,6 @@ PAGES = sorted(
 
 
 @pytest.fixture
-def rekindle():
-    path = Path(os.environ.get("REKINDLE", ROOT / "target/debug/rekindle")).absolute()
-    assert path.is_file(), f"{path} does not exist: run `make build`, or set REKINDLE"
-    return path
-
-
-@pytest.fixture
 def checkout(tmp_path):
     """The parts of the repository that tutorials use, copied so that they leave no files behind."""
     directory = tmp_path / "checkout"
@@ -58,7 +50,7 @@ def checkout(tmp_path):
 @pytest.mark.parametrize("page", PAGES)
 def test_page_works_as_printed(page, checkout, rekindle):
     text = (ROOT / page).read_text(encoding="utf-8")
-    assert "rekindle" in tutorial.script(text)
+    assert tutorial.script(text) != tutorial.script("")
     output = tutorial.run(text, checkout, rekindle)
     assert tutorial.missing_lines(text, output) == [], output
     for expected in EXPECTED.get(page, []):

@@ -75,7 +75,8 @@ def run(text: str, directory: Path, rekindle: Path) -> str:
     environment = {
         name: value for name, value in os.environ.items() if not name.startswith(("REKINDLE_", "PYTHONPATH"))
     }
-    environment["PATH"] = os.pathsep.join([str(rekindle.parent), str(Path(sys.executable).parent), os.environ["PATH"]])
+    programs = [rekindle.parent, rekindle.parent / "examples", Path(sys.executable).parent, os.environ["PATH"]]
+    environment["PATH"] = os.pathsep.join(map(str, programs))
     environment["REKINDLE_PYTHON"] = sys.executable
     # A loaded machine may need longer than the default for an election.
     environment["REKINDLE_TIMEOUT"] = "2m"
