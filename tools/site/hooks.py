@@ -48,6 +48,7 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
         files.append(File.generated(config, f"api/{page.stem}", content=page.read_text(encoding="utf-8")))
     typescript = subprocess.check_output(["node", str(HERE / "typescript-api.js")], text=True)
     files.append(File.generated(config, "api/typescript.md", content=typescript))
+    files.append(File.generated(config, "wide.css", abs_src_path=str(HERE / "wide.css")))
     complete_navigation(files, config)
     return files
 

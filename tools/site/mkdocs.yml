@@ -33,6 +33,8 @@ theme:
       primary: deep orange
       toggle: { icon: material/weather-sunny, name: Light mode }
 
+extra_css: [wide.css]
+
 plugins:
   - search
   - mkdocstrings:
