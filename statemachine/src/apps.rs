@@ -22,6 +22,7 @@ pub mod limits;
 pub mod payload;
 mod replication;
 mod reports;
+mod reruns;
 pub mod reshaping;
 pub mod resources;
 pub mod revision;

@@ -79,7 +79,9 @@ impl StateMachine {
             Ok(reply) => reply,
             Err(rejection) => Reply::Rejected(rejection),
         };
-        if let Some(request) = request {
+        // A refusal has changed nothing, and its cause may pass, so a retry with the same idempotency key is judged again.
+        let is_refusal = matches!(reply, Reply::Rejected(Rejection::App(_))) && meta.has_feature(Feature::Extensions);
+        if let Some(request) = request.filter(|_| !is_refusal) {
             self.state.clients.remember(request, meta.time, reply.clone());
         }
         let (emitted, app_effects) = (std::mem::take(&mut self.emitted), std::mem::take(&mut self.app_effects));

@@ -355,7 +355,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         let (caller, request) = self.admission.admit(request).await?;
         self.before_reading(request.stale).await?;
         let access = caller.access()?;
-        let details = status::agent(self, &AgentId(request.agent), |session| access.covers(&session.id.0));
+        let details = status::agent(self, &AgentId(request.agent), |session| access.covers(&session.0));
         let details = details.map_err(RequestError::from)?;
         Ok(Response::new(details))
     }

@@ -3,12 +3,13 @@
 use rekindle_proto::convert::closed::{NodeRole, WireEnum};
 use rekindle_proto::convert::view;
 use rekindle_proto::v1;
-use rekindle_statemachine::View;
 use rekindle_statemachine::access::Access;
 use rekindle_statemachine::agents::Agent;
+use rekindle_statemachine::apps::command::Host;
+use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::command::Rejection;
-use rekindle_statemachine::ids::{AgentId, NodeId};
-use rekindle_statemachine::session::Session;
+use rekindle_statemachine::ids::{AgentId, Generation, NodeId, SessionId};
+use rekindle_statemachine::{StateMachine, View};
 use tokio::time::Instant;
 
 use super::cluster::ClusterService;
@@ -81,24 +82,38 @@ pub(super) fn status(service: &ClusterService, access: Access, digest: bool) -> 
 pub(super) fn agent(
     service: &ClusterService,
     id: &AgentId,
-    shown: impl Fn(&Session) -> bool,
+    shown: impl Fn(&SessionId) -> bool,
 ) -> Result<v1::AgentDetails, Rejection> {
     let state = service.replica.view();
     let agent = state.agents().find(|agent| agent.id == *id).ok_or_else(|| Rejection::UnknownAgent(id.clone()))?;
-    let sessions = state.sessions().filter(|session| shown(session));
+    let sessions = state.sessions().filter(|session| shown(&session.id));
     let with_protocol = sessions.filter_map(|session| Some((session, state.protocol(&session.protocol)?)));
-    let roles = with_protocol.flat_map(|(session, image)| view::agent_roles(&state, session, image, id)).collect();
+    let mut roles: Vec<_> =
+        with_protocol.flat_map(|(session, image)| view::agent_roles(&state, session, image, id)).collect();
+    roles.extend(app_roles(service, &state, agent).filter(|(session, _)| shown(&session.id)).map(|(session, role)| {
+        v1::AgentRole { session: session.id.0.clone(), role: role.to_owned(), ..Default::default() }
+    }));
     Ok(v1::AgentDetails { agent: Some(known(service, &state, agent, Instant::now())), roles })
+}
+
+/// The roles of app sessions that an agent runs.
+fn app_roles<'a>(
+    service: &ClusterService,
+    state: &'a View,
+    agent: &'a Agent,
+) -> impl Iterator<Item = (&'a AppSession, &'a str)> + use<'a> {
+    let (host, apps) = (Host { agent: agent.id.clone(), instance: agent.instance }, state.apps());
+    let involved = |state: &StateMachine, _| state.app_index().involving(&host).collect::<Vec<Generation>>();
+    let sessions = service.replica.with_state(involved).into_iter().filter_map(|session| apps.session(session));
+    sessions.flat_map(|session| session.roles_on(apps.spec_of(session), &agent.id).map(move |role| (session, role)))
 }
 
 fn known(service: &ClusterService, state: &View, agent: &Agent, now: Instant) -> v1::Agent {
     // Only the leader hears of them.
     let holder = (agent.id.clone(), agent.instance);
     let live = !service.leases.is_over(&holder, now);
-    v1::Agent {
-        blobs: service.leases.blobs(&holder),
-        ..view::agent(agent, state.load(&agent.id), live, state.duty(&agent.id))
-    }
+    let roles = state.load(&agent.id) + app_roles(service, state, agent).count() as u64;
+    v1::Agent { blobs: service.leases.blobs(&holder), ..view::agent(agent, roles, live, state.duty(&agent.id)) }
 }
 
 fn hex(bytes: &[u8]) -> String {

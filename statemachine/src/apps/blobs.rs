@@ -27,6 +27,8 @@ use crate::ids::{Epoch, Generation, SessionId};
 
 /// The content type of a payload that holds a [`Reference`].
 pub const REFERENCE: &str = "application/vnd.rekindle.blob";
+/// See [`Payload::describes_undo`].
+const UNDO: &str = ";undo=";
 /// The directory of the values that clients have sent.
 const UPLOADS: &str = "uploads";
 const VERSION: u8 = 1;
@@ -54,6 +56,13 @@ impl Reference {
 
     pub fn payload(&self) -> Payload {
         Payload { content_type: REFERENCE.to_owned(), data: bytes::versioned(VERSION, self).into() }
+    }
+}
+
+impl Payload {
+    /// Whether this step outcome or checkpoint describes compensations, which an instance can run without replaying their steps.
+    pub fn describes_undo(&self) -> bool {
+        self.content_type.contains(UNDO) || Reference::of(self).is_some_and(|it| it.content_type.contains(UNDO))
     }
 }
 

@@ -3,8 +3,10 @@
 //! A report only requests a child. A later `Wake` of the parent starts it, because each session takes its generation from an entry of
 //! its own. A child with sizes waits for `StartChild` instead, which carries its compiled protocol. The child's id follows from the
 //! parent's and from the role's key, so it starts once however often the role replays.
+//!
+//! A child that finds its queue full stays requested, and the parent retries after a delay.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
@@ -18,11 +20,25 @@ use super::revision::RevisionId;
 use super::session::{AppSession, Timer};
 use super::summary::Status;
 use super::{ApplyContext, limits, scheduling};
+use crate::features::Feature;
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::shared::Shared;
 
 /// The label of a child that names its parent.
 const PARENT_LABEL: &str = "parent";
+/// The delay before the retry of a refused child is this fraction of the time since the first refusal, within these bounds.
+const RETRY_FRACTION: u64 = 8;
+const MIN_RETRY_MS: u64 = 100;
+const MAX_RETRY_MS: u64 = 30_000;
+
+/// The starts of a session's children have been refused since one last succeeded.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Refused {
+    since: EntryTime,
+    retry_at: EntryTime,
+    /// No child of these apps starts before the retry.
+    apps: BTreeSet<String>,
+}
 
 /// An unfinished child, as its parent has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,16 +49,6 @@ pub(super) struct Child {
     generation: Option<Generation>,
 }
 
-impl Child {
-    fn awaits_wake(&self) -> bool {
-        self.generation.is_none() && self.request.sizes.is_empty()
-    }
-
-    fn awaits_protocol(&self) -> bool {
-        self.generation.is_none() && !self.request.sizes.is_empty()
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Parent {
     generation: Generation,
@@ -51,14 +57,44 @@ pub(super) struct Parent {
 }
 
 impl AppSession {
+    fn is_refused(&self, child: &Child) -> bool {
+        let refused = self.extension.refused_children.as_ref();
+        child.generation.is_none() && refused.is_some_and(|it| it.apps.contains(&child.request.app))
+    }
+
+    fn awaits_wake(&self, child: &Child) -> bool {
+        child.generation.is_none() && child.request.sizes.is_empty() && !self.is_refused(child)
+    }
+
+    fn awaits_protocol(&self, child: &Child) -> bool {
+        child.generation.is_none() && !child.request.sizes.is_empty() && !self.is_refused(child)
+    }
+
+    /// An app for whose queue a child waits.
+    pub(super) fn full_queue(&self) -> Option<&str> {
+        self.children.iter().find(|child| self.is_refused(child)).map(|child| child.request.app.as_str())
+    }
+
+    pub(super) fn child_retry_time(&self) -> Option<EntryTime> {
+        self.extension.refused_children.as_ref().filter(|it| !it.apps.is_empty()).map(|it| it.retry_at)
+    }
+
+    fn postpone_children(&mut self, app: String, now: EntryTime) {
+        let first = || Box::new(Refused { since: now, retry_at: now, apps: BTreeSet::new() });
+        let refused = self.extension.refused_children.get_or_insert_with(first);
+        let delay_ms = (now.0.saturating_sub(refused.since.0) / RETRY_FRACTION).clamp(MIN_RETRY_MS, MAX_RETRY_MS);
+        refused.retry_at = EntryTime(now.0.saturating_add(delay_ms));
+        refused.apps.insert(app);
+    }
+
     /// Children without sizes that are requested and not started. Each takes one `Wake`.
     pub fn requested_children(&self) -> usize {
-        self.children.iter().filter(|child| child.awaits_wake()).count()
+        self.children.iter().filter(|child| self.awaits_wake(child)).count()
     }
 
     /// Children with sizes that are requested and not started. Each takes one `StartChild`.
     pub fn sized_children(&self) -> impl Iterator<Item = &ChildRequest> {
-        self.children.iter().filter(|child| child.awaits_protocol()).map(|child| &child.request)
+        self.children.iter().filter(|child| self.awaits_protocol(child)).map(|child| &child.request)
     }
 
     pub(super) fn awaited_children(&self) -> impl Iterator<Item = (RoleId, String)> {
@@ -92,13 +128,22 @@ impl AppSession {
 
 /// Starts the oldest requested child without sizes, if the session has one.
 pub(super) fn start_next(context: &mut ApplyContext<'_>, generation: Generation) -> Result<(), Refusal> {
+    if context.state.session(generation).and_then(AppSession::child_retry_time).is_some_and(|at| at <= context.now) {
+        context.change(generation, |parent, _, _| {
+            parent.extension.refused_children.iter_mut().for_each(|refused| refused.apps.clear());
+        })?;
+    }
     let parent = context.state.session(generation).ok_or(Refusal::Stale)?;
-    parent.children.iter().position(Child::awaits_wake).map_or(Ok(()), |at| start(context, generation, at, Ok(None)))
+    parent
+        .children
+        .iter()
+        .position(|child| parent.awaits_wake(child))
+        .map_or(Ok(()), |at| start(context, generation, at, Ok(None)))
 }
 
 pub(super) fn start_sized(context: &mut ApplyContext<'_>, child: &StartChild) -> Result<AppReply, Refusal> {
     let parent = context.state.session(child.parent).ok_or(Refusal::Stale)?;
-    let at = parent.children.iter().position(|it| it.awaits_protocol() && it.request.id == child.id);
+    let at = parent.children.iter().position(|it| parent.awaits_protocol(it) && it.request.id == child.id);
     // If a deploy has deleted the revision, the leader compiles the new one.
     let is_current = child.network.iter().all(|(revision, _)| context.state.revision(*revision).is_some());
     let network = child.network.clone().map(Some).map_err(Refusal::Invalid);
@@ -148,7 +193,11 @@ fn start(
         context.change(child, |child, _, _| child.parent = Some(Parent { generation, depth }))?;
     }
     let now = context.now;
+    if matches!(started, Err(Refusal::QueueFull(_))) && context.level.has(Feature::Extensions) {
+        return context.change(generation, |parent, _, _| parent.postpone_children(start.app, now));
+    }
     context.change(generation, |parent, _, effects| {
+        parent.extension.refused_children.take_if(|refused| refused.apps.is_empty());
         let child = &mut parent.children[at];
         (child.generation, child.request.input) = (started.as_ref().ok().copied(), Payload::default());
         let (role, on_start, detached) = (child.role, child.request.on_start.take(), child.request.detached);

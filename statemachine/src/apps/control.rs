@@ -123,10 +123,8 @@ pub(super) fn control(
         })?,
         Action::Resume if session.pause.is_none() => return Err(Refusal::NotPaused(id.clone())),
         Action::Resume => context.change(generation, |session, _, effects| {
-            if let Some(retry) = session.lift_pause().and_then(|pause| pause.retry)
-                && let Some(role) = session.roles.get_mut(retry.role.index())
-            {
-                role.journal.retract(&retry.steps);
+            if let Some(retry) = session.lift_pause().and_then(|pause| pause.retry) {
+                session.retract(retry.role, &retry.steps);
             }
             if session.phase == Phase::Paused {
                 session.phase = if session.admitted { Phase::Ready } else { Phase::Delayed };

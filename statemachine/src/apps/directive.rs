@@ -161,7 +161,11 @@ impl From<&AppSession> for Assignment {
                 .filter(|_| session.epoch == session.epoch_after_loss)
                 .map(|it| it.cause.clone()),
             notices: session.into(),
-            extension: AssignmentExtension { level: session.extension.level },
+            extension: AssignmentExtension {
+                level: session.extension.level,
+                stable_keys: session.extension.stable_keys,
+                follows_eviction: session.extension.evicted.is_some_and(|epoch| epoch.0 + 1 == session.epoch.0),
+            },
         }
     }
 }

@@ -5,15 +5,17 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::children::Refused;
 use super::command::Start;
 use super::directive::Assignment;
 use super::payload::Payload;
+use super::reruns::Reruns;
 use super::revision::RevisionSpec;
 use super::saved::Saved;
 use super::session::AppSession;
 use super::summary::{Details, Summary};
 use crate::features::Level;
-use crate::ids::SessionId;
+use crate::ids::{Epoch, SessionId};
 use crate::tagged::extensible;
 
 extensible!(RevisionSpec, app: String);
@@ -26,7 +28,10 @@ extensible!(Details, input: Payload);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct RevisionExtension {}
+pub struct RevisionExtension {
+    /// A worker whose event loop is blocked for this long is killed.
+    pub stall_timeout_ms: Option<u64>,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -39,6 +44,12 @@ pub struct StartExtension {}
 pub struct SessionExtension {
     /// The feature level at which it was last assigned, from level 6 on.
     pub level: Level,
+    /// It began at level 6 or later, so a checkpoint changes its roles' keys only if they have used a key since the last one.
+    pub stable_keys: bool,
+    /// The last assignment that ended with an eviction.
+    pub(super) evicted: Option<Epoch>,
+    pub(super) reruns: Reruns,
+    pub(super) refused_children: Option<Box<Refused>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,11 +57,18 @@ pub struct SessionExtension {
 pub struct AssignmentExtension {
     /// The agent reports only what this level includes.
     pub level: Level,
+    /// See [`SessionExtension::stable_keys`].
+    pub stable_keys: bool,
+    /// The previous assignment ended while every role was waiting.
+    pub follows_eviction: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct SavedExtension {}
+pub struct SavedExtension {
+    /// See [`SessionExtension::stable_keys`].
+    pub stable_keys: bool,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]

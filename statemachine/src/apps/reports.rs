@@ -9,8 +9,9 @@ use super::journal::{Checkpoint, Event, Record, Release, Report, Signal};
 use super::revision::{self, RevisionSpec};
 use super::scheduling::finish;
 use super::session::{AppSession, Pause, Phase, Stop, Timer};
-use super::summary::{BranchSummary, Status, fold};
+use super::summary::{BranchSummary, Status};
 use super::{ApplyContext, children, reshaping};
+use crate::features::Feature;
 use crate::ids::EntryTime;
 
 /// A role's outputs move to the history store when it has so many, or so many bytes, in memory.
@@ -116,9 +117,8 @@ fn apply_record(
         Record::Checkpoint { role, checkpoint } => store_checkpoint(session, *role, checkpoint),
         Record::Question { role, question } => session.roles[role.index()].question = Some(question.clone()),
         Record::Failed { role, failures, retried } => {
-            let journal = &mut session.roles[role.index()].journal;
-            journal.failures = *failures;
-            journal.retract(retried);
+            session.roles[role.index()].journal.failures = *failures;
+            session.retract(*role, retried);
         }
         Record::Recovery(recovery) => session.note_recovery(recovery.clone()),
         Record::Log(line) => session.bytes += session.log.push(line.clone()),
@@ -177,11 +177,14 @@ fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoint: &Checkpo
     let journal = &mut session.roles[role.index()].journal;
     let before = journal.checkpoint.as_ref().map_or(0, |old| old.progress.position);
     let passed = usize::try_from(checkpoint.progress.position.saturating_sub(before)).unwrap_or(usize::MAX);
+    let mut folded = Vec::new();
     for event in journal.events.drain(..passed.min(journal.events.len())) {
         if let Event::Step(outcome) = event {
-            fold(&mut session.past_steps, role, &outcome.attempt, Some(&outcome));
+            session.extension.reruns.fold(&mut session.past_steps, role, &outcome.attempt, Some(&outcome));
+            folded.push(outcome.attempt);
         }
     }
+    session.extension.reruns.prune(role, &folded);
     let received = |from| checkpoint.progress.received.get(from) + u64::from(Mutant::StoredDeletedEarly.is_injected());
     journal.stored.retain(|stored| stored.index > received(stored.from) || Mutant::StoredNeverDeleted.is_injected());
     journal.checkpoint = Some(Box::new(checkpoint.clone()));
@@ -190,6 +193,9 @@ fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoint: &Checkpo
 fn phase_after(session: &mut AppSession, release: &Release) -> Phase {
     if let Release::Paused { reason, retry } = release {
         session.pause = Some(Box::new(Pause { reason: reason.clone(), retry: retry.clone() }));
+    }
+    if matches!(release, Release::Evicted { .. }) && session.extension.level.has(Feature::Extensions) {
+        session.extension.evicted = Some(session.epoch);
     }
     match release {
         _ if session.pause.is_some() => Phase::Paused,

@@ -81,7 +81,7 @@ impl Saved {
             past_steps: session.past_steps.clone(),
             version: session.version,
             external: external_roles(spec),
-            extension: SavedExtension::default(),
+            extension: SavedExtension { stable_keys: session.extension.stable_keys },
         })
     }
 

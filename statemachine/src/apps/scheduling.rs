@@ -19,6 +19,7 @@ use super::saved::Saved;
 use super::session::{AppSession, Phase};
 use super::summary::{Details, Status, Summary};
 use super::{ApplyContext, children, limits, roles};
+use crate::features::Feature;
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::printable::excerpt;
 use crate::shared::Shared;
@@ -59,6 +60,8 @@ pub(super) fn start_from(
     let host = start.host.as_ref().filter(|_| !revision.spec.constrains_placement());
     let generation = Generation(context.entry);
     let mut session = AppSession::new(start, generation, (id, &revision.spec), context.now);
+    session.extension.stable_keys =
+        context.level.has(Feature::Extensions) && saved.is_none_or(|saved| saved.extension.stable_keys);
     if let Some(saved) = saved {
         saved.copy_into(&mut session, context.now);
     }

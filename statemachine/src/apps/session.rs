@@ -276,7 +276,7 @@ impl AppSession {
             }
             Phase::Queued | Phase::Ready | Phase::Paused => None,
         };
-        let child = (self.requested_children() > 0).then_some(self.started);
+        let child = (self.requested_children() > 0).then_some(self.started).or(self.child_retry_time());
         deadline.into_iter().chain(other).chain(child).min()
     }
 
@@ -313,6 +313,15 @@ impl AppSession {
         let pause = self.pause.take()?;
         self.roles.iter_mut().for_each(|role| role.journal.failures = Failures::default());
         Some(pause)
+    }
+
+    /// Deletes failed outcomes of a role, so that their steps run again.
+    pub(super) fn retract(&mut self, role: RoleId, steps: &[u64]) {
+        let Some(RoleState { journal, .. }) = self.roles.get_mut(role.index()) else { return };
+        if self.extension.level.has(Feature::Extensions) {
+            self.extension.reruns.note(role, journal, steps);
+        }
+        journal.retract(steps);
     }
 
     pub(super) fn note_recovery(&mut self, recovery: Recovery) {

@@ -141,6 +141,14 @@ impl AppSession {
         remote.or_else(|| self.host().filter(|_| !is_unplaced))
     }
 
+    /// The roles with code that an agent runs, once for each copy.
+    pub fn roles_on<'a>(&'a self, spec: &'a RevisionSpec, agent: &'a AgentId) -> impl Iterator<Item = &'a str> {
+        let network = self.network(spec);
+        let here =
+            seats(spec, network).filter(move |(seat, _)| self.host_of(*seat).is_some_and(|it| it.agent == *agent));
+        here.map(|(seat, _)| network.role_name(seat.role))
+    }
+
     /// Whether an agent may be given further seats.
     pub fn may_delegate_to(&self, host: &Host) -> bool {
         let earlier = self.delegations().iter().find(|delegation| delegation.share.host.agent == host.agent);

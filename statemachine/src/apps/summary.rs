@@ -7,7 +7,7 @@ use rekindle_protocol::network::Trigger;
 use serde::{Deserialize, Serialize};
 
 use super::extensions::{DetailsExtension, SummaryExtension};
-use super::journal::{Attempt, BACKOFF_KEY, DEADLINE_KEY, Event, Question, Recovery, StepOutcome, Verdict};
+use super::journal::{BACKOFF_KEY, DEADLINE_KEY, Event, Question, Recovery, StepOutcome, Verdict};
 use super::payload::Payload;
 use super::revision::Revision;
 use super::session::{AppSession, Log, Outputs, Phase};
@@ -15,7 +15,7 @@ use super::{limits, resources, spread};
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
 
 /// Errors that a step's summary keeps.
-const MAX_ERRORS: usize = 8;
+pub(super) const MAX_ERRORS: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Status {
@@ -120,23 +120,27 @@ fn retried(session: &AppSession) -> BTreeSet<(RoleId, &str)> {
     timers.into_iter().filter_map(|(role, key)| Some((role, key.strip_suffix(BACKOFF_KEY)?))).collect()
 }
 
-/// Adds an attempt to the summary of its step.
-pub(super) fn fold(steps: &mut Vec<StepSummary>, role: RoleId, attempt: &Attempt, outcome: Option<&StepOutcome>) {
+/// Adds an attempt to the summary of its step, after the `deleted` errors of its earlier runs.
+pub(super) fn fold(
+    steps: &mut Vec<StepSummary>,
+    role: RoleId,
+    (name, attempts): (&str, u32),
+    deleted: impl Iterator<Item = String>,
+    outcome: Option<&StepOutcome>,
+) {
     let is_earlier_attempt = |step: &StepSummary| {
-        step.role == role
-            && step.name == attempt.name
-            && step.attempts < attempt.number
-            && step.verdict != Some(Verdict::Ok)
+        step.role == role && step.name == name && step.attempts < attempts && step.verdict != Some(Verdict::Ok)
     };
     let earlier = steps.iter().rposition(is_earlier_attempt).map(|at| steps.remove(at));
     let mut errors = earlier.map(|step| step.errors).unwrap_or_default();
+    errors.extend(deleted);
     errors.extend(outcome.filter(|outcome| outcome.verdict != Verdict::Ok).map(|outcome| outcome.error.clone()));
     errors.drain(..errors.len().saturating_sub(MAX_ERRORS));
     if steps.len() >= limits::SUMMARY_ENTRIES {
         steps.remove(0);
     }
     let (verdict, time) = (outcome.map(|outcome| outcome.verdict), outcome.map(|outcome| outcome.time));
-    let (name, attempts) = (attempt.name.clone(), attempt.number);
+    let name = name.to_owned();
     steps.push(StepSummary { role, name, attempts, verdict, errors, time: time.unwrap_or_default(), retrying: false });
 }
 
@@ -182,6 +186,12 @@ impl Summary {
             }
             (_, _, Phase::Ready) => resources::waiting_reason(&revision.spec, session.network(&revision.spec)),
             _ if session.unplaced().next().is_some() => "some of its roles are waiting for an agent".to_owned(),
+            _ if session.full_queue().is_some() => {
+                format!(
+                    "a child session waits for space in the queue of app `{}`",
+                    session.full_queue().unwrap_or_default()
+                )
+            }
             _ if session.reshape.is_some() => {
                 "resizing or upgrading: waiting for every role to call `ctx.checkpoint` at the head of its loop"
                     .to_owned()
@@ -220,13 +230,13 @@ impl Details {
         let mut steps = session.past_steps.clone();
         let retried = retried(session);
         for (role, outcome) in outcomes {
-            fold(&mut steps, role, &outcome.attempt, Some(outcome));
+            session.extension.reruns.fold(&mut steps, role, &outcome.attempt, Some(outcome));
             if let Some(step) = steps.last_mut() {
                 step.retrying = outcome.verdict != Verdict::Ok && retried.contains(&(role, &outcome.attempt.key));
             }
         }
         for (id, role) in roles() {
-            role.journal.begun.iter().for_each(|attempt| fold(&mut steps, id, attempt, None));
+            role.journal.begun.iter().for_each(|attempt| session.extension.reruns.fold(&mut steps, id, attempt, None));
         }
         let mut agents = vec![Vec::new(); network.roles.len()];
         for (seat, _) in spec.spread.iter().flat_map(|_| spread::seats(spec, network)) {

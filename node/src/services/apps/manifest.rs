@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::program::Program;
+use rekindle_statemachine::apps::extensions::RevisionExtension;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec, Schedule, unknown_role};
 use rekindle_statemachine::apps::roles::{self, ProtocolSource, RoleSettings};
@@ -35,6 +36,7 @@ struct Manifest {
     max_restarts: Option<u32>,
     evict_after_ms: Option<u64>,
     abort_timeout_ms: Option<u64>,
+    stall_timeout_ms: Option<u64>,
     #[serde(default)]
     durable_messages: bool,
     spread: Option<String>,
@@ -204,7 +206,7 @@ impl Manifest {
             source: if network.families.is_empty() { ProtocolSource::default() } else { source },
             needs_sizes: defaulted,
             network,
-            extension: <_>::default(),
+            extension: RevisionExtension { stall_timeout_ms: self.stall_timeout_ms.filter(|ms| *ms > 0) },
         })
     }
 }
