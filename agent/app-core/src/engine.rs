@@ -2,6 +2,7 @@
 
 mod copies;
 mod remote;
+mod stalls;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,6 +20,7 @@ use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
 use self::copies::Copies;
 use self::remote::{Location, NO_PROCESS, Spread};
+use self::stalls::Stalls;
 use crate::frames::{Frame, FromWorker, InstanceId, Restart, RestartKind, ToWorker};
 use crate::pools::{Change, Group, Pools, ProcessId};
 use crate::session::{Failure, Output, Session};
@@ -61,6 +63,7 @@ pub struct Engine {
     instances: BTreeMap<InstanceId, PlacedInstance>,
     last_instance: u64,
     pools: Pools,
+    stalls: Stalls,
     /// Sessions that may be able to advance.
     dirty: BTreeSet<Generation>,
     deadlines: BTreeSet<(EntryTime, Generation)>,
@@ -195,12 +198,12 @@ impl Engine {
         }
     }
 
-    /// While draining, the agent hands its sessions back as soon as their running steps have ended.
+    /// While draining, the agent hands its sessions back as soon as their running steps have ended and their roles have saved.
     pub fn set_draining(&mut self, draining: bool) {
         self.draining = draining;
         self.effects.push(Effect::SendToLeader(ToLeader::Draining(draining)));
         for (generation, hosted) in self.sessions.iter_mut().filter(|_| draining) {
-            hosted.session.release(Release::Moved);
+            hosted.session.depart();
             self.dirty.insert(*generation);
         }
     }
@@ -251,6 +254,7 @@ impl Engine {
     fn write(&mut self, instance: InstanceId, header: ToWorker, body: Bytes) {
         let Some(placed) = self.instances.get(&instance) else { return };
         if placed.process != NO_PROCESS {
+            self.stalls.watch(placed.process);
             self.effects.push(Effect::Write(placed.process, Frame { instance, header, body }));
         } else if let Some(hosted) = self.sessions.get_mut(&placed.session) {
             hosted.spread.hold(instance, header, body);
@@ -273,12 +277,18 @@ impl Engine {
         if matches!(header, FromWorker::Hello { .. }) {
             return self.pools.mark_ready(process);
         }
+        if self.stalls.accept(process, instance, &header) {
+            return;
+        }
         let Some(placed) = self.instances.get(&instance).filter(|placed| placed.process == process) else { return };
         let is_aborted = placed.abort_deadline.is_some();
         match header {
             FromWorker::Aborted if is_aborted => self.lose(instance, None, now),
             FromWorker::Failed { error, crashed: true, .. } if placed.seat.is_none() => {
                 self.lose(instance, Some(Failure::Process { cause: error, charged: true }), now);
+            }
+            FromWorker::Failed { error, diverged: true, .. } if placed.seat.is_none() => {
+                self.lose(instance, Some(Failure::Violation(format!("its replay differs: {error}"))), now);
             }
             FromWorker::Failed { error, traceback, .. } if placed.seat.is_none() => {
                 self.lose(instance, Some(Failure::Exception { error, traceback: traceback.unwrap_or_default() }), now);
@@ -300,6 +310,7 @@ impl Engine {
     fn forget(&mut self, id: InstanceId) -> Option<PlacedInstance> {
         let placed = self.instances.remove(&id)?;
         self.pools.remove(id, placed.process);
+        self.stalls.forget_instance(id);
         if let Some(deadline) = placed.abort_deadline {
             self.abort_deadlines.remove(&(deadline, id));
         }
@@ -325,6 +336,8 @@ impl Engine {
     /// A process is gone. `cause` completes the sentence "the worker …".
     pub fn exited(&mut self, id: ProcessId, cause: &str, now: EntryTime) {
         let Some((instances, was_ready)) = self.pools.mark_dead(id, now) else { return };
+        let verdict = self.stalls.forget_process(id);
+        let cause = verdict.as_ref().map_or(cause, |verdict| &verdict.cause);
         let groups: [u64; SUSPECT_SPLIT_PROCESSES] = std::array::from_fn(|_| self.pools.new_isolation());
         let mut suspects = 0;
         for &instance in &instances {
@@ -342,6 +355,11 @@ impl Engine {
                 // A role with `crash` branches stays down after one failure, so that has to be its own.
                 let may_crash = hosted.session.network().roles[role.index()].may_crash;
                 charged = (placement.isolation.is_some() || may_crash) && instances.len() == 1;
+                charged &= verdict.as_ref().is_none_or(|verdict| !verdict.is_step_timeout);
+                if let Some(culprit) = verdict.as_ref().and_then(|verdict| verdict.culprit) {
+                    charged = culprit == instance;
+                    placement.isolation = charged.then(|| self.pools.new_isolation());
+                }
             }
             self.lose(instance, Some(Failure::Process { cause: cause.to_owned(), charged }), now);
         }
@@ -371,10 +389,9 @@ impl Engine {
         }
         while let Some(&(_, instance)) = self.abort_deadlines.first().filter(|(at, _)| *at <= now) {
             self.abort_deadlines.pop_first();
-            if let Some(placed) = self.instances.get(&instance) {
-                self.pools.kill(placed.process);
-            }
+            self.end_overdue(instance, now);
         }
+        self.check_stalls(now);
         let mut outputs = Vec::new();
         let maintenance = loop {
             while let Some(generation) = self.dirty.pop_first() {
@@ -387,7 +404,21 @@ impl Engine {
             }
         };
         let firsts = [self.deadlines.first().map(|it| it.0), self.abort_deadlines.first().map(|it| it.0), maintenance];
-        (std::mem::take(&mut self.effects), firsts.into_iter().flatten().min())
+        let next = firsts.into_iter().flatten().chain(self.next_stall_check(now)).min();
+        (std::mem::take(&mut self.effects), next)
+    }
+
+    /// An instance has not confirmed `abort` in time, so only the end of its process stops it.
+    ///
+    /// Nothing waits for the instance of a session that has left, such as a terminated one. The other instances then leave the process
+    /// first, without an interruption of their steps.
+    fn end_overdue(&mut self, id: InstanceId, now: EntryTime) {
+        let Some(&PlacedInstance { process, session, .. }) = self.instances.get(&id) else { return };
+        if self.sessions.contains_key(&session) || !self.stalls.is_responsive(process) {
+            return self.pools.kill(process);
+        }
+        self.forget(id);
+        self.pools.vacate(process, "a role of an ended session still runs in its process".to_owned(), now);
     }
 
     fn advance(&mut self, generation: Generation, outputs: &mut Vec<Output>, now: EntryTime) {

@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 pub const VERSION: u32 = 2;
 /// What an instance starts with.
 pub const CREDIT_BYTES: u64 = 8 << 20;
+/// The level of a `log` frame that holds the stack which blocks a worker. The agent makes it from a line of standard error.
+pub const STALL_LEVEL: &str = "rekindle-stall";
 /// What a frame costs beyond its body.
 const FRAME_CREDIT: u64 = 64;
 /// Instance id and the two lengths.
@@ -37,6 +39,13 @@ pub enum ToWorker {
     Restore {
         content_type: String,
     },
+    /// The outcome of a step that the role does not replay, and whose compensation the instance takes over.
+    Adopt {
+        key: String,
+        name: String,
+        order: u64,
+        content_type: String,
+    },
     Start {
         session: String,
         generation: u64,
@@ -55,6 +64,10 @@ pub enum ToWorker {
         /// Which copy of a replicated role.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         replica: Option<usize>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        stable_keys: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        undo: Option<Undo>,
     },
     Message {
         request: u64,
@@ -76,6 +89,9 @@ pub enum ToWorker {
     Run {
         request: u64,
         unknown: bool,
+        /// The attempt blocked an earlier process beyond its timeout.
+        #[serde(default, skip_serializing_if = "is_default")]
+        timed_out: bool,
     },
     Result {
         request: u64,
@@ -118,6 +134,7 @@ impl ToWorker {
     pub fn content_type_mut(&mut self) -> Option<&mut String> {
         match self {
             ToWorker::Restore { content_type }
+            | ToWorker::Adopt { content_type, .. }
             | ToWorker::Start { content_type, .. }
             | ToWorker::Message { content_type, .. }
             | ToWorker::Child { content_type, .. }
@@ -154,6 +171,8 @@ pub enum FromWorker {
         /// How long a stopping session waits for the attempt. Without it, there is no limit.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         grace_ms: Option<u64>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        timeout_ms: Option<u64>,
     },
     Complete {
         request: u64,
@@ -212,6 +231,9 @@ pub enum FromWorker {
         /// The instance had a process of its own, which has ended. `error` completes the sentence "the worker …".
         #[serde(default, skip_serializing_if = "is_default")]
         crashed: bool,
+        /// Its replay cannot repeat the recorded run.
+        #[serde(default, skip_serializing_if = "is_default")]
+        diverged: bool,
     },
     Cancelled,
     Aborted,
@@ -232,6 +254,16 @@ impl FamilyInfo {
     pub(crate) fn new(size: usize, mut pools: Vec<Pool>) -> Self {
         FamilyInfo { size, pool: if pools.len() == 1 { pools.pop() } else { None }, pools }
     }
+}
+
+/// What an instance does about compensations that no replay would register.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Undo {
+    /// The runtime may end a round of the role, so its outcomes and checkpoints have to describe their compensations.
+    Describe,
+    /// The role is down. The instance does not call its function, and only runs compensations.
+    Only,
 }
 
 /// How many messages answer a `receive`.

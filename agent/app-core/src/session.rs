@@ -7,7 +7,9 @@ mod branches;
 mod channels;
 mod checkpoints;
 mod context;
+mod departure;
 mod dependencies;
+mod digests;
 mod draining;
 mod external;
 mod failures;
@@ -35,18 +37,20 @@ use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::reshaping::borders;
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{EntryTime, Generation};
 
 use self::channels::Channels;
 use self::checkpoints::Candidate;
 use self::context::{Context, Drain};
+use self::departure::Departure;
 pub(crate) use self::failures::Failure;
 use self::relocation::Relocation;
 use self::reporter::Reporter;
 use self::role::{Lifecycle, NEVER, Role};
 use self::slot::Slot;
 use self::track::Track;
-use crate::frames::{FamilyInfo, FromWorker, Restart, RestartKind, ToWorker};
+use crate::frames::{FamilyInfo, FromWorker, Restart, RestartKind, ToWorker, Undo};
 
 /// An external role checkpoints after so many events.
 const EXTERNAL_CHECKPOINT_EVENTS: usize = 128;
@@ -77,6 +81,8 @@ pub(crate) struct Session {
     notices: (u64, u64),
     /// Since when every role has been waiting for a timer or a signal.
     waiting_since: Option<EntryTime>,
+    /// Set once its agent is draining.
+    departure: Option<Departure>,
 }
 
 /// What each instance is told at its start.
@@ -85,6 +91,7 @@ struct Identity {
     generation: Generation,
     seed: String,
     input: Payload,
+    stable_keys: bool,
 }
 
 #[derive(Debug)]
@@ -109,11 +116,15 @@ impl Session {
             let track = Track::new(id, machine, journal, started);
             let mut role = (!spec.is_external(&machine.name)).then(|| Role::new(past, interval_ms, epoch.0 > 1, now));
             match &mut role {
+                Some(role) if track.progress.down && track.describes_undo() => role.restart_at(NEVER),
                 Some(role) if track.progress.down => role.lifecycle = Lifecycle::Finished,
                 Some(role) if machine.on_demand && track.len() == 0 && track.saved().is_none() => {
                     role.restart_at(NEVER);
                 }
-                Some(role) => role.restart.clone_from(&restart),
+                Some(role) => {
+                    role.restart.clone_from(&restart);
+                    role.repeats_logs = assignment.extension.follows_eviction;
+                }
                 None => {}
             }
             if let Some(role) = &mut role {
@@ -134,6 +145,7 @@ impl Session {
             streams: Vec::new(),
             stop: None,
             cuts_replay: false,
+            has_extensions: assignment.extension.level.has(Feature::Extensions),
             fired: Vec::new(),
             signals: Vec::new(),
             reshape: None,
@@ -146,9 +158,16 @@ impl Session {
             result: Payload::default(),
         };
         let seed = format!("{:032x}", u128::from_be_bytes(seed));
-        let identity = Identity { generation, seed, input };
-        let mut session =
-            Session { identity, slots, context, stage: Stage::Running, notices: (0, 0), waiting_since: None };
+        let identity = Identity { generation, seed, input, stable_keys: assignment.extension.stable_keys };
+        let mut session = Session {
+            identity,
+            slots,
+            context,
+            stage: Stage::Running,
+            notices: (0, 0),
+            waiting_since: None,
+            departure: None,
+        };
         session.notify(assignment.notices);
         session
     }
@@ -199,6 +218,25 @@ impl Session {
         if matches!(self.stage, Stage::Running) {
             self.stage = Stage::Releasing(release);
         }
+    }
+
+    /// Hands the session back to the cluster once its roles have saved, or cannot continue without a new step.
+    pub(crate) fn depart(&mut self) {
+        self.departure.get_or_insert_default();
+    }
+
+    /// Whether only a frame from the agent can make the role do anything.
+    pub(crate) fn is_blocked(&self, role: RoleId) -> bool {
+        self.slots.get(role.index()).is_none_or(Slot::is_blocked)
+    }
+
+    pub(crate) fn runs_a_step(&self, role: RoleId) -> bool {
+        self.slots.get(role.index()).and_then(|slot| slot.role.as_ref()).is_some_and(|it| it.instance.runs_a_step())
+    }
+
+    /// The role's next instance fails the running steps whose timeouts had passed at `due`. Returns the name of one.
+    pub(crate) fn time_out_steps(&mut self, role: RoleId, due: EntryTime) -> Option<String> {
+        self.slots.get_mut(role.index())?.role.as_mut()?.time_out_steps(due)
     }
 
     pub(crate) fn acknowledge(&mut self, sequence: u64) {
@@ -265,14 +303,11 @@ impl Session {
         }
     }
 
-    /// The role's instance is replaced once its running steps have ended. That is not a failure.
+    /// The role's instance is replaced at its next checkpoint, or once it waits. That is not a failure.
     pub(crate) fn evacuate(&mut self, id: RoleId, restart: Restart, now: EntryTime) {
         let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
         if role.lifecycle == Lifecycle::Running && matches!(self.stage, Stage::Running) {
-            let text = format!("moves to a new process: {}", restart.cause);
-            role.restart = Some(restart);
-            role.restart_at(if track.was_ended() && self.context.stop.is_none() { NEVER } else { now });
-            self.log(id, "info", text, now);
+            role.instance.evacuate(|| Relocation::new(restart), relocation::deadline(track, &self.context, now));
         }
     }
 
@@ -322,14 +357,24 @@ impl Session {
         self.context.now = now;
         self.settle_dependencies();
         if matches!(self.stage, Stage::Running) {
-            self.run(out);
+            // The second pass covers the instances that the first one launches.
+            for _ in 0..=usize::from(self.departure.is_some()) {
+                self.departure.iter_mut().for_each(|it| it.request_checkpoints(&mut self.slots, &self.context));
+                self.run(out);
+            }
             self.commit_checkpoints();
             if !self.context.needs.is_empty() {
                 self.run(out);
                 self.context.needs.clear();
             }
-            self.slots.iter_mut().for_each(|slot| relocation::complete(slot, &mut self.context));
+            if self.departure.is_none() {
+                self.slots.iter_mut().for_each(|slot| relocation::complete(slot, &mut self.context));
+            }
             self.decide();
+            let departure = self.departure.as_mut().filter(|_| matches!(self.stage, Stage::Running));
+            if departure.is_some_and(|it| it.is_ready(&mut self.slots, &mut self.context)) {
+                self.release(Release::Moved);
+            }
         }
         self.abort(out);
         for Slot { track, role, .. } in &mut self.slots {
@@ -371,8 +416,8 @@ impl Session {
             let (machine, has_run) = (track.machine(network), track.len() > 0 || track.saved().is_some());
             if role.is_dormant() && context.stop.is_some() {
                 // A role that has run may have compensations.
-                role.lifecycle =
-                    if has_run && !track.progress.down { Lifecycle::Absent(context.now) } else { Lifecycle::Finished };
+                let may_compensate = if track.progress.down { track.describes_undo() } else { has_run };
+                role.lifecycle = if may_compensate { Lifecycle::Absent(context.now) } else { Lifecycle::Finished };
             } else if role.is_dormant() && !track.progress.down && context.has_message_for(track) {
                 role.lifecycle = Lifecycle::Absent(context.now);
             }
@@ -399,6 +444,12 @@ impl Session {
                 joined: joined > 0,
                 recovery: role.restart.take().map(|restart| Box::new(Restart { replay: track.remaining(), ..restart })),
                 replica: None,
+                stable_keys: identity.stable_keys,
+                undo: (context.has_extensions && branches::may_lose_steps(machine)).then_some(if track.progress.down {
+                    Undo::Only
+                } else {
+                    Undo::Describe
+                }),
             };
             role.start(track, start, identity.input.data.clone());
             out.push(Output::Launch(track.role));
@@ -480,7 +531,7 @@ impl Session {
             self.release(Release::Paused { reason, retry: None });
         } else if let Some(reshaped) = self.reach_border() {
             self.release(reshaped);
-        } else if self.slots.iter().all(Slot::is_blocked) {
+        } else if self.slots.iter().all(Slot::is_blocked) && self.departure.is_none() {
             self.all_blocked();
         } else {
             self.waiting_since = None;
@@ -587,6 +638,9 @@ impl Session {
         let own = restarts
             .chain(checkpoints)
             .chain(self.eviction_time())
+            .chain(
+                self.roles().filter_map(|role| role.instance.evacuation_deadline()).filter(|at| *at > self.context.now),
+            )
             .min()
             .filter(|_| matches!(self.stage, Stage::Running));
         let suspects = self.roles().filter_map(|role| role.instance.outage_state.deadline());

@@ -67,7 +67,7 @@ impl Actor {
         let (sender, inputs) = mpsc::channel(INPUT_QUEUE_CAPACITY);
         let engine = if store.is_some() { Engine::with_blob_store() } else { Engine::default() };
         let actor = Actor {
-            engine: engine.on_agent(&host.agent.0),
+            engine: engine.on_agent(&host.agent.0).with_probes(),
             delegations: Delegations::new(host.agent.clone(), environment.grants.clone(), tasks.clone()),
             streams: JoinSet::new(),
             is_draining: false,

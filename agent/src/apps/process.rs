@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rekindle_apps::ProcessId;
-use rekindle_apps::frames::{Frame, FromWorker};
+use rekindle_apps::frames::{Frame, FromWorker, InstanceId, STALL_LEVEL};
 use rekindle_keeper::messages::{End, Limits, Program};
 use rekindle_statemachine::command::signal_name;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
@@ -195,10 +195,17 @@ impl WorkerTask {
         let (limits, session) = (&self.environment.limits, SessionId(self.code.spec.app.clone()));
         let mut limiter = LogRateLimiter::new(limits.log_burst_bytes, limits.log_bytes_per_second, Instant::now());
         let mut line = |text: &str| {
-            let incarnation = Incarnation(self.id.0);
-            limiter.take(text, Instant::now(), |text| {
-                (self.environment.log)(&WorkerLog { session: &session, role: "worker", incarnation, text });
-            });
+            let (incarnation, stall) = (Incarnation(self.id.0), stall_report(text));
+            // An empty stack only says that a debugger has stopped the worker.
+            if !stall.as_ref().is_some_and(|it| matches!(&it.header, FromWorker::Log { text, .. } if text.is_empty())) {
+                limiter.take(text, Instant::now(), |text| {
+                    (self.environment.log)(&WorkerLog { session: &session, role: "worker", incarnation, text });
+                });
+            }
+            // The report is lost if the queue is full. The stall is then logged without its stack.
+            if let Some(frame) = stall {
+                return drop(self.events.try_send(Event::Frames(self.id, vec![frame])));
+            }
             tail.push_back(text.to_owned());
             tail.drain(..tail.len().saturating_sub(TAIL_LINES));
         };
@@ -208,6 +215,19 @@ impl WorkerTask {
         }
         lines.finish(line);
     }
+}
+
+/// The frame for a line in which a worker's watchdog thread reports the stack that blocks its event loop.
+fn stall_report(line: &str) -> Option<Frame<FromWorker>> {
+    #[derive(serde::Deserialize)]
+    struct Report {
+        #[serde(default)]
+        instance: u64,
+        stack: String,
+    }
+    let Report { instance, stack } = serde_json::from_str(line.split_once("rekindle-stall ")?.1).ok()?;
+    let header = FromWorker::Log { level: STALL_LEVEL.to_owned(), text: stack };
+    Some(Frame { instance: InstanceId(instance), header, body: <_>::default() })
 }
 
 fn socket_pair() -> io::Result<(UnixStream, OwnedFd)> {

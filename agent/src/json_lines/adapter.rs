@@ -176,7 +176,7 @@ impl Adapter {
                 self.end(DONE);
             }
             ToWorker::Abort { .. } => self.end(FromWorker::Aborted),
-            ToWorker::Fired { .. } | ToWorker::Child { .. } => {}
+            ToWorker::Fired { .. } | ToWorker::Child { .. } | ToWorker::Adopt { .. } => {}
         }
         Ok(())
     }
@@ -325,7 +325,7 @@ impl Adapter {
     }
 
     fn fail(&mut self, error: String) {
-        self.end(FromWorker::Failed { error, traceback: None, crashed: true });
+        self.end(FromWorker::Failed { error, traceback: None, crashed: true, diverged: false });
     }
 
     fn end(&mut self, last: FromWorker) {

@@ -53,7 +53,7 @@ pub(super) async fn run(
                     Ok(spawned) => process = Some(spawned),
                     Err(cause) => {
                         let error = format!("could not be started: {cause}");
-                        break 'life FromWorker::Failed { error, traceback: None, crashed: true };
+                        break 'life FromWorker::Failed { error, traceback: None, crashed: true, diverged: false };
                     }
                 },
                 Output::Line(line) => process.iter_mut().for_each(|process| process.unread.extend_from_slice(&line)),

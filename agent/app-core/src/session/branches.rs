@@ -3,13 +3,16 @@
 //! The agent alone decides between a trigger and the role's own choice, and records the decision, so replay takes the same branch.
 //! If the branch ends the role, its instance stays for its compensations but can do nothing else. If it continues a loop, the role
 //! restarts, and replay hides that round from it.
+//!
+//! No replay registers the compensations of a hidden round, or of a role that stays down. The outcomes of such a role's steps therefore
+//! describe their compensations, and its later instances adopt them.
 
 use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rekindle_protocol::image::Direction;
-use rekindle_protocol::network::{Fallback, Network, Trigger};
+use rekindle_protocol::network::{Fallback, Network, Participant, Trigger};
 use rekindle_statemachine::apps::blobs::REFERENCE;
 use rekindle_statemachine::apps::journal::{DEADLINE_KEY, Event, Record, Taken};
 use rekindle_statemachine::apps::payload::{JSON, Payload};
@@ -75,6 +78,12 @@ pub(super) fn advance(slot: &mut Slot, network: &Network, context: &mut Context)
 /// Whether a timer or a signal can make the runtime choose for the role.
 pub(super) fn can_wake(track: &Track, network: &Network, context: &Context) -> bool {
     open_fallbacks(track, network, context).iter().any(|it| !matches!(it.trigger, Trigger::Failure { .. }))
+}
+
+/// Whether the runtime can hide steps of the role from all its later instances.
+pub(super) fn may_lose_steps(machine: &Participant) -> bool {
+    let mut fallbacks = machine.nodes.iter().flat_map(|node| &node.fallbacks);
+    machine.may_crash || fallbacks.any(|fallback| !machine.node(fallback.to).is_final())
 }
 
 fn open_fallbacks<'a>(track: &Track, network: &'a Network, context: &Context) -> &'a [Fallback] {
@@ -176,10 +185,18 @@ pub(super) fn perform(track: &mut Track, network: &Network, context: &mut Contex
 
 /// The role never runs again. Its peers get the messages that it has sent, and then `crash`.
 pub(super) fn stop_permanently(slot: &mut Slot, context: &mut Context) {
-    let Slot { track, candidate, .. } = slot;
+    let Slot { track, candidate, role, .. } = slot;
     *candidate = None;
     track.progress.down = true;
-    checkpoints::commit_stateless(track, context);
+    if let Some(role) = role {
+        role.give_up_steps(track, context);
+    }
+    if track.describes_undo() {
+        let checkpoint = track.final_checkpoint();
+        checkpoints::commit_now(track, checkpoint, context);
+    } else {
+        checkpoints::commit_stateless(track, context);
+    }
     context.reporter.mark_choice();
     context.channels.close(track.role);
 }

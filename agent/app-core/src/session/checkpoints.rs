@@ -59,7 +59,11 @@ impl Candidate {
 
 /// Commits the place of a role that has no state, whatever that costs.
 pub(super) fn commit_stateless(track: &mut Track, context: &mut Context) {
-    let checkpoint = Checkpoint { progress: track.progress.clone(), state: Payload::default() };
+    commit_now(track, Checkpoint { progress: track.progress.clone(), state: Payload::default() }, context);
+}
+
+/// Commits a checkpoint without waiting for the role's receivers.
+pub(super) fn commit_now(track: &mut Track, checkpoint: Checkpoint, context: &mut Context) {
     advance_base(track, &checkpoint, context);
     context.store_sent(track.role, &checkpoint.progress);
     context.reporter.push_now(Record::Checkpoint { role: track.role, checkpoint: Box::new(checkpoint) });

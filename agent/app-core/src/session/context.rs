@@ -51,6 +51,8 @@ pub(super) struct Context {
     pub(super) stop: Option<String>,
     /// Whether a role that cannot repeat its journal is cancelled where its replay ends.
     pub(super) cuts_replay: bool,
+    /// Whether the assignment has feature level 6.
+    pub(super) has_extensions: bool,
     pub(super) fired: Vec<(RoleId, FiredTimer)>,
     pub(super) signals: Vec<Signal>,
     /// A pending resize or upgrade, and the loops at whose head it can take effect.

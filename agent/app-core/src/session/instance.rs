@@ -115,6 +115,7 @@ pub(super) struct Step {
     pub(super) begin: bool,
     pub(super) compensates: Option<u64>,
     pub(super) grace_ms: Option<u64>,
+    pub(super) timeout_ms: Option<u64>,
     /// Set once it may run.
     pub(super) granted: Option<Grant>,
     pub(super) streamed: u64,
@@ -130,6 +131,7 @@ pub(super) struct FailedStep {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Grant {
     pub(super) unknown: bool,
+    pub(super) time: EntryTime,
 }
 
 impl Instance {
@@ -145,6 +147,16 @@ impl Instance {
     /// Whether it has saved the checkpoint at which it leaves its process.
     pub(super) fn has_stopped(&self) -> bool {
         self.relocation.as_ref().is_some_and(Relocation::has_stopped)
+    }
+
+    /// Its agent is draining.
+    pub(super) fn evacuate(&mut self, relocation: impl FnOnce() -> Relocation, deadline: EntryTime) {
+        self.checkpoint_requested &= self.relocation.is_some();
+        self.relocation.get_or_insert_with(relocation).deadline.get_or_insert(deadline);
+    }
+
+    pub(super) fn evacuation_deadline(&self) -> Option<EntryTime> {
+        self.relocation.as_ref()?.deadline
     }
 
     pub(super) fn is_out_of_credit(&self) -> bool {

@@ -1,22 +1,29 @@
 //! Moves an instance to another process at its next checkpoint. That is not a failure, and repeats no work.
 
+use rekindle_statemachine::ids::EntryTime;
+
 use super::context::Context;
-use super::role::Lifecycle;
+use super::role::{Lifecycle, NEVER};
 use super::slot::Slot;
+use super::track::Track;
 use crate::frames::Restart;
 
 /// A worker that does not support `stop` is moved at this checkpoint, counted from the request.
 const MAX_CHECKPOINTS_BEFORE_MOVE: u8 = 8;
+/// How long a draining agent waits for a role that may have no checkpoints.
+const FIRST_CHECKPOINT_TIMEOUT_MS: u64 = 2_000;
 
 #[derive(Debug)]
 pub(super) struct Relocation {
     restart: Restart,
     checkpoints: u8,
+    /// Set if its agent is draining. It then starts no step, and leaves without a checkpoint once it waits or this time has come.
+    pub(super) deadline: Option<EntryTime>,
 }
 
 impl Relocation {
     pub(super) fn new(restart: Restart) -> Self {
-        Relocation { restart, checkpoints: 0 }
+        Relocation { restart, checkpoints: 0, deadline: None }
     }
 
     pub(super) fn note_checkpoint(&mut self, stopped: bool) {
@@ -28,22 +35,39 @@ impl Relocation {
     }
 }
 
-/// Ends an instance that has stopped, once its checkpoint is committed or cannot be.
+/// Whether the role is known to have checkpoints.
+pub(super) fn saves(track: &Track, context: &Context) -> bool {
+    let settings = context.spec.settings(context.network.role_name(track.role));
+    track.saved().is_some() || settings.is_some_and(|settings| settings.checkpoint_interval_ms.is_some())
+}
+
+/// Until when an agent that has been draining `since` then waits for the role's checkpoint.
+pub(super) fn deadline(track: &Track, context: &Context, since: EntryTime) -> EntryTime {
+    let timeout_ms = if saves(track, context) { context.spec.abort_timeout_ms } else { FIRST_CHECKPOINT_TIMEOUT_MS };
+    EntryTime(since.0.saturating_add(timeout_ms))
+}
+
+/// Whether the instance has stopped and its checkpoint is committed or cannot be, or its draining agent need not wait for that.
+pub(super) fn may_leave(slot: &Slot, now: EntryTime) -> bool {
+    let Some(instance) = slot.role.as_ref().map(|role| &role.instance) else { return false };
+    let is_saved = slot.candidate.as_ref().is_none_or(|candidate| candidate.is_stuck(now));
+    let waits = instance.is_idle() || instance.held || instance.has_returned;
+    (instance.has_stopped() && is_saved && !instance.held)
+        || instance.evacuation_deadline().is_some_and(|deadline| waits || deadline <= now)
+}
+
+/// Ends an instance that may leave.
 pub(super) fn complete(slot: &mut Slot, context: &mut Context) {
-    let Some(role) =
-        slot.role.as_mut().filter(|role| role.lifecycle == Lifecycle::Running && role.instance.has_stopped())
-    else {
-        return;
-    };
-    let instance = &mut role.instance;
-    if context.stop.is_some() {
+    let may_leave = may_leave(slot, context.now);
+    let Some(role) = slot.role.as_mut().filter(|role| role.lifecycle == Lifecycle::Running) else { return };
+    let (instance, is_stopping) = (&mut role.instance, context.stop.is_some());
+    if is_stopping && instance.has_stopped() && instance.evacuation_deadline().is_none() {
         instance.relocation = None;
     }
-    let is_saved = slot.candidate.as_ref().is_none_or(|candidate| candidate.is_stuck(context.now));
-    let may_leave = is_saved && !instance.held;
-    if let Some(Relocation { restart, .. }) = instance.relocation.take_if(|_| may_leave) {
+    let must_leave = is_stopping && instance.evacuation_deadline().is_some();
+    if let Some(Relocation { restart, .. }) = instance.relocation.take_if(|_| may_leave || must_leave) {
         context.log(slot.track.role, "info", format!("moves to a new process: {}", restart.cause));
         role.restart = Some(restart);
-        role.restart_at(context.now);
+        role.restart_at(if slot.track.was_ended() && !is_stopping { NEVER } else { context.now });
     }
 }

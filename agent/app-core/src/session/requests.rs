@@ -9,9 +9,10 @@ use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::printable::excerpt;
 
 use super::context::Context;
+use super::digests::digest;
 use super::instance::{Action, Cause, Instance, Sleep, Step};
 use super::receives::{Receive, family_named};
-use super::track::{Track, digest};
+use super::track::Track;
 use crate::frames::FromWorker;
 
 const MAX_PENDING_REQUESTS: usize = 10_000;
@@ -31,12 +32,12 @@ fn members_named<'a>(network: &'a Network, name: &str) -> Option<&'a [RoleId]> {
 /// A send to a family or a range becomes one for each member except the sender.
 pub(super) fn send(
     (from, instance): (RoleId, &mut Instance),
-    network: &Network,
+    context: &Context,
     to: String,
     label: String,
     payload: Payload,
 ) {
-    let digest = digest(&payload);
+    let (network, digest) = (&*context.network, digest(&payload, context.has_extensions));
     let Some(members) = members_named(network, &to) else {
         return instance.actions.push_back(Action::Send { to, label, payload, digest, copies: 1 });
     };
@@ -85,9 +86,18 @@ pub(super) fn accept(
                 is_child: false,
             });
         }
-        FromWorker::Step { request, key, name, attempt, begin, compensates, grace_ms } => {
+        FromWorker::Step { request, key, name, attempt, begin, compensates, grace_ms, timeout_ms } => {
             let attempt = Attempt { key, name, number: attempt };
-            instance.steps.push(Step { request, attempt, begin, compensates, grace_ms, granted: None, streamed: 0 });
+            instance.steps.push(Step {
+                request,
+                attempt,
+                begin,
+                compensates,
+                grace_ms,
+                timeout_ms,
+                granted: None,
+                streamed: 0,
+            });
         }
         FromWorker::Call { started, request, key, name, app, timeout_ms, sizes, .. } => {
             let waits = [started.map(|it| (it, format!("{key}/started"))), request.map(|it| (it, key))];

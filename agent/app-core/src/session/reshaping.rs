@@ -116,7 +116,10 @@ pub(super) fn complete(slots: &mut [Slot], network: &Network, context: &mut Cont
         return None;
     }
     let mut leaving = Vec::new();
-    for slot in slots.iter_mut().filter(|slot| slot.track.len() > 0 && !is_unchanged(slot, network, &reshape)) {
+    for slot in slots
+        .iter_mut()
+        .filter(|slot| slot.track.len() > 0 && !slot.track.progress.down && !is_unchanged(slot, network, &reshape))
+    {
         if needs_no_checkpoint(slot, network, &reshape, &border) {
             context.store_sent(slot.track.role, &slot.track.progress);
             leaving.push((slot.track.role, slot.track.progress.clone()));

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::apps::journal::{Attempt, Failures, Record};
+use rekindle_statemachine::apps::journal::{Attempt, Failures, Record, StepOutcome};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
@@ -40,6 +40,8 @@ pub(super) struct Role {
     pub(super) restart: Option<Restart>,
     /// The position at which it was last held between two instances.
     pub(super) held_at: Option<u64>,
+    /// It was evicted while it waited, and has not moved since, so the session's log already has the lines that it logs.
+    pub(super) repeats_logs: bool,
     steps: StepLog,
     pub(super) failures: Failures,
     /// The position of its last exception, and the failed steps that may have caused it.
@@ -77,6 +79,7 @@ impl Role {
             providers: Vec::new(),
             restart: None,
             held_at: None,
+            repeats_logs: false,
             steps: StepLog::new(begun),
             failures,
             blamed: (0, Vec::new()),
@@ -89,6 +92,10 @@ impl Role {
         (self.lifecycle, self.instance) = (Lifecycle::Running, Instance::default());
         if let Some(Payload { content_type, data }) = track.saved().cloned() {
             self.instance.write_after(<_>::default(), ToWorker::Restore { content_type }, data);
+        }
+        for StepOutcome { attempt, order, value, .. } in track.orphaned_outcomes().cloned() {
+            let (Attempt { key, name, .. }, Payload { content_type, data }) = (attempt, value);
+            self.instance.write_after(<_>::default(), ToWorker::Adopt { key, name, order, content_type }, data);
         }
         self.instance.write_after(<_>::default(), start, input);
     }
@@ -155,6 +162,7 @@ impl Role {
             _ if self.lifecycle != Lifecycle::Running => return Ok(()),
             FromWorker::Cancelled if instance.cancel == Cancel::Sent => {
                 instance.cancel = Cancel::Confirmed;
+                self.repeats_logs = false;
                 return Ok(());
             }
             // An instance that has ended without compensations does not answer `cancel`.
@@ -169,7 +177,7 @@ impl Role {
                 return Ok(());
             }
             FromWorker::Send { to, label, content_type } => {
-                requests::send((track.role, instance), &context.network, to, label, payload(content_type));
+                requests::send((track.role, instance), context, to, label, payload(content_type));
                 return Ok(());
             }
             FromWorker::Output { content_type } => Action::Output(logged(payload(content_type), "an output")?),
@@ -205,8 +213,8 @@ impl Role {
                 self.instance.checkpoint_requested = true;
                 self.instance.write(ToWorker::Due { stop: self.instance.relocation.is_some() });
             }
-            let (instance, steps) = (&mut self.instance, &mut self.steps);
-            match (Runner { track, instance, steps, candidate, context }).run(turn)? {
+            let (instance, steps, repeats_logs) = (&mut self.instance, &mut self.steps, &mut self.repeats_logs);
+            match (Runner { track, instance, steps, repeats_logs, candidate, context }).run(turn)? {
                 RunOutcome::Blocked => break,
                 RunOutcome::Done { compensations: true } => self.instance.has_returned = true,
                 RunOutcome::Done { compensations: false } => self.lifecycle = Lifecycle::Finished,
@@ -227,9 +235,9 @@ impl Role {
         (track, candidate): (&mut Track, &mut Option<Candidate>),
         context: &mut Context,
     ) -> Result<(), Violation> {
-        let (instance, steps) = (&mut self.instance, &mut self.steps);
+        let (instance, steps, repeats_logs) = (&mut self.instance, &mut self.steps, &mut self.repeats_logs);
         if self.lifecycle == Lifecycle::Running
-            && (Runner { track, instance, steps, candidate, context }).drain()?
+            && (Runner { track, instance, steps, repeats_logs, candidate, context }).drain()?
                 == (RunOutcome::Done { compensations: false })
         {
             self.lifecycle = Lifecycle::Finished;
@@ -302,11 +310,20 @@ impl Role {
         for Sleep { key, .. } in self.instance.sleeps.drain(..).filter(|sleep| !sleep.is_child) {
             context.reporter.push(Record::DropTimer { role: track.role, key });
         }
-        self.steps.abandon(track.role, &self.instance, context);
-        self.steps.forget_open_attempts();
+        self.give_up_steps(track, context);
         self.instance.forget_requests();
         (self.instance.is_abandoned, self.instance.held) = (true, false);
         self.restart_at(context.now);
+    }
+
+    /// No instance returns to the steps that are open.
+    pub(super) fn give_up_steps(&mut self, track: &Track, context: &mut Context) {
+        self.steps.abandon(track.role, &self.instance, context);
+        self.steps.forget_open_attempts(track.role, context);
+    }
+
+    pub(super) fn time_out_steps(&mut self, due: EntryTime) -> Option<String> {
+        self.steps.time_out(&self.instance, due)
     }
 
     /// Replaces an instance whose steps delay the stop of its session beyond their grace period.

@@ -7,13 +7,13 @@ use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::printable::excerpt;
 
-use super::branches;
 use super::checkpoints::{Candidate, MAX_IMMEDIATE_BYTES};
 use super::context::{CheckpointDemand, Context};
 use super::instance::{Action, Cancel, Cause, Instance, Sleep};
 use super::receives::{Receiver, request_for};
 use super::steps::StepLog;
 use super::track::{Track, describe};
+use super::{branches, digests};
 use crate::frames::ToWorker;
 
 const NONDETERMINISM_HINT: &str = "use ctx.now(), ctx.random and ctx.uuid(), and put other inputs in steps";
@@ -25,6 +25,7 @@ pub(super) struct Runner<'a> {
     pub(super) track: &'a mut Track,
     pub(super) instance: &'a mut Instance,
     pub(super) steps: &'a mut StepLog,
+    pub(super) repeats_logs: &'a mut bool,
     pub(super) candidate: &'a mut Option<Candidate>,
     pub(super) context: &'a mut Context,
 }
@@ -58,10 +59,27 @@ impl Runner<'_> {
             || self.instance.has_stopped()
             || (self.track.was_ended() && self.context.stop.is_none());
         if self.track.recorded().is_none() && !is_muted {
-            self.steps.grant(self.track.role, self.instance, self.context, turn);
+            if self.instance.evacuation_deadline().is_none() {
+                self.steps.grant(self.track.role, self.instance, self.context, turn);
+                *self.repeats_logs &= !self.instance.runs_a_step();
+            }
             self.register_timers();
+            self.check_claims()?;
         }
         Ok(RunOutcome::Blocked)
+    }
+
+    /// An idle instance will not ask for an interrupted step any more, and must not run another in its place.
+    fn check_claims(&self) -> Result<(), Violation> {
+        let is_settled = self.instance.is_idle() && !self.instance.is_out_of_credit() && self.context.stop.is_none();
+        let new = self.instance.steps.iter().find(|step| is_settled && !self.steps.is_open(&step.attempt.key));
+        match new.and_then(|new| Some((&new.attempt.name, self.steps.unclaimed(self.instance)?))) {
+            Some((new, open)) => Err(format!(
+                "its replay differs: step `{open}` was interrupted and may have had its effect, but the role does not \
+                 return to that call and requests a new step `{new}`; {NONDETERMINISM_HINT}"
+            )),
+            None => Ok(()),
+        }
     }
 
     /// Performs the actions of an instance that is gone, and answers none of its requests.
@@ -121,7 +139,9 @@ impl Runner<'_> {
     fn act(&mut self, network: &Network) -> Result<bool, Violation> {
         let role = self.track.role;
         let is_live = self.track.recorded().is_none();
-        match self.instance.actions.pop_front() {
+        let action = self.instance.actions.pop_front();
+        *self.repeats_logs &= action.as_ref().is_none_or(Action::is_unrecorded);
+        match action {
             Some(Action::Send { to, label, payload, digest, copies }) => {
                 let (edge, transition) = self.transition(network, &to, &label)?;
                 if self.context.spec.durable_messages {
@@ -162,7 +182,7 @@ impl Runner<'_> {
                 }
             }
             Some(Action::Log { level, text }) => {
-                if is_live {
+                if is_live && !*self.repeats_logs {
                     self.context.log_for_worker(role, &level, text);
                 }
             }
@@ -223,7 +243,7 @@ impl Runner<'_> {
                 if (transition.edge.action.peer, number) != (peer, edge) {
                     return Err(self.divergence(network));
                 }
-                if *digest != recorded {
+                if !digests::is_same(payload, *digest, recorded) {
                     return Err(format!(
                         "its replay differs: `{label}` to `{to}` has another payload than before; {NONDETERMINISM_HINT}"
                     ));
@@ -327,8 +347,11 @@ impl Runner<'_> {
         let (role, is_race) = (self.track.role, self.instance.pending() > 1);
         let is_asked = |timer: &FiredTimer| self.instance.sleeps.iter().any(|sleep| sleep.key == timer.key);
         let Some(at) = self.context.fired.iter().position(|(its, timer)| *its == role && is_asked(timer)) else {
-            return self.receiver(network).deliver();
+            let is_delivered = self.receiver(network).deliver();
+            *self.repeats_logs &= !is_delivered;
+            return is_delivered;
         };
+        *self.repeats_logs = false;
         let (_, timer) = self.context.fired.remove(at);
         self.fire(&timer);
         self.context.record(self.track, Event::Fired(Box::new(timer)));

@@ -3,6 +3,7 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Attempt, Event, Record, StepOutcome, Verdict};
 use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::ids::EntryTime;
 
 use super::context::Context;
 use super::instance::{Action, Cancel, FailedStep, Grant, Instance, Step};
@@ -15,6 +16,8 @@ use crate::frames::ToWorker;
 pub(super) struct StepLog {
     /// Attempts whose beginning is recorded and whose outcome is not.
     begun: Vec<OpenAttempt>,
+    /// The keys of attempts whose process was killed because they outlasted their timeouts.
+    timed_out: Vec<String>,
     /// Covers the last outcome.
     recorded: Ticket,
 }
@@ -22,19 +25,48 @@ pub(super) struct StepLog {
 #[derive(Debug)]
 struct OpenAttempt {
     key: String,
+    name: String,
     /// False if no instance was ever told to run it.
     may_have_run: bool,
+    /// An earlier instance began it.
+    is_inherited: bool,
+}
+
+impl OpenAttempt {
+    fn new(Attempt { key, name, .. }: Attempt) -> Self {
+        OpenAttempt { key, name, may_have_run: true, is_inherited: true }
+    }
 }
 
 impl StepLog {
     pub(super) fn new(begun: Vec<Attempt>) -> Self {
-        let begun = begun.into_iter().map(|attempt| OpenAttempt { key: attempt.key, may_have_run: true }).collect();
-        StepLog { begun, recorded: Ticket::default() }
+        let begun = begun.into_iter().map(OpenAttempt::new).collect();
+        StepLog { begun, timed_out: Vec::new(), recorded: Ticket::default() }
     }
 
     /// The runtime has ended the round in which they began.
-    pub(super) fn forget_open_attempts(&mut self) {
-        self.begun.clear();
+    pub(super) fn forget_open_attempts(&mut self, role: RoleId, context: &mut Context) {
+        self.timed_out.clear();
+        for OpenAttempt { name, .. } in self.begun.drain(..).filter(|begun| begun.may_have_run) {
+            let text =
+                format!("step `{name}` was interrupted, and the role does not return to it; its outcome is unknown");
+            context.log(role, "warning", text);
+        }
+    }
+
+    /// The name of an attempt that may have had its effect, and that the instance has not asked for.
+    pub(super) fn unclaimed(&self, instance: &Instance) -> Option<&str> {
+        let is_claimed = |begun: &OpenAttempt| instance.steps.iter().any(|step| step.attempt.key == begun.key);
+        let mut inherited = self.begun.iter().filter(|begun| begun.is_inherited && begun.may_have_run);
+        inherited.find(|begun| !is_claimed(begun)).map(|begun| begun.name.as_str())
+    }
+
+    /// Notes the running steps whose timeouts had passed at `due`. Returns the name of one.
+    pub(super) fn time_out(&mut self, instance: &Instance, due: EntryTime) -> Option<String> {
+        let deadline = |step: &Step| Some(step.granted?.time.0.saturating_add(step.timeout_ms?));
+        let overdue = || instance.steps.iter().filter(|step| deadline(step).is_some_and(|at| at <= due.0));
+        self.timed_out.extend(overdue().map(|step| step.attempt.key.clone()));
+        overdue().next().map(|step| step.attempt.name.clone())
     }
 
     pub(super) fn has_open_attempts(&self) -> bool {
@@ -49,6 +81,8 @@ impl StepLog {
     pub(super) fn grant(&mut self, role: RoleId, instance: &mut Instance, context: &mut Context, turn: Option<u64>) {
         // An attempt that was interrupted by a crash is resolved even in a stopping session: it may need to be compensated.
         let awaits_cancel = context.stop.is_some() && instance.cancel == Cancel::NotSent;
+        // The role may be asking for the interrupted step under another key, which would repeat its effect.
+        let awaits_claim = context.stop.is_none() && self.unclaimed(instance).is_some();
         for at in 0..instance.steps.len() {
             let step = &mut instance.steps[at];
             if step.granted.is_some() || (step.compensates.is_some() && step.compensates != turn) {
@@ -56,15 +90,16 @@ impl StepLog {
             }
             let (unknown, ticket) = match self.begun.iter_mut().find(|begun| begun.key == step.attempt.key) {
                 Some(begun) => (std::mem::replace(&mut begun.may_have_run, true), context.reporter.flush()),
-                None if awaits_cancel => continue,
+                None if awaits_cancel || awaits_claim => continue,
                 None if step.begin => {
-                    self.begun.push(OpenAttempt { key: step.attempt.key.clone(), may_have_run: true });
+                    self.begun.push(OpenAttempt { is_inherited: false, ..OpenAttempt::new(step.attempt.clone()) });
                     (false, context.reporter.push_now(Record::Begin { role, attempt: step.attempt.clone() }))
                 }
                 None => (false, context.reporter.flush_choices()),
             };
-            step.granted = Some(Grant { unknown });
-            let run = ToWorker::Run { request: step.request, unknown };
+            step.granted = Some(Grant { unknown, time: context.now });
+            let timed_out = self.timed_out.contains(&step.attempt.key);
+            let run = ToWorker::Run { request: step.request, unknown, timed_out };
             instance.write_after(ticket, run, bytes::Bytes::new());
         }
     }
@@ -83,6 +118,7 @@ impl StepLog {
             context.stream(track.role, &step.attempt.key, 0, None);
         }
         self.begun.retain(|begun| begun.key != step.attempt.key);
+        self.timed_out.retain(|key| *key != step.attempt.key);
         context.steps += 1;
         let (error, order, time) = (truncated(error), context.steps, context.now);
         // What the step has logged comes before the line about its outcome.
@@ -129,11 +165,12 @@ impl StepLog {
     /// The instance is gone in the middle of these steps.
     pub(super) fn abandon(&mut self, role: RoleId, instance: &Instance, context: &mut Context) {
         for step in &instance.steps {
-            let Some(Grant { unknown }) = step.granted else { continue };
+            let Some(Grant { unknown, .. }) = step.granted else { continue };
             if step.streamed > 0 {
                 context.stream(role, &step.attempt.key, 0, None);
             }
             if let Some(begun) = self.begun.iter_mut().find(|begun| begun.key == step.attempt.key) {
+                begun.is_inherited = true;
                 begun.may_have_run = unknown || !instance.withholds_run(step.request);
             }
         }

@@ -10,8 +10,6 @@ use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
 
-/// Of a larger payload, only so many bytes at each end are compared on replay.
-const DIGEST_BYTES: usize = 32 << 10;
 /// Maximum number of alternatives that an error message lists.
 const MAX_LISTED_ALTERNATIVES: usize = 6;
 
@@ -47,7 +45,7 @@ impl Track {
         let heads = targets.filter(|to| !machine.node(*to).is_final()).map(|head| (head, None)).collect();
         let hidden = (base.position..).zip(&journal.events).filter_map(|(at, event)| hidden_round(event, at)).collect();
         let (event_bytes, events) = (journal.events.iter().map(logged_bytes).sum(), journal.events);
-        Track {
+        let mut track = Track {
             role,
             progress: base.clone(),
             base,
@@ -60,7 +58,9 @@ impl Track {
             heads,
             ended: false,
             is_repeated: false,
-        }
+        };
+        track.rewind();
+        track
     }
 
     pub(super) fn machine<'a>(&self, network: &'a Network) -> &'a Participant {
@@ -70,6 +70,33 @@ impl Track {
     pub(super) fn rewind(&mut self) {
         (self.progress, self.ended) = (self.local.as_ref().map_or(&self.base, |it| &it.progress).clone(), false);
         self.heads.iter_mut().for_each(|(_, left)| *left = None);
+        // A role that is down replays only its cleanup.
+        if self.progress.down {
+            self.skip_to_cancellation();
+        }
+    }
+
+    /// The outcomes that describe a compensation, and that no replay reaches: those of hidden rounds, or of a role that is down.
+    pub(super) fn orphaned_outcomes(&self) -> impl Iterator<Item = &StepOutcome> {
+        let is_hidden = |at: u64| self.hidden.range(..=at).rev().any(|(_, end)| at < *end);
+        (self.base.position..).zip(&self.events).filter_map(move |(at, event)| match event {
+            Event::Step(outcome) if outcome.value.describes_undo() && (self.progress.down || is_hidden(at)) => {
+                Some(&**outcome)
+            }
+            _ => None,
+        })
+    }
+
+    /// Whether an instance has compensations to run even if it does not call the role's function.
+    pub(super) fn describes_undo(&self) -> bool {
+        self.saved.as_ref().is_some_and(Payload::describes_undo) || self.orphaned_outcomes().next().is_some()
+    }
+
+    /// The checkpoint of a role that has gone down with compensations. It keeps the state and the events that describe them.
+    pub(super) fn final_checkpoint(&mut self) -> Checkpoint {
+        self.local = None;
+        let progress = Progress { position: self.base.position, ..self.progress.clone() };
+        Checkpoint { progress, state: self.saved.clone().filter(Payload::describes_undo).unwrap_or_default() }
     }
 
     pub(super) fn base(&self) -> &Progress {
@@ -153,7 +180,9 @@ impl Track {
     /// Whether the role has only had hidden rounds since it saved, so that the saved state is its state after them.
     pub(super) fn has_only_hidden_rounds(&self) -> bool {
         let saved_at = self.local.as_ref().map_or(&self.base, |it| &it.progress).position;
-        self.ends_with_hidden_round() && self.visible_from(saved_at).next().is_none()
+        self.ends_with_hidden_round()
+            && self.visible_from(saved_at).next().is_none()
+            && self.orphaned_outcomes().next().is_none()
     }
 
     /// The events that the role has passed since its checkpoint.
@@ -301,12 +330,4 @@ pub(super) fn describe(network: &Network, edge: &Edge) -> String {
         Direction::Send => format!("send `{label}` to `{peer}`"),
         Direction::Receive => format!("receive `{label}` from `{peer}`"),
     }
-}
-
-pub(super) fn digest(payload: &Payload) -> u64 {
-    let (head, rest) = payload.data.split_at(payload.data.len().min(DIGEST_BYTES));
-    let mut hasher = blake3::Hasher::new();
-    hasher.update(&(payload.data.len() as u64).to_le_bytes());
-    hasher.update(head).update(&rest[rest.len().saturating_sub(DIGEST_BYTES)..]);
-    u64::from_le_bytes(hasher.finalize().as_bytes().first_chunk().copied().unwrap_or_default())
 }

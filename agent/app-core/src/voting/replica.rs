@@ -47,6 +47,9 @@ impl Replica {
             replica.restored = state.clone();
             replica.write(header, state);
         }
+        for (header, outcome) in base.adopted.iter().cloned() {
+            replica.write(header, outcome);
+        }
         if let ToWorker::Start { now, .. } = &mut start {
             *now = base.now.max(*now);
         }

@@ -63,7 +63,7 @@ impl Steps {
         for (request, step) in &mut self.0 {
             if let (&State::Granted { unknown }, Some(&own)) = (&step.state, replica.requests.get(request)) {
                 step.state = State::Running { seat, own, unknown, has_streamed: false };
-                replica.write(ToWorker::Run { request: own, unknown }, Bytes::new());
+                replica.write(ToWorker::Run { request: own, unknown, timed_out: false }, Bytes::new());
             }
         }
     }

@@ -18,6 +18,8 @@ pub(super) enum Entry {
 pub(super) struct Base {
     pub(super) position: u64,
     pub(super) restore: Option<(ToWorker, Bytes)>,
+    /// The `adopt` frames, until a checkpoint includes their compensations.
+    pub(super) adopted: Vec<(ToWorker, Bytes)>,
     /// The role's clock; 0 if it has not advanced since the start.
     pub(super) now: u64,
     /// Credit that the other copies had spent and not got back.
@@ -139,7 +141,13 @@ impl Transcript {
         if self.is_cancelled {
             return false;
         }
-        self.base = Base { position: self.end(), restore: Some(restore), now: self.now, spent: self.spent };
+        self.base = Base {
+            position: self.end(),
+            restore: Some(restore),
+            adopted: Vec::new(),
+            now: self.now,
+            spent: self.spent,
+        };
         self.wants_checkpoint = false;
         self.release();
         true

@@ -134,6 +134,7 @@ pub(super) fn answer_of(header: &mut ToWorker) -> Option<(&mut u64, u64)> {
         | ToWorker::Child { request, now, .. }
         | ToWorker::Fired { request, now } => Some((request, *now)),
         ToWorker::Restore { .. }
+        | ToWorker::Adopt { .. }
         | ToWorker::Start { .. }
         | ToWorker::Run { .. }
         | ToWorker::Due { .. }

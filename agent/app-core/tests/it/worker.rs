@@ -86,7 +86,7 @@ impl Instance {
                 if role == "shop" { self.order() } else { self.await_order() }
             }
             ToWorker::Due { stop } => self.due = Some(stop),
-            ToWorker::Credit { .. } | ToWorker::Child { .. } => {}
+            ToWorker::Credit { .. } | ToWorker::Child { .. } | ToWorker::Adopt { .. } => {}
             ToWorker::Abort { .. } => {
                 self.emit(FromWorker::Aborted, 0);
                 self.gone = true;
@@ -97,7 +97,7 @@ impl Instance {
                 self.emit(FromWorker::Cancelled, 0);
                 self.compensate();
             }
-            ToWorker::Run { request, unknown } => self.run(request, unknown, outside),
+            ToWorker::Run { request, unknown, .. } => self.run(request, unknown, outside),
             ToWorker::Message { request, ref label, .. } => match self.answered(request, outside) {
                 Some(Request::Order) if label == "stop" => self.done(),
                 Some(Request::Order) => {
@@ -199,7 +199,10 @@ impl Instance {
         let (key, name) = (format!("{kind:?}/{round}"), format!("{kind:?}"));
         let (begin, compensates) = (kind != Request::Quote, compensates.map(|(_, order)| order));
         let grace_ms = (kind == Request::Quote).then_some(1);
-        self.emit(FromWorker::Step { request, key, name, attempt: 1, begin, compensates, grace_ms }, 0);
+        self.emit(
+            FromWorker::Step { request, key, name, attempt: 1, begin, compensates, grace_ms, timeout_ms: None },
+            0,
+        );
     }
 
     /// Returns whether the role continues.

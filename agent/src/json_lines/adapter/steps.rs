@@ -109,7 +109,16 @@ impl Steps {
         let (request, name, begin) = (out.next_request(), excerpt(&key, limits::LABEL_BYTES / 2), !idempotent);
         let unique = format!("{}.{}/{}", self.round, self.taken, &blake3::hash(key.as_bytes()).to_hex()[..32]);
         out.frame(
-            FromWorker::Step { request, key: unique, name, attempt: 1, begin, compensates: None, grace_ms: None },
+            FromWorker::Step {
+                request,
+                key: unique,
+                name,
+                attempt: 1,
+                begin,
+                compensates: None,
+                grace_ms: None,
+                timeout_ms: None,
+            },
             None,
         );
         self.open = Some(Open { key, request, stage: Stage::Requested, inner: Results::new() });

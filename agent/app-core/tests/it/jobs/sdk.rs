@@ -138,7 +138,16 @@ impl Ctx {
         let (request, key) = self.request();
         let (name, result) = ("step".to_owned(), json!(format!("{}/{key}", self.role)));
         self.emit(
-            FromWorker::Step { request, key, name, attempt: 1, begin: false, compensates: None, grace_ms: None },
+            FromWorker::Step {
+                request,
+                key,
+                name,
+                attempt: 1,
+                begin: false,
+                compensates: None,
+                grace_ms: None,
+                timeout_ms: None,
+            },
             &Value::Null,
         );
         if let (ToWorker::Result { .. }, recorded) = self.answer().await {
@@ -163,14 +172,23 @@ impl Ctx {
         for _ in 0..count {
             let ((request, key), name, begin) = (self.request(), "try".to_owned(), !is_idempotent);
             self.emit(
-                FromWorker::Step { request, key, name, attempt: 1, begin, compensates: None, grace_ms: None },
+                FromWorker::Step {
+                    request,
+                    key,
+                    name,
+                    attempt: 1,
+                    begin,
+                    compensates: None,
+                    grace_ms: None,
+                    timeout_ms: None,
+                },
                 &Value::Null,
             );
         }
         let mut verdicts = Vec::new();
         while verdicts.len() < count {
             match self.answer().await.0 {
-                ToWorker::Run { request, unknown } => {
+                ToWorker::Run { request, unknown, .. } => {
                     let outcome =
                         if request == first && (unknown || !succeeds()) { Verdict::Error } else { Verdict::Ok };
                     self.emit(FromWorker::Complete { request, outcome, error: None, content_type: None }, &Value::Null);
@@ -255,7 +273,9 @@ impl Instance {
                 FromWorker::Done { content_type: content_type(), compensations: false, error: None },
                 result.to_string().into(),
             ),
-            Err(error) => (FromWorker::Failed { error, traceback: None, crashed: false }, Bytes::new()),
+            Err(error) => {
+                (FromWorker::Failed { error, traceback: None, crashed: false, diverged: false }, Bytes::new())
+            }
         });
     }
 
@@ -270,7 +290,8 @@ impl Instance {
 
     pub(super) fn raise(&mut self) {
         if self.body.take().is_some() {
-            let failed = FromWorker::Failed { error: "injected".to_owned(), traceback: None, crashed: false };
+            let failed =
+                FromWorker::Failed { error: "injected".to_owned(), traceback: None, crashed: false, diverged: false };
             self.io.borrow_mut().out = [(failed, Bytes::new())].into();
         }
     }
