@@ -88,6 +88,7 @@ class App:
         max_restarts: Restarts of a role without progress before the session pauses.
         evict_after: A session that waits this long for a timer or signal leaves its worker. 0: never.
         abort_timeout: A worker that cannot stop an instance in this time is killed.
+        stall_timeout: A worker whose event loop is blocked for this long is killed. Default: no limit.
         cancel_grace: How long a stopping session waits for a running step that has no compensation.
         durable_messages: Store each message in the Raft log before it is delivered.
         spread: Run a session's roles on several agents: True, or the label to spread over, such as "zone".
@@ -109,6 +110,7 @@ class App:
         max_restarts: int | None = None,
         evict_after: Duration | None = None,
         abort_timeout: Duration | None = None,
+        stall_timeout: Duration | None = None,
         cancel_grace: Duration = 5,
         durable_messages: bool | None = None,
         spread: bool | str = False,
@@ -130,6 +132,7 @@ class App:
         self.load_hooks = Hooks("on_load", ())
         self.recovery_hooks = Hooks("on_recovery", ("recovery",))
         durations = {"timeout": timeout, "keep": keep, "evict_after": evict_after, "abort_timeout": abort_timeout}
+        durations["stall_timeout"] = stall_timeout
         self.settings = _present(
             global_protocol=global_protocol,
             max_concurrent=_count("max_concurrent", max_concurrent),

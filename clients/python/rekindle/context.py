@@ -394,7 +394,9 @@ class Context:
             step.timeout = seconds(timeout)
         if compensate is not None:
             undo = (step.key, name, compensate, args)
-            step.undo = Compensation(*undo, 0, "", b"", undo_keywords).bind
+            unbound = Compensation(*undo, 0, "", b"", undo_keywords)
+            step.undo = unbound.bind
+            step.describe_undo = unbound.describe if "undo" in instance.start else None
             step.on_success = lambda order, content_type, body: instance.compensations.append(
                 Compensation(*undo, order, content_type, bytes(body), undo_keywords)
             )

@@ -11,7 +11,7 @@ from .cluster import Frame
 
 # Nothing is recorded for these frames, so a crash after one equals a crash before it.
 _NOT_EVENTS = frozenset(
-    "restore start run due credit abort complete stream log idle done failed cancelled aborted".split()
+    "restore adopt start run due credit abort complete stream log idle done failed cancelled aborted".split()
 )
 _EVENTS = {
     "send": "sent `{label}` to `{to}`",

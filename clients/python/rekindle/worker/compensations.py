@@ -7,8 +7,10 @@ from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from ..codecs import Encoded, exact
+from ..codecs import Body, Encoded, exact
 from ..errors import PayloadError, UsageError
+from . import mutations, undo
+from .connection import Header
 from .steps import Step
 
 if TYPE_CHECKING:
@@ -26,6 +28,24 @@ class Compensation(NamedTuple):
     content_type: str
     body: bytes
     keywords: dict[str, Any] = {}
+
+    @classmethod
+    def adopt(cls, header: Header, outcome: Body) -> Compensation:
+        """Returns the compensation that the outcome in an `adopt` frame describes."""
+        content_type, body, description = undo.detach(header["content_type"], outcome)
+        if content_type == mutations.CONTENT_TYPE:
+            content_type, body, *_ = mutations.unwrap(body)
+        function, arguments, keywords = undo.decode(description)
+        key = header["key"].rpartition("/")[0]
+        return cls(key, header["name"], function, arguments, header["order"], content_type, bytes(body), keywords)
+
+    def describe(self, outcome: Encoded) -> Encoded:
+        """Returns the step's outcome in the form that `adopt` takes.
+
+        Raises:
+            PayloadError: Another process could not run the compensation.
+        """
+        return undo.attach(outcome, self.function, self._needed_arguments(), self.keywords)
 
     async def run(self, instance: Instance) -> None:
         """Runs the function as an idempotent step."""
@@ -49,7 +69,7 @@ class Compensation(NamedTuple):
         Raises:
             PayloadError: Another process could not run the compensation.
         """
-        fields = tuple(self if self._parameters()[1] else self._replace(arguments=(None,) * len(self.arguments)))
+        fields = tuple(self._replace(arguments=self._needed_arguments()))
         try:
             exact.encode((*fields[2:4], self.keywords))
         except PayloadError as error:
@@ -58,6 +78,9 @@ class Compensation(NamedTuple):
                 "pass a top-level function, or a `functools.partial` of one"
             ) from None
         return fields
+
+    def _needed_arguments(self) -> tuple[Any, ...]:
+        return self.arguments if self._parameters()[1] else (None,) * len(self.arguments)
 
     def _parameters(self) -> tuple[bool, bool]:
         return _parameters(self.function, len(self.arguments), self.keywords) or (True, False)

@@ -39,6 +39,7 @@ class Host:
         self.replacements: Sequence[tuple[object, Callable[..., object]]] = ()
         """In a test: a step's name or function, and what runs in its place."""
         self._checkpoints: dict[int, tuple[str, Body]] = {}
+        self._adopted: dict[int, list[tuple[Header, Body]]] = {}
         self._failures: dict[int, str] = {}
         self._settling: dict[Instance, int] = {}
         loop.set_task_factory(tasks.create)
@@ -65,11 +66,15 @@ class Host:
         if instance is not None:
             instance.receive(kind, header, body)
         elif kind == "start":
-            self.instances[id] = Instance(self, id, header, body, self._checkpoints.pop(id, None))
+            checkpoint, adopted = self._checkpoints.pop(id, None), self._adopted.pop(id, ())
+            self.instances[id] = Instance(self, id, header, body, checkpoint, adopted)
         elif kind == "restore":
             self._checkpoints[id] = (header.get("content_type", ""), body)
+        elif kind == "adopt":
+            self._adopted.setdefault(id, []).append((header, body))
         elif kind == "abort":
             self._checkpoints.pop(id, None)
+            self._adopted.pop(id, None)
             self.write(id, '{"type":"aborted"}', ())
         elif kind == "cancel":
             # The instance's last frame crossed `cancel`, and the agent drops what precedes the confirmation.

@@ -46,13 +46,22 @@ _SPREAD_CANCELLATION: tuple[str, Header, Body] = ("spread", {}, b"")
 class Instance:
     """Runs a role's function and exchanges frames with the agent on its behalf."""
 
-    def __init__(self, host: Host, id: int, start: Header, input: Body, checkpoint: tuple[str, Body] | None) -> None:
+    def __init__(
+        self,
+        host: Host,
+        id: int,
+        start: Header,
+        input: Body,
+        checkpoint: tuple[str, Body] | None,
+        adopted: Sequence[tuple[Header, Body]] = (),
+    ) -> None:
         self.host = host
         self.loop = host.loop
         self.id = id
         self.start = start
         self.now_ms: int = start["now"]
-        self.seen = 1 if checkpoint is None else 2
+        self.seen = (1 if checkpoint is None else 2) + len(adopted)
+        self._adopted = adopted
         self.recovery = hooks.Recovery.of(start, checkpoint is not None)
         self.loaded: Any = None
         self.progress = Progress(start)
@@ -201,6 +210,9 @@ class Instance:
             self.checkpoint_due = True
             self.stops_at_checkpoint |= bool(header.get("stop"))
         elif kind == "abort":
+            if header.get("abandoned"):
+                for step in list(self.running_steps):
+                    step.outlive_round()
             self._abort(header.get("abandoned", False))
         elif self._answers or kind == "cancel" or (self._concurrent and kind != "run"):
             self._answers.append((kind, header, body))
@@ -327,6 +339,7 @@ class Instance:
                 while self.compensations and not self.cancelled:
                     await self._change()
             if self.cancelled:
+                self.compensations.sort(key=lambda compensation: compensation.order)
                 while self.compensations:
                     await self.compensations.pop().run(self)
                 self._send_done(_NO_VALUE, None)
@@ -393,6 +406,11 @@ class Instance:
         restored = None
         if checkpoint is not None:
             restored, self.compensations = self.progress.restore(*checkpoint)
+        known = {compensation.order for compensation in self.compensations}
+        self.compensations += [Compensation.adopt(*it) for it in self._adopted if it[0]["order"] not in known]
+        self._adopted = ()
+        if self.start.get("undo") == "only":
+            return _NO_VALUE
         self._in_role, self.role_function = True, role.function
         try:
             self.loaded = await self.host.loader.load(role.name)

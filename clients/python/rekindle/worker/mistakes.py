@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
 from functools import partial
+from selectors import BaseSelector
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet, ref
 
@@ -31,8 +32,8 @@ _LONG_TIMER_SECONDS = 60
 class WorkerLoop(asyncio.SelectorEventLoop):
     """Warns once per instance that stays in `asyncio.sleep`, `wait_for` or `timeout` for long, outside a step."""
 
-    def __init__(self) -> None:
-        super().__init__()
+    def __init__(self, selector: BaseSelector | None = None) -> None:
+        super().__init__(selector)
         self._warned: WeakSet[Instance] = WeakSet()
 
     def call_at(

@@ -31,6 +31,7 @@ _SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 _LIBRARIES = (os.path.dirname(os.__file__) + os.sep, os.path.dirname(os.path.dirname(__file__)) + os.sep)
 _MAX_PROCESS_OBJECTS = 5000
 _MAX_PROCESS_MEMBERS = 500
+_MIN_TABLE_ROWS = 32
 _FIRST_ARGUMENT = 2
 """A step's function and its lookup precede the arguments."""
 
@@ -60,6 +61,25 @@ class _Change(NamedTuple):
     """Those of them that are objects which the role had before."""
 
 
+class _Table:
+    """Many dicts of scalars, which are read at once because that is several times faster."""
+
+    def __init__(self, rows: list[dict[Any, Any]]) -> None:
+        self._rows = rows
+        self._lengths, self.cells = self._read()
+
+    def changed_rows(self) -> Iterator[tuple[Any, _Kind, list[Any]]]:
+        """Yields every row with its earlier contents, unless all are unchanged."""
+        lengths, cells = self._read()
+        if lengths != self._lengths or not all(map(is_, cells, self.cells)):
+            before = iter(self.cells)
+            for row, length in zip(self._rows, self._lengths):
+                yield row, _MAPPING, list(islice(before, 2 * length))
+
+    def _read(self) -> tuple[list[int], list[Any]]:
+        return list(map(len, self._rows)), list(chain.from_iterable(chain.from_iterable(map(dict.items, self._rows))))
+
+
 class Watch:
     """The contents of a step's objects at the start of an attempt."""
 
@@ -67,6 +87,7 @@ class Watch:
         self._process_state = process_state
         self._paths: dict[int, Path] = {}
         self._objects: list[tuple[Any, _Kind, list[Any]]] = []
+        self._tables: list[_Table] = []
         pending: list[tuple[Any, Path]] = [(roots, ())]
         while pending:
             value, path = pending.pop()
@@ -78,14 +99,14 @@ class Watch:
                 continue
             self._paths[id(value)] = path
             self._objects.append((value, kind, items))
-            if not _SCALARS.issuperset(map(type, items)):
+            if not _SCALARS.issuperset(map(type, items)) and not self._add_table(items, path):
                 pending += [(item, (*path, at)) for at, item in enumerate(items) if type(item) not in _SCALARS]
 
     def changes(self, is_shared: bool) -> list[_Change]:
         """With `is_shared`, other tasks of the role ran meanwhile, and it is they who assign to its variables."""
         changed = []
         of_process: set[int] | None = None
-        for value, kind, before in self._objects:
+        for value, kind, before in chain(self._objects, *(table.changed_rows() for table in self._tables)):
             if kind.write is None or (is_shared and kind is _CELL):
                 continue
             after = kind.read(value)
@@ -105,6 +126,17 @@ class Watch:
             digests = _digest(before) if is_exact else _outline(before), _digest(after)
             changes.append(_Change(self._paths[id(value)], *digests, kept, items if _encodes(items) else None, moved))
         return changes
+
+    def _add_table(self, items: list[Any], path: Path) -> bool:
+        if len(items) < _MIN_TABLE_ROWS or set(map(type, items)) != {dict}:
+            return False
+        table, paths = _Table(items), {id(row): (*path, at) for at, row in enumerate(items)}
+        is_new = paths.keys().isdisjoint(self._paths.keys()) and paths.keys().isdisjoint(self._process_state.keys())
+        if not (is_new and len(paths) == len(items) and _SCALARS.issuperset(map(type, table.cells))):
+            return False
+        self._paths.update(paths)
+        self._tables.append(table)
+        return True
 
     def _reaches(self, items: list[Any], ids: set[int]) -> bool:
         return not ids.isdisjoint(Watch(tuple(items), self._process_state)._paths)
@@ -323,11 +355,12 @@ def _read_array(array: Any) -> list[Any]:
 
 
 _OBJECT = _Kind(_read_object, _write_object)
+_MAPPING = _Kind(lambda value: list(chain.from_iterable(value.items())), _write_mapping)
 _CELL = _Kind(_read_cell, _write_cell)
 _ARRAY = _Kind(_read_array, lambda array, items: array.__setitem__(..., items[0]))
 _KINDS: list[tuple[tuple[type, ...], _Kind]] = [
     ((list, deque), _Kind(list, _write_sequence)),
-    ((dict,), _Kind(lambda value: list(chain.from_iterable(value.items())), _write_mapping)),
+    ((dict,), _MAPPING),
     ((set,), _Kind(list, _write_set)),
     ((bytearray,), _Kind(lambda value: [bytes(value)], lambda value, items: _write_sequence(value, items[0]))),
     ((tuple,), _Kind(list)),

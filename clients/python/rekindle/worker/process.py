@@ -27,7 +27,8 @@ def serve(file: str) -> None:
         sys.stdout.reconfigure(line_buffering=True)
     debugger.install()
     # The runtime inspects the standard loop, so an event loop policy of the app does not apply.
-    loop = mistakes.WorkerLoop()
+    selector = watchdog.WatchedSelector()
+    loop = mistakes.WorkerLoop(selector)
     asyncio.set_event_loop(loop)
     # The app may import the function by name.
     tasks.order_as_completed()
@@ -40,7 +41,7 @@ def serve(file: str) -> None:
         loop.run_until_complete(host.loader.load(role))
     connection.listen(host.receive)
     connection.write(0, json.dumps({"type": "hello", "protocol": 2, "shared_memory": buffers.AVAILABLE}))
-    watchdog.start(loop)
+    watchdog.start(loop, selector)
     os.register_at_fork(after_in_child=connection.disown)
     # Modules live as long as the process, so the collector need not traverse them again.
     gc.freeze()

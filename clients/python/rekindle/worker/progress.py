@@ -3,6 +3,9 @@
 A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It usually
 repeats the `ctx.checkpoint` call that saved, at the head of its loop; that call does not count a second time. After
 a checkpoint at the end of a loop, the next call belongs to a new round, and counts.
+
+Source code cannot always tell the two apart. With `stable_keys`, keys therefore do not depend on it: a checkpoint begins
+a new round of keys only if the role has used a key since the last one.
 """
 
 from __future__ import annotations
@@ -16,7 +19,7 @@ from zlib import crc32
 from .. import codecs
 from ..codecs import Body, Encoded, exact
 from ..errors import PayloadError, printable
-from . import places
+from . import places, undo
 from .compensations import Compensation
 from .connection import Header
 from .draws import Draws
@@ -63,6 +66,7 @@ class Progress:
         """The members of pools that `ctx.dispatch` has seen crash."""
         self._start = start
         self._occurrences: dict[str, int] = {}
+        self._stable_round = 0
         self._uuids = 0
         self._tasks = 0
         self._random: Random | None = None
@@ -91,14 +95,14 @@ class Progress:
             if len(name.encode()) > _MAX_NAME_BYTES:
                 name = self._digest(name).hex()
         # A hidden round has used the keys that the next one would have.
-        round = f"{self.checkpoint_calls}.{self.taken}" if self.taken else self.checkpoint_calls
+        round = f"{self._round()}.{self.taken}" if self.taken else self._round()
         return f"{round}/{name}/{occurrence}"
 
     def task_hash(self) -> int:
         """Returns the hash of the role's next task. It differs between roles, because asyncio has a set of all tasks."""
         self._tasks += 1
         owner = crc32(f"{self._start['session']}/{self._start['role']}".encode())
-        return hash((owner, self.checkpoint_calls, self._tasks))
+        return hash((owner, self._round(), self._tasks))
 
     def note_call(self) -> None:
         """Notes a call that the agent records."""
@@ -131,6 +135,9 @@ class Progress:
         Returns False if it repeats the call that saved the restored checkpoint, or one on the way there.
         """
         self._tasks = 0
+        if self._start.get("stable_keys") and (self._occurrences or not self._stable_round):
+            self._stable_round += 1
+            self._occurrences.clear()
         if self._saved_draws is not None:
             if self._is_repeat(state):
                 self._return_to_checkpoint()
@@ -190,11 +197,16 @@ class Progress:
             "random": random,
             "compensations": [compensation.for_checkpoint() for compensation in compensations],
         }
-        return codecs.check_size(exact.encode(record, set_order=True), "the checkpoint")
+        if self._start.get("stable_keys"):
+            record["round"] = self._stable_round
+        content_type, parts = codecs.check_size(exact.encode(record, set_order=True), "the checkpoint")
+        return content_type + (f"{undo.MARK}0" if compensations and "undo" in self._start else ""), parts
 
     def restore(self, content_type: str, body: Body) -> tuple[Any, list[Compensation]]:
         """Decodes a checkpoint. Returns the value of `ctx.restored` and the compensations."""
+        content_type, body, _ = undo.detach(content_type, body)
         record = exact.decode(content_type, body)
+        self._stable_round = record.get("round", record["calls"])
         self.checkpoint_calls = self._saved_calls = record["calls"]
         self.crashed = set(record.get("crashed", ()))
         self._loop_comes_first = record["loop_comes_first"]
@@ -233,6 +245,9 @@ class Progress:
         """Deletes the restored directory."""
         if self._directory is not None:
             self._directory.delete()
+
+    def _round(self) -> int:
+        return self._stable_round if self._start.get("stable_keys") else self.checkpoint_calls
 
     def _enter_loop(self) -> None:
         if self._loop_comes_first is None:

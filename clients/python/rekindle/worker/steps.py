@@ -15,7 +15,7 @@ from ..codecs import exact, failures
 from ..codecs.envelope import Body, Encoded
 from ..errors import NotExecuted, OutcomeUnknown, PayloadError, StepTimeout, UsageError, summary, terminal_error
 from ..retry import Retry
-from . import mutations
+from . import mutations, undo
 from .connection import Header
 from .fingerprint import fingerprint
 from .introspection import Answer
@@ -74,6 +74,8 @@ class Step:
     """Registers the compensation, given the order and the payload of the outcome."""
     undo: Callable[[Any], Callable[[], Any]] | None = None
     """Binds the compensation to a result that came too late to be recorded."""
+    describe_undo: Callable[[Encoded], Encoded] | None = None
+    """Adds the compensation to an outcome, if the runtime may hide the step from later replays."""
     place: str | None = None
     """The line of the app that calls the step. None for a step of the runtime."""
     compensates: int | None = None
@@ -133,6 +135,16 @@ class Step:
         if self._backing_off and self.instance.steps.pop(self._request, None) is not None:
             self.instance.timers[self._request] = self.answer
 
+    def outlive_round(self) -> None:
+        """The runtime has ended the role's round. An attempt with a compensation runs on, and is undone if it succeeds."""
+        if self.undo is None:
+            return
+        self.instance.running_steps.discard(self)
+        straggler = self._stragglers[self._request] = Straggler(self, self._overdue_limit())
+        if (task := self.task) is not None:
+            straggler.settled.add_done_callback(lambda _: task.cancel())
+        self._stop_timers()
+
     def interrupt_after(self, grace: float) -> None:
         """Lets the current attempt run for `grace` more seconds at most, unless it has a compensation."""
         if self.on_success is None:
@@ -184,7 +196,7 @@ class Step:
 
     def _conclude(self, header: Header, body: Body) -> None:
         """Uses only what was recorded, so that the first run and a replay behave alike."""
-        content_type = header.get("content_type", "")
+        content_type, body, _ = undo.detach(header.get("content_type", ""), body)
         if content_type == mutations.CONTENT_TYPE:
             content_type, body, changes, is_shared = mutations.unwrap(body)
             if self._ran_request != self._request:
@@ -411,6 +423,14 @@ class Step:
                 "skips the step, and stops if it cannot repeat the change; return the new value from the step instead"
             )
             encoded = mutations.wrap(encoded, changes, is_shared)
+        if outcome == "ok" and self.describe_undo is not None:
+            try:
+                encoded = self.describe_undo(encoded)
+            except PayloadError as refusal:
+                self.instance.warn_once(
+                    f"{self.place}: step `{self.name}` cannot be compensated if the runtime takes a branch for the role, "
+                    f"because its compensation cannot be saved: {refusal}"
+                )
         line = "" if error is None else f',"error":{quote(summary(error))}'
         header = f'{{"type":"complete","request":{request},"outcome":"{outcome}","content_type":"{encoded[0]}"{line}}}'
         self.instance.write(header, encoded[1])

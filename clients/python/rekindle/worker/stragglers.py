@@ -35,7 +35,7 @@ class Straggler:
         if error is not None:
             self._settle()
             return
-        text = f"step `{step.name}` still succeeded after it was reported as failed"
+        text = f"step `{step.name}` still succeeded after it was {'abandoned' if instance.aborted else 'reported as failed'}"
         # The role has crashed, and its next attempt would take the compensated effect for its own.
         is_found_again = instance.has_crashed and (step.idempotent or step.unknown is not None)
         if step.undo is None or is_found_again:

@@ -1,12 +1,12 @@
-"""Writes the stack that blocks the event loop to standard error, which goes to the log of the agent."""
+"""Writes the stack that blocks the event loop to standard error, where the agent reads it."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import contextvars
 import json
 import os
+import selectors
 import sys
 import threading
 import time
@@ -22,33 +22,65 @@ _LINE_BYTES = 3500
 _PACKAGE = os.path.dirname(os.path.dirname(__file__)) + os.sep
 
 
-def start(loop: asyncio.AbstractEventLoop) -> None:
+class WatchedSelector(selectors.DefaultSelector):
+    """Counts the iterations of its loop, and wakes the watchdog when the loop has work."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.iterations = 0
+        self.is_waiting = False
+        self._is_awaited = False
+        self._working = threading.Event()
+
+    def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        """Waits for I/O."""
+        self.is_waiting = True
+        try:
+            return super().select(timeout)
+        finally:
+            self.is_waiting = False
+            self.iterations += 1
+            if self._is_awaited:
+                self._is_awaited = False
+                self._working.set()
+
+    def wait_for_work(self) -> None:
+        """Blocks the calling thread while the loop waits."""
+        self._working.clear()
+        self._is_awaited = True
+        if self.is_waiting:
+            self._working.wait()
+
+
+def start(loop: asyncio.AbstractEventLoop, selector: WatchedSelector) -> None:
     """Must be called in the thread that runs `loop`."""
-    threading.Thread(target=_watch, args=(loop, threading.get_ident()), name="rekindle-watchdog", daemon=True).start()
+    arguments = (loop, selector, threading.get_ident())
+    threading.Thread(target=_watch, args=arguments, name="rekindle-watchdog", daemon=True).start()
 
 
-def _watch(loop: asyncio.AbstractEventLoop, thread: int) -> None:
-    turned = threading.Event()
+def _watch(loop: asyncio.AbstractEventLoop, selector: WatchedSelector, thread: int) -> None:
+    iteration, probes = -1, 0
     while True:
-        turned.clear()
-        loop.call_soon_threadsafe(turned.set, context=contextvars.Context())
+        selector.wait_for_work()
+        probes = probes + 1 if iteration == selector.iterations else 0
+        iteration = selector.iterations
         # Several short waits, because one long one also ends when the whole process was frozen.
-        if not any(turned.wait(_PROBE_INTERVAL) for _ in range(_PROBES_PER_STALL)):
+        if probes == _PROBES_PER_STALL:
             frame = sys._current_frames().get(thread)
-            if frame is not None and loop.is_running() and (line := _report(frame)):
+            if frame is not None and loop.is_running():
                 with contextlib.suppress(OSError):
-                    os.write(2, line)
+                    os.write(2, _report(frame))
             del frame
-            turned.wait()
         time.sleep(_PROBE_INTERVAL)
 
 
-def _report(innermost: FrameType) -> bytes | None:
+def _report(innermost: FrameType) -> bytes:
     report: dict[str, object] = {}
     frames = []
     for frame, line in traceback.walk_stack(innermost):
         if frame.f_globals.get("__name__") in ("bdb", "pdb"):
-            return None
+            # An empty stack tells the agent that a debugger has stopped the loop.
+            return b'rekindle-stall {"stack": ""}\n'
         if (context := introspection.callback_context(frame)) is not None:
             step = context.get(current_step)
             if (instance := step[0].instance if step else context.get(current_instance)) is not None:

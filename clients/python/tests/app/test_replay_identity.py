@@ -116,6 +116,20 @@ def test_the_journal_has_the_timer_that_cancelled_a_call(solo):
     assert any("asyncio timer at test_replay_identity.py:" in event for event in events)
 
 
+def test_a_change_in_one_of_many_rows_is_repeated(solo):
+    def mark(rows):
+        rows[40]["seen"] = True
+        rows.append(rows[3])
+
+    async def role(ctx):
+        rows = [{"id": number, "seen": 1} for number in range(50)]
+        await ctx.step("mark", mark, rows, idempotent=True)
+        await ctx.sleep(1)
+        return [row["id"] for row in rows if row["seen"] is True], rows[-1] is rows[3]
+
+    assert run(solo(role), crash="everywhere") == [[40], True]
+
+
 def test_a_change_that_cannot_be_repeated_stops_the_replay(solo):
     async def role(ctx):
         items = []

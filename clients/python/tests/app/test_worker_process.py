@@ -8,6 +8,8 @@ import socket
 import struct
 import subprocess
 import sys
+import time
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -254,3 +256,13 @@ def test_a_blocked_event_loop_reports_its_stack(agent, tmp_path):
     agent.expect("done")
     report = json.loads((tmp_path / "stderr").read_text().removeprefix("rekindle-stall "))
     assert report["instance"] == 7 and "in blocking" in report["stack"]
+
+
+def test_the_watchdog_of_an_idle_worker_sleeps(agent):
+    def sleeps():
+        tasks = Path(f"/proc/{agent.process.pid}/task")
+        switches = [[line for line in path.read_text().splitlines() if "ctxt" in line] for path in tasks.glob("*/status")]
+        time.sleep(0.6)
+        return switches == [[it for it in path.read_text().splitlines() if "ctxt" in it] for path in tasks.glob("*/status")]
+
+    assert any(sleeps() for _ in range(50))

@@ -1,0 +1,105 @@
+"""Describes a compensation in the outcome of its step, for a role that may never replay that step.
+
+The content type gains `;undo=N`, and the last N bytes of the body are the description.
+"""
+
+from __future__ import annotations
+
+import inspect
+import marshal
+from dataclasses import dataclass
+from functools import partial
+from importlib import import_module
+from importlib.util import MAGIC_NUMBER
+from types import CellType, FunctionType
+from typing import Any
+
+from .. import codecs
+from ..codecs import Body, Encoded, exact
+from ..codecs.references import name_of
+from ..errors import PayloadError
+
+MARK = ";undo="
+_MAX_BYTES = 1 << 20
+_MAX_DEPTH = 8
+
+
+@dataclass
+class LocalFunction:
+    """A lambda or nested function with the values of its closure, in a form that another process can call."""
+
+    module: str
+    magic: bytes
+    code: bytes
+    defaults: tuple[Any, ...] | None
+    keyword_defaults: dict[str, Any] | None
+    cells: list[Any]
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Any:
+        """Calls the function."""
+        return self._build()(*args, **kwargs)
+
+    @property
+    def __signature__(self) -> inspect.Signature:
+        return inspect.signature(self._build())
+
+    def _build(self) -> FunctionType:
+        if self.magic != MAGIC_NUMBER:
+            raise PayloadError("a compensation that is a local function was recorded by another version of Python")
+        cells = tuple(map(CellType, self.cells))
+        function = FunctionType(marshal.loads(self.code), vars(import_module(self.module)), None, self.defaults, cells)
+        function.__kwdefaults__ = self.keyword_defaults
+        return function
+
+
+def attach(outcome: Encoded, function: Any, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> Encoded:
+    """Adds the description of a compensation to an outcome.
+
+    Raises:
+        PayloadError: Another process could not run the compensation.
+    """
+    encoded = exact.encode((_portable(function, 0), arguments, keywords))
+    content_type, body = codecs.join(codecs.check_size(encoded, "it", _MAX_BYTES))
+    description = content_type.encode() + b"\n" + body
+    return f"{outcome[0]}{MARK}{len(description)}", [*outcome[1], description]
+
+
+def detach(content_type: str, body: Body) -> tuple[str, Body, Body]:
+    """Returns the content type and body without the description, and the description."""
+    inner, _, length = content_type.partition(MARK)
+    if not length or length == "0":
+        return inner, body, b""
+    return inner, body[: -int(length)], body[-int(length) :]
+
+
+def decode(description: Body) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:
+    """Returns the function, the arguments and the keywords."""
+    content_type, _, body = bytes(description).partition(b"\n")
+    function, arguments, keywords = exact.decode(content_type.decode(), body)
+    return function, arguments, keywords
+
+
+def _portable(value: Any, depth: int) -> Any:
+    if type(value) is partial:
+        return partial(_portable(value.func, depth), *value.args, **value.keywords)
+    if type(value) is not FunctionType:
+        return value
+    try:
+        name_of(value)
+    except PayloadError:
+        if depth == _MAX_DEPTH:
+            raise
+    else:
+        return value
+    try:
+        contents = [cell.cell_contents for cell in value.__closure__ or ()]
+    except ValueError:
+        raise PayloadError(f"`{value.__qualname__}` uses a variable that has no value yet") from None
+    return LocalFunction(
+        value.__globals__["__name__"],
+        MAGIC_NUMBER,
+        marshal.dumps(value.__code__),
+        value.__defaults__,
+        value.__kwdefaults__,
+        [_portable(content, depth + 1) for content in contents],
+    )
