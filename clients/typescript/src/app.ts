@@ -42,6 +42,8 @@ export interface AppOptions extends HostingOptions {
   evictAfter?: Duration;
   /** A worker that cannot stop an instance in this time is killed. */
   abortTimeout?: Duration;
+  /** A worker whose event loop is blocked for this long is killed. Default: no limit. */
+  stallTimeout?: Duration;
   /** How long a stopping session waits for a running step that has no compensation. Default: 5 seconds. */
   cancelGrace?: Duration;
   /** Store each message in the Raft log before it is delivered. */
@@ -122,7 +124,7 @@ export class App {
     }
     const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
-    const { cancelGrace = 5000, ...rest } = others;
+    const { cancelGrace = 5000, stallTimeout, ...rest } = others;
     rejectUnknown(`app \`${name}\``, rest);
     this.cancelGraceMs = milliseconds(cancelGrace);
     this.#hosting = { hosting, processes };
@@ -133,6 +135,7 @@ export class App {
       keep_ms: optionalMs(keep),
       evict_after_ms: optionalMs(evictAfter),
       abort_timeout_ms: optionalMs(abortTimeout),
+      stall_timeout_ms: optionalMs(stallTimeout),
       max_concurrent: integer("maxConcurrent", maxConcurrent),
       max_queued: integer("maxQueued", maxQueued, 0),
       max_restarts: integer("maxRestarts", maxRestarts, 0),
@@ -218,7 +221,7 @@ export class App {
     return this;
   }
 
-  /** Names a compensation, so that a checkpoint can refer to it. Returns `compensate`, to pass to `ctx.step`. */
+  /** Names a compensation, so that a checkpoint or a later process can refer to it. Returns `compensate`, to pass to `ctx.step`. */
   compensation<T>(name: string, compensate: Compensate<T>): Compensate<T> {
     if (this.compensations.has(name))
       throw new AppError(`app \`${this.name}\` declares the compensation \`${name}\` twice`);

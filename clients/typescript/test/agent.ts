@@ -39,6 +39,7 @@ export class Agent {
       incarnation: 1,
       seed: "ab",
       now: 0,
+      stable_keys: true,
       ...fields,
     });
   }

@@ -10,15 +10,13 @@ import { summary } from "../describe.js";
 import { after } from "../durations.js";
 import { NotExecuted, OutcomeUnknown, PayloadError, PayloadTooLarge, StepTimeout, TerminalError } from "../errors.js";
 import { watchCaptures } from "./captures.js";
+import { CHANGED, describeUndo } from "./compensations.js";
 import type { Outcome } from "./frames.js";
 import type { Instance } from "./instance.js";
 import { scope } from "./scope.js";
 import { lineOf } from "./sites.js";
 import type { StepPlan } from "./steps.js";
 import { onBehalfOf } from "./watchdog.js";
-
-/** Follows the content type of an outcome whose function changed a variable of the role, and precedes its name. */
-export const CHANGED = ";changed=";
 
 /** The least time that a function gets to end after its timeout, if a second run or an undo depends on its result. */
 const OVERRUN_MS = 30_000;
@@ -29,6 +27,8 @@ export class RunningAttempt {
   /** The lookup has not answered yet, so the effect may have happened. */
   #isLookingUp = false;
   #timeout: StepTimeout | undefined;
+  /** The runtime has ended the role's round, so no outcome is recorded. */
+  isAbandoned = false;
   /** Lets the instance end, which waits for the compensation of a late success. */
   #release: (() => void) | undefined;
   #changedVariable: (() => string | undefined) | undefined;
@@ -63,6 +63,13 @@ export class RunningAttempt {
       )
       .catch((error: unknown) => this.#warn(`could not be compensated after its timeout: ${summary(error)}`))
       .finally(() => this.#release?.());
+  }
+
+  /** Fails an attempt that blocked the event loop of an earlier process beyond its timeout. */
+  reportTimeout(): void {
+    const error = (this.#timeout = this.#timeoutError());
+    this.instance.running.add(this);
+    this.#finish(() => this.#threw(error));
   }
 
   /** Gives up on the function after `ms`, because the session is stopping. */
@@ -144,9 +151,10 @@ export class RunningAttempt {
       if (this.#timeout !== undefined) this.#warn("succeeded after its timeout, so it is not retried");
       return this.#finish(() => this.#returned(value));
     }
-    if (this.#timeout === undefined || this.#isLookingUp) return;
+    if (!this.isAbandoned && (this.#timeout === undefined || this.#isLookingUp)) return;
     const undo = plan.compensate;
-    this.#warn(`still ran after its timeout, and has succeeded; ${undo ? "it is compensated now" : "its effect stays"}`);
+    const limit = this.isAbandoned ? "round" : "timeout";
+    this.#warn(`still ran after its ${limit}, and has succeeded; ${undo ? "it is compensated now" : "its effect stays"}`);
     const argument = { ...this.#argument(), signal: new AbortController().signal };
     await scope.run({ instance, attempt: this }, () => undo?.(value as never, argument));
   }
@@ -193,7 +201,20 @@ export class RunningAttempt {
     const variable = outcome === "ok" ? this.#changedVariable?.() : undefined;
     if (variable !== undefined) this.instance.log("warning", describeChange(this.plan, variable));
     const payload = { contentType: contentType + (variable ? CHANGED + variable.slice(0, 64) : ""), body };
+    if (outcome === "ok") payload.contentType += this.#describeUndo();
     this.instance.write({ type: "complete", request: this.request, outcome, error }, payload);
+  }
+
+  #describeUndo(): string {
+    const { instance, plan } = this;
+    if (plan.compensate === undefined || instance.start.undo === undefined) return "";
+    const description = describeUndo(plan.compensate, instance.app);
+    if (description !== undefined) return description;
+    instance.warnOnce(
+      `step \`${plan.name}\` cannot be compensated if the runtime takes a branch for the role, because its compensation ` +
+        'has no name of at most 128 bytes; declare it at the top level with `app.compensation("name", fn)`',
+    );
+    return "";
   }
 
   #timeoutError(): StepTimeout {

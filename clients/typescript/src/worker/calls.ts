@@ -11,7 +11,7 @@ import { PayloadError, Timeout, UsageError } from "../errors.js";
 import { RetryPolicy } from "../retry.js";
 import { Answer } from "./answer.js";
 import { callChild, startChild } from "./children.js";
-import { type Compensation, loadCompensation, saveCompensation } from "./compensations.js";
+import { type Compensation, UNDO, loadCompensation, saveCompensation, splitUndo } from "./compensations.js";
 import type { Instance } from "./instance.js";
 import type { Delivery } from "./mailbox.js";
 import { declaredName, memberIndex } from "./names.js";
@@ -50,7 +50,7 @@ export class RoleContext implements Context {
     this.replica = replica;
     this.joined = instance.start.joined === true;
     if (checkpoint === undefined) return;
-    const saved = exact.decode(checkpoint) as Checkpoint;
+    const saved = exact.decode({ ...checkpoint, contentType: splitUndo(checkpoint.contentType)[0] }) as Checkpoint;
     instance.progress.restore(saved.position);
     instance.compensations = saved.compensations.map((it) => loadCompensation(it, instance.app));
     this.#restored = saved.state;
@@ -251,7 +251,9 @@ export class RoleContext implements Context {
       const compensations = instance.compensations.map((it) => saveCompensation(it, app));
       const saved: Checkpoint = { state, position: progress.save(dispatching), compensations };
       const stopped = instance.stopsAtCheckpoint || undefined;
-      instance.write({ type: "checkpoint", stopped }, checkSize(exact.encode(saved), "the checkpoint"));
+      const { contentType, body } = checkSize(exact.encode(saved), "the checkpoint");
+      const mark = compensations.length > 0 && instance.start.undo !== undefined ? UNDO : "";
+      instance.write({ type: "checkpoint", stopped }, { contentType: contentType + mark, body });
       instance.checkpointDue = false;
       instance.timers.clear();
       instance.children.clear();

@@ -24,8 +24,17 @@ export interface Start {
   joined?: boolean;
   recovery?: Pick<Restart, "reason" | "cause" | "replay">;
   replica?: number;
+  stable_keys?: boolean;
+  undo?: "describe" | "only";
   /** `pools` replaces `pool` if the role has several over the family. */
   families?: Record<string, { size: number; pool?: Pool; pools?: Pool[] }>;
+}
+
+export interface AdoptFrame {
+  type: "adopt";
+  key: string;
+  name: string;
+  order: number;
 }
 
 export interface MessageFrame {
@@ -53,12 +62,13 @@ export interface ChildFrame {
 export type Take = "each" | "available";
 
 export type StepFrame =
-  | { type: "run"; request: number; unknown?: boolean }
+  | { type: "run"; request: number; unknown?: boolean; timed_out?: boolean }
   | { type: "result"; request: number; outcome: Outcome; order: number; now: number }
   | { type: "fired"; request: number; now: number };
 
 export type ToWorker =
   | Start
+  | AdoptFrame
   | StepFrame
   | MessageFrame
   | ChildFrame
@@ -79,6 +89,7 @@ export type Request =
       begin: boolean;
       compensates: number | undefined;
       grace_ms: number | undefined;
+      timeout_ms: number | undefined;
     }
   | { type: "sleep"; key: string; ms: number };
 
@@ -101,7 +112,7 @@ export type FromWorker =
   | { type: "log"; level: string; text: string }
   | { type: "idle"; seen: number }
   | { type: "done"; compensations: boolean; error?: string }
-  | { type: "failed"; error: string; traceback: string }
+  | { type: "failed"; error: string; traceback: string; diverged?: boolean }
   | { type: "checkpoint"; stopped?: boolean }
   | { type: "output" | "cancelled" | "aborted" };
 

@@ -3,6 +3,7 @@
 import type { App } from "../app.js";
 import type { Payload } from "../codecs/envelope.js";
 import { whenBlocked } from "./answer.js";
+import type { Adopted } from "./compensations.js";
 import type { FromWorker, ToWorker, Write } from "./frames.js";
 import { Instance } from "./instance.js";
 
@@ -12,6 +13,7 @@ const IDLE_SWEEP_MS = 100;
 export class Host {
   readonly #instances = new Map<bigint, Instance>();
   readonly #checkpoints = new Map<bigint, Payload>();
+  readonly #adopted = new Map<bigint, Adopted[]>();
   readonly #failures = new Map<bigint, FromWorker>();
   /** The instances that have queued frames. */
   readonly #ready = new Set<Instance>();
@@ -36,12 +38,18 @@ export class Host {
     } else if (header.type === "start") {
       const started = new Instance(this, id, header);
       this.#instances.set(id, started);
-      started.run(payload, this.#checkpoints.get(id));
+      started.run(payload, this.#checkpoints.get(id), this.#adopted.get(id) ?? []);
       this.#checkpoints.delete(id);
+      this.#adopted.delete(id);
+    } else if (header.type === "adopt") {
+      const adopted = this.#adopted.get(id) ?? [];
+      adopted.push([header, payload]);
+      this.#adopted.set(id, adopted);
     } else if (header.type === "restore") {
       this.#checkpoints.set(id, payload);
     } else if (header.type === "abort") {
       this.#checkpoints.delete(id);
+      this.#adopted.delete(id);
       this.write(id, { type: "aborted" });
     } else if (header.type === "cancel") {
       // The instance's last frame crossed `cancel`, and the agent drops what precedes the confirmation.

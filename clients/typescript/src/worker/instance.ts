@@ -5,12 +5,12 @@ import { NO_VALUE, type Payload, checkSize } from "../codecs/envelope.js";
 import * as plain from "../codecs/plain.js";
 import { summary, traceback } from "../describe.js";
 import { after } from "../durations.js";
-import { AppError, CancelledError, StepError, TerminalError } from "../errors.js";
+import { AppError, CancelledError, ReplayDiffers, StepError, TerminalError } from "../errors.js";
 import { Answer, type Pending, whenBlocked } from "./answer.js";
 import type { RunningAttempt } from "./attempt.js";
 import { RoleContext } from "./calls.js";
 import type { ChildNews } from "./children.js";
-import { type Compensation, undoingStep } from "./compensations.js";
+import { type Adopted, type Compensation, adoptCompensation, undoingStep } from "./compensations.js";
 import type { FromWorker, Request, Start, Take, ToWorker } from "./frames.js";
 import type { Host } from "./host.js";
 import { type Delivery, Mailbox } from "./mailbox.js";
@@ -52,7 +52,8 @@ export class Instance {
   turns = 0;
   /** The role runs because of a frame, and has not blocked since. */
   #isInTurn = false;
-  readonly #racingLines = new Set<string>();
+  readonly #warnings = new Set<string>();
+  #adopted: readonly Adopted[] = [];
   #holds = 0;
   #aborted = false;
   #gone = false;
@@ -74,8 +75,9 @@ export class Instance {
     this.nowMs = start.now;
   }
 
-  run(input: Payload, checkpoint: Payload | undefined): void {
-    this.#seen = checkpoint === undefined ? 1 : 2;
+  run(input: Payload, checkpoint: Payload | undefined, adopted: readonly Adopted[]): void {
+    this.#seen = (checkpoint === undefined ? 1 : 2) + adopted.length;
+    this.#adopted = adopted;
     this.#beginTurn();
     scope.run({ instance: this }, () => this.#live(input, checkpoint)).catch((error: unknown) => this.#fail(error));
   }
@@ -155,9 +157,12 @@ export class Instance {
     const line = lineOf(origin ?? new Error());
     const cause = `a timer or I/O outside ctx overtook a pending ctx call before ${line}`;
     this.write({ type: "sleep", request: (this.#requests += 1), key: this.progress.key(cause), ms: 0 });
-    if (this.#racingLines.has(line)) return;
-    this.#racingLines.add(line);
-    this.log("warning", `${cause}. A replay may stop there; use \`ctx.sleep\`, a \`timeout\` option or a step instead`);
+    this.warnOnce(`${cause}. A replay may stop there; use \`ctx.sleep\`, a \`timeout\` option or a step instead`);
+  }
+
+  warnOnce(text: string): void {
+    if (!this.#warnings.has(text)) this.log("warning", text);
+    this.#warnings.add(text);
   }
 
   /** Rejects a call when the signal aborts. */
@@ -264,7 +269,9 @@ export class Instance {
       if (this.compensations.length > 0) await this.#until(() => this.cancellation !== undefined);
     }
     if (this.cancellation !== undefined) {
-      for (const compensation of this.compensations.reverse()) await this.step(undoingStep(compensation));
+      for (const compensation of this.compensations.sort((a, b) => b.order - a.order)) {
+        await this.step(undoingStep(compensation));
+      }
       this.write({ type: "done", compensations: false });
     }
     if (!this.#aborted) this.#leave();
@@ -303,6 +310,12 @@ export class Instance {
     if (role === undefined) throw new AppError(`app \`${this.app.name}\` has no code for the role \`${name}\``);
     const value = terminal(`the input of role \`${name}\` does not decode`, () => plain.decode(input, role.input));
     const context = new RoleContext(this, role, checkpoint);
+    const known = new Set(this.compensations.map(({ order }) => order));
+    for (const adopted of this.#adopted) {
+      if (!known.has(adopted[0].order)) this.compensations.push(adoptCompensation(adopted, this.app));
+    }
+    this.#adopted = [];
+    if (this.start.undo === "only") return NO_VALUE;
     // What the load starts belongs to the process, not to this instance.
     if (role.load !== undefined) await scope.exit(role.load);
     if (context.recovery !== undefined && role.onRecovery !== undefined) await role.onRecovery(context.recovery);
@@ -316,6 +329,7 @@ export class Instance {
     const type = error instanceof StepError ? error.type : undefined;
     const hint = type === undefined ? "" : ` (to catch it by class, list ${type} in the app's \`errors\`)`;
     const failure: FromWorker = { type: "failed", error: summary(error) + hint, traceback: traceback(error) };
+    if (error instanceof ReplayDiffers) failure.diverged = true;
     this.write(failure);
     this.#leave(failure);
   }
@@ -356,6 +370,7 @@ export class Instance {
     this.#inbox.length = 0;
     for (const answer of this.#forgetRequests()) answer.abandon();
     for (const { controller } of this.running) controller.abort(new CancelledError("the role was stopped"));
+    for (const attempt of this.running) attempt.isAbandoned = isAbandoned;
     if (isAbandoned) this.running.clear();
     this.notify();
   }

@@ -2,8 +2,8 @@
  * The counters behind step keys, `ctx.random` and `ctx.uuid`.
  *
  * A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It repeats the
- * `ctx.checkpoint` call that saved if that is at the head of its loop, and not if it is at the end. Keys do not depend on
- * which: a checkpoint begins a new round only if the role has called the agent since the last one.
+ * `ctx.checkpoint` call that saved if that is at the head of its loop, and not if it is at the end. With `stable_keys`, keys
+ * do not depend on which: a checkpoint begins a new round only if the role has used a key since the last one.
  *
  * A role that resumes inside `ctx.dispatch` produces the items again. So that checkpoint does not save the current
  * draws, but those at the role's own last checkpoint and those on entry to `ctx.dispatch`.
@@ -43,8 +43,6 @@ export class Progress {
   passes = 0;
   readonly draws = new Draws();
   readonly #occurrences = new Map<string, number>();
-  /** The value of `calls` when the round began. */
-  #roundCalls = 0;
   /** The draws at the role's own last `ctx.checkpoint`. */
   #loopDraws = 0;
   /** Set from a restore until the role has caught up with the checkpoint. */
@@ -102,9 +100,8 @@ export class Progress {
     const isFirst = this.position.checkpointCalls === 0;
     if (isFirst) this.position.loopComesFirst = this.calls === 0;
     this.passes += 1;
-    if (isFirst || this.calls > this.#roundCalls) {
+    if (isFirst || this.#occurrences.size > 0 || this.start.stable_keys !== true) {
       this.position.checkpointCalls += 1;
-      this.#roundCalls = this.calls;
       this.#occurrences.clear();
     }
     if (isInDispatch) return true;

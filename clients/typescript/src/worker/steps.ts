@@ -9,7 +9,8 @@ import type { Compensate, StepFunction } from "../context.js";
 import { ReplayDiffers } from "../errors.js";
 import type { RetryPolicy } from "../retry.js";
 import { Answer } from "./answer.js";
-import { CHANGED, RunningAttempt, describeChange, unknownError } from "./attempt.js";
+import { RunningAttempt, describeChange, unknownError } from "./attempt.js";
+import { CHANGED, splitUndo } from "./compensations.js";
 import type { StepFrame } from "./frames.js";
 import type { Instance } from "./instance.js";
 
@@ -50,7 +51,7 @@ export class Step {
 
   /** Asks the agent for the next attempt. */
   beginAttempt(): void {
-    const { key, name, idempotent, compensate, compensates } = this.plan;
+    const { key, name, idempotent, compensate, compensates, timeoutMs } = this.plan;
     const { app } = this.instance;
     const attempt = (this.#attempt += 1);
     const begin = !idempotent || compensate !== undefined;
@@ -64,6 +65,7 @@ export class Step {
       begin,
       compensates,
       grace_ms: compensate === undefined && compensates === undefined ? app.cancelGraceMs : undefined,
+      timeout_ms: timeoutMs === undefined ? undefined : Math.min(Math.ceil(timeoutMs), 2 ** 50),
     });
     this.instance.steps.set(this.#request, this);
   }
@@ -83,7 +85,7 @@ export class Step {
 
   /** Handles a frame for the current request. */
   receive(header: StepFrame, payload: Payload): void {
-    if (header.type === "run") return this.#run(header.unknown === true);
+    if (header.type === "run") return this.#run(header.unknown === true, header.timed_out === true);
     this.instance.steps.delete(this.#request);
     if (header.type === "fired") return this.beginAttempt();
     // Only the record is used, so that the first run and a replay behave alike.
@@ -100,7 +102,7 @@ export class Step {
   #succeeded(order: number, { contentType: marked, body }: Payload): void {
     const { instance, plan } = this;
     const { key, name, compensate: undo } = plan;
-    const [contentType = "", changed] = marked.split(CHANGED);
+    const [contentType = "", changed] = splitUndo(marked)[0].split(CHANGED);
     // The copy releases the buffer that the frame was read into.
     if (undo) instance.compensations.push({ key, name, order, result: { contentType, body: Buffer.from(body) }, undo });
     // A session that is stopping must get through its replay, to register the later compensations.
@@ -122,9 +124,10 @@ export class Step {
     this.instance.steps.set(this.#request, this);
   }
 
-  #run(wasInterrupted: boolean): void {
+  #run(wasInterrupted: boolean, hasTimedOut: boolean): void {
     this.#hasRun = true;
     this.#running = new RunningAttempt(this.instance, this.plan, this.#request, this.#attempt);
+    if (hasTimedOut) return this.#running.reportTimeout();
     this.#running.start(this.#caller, wasInterrupted || this.#isInDoubt);
     if (this.#graceMs !== undefined) this.#running.interruptAfter(this.#graceMs);
   }
