@@ -2,7 +2,7 @@
 
 import { setTimeout } from "node:timers/promises";
 
-import { App, type Context, NotExecuted } from "rekindle";
+import { App, type Context, NotExecuted, TerminalError } from "rekindle";
 
 import { Job } from "./job.js";
 
@@ -10,13 +10,43 @@ export const app = new App("faults-typescript", { protocol: "faults.scr", maxRes
 
 async function main(ctx: Context, job: Job): Promise<unknown> {
   const result = await scenarios[job.scenario]?.(ctx, job);
-  await ctx.send("person", "bye");
+  for (const peer of ["hidden", "down"]) await ctx.send(peer, "bye");
   return result;
 }
 
-app.external("person").role("main", main, { input: Job, checkpointEvery: 1 });
+const undo = app.compensation("undo", ([line, input]: [string, unknown]) => Job.parse(input).record(`undo ${line}`));
+
+async function book(ctx: Context, job: Job): Promise<void> {
+  for (;;) {
+    await ctx.checkpoint();
+    const { label, payload } = await ctx.receive<number>("main");
+    if (label === "bye") return;
+    await ctx.step("book", (): [string, unknown] => [job.record(String(payload)), job.child("")], { compensate: undo });
+    if (payload === 1) throw new Error("bad item");
+    await ctx.send("main", "ok");
+  }
+}
+
+async function rollBack(ctx: Context, helper: string): Promise<never> {
+  for (const number of [0, 1, 2]) {
+    await ctx.send(helper, "item", number);
+    await ctx.receive(helper);
+  }
+  throw new TerminalError("roll back");
+}
+
+const options = { input: Job, checkpointEvery: 1 };
+app.role("main", main, options).role("hidden", book, options).role("down", book, options);
 
 const scenarios: Record<string, (ctx: Context, job: Job) => Promise<unknown>> = {
+  hidden: (ctx) => rollBack(ctx, "hidden"),
+  down: (ctx) => rollBack(ctx, "down"),
+
+  blocks(ctx) {
+    const block = (): string => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
+    return ctx.step("block", block, { timeout: 50 }).catch((error: { code: string }) => error.code);
+  },
+
   lookup(ctx, job) {
     const charge = (): string => {
       job.record("charge");

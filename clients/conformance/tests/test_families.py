@@ -29,6 +29,5 @@ def test_a_pool_with_a_dead_letter_a_deadline_and_children(cluster, language, cr
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_a_pool_continues_without_its_crashed_members(cluster, language):
     handle = cluster.client.start(cluster.deploy(LANGUAGES[language].format("crashes")), ITEMS)
-    dead_letters = [] if language == "rust" else [None]
-    assert result(handle) == dead_letters + ITEMS[1:]
+    assert result(handle) == [None, *ITEMS[1:]]
     assert [recovery.restarted for recovery in handle.status().recoveries if recovery.restarted] == []

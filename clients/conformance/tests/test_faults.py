@@ -6,9 +6,9 @@ from conftest import LANGUAGES, TIMEOUT, Session, reaches, result, until
 import rekindle
 
 
-@pytest.fixture
-def session(cluster, tmp_path):
-    return Session(cluster, LANGUAGES["typescript"].format("faults"), tmp_path)
+@pytest.fixture(params=["typescript", "rust"])
+def session(request, cluster, tmp_path):
+    return Session(cluster, LANGUAGES[request.param].format("faults"), tmp_path)
 
 
 def logged(handle, text):
@@ -45,6 +45,21 @@ def test_a_checkpoint_at_the_end_of_a_loop_keeps_keys_and_uuids(session):
     assert session.crashes() == ["1", "3", "5"]
 
 
+@pytest.mark.parametrize(("role", "booked"), [("hidden", ["0", "1", "2"]), ("down", ["0", "1"])])
+def test_steps_are_compensated_after_the_runtime_took_a_branch(session, role, booked):
+    with pytest.raises(rekindle.SessionFailed, match="roll back"):
+        result(session.start(role))
+    assert session.effects() == booked + [f"undo {number}" for number in reversed(booked)]
+
+
+def test_a_step_that_blocks_still_times_out(session):
+    assert result(session.start("blocks")) == "STEP_TIMEOUT"
+    if session.app == "faults-rust":
+        (session.directory / "finish").touch()
+        until(lambda: session.effects() == ["late", "undo late"])
+
+
+@pytest.mark.parametrize("session", ["typescript"], indirect=True)
 def test_a_timer_that_overtakes_a_call_replays_alike_or_stops(session):
     handle = session.start("timer", "exception")
     try:

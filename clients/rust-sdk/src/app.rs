@@ -150,6 +150,11 @@ impl App {
         self.set("abort_timeout_ms", milliseconds(timeout))
     }
 
+    /// A worker whose runtime is blocked for this long is killed. Default: no limit.
+    pub fn stall_timeout(self, timeout: Duration) -> Self {
+        self.set("stall_timeout_ms", milliseconds(timeout))
+    }
+
     /// Stores each message in the Raft log before it is delivered.
     pub fn durable_messages(self) -> Self {
         self.set("durable_messages", true)

@@ -2,6 +2,7 @@
 //!
 //! Every call follows the leader and retries until the client's timeout, so a failover is invisible. Waiting is by push.
 
+mod durations;
 mod feeds;
 mod handle;
 mod models;
@@ -19,6 +20,7 @@ use std::time::{Duration, SystemTime};
 
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
+use serde_json::Value;
 
 pub use self::handle::Handle;
 pub use self::models::{LogLine, Question, Recovery, SessionInfo, Status, StepInfo, StreamEvent};
@@ -137,7 +139,8 @@ impl Client {
         self.start_with(app, input, StartOptions::default()).await
     }
 
-    /// Starts a session, or returns the one that already has this id, running or finished.
+    /// Starts a session, or returns the one that already has this id, running or finished. That session keeps its own input;
+    /// see [`Handle::input_differs`].
     ///
     /// # Errors
     /// Among others, `UnknownApp`, `QueueFull`, and `SessionExists` if the id belongs to another app.
@@ -147,19 +150,30 @@ impl Client {
         input: &T,
         StartOptions(mut request): StartOptions,
     ) -> Result<Handle, Error> {
-        request.input = Some(input.encode()?.within(VALUE_BYTES, "the input")?.into());
+        let input = input.encode()?.within(VALUE_BYTES, "the input")?;
+        request.input = Some(input.clone().into());
         app.clone_into(&mut request.app);
         if request.id.is_empty() {
             request.id = uuid(rand::random());
         }
         let reply =
             Attempts::new(&self.router).call(&request, |mut api, it| async move { api.start(it).await }).await?;
-        Ok(Handle { router: Arc::clone(&self.router), id: request.id, created: reply.created })
+        let mut handle = Handle { created: reply.created, ..self.session(&request.id) };
+        // A token may start sessions that it cannot read.
+        if !reply.created
+            && let Ok(known) = handle.status().await
+        {
+            // Another client may have written the same JSON differently.
+            let is_same_json =
+                matches!((known.input.decode::<Value>(), input.decode::<Value>()), (Ok(a), Ok(b)) if a == b);
+            handle.input_differs = known.input != input && !is_same_json;
+        }
+        Ok(handle)
     }
 
     /// The handle of a session. Does not contact the cluster.
     pub fn session(&self, id: &str) -> Handle {
-        Handle { router: Arc::clone(&self.router), id: id.to_owned(), created: false }
+        Handle { router: Arc::clone(&self.router), id: id.to_owned(), created: false, input_differs: false }
     }
 
     /// The sessions that match, newest first. Pages are fetched on demand.

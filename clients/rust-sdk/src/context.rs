@@ -6,6 +6,7 @@ mod source;
 mod tests;
 
 use std::fmt;
+use std::panic::Location;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -18,11 +19,17 @@ pub use self::family::Family;
 use crate::child::ChildCall;
 use crate::error::{Error, ErrorKind, Result};
 use crate::frames::{Restart, Take, ToAgent};
+use crate::instance::compensations::UNDO;
 use crate::instance::mailbox::{Message, family_of, index_of};
 use crate::instance::progress::Dispatching;
+use crate::instance::prologue::Site;
 use crate::instance::{Instance, attempt, checkpoint, progress};
 use crate::payload::{Decode, Encode, Payload, STREAM_BYTES, VALUE_BYTES, milliseconds};
 use crate::step::Step;
+
+const AMBIGUOUS_DRAW_WARNING: &str = "the restored role drew a UUID or random number on its way back to its checkpoint, from a line \
+    that also draws in its loop, so that value differs from the first run; draw after the checkpoint, or mark the function that draws \
+    with `#[track_caller]`";
 
 /// A role's connection to its session.
 ///
@@ -206,6 +213,7 @@ impl Context {
     ///
     /// # Panics
     /// Inside a step or a spawned task.
+    #[track_caller]
     pub fn random(&self) -> f64 {
         rand::Rng::random(&mut self.rng())
     }
@@ -213,16 +221,22 @@ impl Context {
     /// A generator for the `rand` crate, which yields the same values on replay. Not for secrets.
     ///
     /// It panics when used inside a step or a spawned task.
+    #[track_caller]
     pub fn rng(&self) -> impl RngCore + Send + '_ {
-        Generator(self)
+        let is_from_prologue = self.instance.state().requests.progress.is_in_prologue();
+        Generator(self, Site { location: Location::caller(), is_held: is_from_prologue })
     }
 
     /// A new UUID, which is the same on replay.
     ///
+    /// After a restore, the line of the call tells whether it precedes the role's loop. Mark a function that draws both before and
+    /// in the loop with `#[track_caller]`.
+    ///
     /// # Panics
     /// Inside a step or a spawned task.
+    #[track_caller]
     pub fn uuid(&self) -> String {
-        progress::uuid(self.draw("uuid"))
+        progress::uuid(self.draw("uuid", Site { location: Location::caller(), is_held: false }))
     }
 
     /// Emits a value exactly once. Clients see it when no failure can undo it.
@@ -284,11 +298,18 @@ impl Context {
     }
 
     async fn save<T: Encode + ?Sized>(&self, state: &T, dispatching: Option<&Dispatching>) -> Result<(), Error> {
+        let is_catching_up = self.instance.state_for("checkpoint")?.requests.progress.is_catching_up();
+        let has_saved_state =
+            is_catching_up && self.restored.as_ref().is_none_or(|saved| state.encode().as_ref() == Ok(saved));
         {
-            let mut own = self.instance.state_for("checkpoint")?;
-            let Some(number) = own.requests.progress.pass_checkpoint(dispatching.is_some()) else { return Ok(()) };
+            let mut own = self.instance.state();
+            if has_saved_state && own.requests.progress.has_drawn_ahead() {
+                self.instance.log("warning", AMBIGUOUS_DRAW_WARNING);
+            }
+            let passed = own.requests.progress.pass_checkpoint(dispatching.is_some(), has_saved_state);
+            let Some((number, may_save)) = passed else { return Ok(()) };
             own.checkpoint_due |= self.checkpoint_every.is_some_and(|every| number.is_multiple_of(every));
-            if !(own.checkpoint_due && own.can_checkpoint()) {
+            if !(may_save && own.checkpoint_due && own.can_checkpoint()) {
                 return Ok(());
             }
         }
@@ -296,7 +317,10 @@ impl Context {
         {
             let (state, mut own) = (state.encode()?, self.instance.state());
             let position = own.requests.progress.save(dispatching);
-            let payload = checkpoint::encode(position, &state, &own.compensations, &self.instance.registry)?;
+            let mut payload = checkpoint::encode(position, &state, &own.compensations, &self.instance.registry)?;
+            if self.instance.start.undo.is_some() && !own.compensations.is_empty() {
+                payload.content_type += UNDO;
+            }
             own.checkpoint_due = false;
             own.forget_requests();
             self.instance.port.write_with(ToAgent::Checkpoint { stopped: own.stops_at_checkpoint }, payload);
@@ -326,8 +350,8 @@ impl Context {
         self.instance.answer(&mut receiving.answer).await
     }
 
-    fn draw(&self, call: &str) -> u128 {
-        let draw = self.instance.state_for(call).unwrap_or_else(|error| panic!("{error}")).requests.progress.draw();
+    fn draw(&self, call: &str, site: Site) -> u128 {
+        let draw = self.instance.state_for(call).unwrap_or_else(|error| panic!("{error}")).requests.progress.draw(site);
         progress::derive(&self.instance.start, &format!("draw/{draw}"))
     }
 }
@@ -352,7 +376,7 @@ impl Drop for Receiving<'_> {
     }
 }
 
-struct Generator<'a>(&'a Context);
+struct Generator<'a>(&'a Context, Site);
 
 #[expect(clippy::cast_possible_truncation, reason = "any part of the bits is random")]
 impl RngCore for Generator<'_> {
@@ -361,7 +385,7 @@ impl RngCore for Generator<'_> {
     }
 
     fn next_u64(&mut self) -> u64 {
-        self.0.draw("random") as u64
+        self.0.draw("random", self.1) as u64
     }
 
     fn fill_bytes(&mut self, bytes: &mut [u8]) {

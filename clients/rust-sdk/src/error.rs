@@ -56,6 +56,8 @@ kinds! {
     StepTimeout = "STEP_TIMEOUT",
     /// A crash interrupted a step, and its effect may have happened.
     OutcomeUnknown = "OUTCOME_UNKNOWN",
+    /// Made by [`Error::not_executed`].
+    NotExecuted = "NOT_EXECUTED",
     /// A wait exceeded its timeout.
     Timeout = "TIMEOUT",
     /// In a role: the session is stopping. In a client: the session was cancelled.
@@ -118,6 +120,11 @@ impl Error {
         Self::new(ErrorKind::Terminal, message)
     }
 
+    /// The answer of a [lookup](crate::Step::unknown) which finds that the step's effect did not happen. The step then runs.
+    pub fn not_executed() -> Self {
+        Self::new(ErrorKind::NotExecuted, "the step did not take effect")
+    }
+
     /// The class of the error.
     pub fn kind(&self) -> ErrorKind {
         ErrorKind::from_code(&self.code)
@@ -154,21 +161,25 @@ impl fmt::Display for Error {
 
 impl StdError for Error {
     fn source(&self) -> Option<&(dyn StdError + 'static)> {
-        (self.kind() == ErrorKind::Terminal).then_some(&TerminalMarker)
+        match self.kind() {
+            ErrorKind::Terminal => Some(&Marker(ErrorKind::Terminal)),
+            ErrorKind::NotExecuted => Some(&Marker(ErrorKind::NotExecuted)),
+            _ => None,
+        }
     }
 }
 
-/// The source of a terminal error. Wrappers such as `anyhow` hide the type of an error but keep its source.
+/// The source of an error that the runtime has to recognise. Wrappers such as `anyhow` hide the type of an error but keep its source.
 #[derive(Debug)]
-struct TerminalMarker;
+struct Marker(ErrorKind);
 
-impl fmt::Display for TerminalMarker {
+impl fmt::Display for Marker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("terminal error")
+        f.write_str(if self.0 == ErrorKind::Terminal { "terminal error" } else { "not executed" })
     }
 }
 
-impl StdError for TerminalMarker {}
+impl StdError for Marker {}
 
 fn chain<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (dyn StdError + 'static)> {
     std::iter::successors(Some(error), |error| (*error).source())
@@ -176,12 +187,17 @@ fn chain<'a>(error: &'a (dyn StdError + 'static)) -> impl Iterator<Item = &'a (d
 
 /// Whether the error or one of its sources was made by [`Error::terminal`].
 pub(crate) fn is_terminal(error: &(dyn StdError + 'static)) -> bool {
-    chain(error).any(<dyn StdError>::is::<TerminalMarker>)
+    is_marked(error, ErrorKind::Terminal)
+}
+
+/// Whether the error or one of its sources was made by the constructor for this kind.
+pub(crate) fn is_marked(error: &(dyn StdError + 'static), kind: ErrorKind) -> bool {
+    chain(error).any(|cause| cause.downcast_ref::<Marker>().is_some_and(|marker| marker.0 == kind))
 }
 
 /// The error and its sources, shortened to fit a frame's header.
 pub(crate) fn summary(error: &(dyn StdError + 'static)) -> String {
-    let causes: Vec<_> = chain(error).filter(|cause| !cause.is::<TerminalMarker>()).map(ToString::to_string).collect();
+    let causes: Vec<_> = chain(error).filter(|cause| !cause.is::<Marker>()).map(ToString::to_string).collect();
     shortened(&causes.join(": "), 8000).to_owned()
 }
 

@@ -27,6 +27,26 @@ pub(crate) struct Start {
     pub(crate) joined: bool,
     pub(crate) recovery: Option<Restart>,
     pub(crate) replica: Option<usize>,
+    #[serde(default)]
+    pub(crate) stable_keys: bool,
+    pub(crate) undo: Option<UndoMode>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum UndoMode {
+    /// Outcomes and checkpoints have to describe their compensations.
+    Describe,
+    /// The role is down, and only its compensations run.
+    Only,
+}
+
+/// The step of an `adopt` frame. `key` is that of its attempt.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Adopt {
+    pub(crate) key: String,
+    pub(crate) name: String,
+    pub(crate) order: u64,
 }
 
 /// Why a role was restarted.
@@ -102,12 +122,15 @@ pub(crate) enum Outcome {
 #[serde(tag = "type", rename_all = "lowercase")]
 pub(crate) enum FromAgent {
     Restore,
+    Adopt(Adopt),
     Start(Start),
     Message(Delivery),
     Child(ChildStatus),
     Run {
         request: u64,
         unknown: bool,
+        #[serde(default)]
+        timed_out: bool,
     },
     Result {
         request: u64,
@@ -164,6 +187,7 @@ pub(crate) enum ToAgent {
         begin: bool,
         compensates: Option<u64>,
         grace_ms: Option<u64>,
+        timeout_ms: Option<u64>,
     },
     Complete {
         request: u64,

@@ -12,6 +12,7 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
 use self::driver::Ending;
+use self::life::Past;
 use crate::frames::{self, Frame, FromAgent, Outbox, ToAgent};
 use crate::instance::Instance;
 use crate::instance::compensations::Registry;
@@ -34,7 +35,7 @@ struct Routes {
     /// The agent only answers requests, which bounds these queues.
     inboxes: HashMap<u64, mpsc::UnboundedSender<Frame>>,
     /// Of the instances whose `start` has not arrived.
-    checkpoints: HashMap<u64, Payload>,
+    pasts: HashMap<u64, Past>,
     /// The errors of the instances that failed last.
     failures: BTreeMap<u64, String>,
 }
@@ -72,7 +73,8 @@ impl Host {
             return;
         }
         match frame.kind {
-            FromAgent::Restore => _ = routes.checkpoints.insert(id, frame.payload),
+            FromAgent::Restore => routes.pasts.entry(id).or_default().checkpoint = Some(frame.payload),
+            FromAgent::Adopt(step) => routes.pasts.entry(id).or_default().adopted.push((step, frame.payload)),
             FromAgent::Start(start) => {
                 let (sender, inbox) = mpsc::unbounded_channel();
                 routes.inboxes.insert(id, sender);
@@ -80,7 +82,7 @@ impl Host {
                 tasks.spawn(Arc::clone(self).run(
                     instance.into(),
                     frame.payload,
-                    routes.checkpoints.remove(&id),
+                    routes.pasts.remove(&id).unwrap_or_default(),
                     inbox,
                 ));
             }
@@ -92,16 +94,12 @@ impl Host {
         self: Arc<Self>,
         instance: Arc<Instance>,
         input: Payload,
-        checkpoint: Option<Payload>,
+        past: Past,
         mut inbox: mpsc::UnboundedReceiver<Frame>,
     ) {
-        let (id, seen) = (instance.port.instance, 1 + u64::from(checkpoint.is_some()));
-        let life = life::live(
-            Arc::clone(&instance),
-            self.roles.get(family_of(&instance.start.role)).cloned(),
-            input,
-            checkpoint,
-        );
+        let (id, seen) = (instance.port.instance, 1 + u64::from(past.checkpoint.is_some()) + past.adopted.len() as u64);
+        let life =
+            life::live(Arc::clone(&instance), self.roles.get(family_of(&instance.start.role)).cloned(), input, past);
         let mut attempts = JoinSet::new();
         // Only a destructor of the role can panic here, when `abort` drops it.
         let drive = async { Ok(driver::drive(&instance, life, &mut inbox, seen, &mut attempts).await) };
@@ -137,7 +135,7 @@ impl Host {
         let port = self.outbox.to(id);
         match kind {
             FromAgent::Abort => {
-                routes.checkpoints.remove(&id);
+                routes.pasts.remove(&id);
                 port.write(ToAgent::Aborted);
             }
             // The instance's last frame crossed `cancel`, and the agent drops what precedes the confirmation.

@@ -8,6 +8,7 @@ pub(crate) mod compensations;
 mod credit;
 pub(crate) mod mailbox;
 pub(crate) mod progress;
+pub(crate) mod prologue;
 mod requests;
 mod steps;
 
@@ -66,7 +67,7 @@ pub(crate) struct State {
 impl Instance {
     pub(crate) fn new(start: Start, now_ms: u64, port: Port, registry: Arc<Registry>) -> Self {
         let state = State {
-            requests: Requests::new(port.clone()),
+            requests: Requests::new(port.clone(), start.stable_keys),
             mailbox: Mailbox::default(),
             timers: BTreeMap::new(),
             children: BTreeMap::new(),
@@ -139,8 +140,8 @@ impl Instance {
                     let _ = answer.send((child, payload));
                 }
             }
-            FromAgent::Run { request, unknown } => {
-                return state.steps.run(&state.requests, &self.start, request, unknown);
+            FromAgent::Run { request, unknown, timed_out } => {
+                return state.steps.run(self, request, unknown, timed_out);
             }
             FromAgent::Result { request, outcome, order } => {
                 state.compensations.extend(state.steps.conclude(
@@ -167,7 +168,7 @@ impl Instance {
                     state.forget_requests();
                 }
             }
-            FromAgent::Restore | FromAgent::Start(_) | FromAgent::Abort | FromAgent::Unknown => {}
+            FromAgent::Restore | FromAgent::Adopt(_) | FromAgent::Start(_) | FromAgent::Abort | FromAgent::Unknown => {}
         }
         None
     }

@@ -44,6 +44,8 @@ impl<T: Encode + Decode + 'static> Step<T> {
     }
 
     /// Drops an attempt that takes longer, and fails it with [`ErrorKind::StepTimeout`].
+    ///
+    /// A future that blocks its thread cannot be dropped. A retry waits for it, and a success after the last attempt is compensated.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.plan.options.timeout = Some(timeout);
         self
@@ -61,7 +63,9 @@ impl<T: Encode + Decode + 'static> Step<T> {
         self
     }
 
-    /// If a crash interrupts the step, calls `lookup` and uses its result.
+    /// If a crash interrupts the step, calls `lookup` and uses its result. So does a retry after a timeout.
+    ///
+    /// `lookup` returns [`Error::not_executed`] to have the step run. After any other error the outcome stays unknown.
     pub fn unknown<F, Fut>(mut self, lookup: F) -> Self
     where
         F: Fn() -> Fut + Send + Sync + 'static,
@@ -74,7 +78,7 @@ impl<T: Encode + Decode + 'static> Step<T> {
     /// Calls `undo` with the step's result if the session is later cancelled, times out or fails.
     ///
     /// Compensations run newest first, across all roles, and must be idempotent. A role that also calls
-    /// [`checkpoint`](crate::Context::checkpoint) must pass a function declared with
+    /// [`checkpoint`](crate::Context::checkpoint), or that has a `crash` branch or a runtime-taken branch in a loop, must pass a function declared with
     /// [`App::compensation`](crate::App::compensation).
     pub fn compensate<F, Fut>(mut self, undo: F) -> Self
     where

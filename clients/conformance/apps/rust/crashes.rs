@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rekindle_sdk::{App, Context, Message, Result, RoleSettings};
 
-async fn lead(ctx: Context, items: Vec<String>) -> Result<Vec<String>> {
+async fn lead(ctx: Context, items: Vec<String>) -> Result<Vec<Option<String>>> {
     Ok(ctx.family("member")?.dispatch(&items).await?.iter().map(Message::decode).collect::<Result<_, _>>()?)
 }
 

@@ -77,8 +77,8 @@ impl ClientBuilder {
             return Err(invalid(format!("`{listed}` are not endpoints; use host:port, separated by commas")));
         }
         let timeout = match (self.timeout, variable("TIMEOUT")) {
-            (None, Some(text)) => humantime::parse_duration(&text)
-                .map_err(|error| invalid(format!("REKINDLE_TIMEOUT is not a duration such as `30s`: {error}")))?,
+            (None, Some(text)) => super::durations::parse(&text)
+                .ok_or_else(|| invalid(format!("REKINDLE_TIMEOUT is `{text}`, and not a duration such as `30s`")))?,
             (timeout, _) => timeout.unwrap_or(DEFAULT_TIMEOUT),
         };
         let credential = (self.credential)

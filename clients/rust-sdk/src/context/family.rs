@@ -1,5 +1,7 @@
 //! Calls that involve all members of a family.
 
+use std::num::NonZeroUsize;
+
 use futures::{Stream, stream};
 
 use super::Context;
@@ -9,6 +11,9 @@ use crate::frames::{self, Pool, Take, ToAgent};
 use crate::instance::Instance;
 use crate::instance::mailbox::{Message, index_of};
 use crate::payload::Encode;
+
+/// The label of the message that the runtime sends for a member that stays down.
+const CRASH: &str = "crash";
 
 /// A family of roles, such as `role trainer[N]`, from [`Context::family`].
 ///
@@ -94,6 +99,8 @@ impl<'a> Family<'a> {
     /// Returns the replies that have a payload, in the order of the items. `items` must be the same on replay. If this is the
     /// role's first call, it checkpoints until it has such a reply, and a restart skips the items that were sent.
     ///
+    /// The item of a member that crashes is a dead letter: a reply with the label `crash`. That member gets no further item.
+    ///
     /// # Errors
     /// [`ErrorKind::Usage`] if the protocol does not make the family a pool of this role, if [`pool`](Self::pool) is
     /// missing or names an unknown label, or if the skipped items differ from those that were sent.
@@ -147,7 +154,7 @@ impl<'a> Family<'a> {
         loop {
             while let Some(member) = position.free.pop_front() {
                 own_calls += 1;
-                let Some(item) = source.take()? else {
+                let Some(item) = (if self.has_crashed(&member) { None } else { source.take()? }) else {
                     context.send(&member, &pool.stop, &()).await?;
                     position.retire(&member);
                     continue;
@@ -165,7 +172,10 @@ impl<'a> Family<'a> {
                     return Err(Error::new(ErrorKind::Usage, message));
                 }
                 replies.sort_by_key(|(item, _)| *item);
-                return Ok(replies.into_iter().map(|(_, reply)| reply).collect());
+                return Ok(replies
+                    .into_iter()
+                    .map(|(item, reply)| Message { item: NonZeroUsize::new(item + 1), ..reply })
+                    .collect());
             }
             if let Some(state) = state.filter(|_| saves_after_sends && replies.is_empty() && calls() == own_calls) {
                 position.digest = Some(source.digest());
@@ -175,18 +185,41 @@ impl<'a> Family<'a> {
             for message in self.batch("dispatch", Take::Available).await? {
                 position.free.extend((message.ready && !message.ended).then(|| message.sender.clone()));
                 let item = position.holding.get(&message.sender).copied();
+                let is_dead_letter = message.label == CRASH && self.note_crash(&message.sender, item);
+                if message.ready && context.instance.start.stable_keys {
+                    position.holding.remove(&message.sender);
+                }
                 // A crashed member gets no item, but its lane may have to be ended.
                 if message.ended && position.retire(&message.sender) && message.ready && !message.last {
                     own_calls += 1;
                     context.send(&message.sender, &pool.stop, &()).await?;
                 }
-                replies.extend(item.filter(|_| !message.payload.content_type.is_empty()).map(|item| (item, message)));
+                replies.extend(
+                    item.filter(|_| is_dead_letter || !message.payload.content_type.is_empty())
+                        .map(|item| (item, message)),
+                );
             }
             if let Some(state) = state.filter(|_| !saves_after_sends && replies.is_empty() && calls() == own_calls) {
                 position.digest = Some(source.digest());
                 context.save(state, Some(&position)).await?;
             }
         }
+    }
+
+    fn has_crashed(self, member: &str) -> bool {
+        let mut state = self.context.instance.state();
+        state.requests.progress.crashed().is_some_and(|crashed| crashed.get(member) == Some(&self.info.size))
+    }
+
+    /// Returns whether the member's item is a dead letter.
+    fn note_crash(self, member: &str, item: Option<usize>) -> bool {
+        let instance = &self.context.instance;
+        let noted = instance.state().requests.progress.crashed().map(|it| it.insert(member.to_owned(), self.info.size));
+        if let Some(item) = item {
+            instance
+                .log("error", &format!("item {item} of `{}` is a dead letter, because `{member}` crashed", self.name));
+        }
+        noted.is_some()
     }
 
     fn selected_pool(self) -> Result<&'a Pool, Error> {

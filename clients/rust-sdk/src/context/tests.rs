@@ -50,7 +50,7 @@ fn run(
 ) -> Run {
     let mut written = Vec::new();
     let (outbox, writer) = Outbox::new(&mut written);
-    let start = json!({"session": "s", "role": "a", "incarnation": 1, "seed": "ab", "families": {"w": family}});
+    let start = json!({"session": "s", "role": "a", "incarnation": 1, "seed": "ab", "stable_keys": true, "families": {"w": family}});
     let start = serde_json::from_value(start).expect("a valid start frame");
     let instance = Arc::new(Instance::new(start, 0, outbox.to(1), Arc::default()));
     let restored = earlier.map(|earlier| {

@@ -8,7 +8,7 @@ use futures::FutureExt;
 
 use crate::context::Context;
 use crate::error::{Error, ErrorKind, Result, is_terminal, summary};
-use crate::frames::ToAgent;
+use crate::frames::{Adopt, ToAgent, UndoMode};
 use crate::instance::attempt::{Action, Options, Plan};
 use crate::instance::compensations::Compensation;
 use crate::instance::progress::Progress;
@@ -17,15 +17,23 @@ use crate::panics;
 use crate::payload::Payload;
 use crate::role::Role;
 
+/// What the agent sends before `start`.
+#[derive(Default)]
+pub(super) struct Past {
+    pub(super) checkpoint: Option<Payload>,
+    /// The outcomes of steps that the role does not replay.
+    pub(super) adopted: Vec<(Adopt, Payload)>,
+}
+
 /// Returns the error with which the instance fails.
 pub(super) async fn live(
     instance: Arc<Instance>,
     role: Option<Arc<Role>>,
     input: Payload,
-    checkpoint: Option<Payload>,
+    past: Past,
 ) -> Result<(), String> {
     let role = role.ok_or_else(|| format!("the app has no code for the role `{}`", instance.start.role))?;
-    let returned = panics::catch(play(&instance, &role, input, checkpoint)).await;
+    let returned = panics::catch(play(&instance, &role, input, past)).await;
     if returned.as_ref().is_err_and(|error| is_terminal(&**error)) {
         // The agent cannot apply the grace period, because it learns of the error only after the steps.
         instance.state().steps.start_grace();
@@ -56,7 +64,8 @@ pub(super) async fn live(
         }
         until(&instance, |state| state.cancelled.is_some()).await;
     }
-    let compensations = std::mem::take(&mut instance.state().compensations);
+    let mut compensations = std::mem::take(&mut instance.state().compensations);
+    compensations.sort_by_key(|compensation| compensation.step.order);
     for compensation in compensations.into_iter().rev() {
         compensate(&instance, compensation).await.map_err(|error| summary(&error))?;
     }
@@ -64,8 +73,8 @@ pub(super) async fn live(
     Ok(())
 }
 
-async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, checkpoint: Option<Payload>) -> Result<Payload> {
-    let checkpoint = checkpoint.map(|payload| checkpoint::decode(payload, &instance.registry)).transpose()?;
+async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, past: Past) -> Result<Payload> {
+    let checkpoint = past.checkpoint.map(|payload| checkpoint::decode(payload, &instance.registry)).transpose()?;
     let restored = checkpoint.and_then(|checkpoint| {
         // `dispatch` saves no state of the role unless it is given one.
         let has_state = checkpoint.position.dispatching.is_none() || !checkpoint.state.content_type.is_empty();
@@ -74,6 +83,15 @@ async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, checkpoint:
         state.compensations = checkpoint.compensations;
         has_state.then_some(checkpoint.state)
     });
+    for (step, outcome) in past.adopted {
+        let compensations = &mut instance.state().compensations;
+        if compensations.iter().all(|known| known.step.order != step.order) {
+            compensations.push(instance.registry.adopt(step, outcome)?);
+        }
+    }
+    if instance.start.undo == Some(UndoMode::Only) {
+        return Ok(Payload::default());
+    }
     let context = Context { instance: Arc::clone(instance), restored, checkpoint_every: role.checkpoint_every };
     let name = &instance.start.role;
     let call = (role.function)(context, &input)

@@ -6,15 +6,19 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
 
 use super::compensations::Undo;
-use crate::error::{BoxError, Error, ErrorKind, Result, is_terminal, summary};
+use crate::error::{BoxError, Error, ErrorKind, Result, is_marked, is_terminal, summary};
 use crate::frames::{Outcome, Port, ToAgent};
 use crate::panics;
 use crate::payload::{Encode, Payload};
 use crate::retry::Retry;
 
 const CANCEL_GRACE: Duration = Duration::from_secs(5);
+/// The least time that a call gets to end after its timeout, if a second run depends on its result.
+const OVERRUN: Duration = Duration::from_secs(30);
 
 /// The function of a step. The inner error means that the effect has happened but its result cannot be saved.
 pub(crate) type Action = Arc<dyn Fn() -> BoxFuture<'static, Result<Result<Payload, Error>>> + Send + Sync>;
@@ -79,31 +83,63 @@ pub(crate) struct Attempt {
     pub(crate) request: u64,
     pub(crate) number: u32,
     pub(crate) idempotency_key: String,
-    /// An earlier incarnation began the attempt and recorded no outcome.
-    pub(crate) interrupted: bool,
+    pub(crate) beginning: Beginning,
+    /// Ends the content type of a successful outcome.
+    pub(crate) undo_description: String,
     /// Notified when the role has failed terminally.
     pub(crate) role_failed: Arc<Notify>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Beginning {
+    Fresh,
+    /// An earlier run may have had its effect.
+    InDoubt,
+    /// The attempt blocked an earlier process beyond its timeout.
+    TimedOut,
+}
+
+type Returned = Result<Result<Payload, Error>>;
+
+/// Why a call has no result.
+enum Miss {
+    Error(BoxError),
+    /// The effect has happened, but its result cannot be saved.
+    Unsaved(Error),
+    Timeout {
+        may_retry: bool,
+    },
+}
+
+/// Stops a task with its owner.
+struct Owned(JoinHandle<Returned>);
+
+impl Drop for Owned {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
 }
 
 impl Attempt {
     pub(crate) async fn run(self) {
         let this = Arc::new(self);
-        let (Plan { action, options, .. }, request) = (&*this.plan, this.request);
-        let action = if this.interrupted && !options.idempotent { options.unknown.as_ref() } else { Some(action) };
-        let (outcome, error, payload) = match action {
-            None => (Outcome::Unknown, Some(this.plan.unknown_outcome().to_string()), Payload::default()),
-            Some(action) => tokio::select! {
+        let (outcome, error, payload) = if this.beginning == Beginning::InDoubt && this.plan.options.unknown.is_none() {
+            (Outcome::Unknown, Some(this.plan.unknown_outcome().to_string()), Payload::default())
+        } else {
+            tokio::select! {
                 biased;
-                returned = CURRENT.scope(Arc::clone(&this), this.call(action)) => match returned {
-                    Ok(result) => (Outcome::Ok, None, result),
-                    Err(failure) => {
-                        (Outcome::Error, Some(failure.message.clone()), failure.encode().unwrap_or_default())
+                returned = CURRENT.scope(Arc::clone(&this), this.perform()) => match returned {
+                    Ok(result) => {
+                        (Outcome::Ok, None, Payload { content_type: result.content_type + &this.undo_description, ..result })
+                    }
+                    Err((outcome, failure)) => {
+                        (outcome, Some(failure.message.clone()), failure.encode().unwrap_or_default())
                     }
                 },
                 reason = this.interruption() => (Outcome::Unknown, Some(reason), Payload::default()),
-            },
+            }
         };
-        this.port.write_with(ToAgent::Complete { request, outcome, error }, payload);
+        this.port.write_with(ToAgent::Complete { request: this.request, outcome, error }, payload);
     }
 
     /// Returns the text of the error once the role has failed terminally and the grace period has passed.
@@ -114,30 +150,106 @@ impl Attempt {
         format!("step `{}` was interrupted because the session is stopping", self.plan.name)
     }
 
-    async fn call(&self, action: &Action) -> Result<Payload, Failure> {
-        let Plan { name, options, .. } = &*self.plan;
-        let call = panics::catch(async { action().await });
-        let outcome = match options.timeout {
-            Some(limit) => tokio::time::timeout(limit, call).await.map_err(|_| limit),
-            None => Ok(call.await),
-        };
-        let (kind, cause): (_, BoxError) = match outcome {
-            Ok(Ok(Ok(result))) => return Ok(result),
-            Ok(Ok(Err(refusal))) => {
-                let refusal = refusal.context(format_args!("the result of step `{name}` cannot be saved"));
-                return Err(Failure { code: refusal.code().to_owned(), message: summary(&refusal), retry: false });
+    async fn perform(self: &Arc<Self>) -> Result<Payload, (Outcome, Failure)> {
+        let Plan { action, options, .. } = &*self.plan;
+        if let Some(lookup) = options.unknown.as_ref().filter(|_| self.beginning == Beginning::InDoubt) {
+            match self.call(lookup, true).await {
+                Ok(result) => return Ok(result),
+                Err(Miss::Error(error)) if is_marked(&*error, ErrorKind::NotExecuted) => {}
+                Err(miss) => return Err((Outcome::Unknown, self.failure(miss, true).await)),
             }
-            Ok(Err(error)) => (if is_terminal(&*error) { ErrorKind::Terminal } else { ErrorKind::Step }, error),
-            Err(limit) => {
-                let text = format!("step `{name}` did not finish within {limit:?}");
-                (ErrorKind::StepTimeout, Error::new(ErrorKind::StepTimeout, text).into())
+        }
+        let miss = match self.beginning {
+            Beginning::TimedOut => Miss::Timeout { may_retry: true },
+            Beginning::Fresh | Beginning::InDoubt => match self.call(action, false).await {
+                Ok(result) => return Ok(result),
+                Err(miss) => miss,
+            },
+        };
+        // After a timeout the effect may have happened, so a retry asks the lookup first.
+        let is_in_doubt = matches!(miss, Miss::Timeout { .. }) && options.unknown.is_some() && !options.idempotent;
+        Err((if is_in_doubt { Outcome::Unknown } else { Outcome::Error }, self.failure(miss, false).await))
+    }
+
+    async fn call(self: &Arc<Self>, action: &Action, is_lookup: bool) -> Result<Payload, Miss> {
+        let action = Arc::clone(action);
+        let call = panics::catch(async move { action().await });
+        let returned = match self.plan.options.timeout {
+            None => call.await,
+            Some(limit) => {
+                // In a task of its own, a future that blocks does not hold up its timer.
+                let mut task = Owned(tokio::spawn(CURRENT.scope(Arc::clone(self), call)));
+                match timeout(limit, &mut task.0).await {
+                    Ok(returned) => returned.unwrap_or_else(|error| Err(error.into())),
+                    Err(_) if is_lookup => return Err(Miss::Timeout { may_retry: true }),
+                    Err(_) => Ok(self.overrun(task, limit).await?),
+                }
+            }
+        };
+        returned.map_err(Miss::Error)?.map_err(Miss::Unsaved)
+    }
+
+    /// Stops a call that has timed out. If a retry would follow, it waits for the call's end, and a success still counts.
+    async fn overrun(self: &Arc<Self>, mut task: Owned, limit: Duration) -> Result<Result<Payload, Error>, Miss> {
+        task.0.abort();
+        let options = &self.plan.options;
+        let may_overlap = options.idempotent && options.undo.is_none();
+        let is_retried = self.failure(Miss::Timeout { may_retry: true }, false).await.retry;
+        let overrun =
+            if may_overlap { options.grace().unwrap_or_default() } else { OVERRUN.max(limit.saturating_mul(10)) };
+        if is_retried && let Ok(ended) = timeout(overrun, &mut task.0).await {
+            let Ok(Ok(result)) = ended else { return Err(Miss::Timeout { may_retry: true }) };
+            self.warn("succeeded after its timeout, so it is not retried");
+            return Ok(result);
+        }
+        // The task outlives the instance, because the effect does too.
+        tokio::spawn(CURRENT.scope(Arc::clone(self), Arc::clone(self).undo_late_success(task)));
+        Err(Miss::Timeout { may_retry: may_overlap })
+    }
+
+    async fn undo_late_success(self: Arc<Self>, mut task: Owned) {
+        let Ok(Ok(Ok(result))) = (&mut task.0).await else { return };
+        let Some(undo) = &self.plan.options.undo else {
+            return self.warn("still ran after its timeout, and has succeeded; its effect stays");
+        };
+        self.warn("still ran after its timeout, and has succeeded; it is compensated now");
+        if let Err(error) = panics::catch((undo.function)(result)).await {
+            self.warn(&format!("could not be compensated after its timeout: {}", summary(&*error)));
+        }
+    }
+
+    fn warn(&self, what: &str) {
+        self.port
+            .write(ToAgent::Log { level: "warning".to_owned(), text: format!("step `{}` {what}", self.plan.name) });
+    }
+
+    async fn failure(&self, miss: Miss, is_lookup: bool) -> Failure {
+        let Plan { name, options, .. } = &*self.plan;
+        let (kind, cause, may_retry): (_, BoxError, _) = match miss {
+            Miss::Unsaved(refusal) => {
+                let refusal = refusal.context(format_args!("the result of step `{name}` cannot be saved"));
+                return Failure { code: refusal.code().to_owned(), message: summary(&refusal), retry: false };
+            }
+            Miss::Error(error) => {
+                (if is_terminal(&*error) { ErrorKind::Terminal } else { ErrorKind::Step }, error, true)
+            }
+            Miss::Timeout { may_retry } => {
+                let text = format!("step `{name}` did not finish within {:?}", options.timeout.unwrap_or_default());
+                (ErrorKind::StepTimeout, Error::new(ErrorKind::StepTimeout, text).into(), may_retry)
             }
         };
         let allowed = async { Ok(options.retry.as_ref().is_some_and(|retry| retry.allows(&*cause, self.number))) };
         let (retry, message) = match panics::catch(allowed).await {
-            Ok(retry) => (retry, summary(&*cause)),
+            Ok(retry) => (retry && may_retry, summary(&*cause)),
             Err(panic) => (false, summary(&*panic)),
         };
-        Err(Failure { code: kind.code().to_owned(), message, retry })
+        if !is_lookup || kind == ErrorKind::Terminal {
+            return Failure { code: kind.code().to_owned(), message, retry };
+        }
+        let message = format!(
+            "step `{name}` may have taken effect, and its lookup failed: {message}; a lookup returns \
+             `Error::not_executed()` if the effect did not happen"
+        );
+        Failure { code: ErrorKind::OutcomeUnknown.code().to_owned(), message, retry }
     }
 }

@@ -3,7 +3,7 @@
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 
-use super::compensations::{Compensation, Completed, Registry};
+use super::compensations::{Compensation, Completed, Registry, take_undo};
 use super::progress::Position;
 use crate::error::{Error, ErrorKind};
 use crate::payload::{Encode, Payload, VALUE_BYTES};
@@ -45,7 +45,9 @@ pub(crate) fn encode(
     Payload { content_type: CONTENT_TYPE.to_owned(), data: data.into() }.within(VALUE_BYTES, "the checkpoint")
 }
 
-pub(crate) fn decode(Payload { content_type, mut data }: Payload, registry: &Registry) -> Result<Checkpoint, Error> {
+pub(crate) fn decode(mut payload: Payload, registry: &Registry) -> Result<Checkpoint, Error> {
+    take_undo(&mut payload);
+    let Payload { content_type, mut data } = payload;
     let foreign = || Error::new(ErrorKind::Payload, "the checkpoint was not written by the Rust SDK");
     let index_bytes = data.try_get_u32().ok().filter(|_| content_type == CONTENT_TYPE).ok_or_else(foreign)?;
     let mut take = |length: usize| -> Result<Bytes, Error> {

@@ -8,7 +8,19 @@ use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
 use crate::error::{Error, ErrorKind, Result};
+use crate::frames::Adopt;
 use crate::payload::{Decode, Payload};
+
+/// Ends the content type of an outcome, followed by the name of its compensation, and that of a checkpoint that has any.
+pub(crate) const UNDO: &str = ";undo=";
+/// A content type has at most 256 bytes.
+const MAX_NAME_BYTES: usize = 128;
+
+/// Removes [`UNDO`] and the name after it from a content type. Returns the name.
+pub(crate) fn take_undo(payload: &mut Payload) -> String {
+    let at = payload.content_type.find(UNDO).unwrap_or(payload.content_type.len());
+    payload.content_type.split_off(at).strip_prefix(UNDO).unwrap_or_default().to_owned()
+}
 
 /// A function that takes the recorded result of a step.
 #[derive(Clone)]
@@ -63,6 +75,18 @@ impl Registry {
         Ok(())
     }
 
+    /// The end of the content type with which a later instance can adopt a compensation, if that has a name.
+    pub(crate) fn describe(&self, undo: &Undo) -> Option<String> {
+        let entry = self.0.iter().find(|(name, known)| known.identity == undo.identity && name.len() <= MAX_NAME_BYTES);
+        entry.map(|(name, _)| format!("{UNDO}{name}"))
+    }
+
+    pub(crate) fn adopt(&self, Adopt { key, name, order }: Adopt, mut result: Payload) -> Result<Compensation, Error> {
+        let undo = self.function(&take_undo(&mut result))?;
+        let key = key.rsplit_once('/').map_or(key.as_str(), |(step, _)| step).to_owned();
+        Ok(Compensation { step: Completed { key, name, order }, result, undo })
+    }
+
     pub(crate) fn name(&self, compensation: &Compensation) -> Result<String, Error> {
         let entry = self.0.iter().find(|(_, undo)| undo.identity == compensation.undo.identity);
         entry.map(|(name, _)| name.clone()).ok_or_else(|| {
@@ -78,7 +102,7 @@ impl Registry {
     pub(crate) fn function(&self, name: &str) -> Result<Undo, Error> {
         let entry = self.0.iter().find(|(known, _)| known == name);
         entry.map(|(_, undo)| undo.clone()).ok_or_else(|| {
-            Error::new(ErrorKind::InvalidApp, format!("the checkpoint needs the undeclared compensation `{name}`"))
+            Error::new(ErrorKind::InvalidApp, format!("the session needs the undeclared compensation `{name}`"))
         })
     }
 }

@@ -3,6 +3,7 @@
 //! A request cannot be withdrawn, so a dropped `receive` leaves its request, and later its message, to the next call.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::num::NonZeroUsize;
 
 use futures::channel::oneshot;
 
@@ -19,6 +20,8 @@ pub struct Message {
     pub label: String,
     /// Its encoded value.
     pub payload: Payload,
+    /// The number of the item that it answers, from 1.
+    pub(crate) item: Option<NonZeroUsize>,
     /// The receiver may now send to the sender.
     pub(crate) ready: bool,
     /// The sender's lane has ended.
@@ -50,6 +53,11 @@ impl Message {
     /// The sender's index in its family, from 1.
     pub fn index(&self) -> Option<usize> {
         index_of(&self.sender)
+    }
+
+    /// For a reply that [`dispatch`](crate::Family::dispatch) returns: the index of its item, from 0.
+    pub fn item(&self) -> Option<usize> {
+        self.item.map(|number| number.get() - 1)
     }
 
     fn is_from(&self, sender: Option<&str>) -> bool {
@@ -157,7 +165,7 @@ impl Mailbox {
 
     pub(crate) fn deliver(&mut self, delivery: Delivery, payload: Payload) {
         let Delivery { request, from: sender, label, more, ready, ended, last, .. } = delivery;
-        let message = Message { sender, label, payload, ready, ended, last };
+        let message = Message { sender, label, payload, item: None, ready, ended, last };
         if let Some(batch) = self.batches.get_mut(&request) {
             batch.messages.push(message);
             if let Some(complete) = batch.complete.take_if(|_| !more) {

@@ -1,7 +1,8 @@
 //! The counters behind the keys of steps and timers, random numbers and UUIDs.
 //!
 //! A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It usually
-//! repeats the `checkpoint` call that saved, at the head of its loop; that call does not count a second time.
+//! repeats the `checkpoint` call that saved, at the head of its loop; that call does not count a second time. With
+//! `stable_keys`, keys do not depend on that: a checkpoint begins a new round only if the role has used a key since the last one.
 //!
 //! A role that resumes inside `dispatch` produces the items again. So that checkpoint does not save the current draws,
 //! but those at the role's own last checkpoint and those on entry to `dispatch`.
@@ -10,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use serde::{Deserialize, Serialize};
 
+use super::prologue::{Prologue, Site};
 use crate::frames::Start;
 
 const MAX_NAME_BYTES: usize = 800;
@@ -25,6 +27,17 @@ pub(crate) struct Position {
     taken: u64,
     /// Set in a checkpoint that `dispatch` has saved.
     pub(crate) dispatching: Option<Dispatching>,
+    /// Set in a session with `stable_keys`.
+    stable: Option<Stable>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+struct Stable {
+    round: u64,
+    /// `None` before the role's own first checkpoint.
+    prologue: Option<Prologue>,
+    /// The members of pools that have crashed, with the size of their family at the time.
+    crashed: BTreeMap<String, usize>,
 }
 
 /// The position of `dispatch`. A checkpoint from an earlier release lacks the optional fields.
@@ -69,19 +82,26 @@ pub(crate) struct Progress {
     loop_draws: u64,
     /// The draws of the restored checkpoint, until the role has reached it.
     saved_draws: Option<u64>,
+    /// The draws before the role's own first checkpoint, until it gets there.
+    first_draws: Prologue,
 }
 
 impl Progress {
+    pub(crate) fn new(has_stable_keys: bool) -> Self {
+        let position = Position { stable: has_stable_keys.then(Stable::default), ..Position::default() };
+        Progress { position, ..Self::default() }
+    }
+
     pub(crate) fn restore(saved: Position) -> Self {
         // If the loop comes first, the code before it runs again and must draw the values that it drew the first time.
-        let draws = if saved.loop_comes_first { 0 } else { saved.draws };
+        let draws = if saved.loop_comes_first && saved.stable.is_none() { 0 } else { saved.draws };
         let loop_draws = saved.draws;
         Progress { loop_draws, saved_draws: Some(loop_draws), position: Position { draws, ..saved }, ..Self::default() }
     }
 
     /// What a checkpoint keeps.
     pub(crate) fn save(&self, dispatching: Option<&Dispatching>) -> Position {
-        Position { draws: self.loop_draws, dispatching: dispatching.cloned(), ..self.position }
+        Position { draws: self.loop_draws, dispatching: dispatching.cloned(), ..self.position.clone() }
     }
 
     pub(crate) fn calls(&self) -> u64 {
@@ -113,9 +133,10 @@ impl Progress {
             name = blake3::hash(name.as_bytes()).to_string();
         }
         // A hidden round has used the keys that the next one would have.
+        let round = self.position.stable.as_ref().map_or(self.position.checkpoint_calls, |stable| stable.round);
         let prefix = match self.position.taken {
-            0 => format!("{}/{name}", self.position.checkpoint_calls),
-            taken => format!("{}.{taken}/{name}", self.position.checkpoint_calls),
+            0 => format!("{round}/{name}"),
+            taken => format!("{round}.{taken}/{name}"),
         };
         let occurrence = self.occurrences.entry(name).or_default();
         *occurrence += 1;
@@ -125,32 +146,76 @@ impl Progress {
     /// Notes a call that the agent records.
     pub(crate) fn note_call(&mut self) {
         self.calls += 1;
-        if let Some(draws) = self.saved_draws.take().filter(|_| self.position.loop_comes_first) {
+        if let Some(draws) =
+            self.saved_draws.take().filter(|_| self.position.loop_comes_first && self.position.stable.is_none())
+        {
             self.position.draws = draws;
         }
     }
 
-    /// The number of the next random value.
-    pub(crate) fn draw(&mut self) -> u64 {
-        self.position.draws += 1;
-        self.position.draws
+    /// The crashed members of pools. `None` without `stable_keys`, because such a session replays the sends of an earlier release.
+    pub(crate) fn crashed(&mut self) -> Option<&mut BTreeMap<String, usize>> {
+        self.position.stable.as_mut().map(|stable| &mut stable.crashed)
     }
 
-    /// Counts a call of `checkpoint` and returns its number, unless it repeats the call that saved the restored checkpoint.
-    pub(crate) fn pass_checkpoint(&mut self, is_in_dispatch: bool) -> Option<u64> {
-        if let Some(draws) = self.saved_draws.take() {
+    /// Whether the role is restored, and has made no call and passed no checkpoint since.
+    pub(crate) fn is_catching_up(&self) -> bool {
+        self.saved_draws.is_some()
+    }
+
+    /// Whether the role may still be running the code before its loop.
+    pub(crate) fn is_in_prologue(&self) -> bool {
+        self.is_catching_up() || self.position.stable.as_ref().is_some_and(|stable| stable.prologue.is_none())
+    }
+
+    /// The number of the next random value.
+    pub(crate) fn draw(&mut self, site: Site) -> u64 {
+        let number = self.position.draws + 1;
+        match self.position.stable.as_mut().map(|stable| &mut stable.prologue) {
+            Some(Some(prologue)) if self.saved_draws.is_some() => {
+                if let Some(repeated) = prologue.repeat(site) {
+                    return repeated;
+                }
+            }
+            Some(Some(prologue)) => prologue.exclude(site),
+            Some(None) => self.first_draws.record(site, number),
+            None => {}
+        }
+        self.position.draws = number;
+        number
+    }
+
+    /// Whether a role that is catching up has drawn values that its first run did not draw before the checkpoint.
+    pub(crate) fn has_drawn_ahead(&self) -> bool {
+        self.position.stable.is_some() && self.saved_draws.is_some_and(|saved| saved != self.position.draws)
+    }
+
+    /// Counts a call of `checkpoint`. Returns its number, and whether it may save. Returns `None` if it repeats the call that saved:
+    /// a restored role has made no call before it, and it `has_saved_state`.
+    pub(crate) fn pass_checkpoint(&mut self, is_in_dispatch: bool, has_saved_state: bool) -> Option<(u64, bool)> {
+        if let Some(stable) = self.position.stable.as_mut().filter(|it| it.round == 0 || !self.occurrences.is_empty()) {
+            stable.round += 1;
+            self.occurrences.clear();
+        }
+        if let Some(draws) = self.saved_draws.take().filter(|_| has_saved_state || self.position.stable.is_none()) {
             self.position.draws = draws;
             return None;
         }
         if self.position.checkpoint_calls == 0 {
             self.position.loop_comes_first = self.calls == 0;
         }
+        let mut may_save = true;
         if !is_in_dispatch {
             self.loop_draws = self.position.draws;
+            if let Some(stable) = self.position.stable.as_mut().filter(|stable| stable.prologue.is_none()) {
+                // Only the next round shows which of these draws are in the loop.
+                may_save = self.first_draws.is_empty();
+                stable.prologue = Some(std::mem::take(&mut self.first_draws));
+            }
         }
         self.position.checkpoint_calls += 1;
         self.occurrences.clear();
-        Some(self.position.checkpoint_calls)
+        Some((self.position.checkpoint_calls, may_save))
     }
 }
 

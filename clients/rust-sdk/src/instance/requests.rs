@@ -10,8 +10,8 @@ pub(crate) struct Requests {
 }
 
 impl Requests {
-    pub(crate) fn new(port: Port) -> Self {
-        Requests { port, progress: Progress::default(), last: 0 }
+    pub(crate) fn new(port: Port, has_stable_keys: bool) -> Self {
+        Requests { port, progress: Progress::new(has_stable_keys), last: 0 }
     }
 
     /// Sends a request and returns its number.

@@ -9,12 +9,12 @@ use std::sync::Arc;
 use futures::channel::oneshot;
 use tokio::sync::Notify;
 
-use super::attempt::{Attempt, Failure, Plan};
-use super::compensations::{Compensation, Completed};
-use super::progress;
+use super::attempt::{Attempt, Beginning, Failure, Plan};
+use super::compensations::{Compensation, Completed, take_undo};
 use super::requests::Requests;
+use super::{Instance, progress};
 use crate::error::Error;
-use crate::frames::{Outcome, Start, ToAgent};
+use crate::frames::{Outcome, ToAgent};
 use crate::payload::{Payload, milliseconds};
 
 type Answer = Result<Payload, Error>;
@@ -25,6 +25,8 @@ struct Pending {
     backing_off: bool,
     /// False while all attempts were replayed.
     has_run: bool,
+    /// The last outcome was unknown, so the next attempt asks the lookup.
+    is_in_doubt: bool,
     role_failed: Arc<Notify>,
     answer: oneshot::Sender<Answer>,
 }
@@ -43,6 +45,7 @@ impl Steps {
                 attempt: 0,
                 backing_off: false,
                 has_run: false,
+                is_in_doubt: false,
                 role_failed: Arc::default(),
                 answer,
             },
@@ -53,17 +56,40 @@ impl Steps {
     /// Handles `run`.
     pub(crate) fn run(
         &mut self,
-        requests: &Requests,
-        start: &Start,
+        instance: &Instance,
         request: u64,
         interrupted: bool,
+        timed_out: bool,
     ) -> Option<Attempt> {
         let step = self.0.get_mut(&request)?;
         step.has_run = true;
-        let idempotency_key = progress::uuid(progress::derive(start, &format!("step/{}", step.plan.key)));
-        let (plan, port) = (Arc::clone(&step.plan), requests.port.clone());
+        let idempotency_key = progress::uuid(progress::derive(&instance.start, &format!("step/{}", step.plan.key)));
+        let (plan, port) = (Arc::clone(&step.plan), instance.port.clone());
         let role_failed = Arc::clone(&step.role_failed);
-        Some(Attempt { plan, port, request, number: step.attempt, idempotency_key, interrupted, role_failed })
+        let beginning = match (timed_out, (interrupted || step.is_in_doubt) && !plan.options.idempotent) {
+            (true, _) => Beginning::TimedOut,
+            (false, true) => Beginning::InDoubt,
+            (false, false) => Beginning::Fresh,
+        };
+        let undo = plan.options.undo.as_ref().filter(|_| instance.start.undo.is_some());
+        let description = undo.map(|undo| instance.registry.describe(undo));
+        if description == Some(None) {
+            let (name, remedy) = (&plan.name, "pass an `async fn`, and declare it with `App::compensation`");
+            let text =
+                format!("step `{name}` cannot be compensated if the runtime takes a branch for the role; {remedy}");
+            instance.log("warning", &text);
+        }
+        let undo_description = description.flatten().unwrap_or_default();
+        Some(Attempt {
+            plan,
+            port,
+            request,
+            number: step.attempt,
+            idempotency_key,
+            beginning,
+            undo_description,
+            role_failed,
+        })
     }
 
     /// Handles `result`. Uses only what was recorded, so that the first run and a replay behave alike.
@@ -72,9 +98,10 @@ impl Steps {
         requests: &mut Requests,
         request: u64,
         (outcome, order): (Outcome, u64),
-        payload: Payload,
+        mut payload: Payload,
     ) -> Option<Compensation> {
-        let step = self.0.remove(&request)?;
+        let step = Pending { is_in_doubt: matches!(outcome, Outcome::Unknown), ..self.0.remove(&request)? };
+        take_undo(&mut payload);
         let Plan { key, name, options, .. } = &*step.plan;
         let error = match outcome {
             Outcome::Ok => {
@@ -83,8 +110,8 @@ impl Steps {
                 let step = Completed { key: key.clone(), name: name.clone(), order };
                 return Some(Compensation { step, result: payload, undo });
             }
-            Outcome::Unknown => step.plan.unknown_outcome(),
-            Outcome::Error => match payload.decode::<Failure>() {
+            Outcome::Unknown if payload.content_type.is_empty() => step.plan.unknown_outcome(),
+            Outcome::Error | Outcome::Unknown => match payload.decode::<Failure>() {
                 // A compensation makes one new attempt per incarnation, so the agent's restarts provide the backoff.
                 Ok(_) if options.compensates.is_some() && !step.has_run => {
                     self.next_attempt(requests, step);
@@ -131,6 +158,7 @@ impl Steps {
             begin: !options.idempotent || options.undo.is_some(),
             compensates: options.compensates,
             grace_ms: options.grace().map(milliseconds),
+            timeout_ms: options.timeout.map(milliseconds),
         });
         self.0.insert(request, Pending { attempt, backing_off: false, ..step });
     }
