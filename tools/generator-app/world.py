@@ -98,9 +98,9 @@ async def look_up(world: World, op: Op) -> str:
         raise ConnectionError(op["id"])
     if world.values("effect", op["id"]):
         return f"receipt {op['id']}"
-    # Release 0.2.0 has no way to report this, so its lookups perform the step themselves.
-    if did_not_happen := getattr(rekindle, "DidNotHappen", None):
-        raise did_not_happen
+    if not_executed := getattr(rekindle, "NotExecuted", None):
+        raise not_executed
+    # Commit 9339f13e has no way to report this, so its lookups perform the step themselves.
     return await act(world, {**op, "timeout": None})
 
 

@@ -68,6 +68,8 @@ class _Checker:
             self._positions[event.event, event.id].append(position)
         self._killed = {(event.session, event.role) for event in history.events if event.pid in history.killed}
         self._owners: dict[Any, int] = {}
+        self._in_lost_round: set[int] = set()
+        """The operations of rounds that the role did not finish."""
 
     def check(self, program: Program) -> list[Violation]:
         history = self._history
@@ -120,6 +122,7 @@ class _Checker:
             gathered = [[self._value(it.id) for it in branch] for branch in op.branches]
             allowed = [gathered] if op.kind == "gather" else list(range(len(op.branches)))
         elif isinstance(op, Round):
+            self._in_lost_round.update(it.id for it in op.ops if value != "done")
             self._sequence(op.ops, value == "done")
             allowed = self._round(op)
         elif isinstance(op, Child):
@@ -169,16 +172,13 @@ class _Checker:
         lookup_failed = bool(self._positions["lookup error", step.id])
         is_stopped = bool(seen) and self._history.statuses[seen[0].session] in ("failed", "cancelled")
         if undos:
-            is_late = step.timeout == "late" and value != receipt
+            is_late = (step.timeout == "late" or step.id in self._in_lost_round) and value != receipt
             self._require(step.compensate and effects, "undo", f"{name} was undone, but had nothing to undo")
             self._require(is_stopped or is_late, "undo", f"{name} was undone, but its session did not fail")
             self._require(all(it.value == receipt for it in undos), "undo", f"{name} was undone with another result")
             self._require(len(undos) == 1 or undos[0].pid in self._history.killed, "undo", f"{name} was undone twice")
         elif step.compensate and effects and (is_stopped or value == "timeout"):
-            # After a kill, the outcome stays unknown if no option recovers it or the role never returns to the step.
-            is_recoverable = step.recovery != "none" and not (lookup_failed or step.timeout) and seen[0].role == "main"
-            is_excused = was_killed and value != receipt and not is_recoverable
-            self._require(is_excused, "undo", f"{name} was not undone")
+            self._require(self._may_stay_unknown(step, value), "undo", f"{name} was not undone")
 
         failures = step.errors + (step.timeout == "hang")
         allowed = [receipt] if failures < step.attempts or (was_killed and step.errors < 100) else []
@@ -189,6 +189,19 @@ class _Checker:
         if (was_killed and step.recovery == "none") or (lookup_failed and step.lookup_errors >= step.attempts):
             allowed.append("unknown")
         return allowed
+
+    def _may_stay_unknown(self, step: Step, value: Any) -> bool:
+        """Whether a kill lost the result of a step that had its effect, and the manual promises no way to recover it."""
+        if self._events("effect", step.id)[0].pid not in self._history.killed or value == f"receipt {step.id}":
+            return False
+        lookups = self._events("lookup", step.id)
+        return (
+            step.recovery == "none"
+            or (bool(lookups) and len(lookups) == len(self._positions["lookup error", step.id]))
+            # The attempt was recorded as failed, and only its own process could see its late success.
+            or (step.timeout == "late" and value in ("timeout", None))
+            or (step.id in self._in_lost_round and value is None)
+        )
 
     def _count_raises(self, program: Program) -> int:
         return sum(op.kind == "raise" for op in walk(program.ops))
