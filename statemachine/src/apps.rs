@@ -27,6 +27,7 @@ pub mod reshaping;
 pub mod resources;
 pub mod revision;
 pub mod roles;
+pub mod rollback;
 pub mod saved;
 mod scheduling;
 pub mod session;
@@ -201,6 +202,7 @@ impl ApplyContext<'_> {
                 let generation = control::unfinished(self, id)?.generation;
                 reshaping::request(self, generation, *revision, network)
             }
+            AppCommand::Rewind(request) => rollback::rewind::request(self, request),
             AppCommand::Report(report) => reports::apply(self, report),
             AppCommand::Place(place) => spread::place(self, place),
             AppCommand::Delegation(id, stage) => spread::advance(self, id, *stage),

@@ -1,7 +1,7 @@
 //! Adds tagged fields to structs whose postcard layout is frozen.
 //!
 //! Postcard has no field tags, so a released struct cannot gain a field. A struct that begins with a string can gain an *extension*
-//! instead: the string is replaced by a byte that UTF-8 never uses, followed by the string and the extension in MessagePack, with
+//! instead: the string is replaced by a byte that UTF-8 never uses, followed by the string and the extension in `MessagePack`, with
 //! field names. A struct with the default extension keeps its released bytes.
 
 use std::fmt;
@@ -85,7 +85,7 @@ impl<E: DeserializeOwned + Default> Visitor<'_> for HeadVisitor<E> {
     }
 }
 
-/// For `#[serde(with = "crate::tagged::whole")]`: a value of a new type as MessagePack with names, so that the type can grow.
+/// For `#[serde(with = "crate::tagged::whole")]`: a value of a new type as `MessagePack` with names, so that the type can grow.
 pub mod whole {
     use serde::de::{DeserializeOwned, Error as _};
     use serde::ser::Error as _;

@@ -21,6 +21,7 @@ use super::journal::{Event, Journal, Record};
 use super::limits;
 use super::payload::Payload;
 use super::revision::Code;
+use super::rollback::Change;
 use super::session::AppSession;
 use crate::bytes;
 use crate::ids::{Epoch, Generation, SessionId};
@@ -143,6 +144,10 @@ impl Record {
             Record::Event { event: Event::Step(outcome), .. } => {
                 Some((&mut outcome.value, Lifetime::Journal, "the outcome of a step"))
             }
+            Record::Rollback(change) => match &mut **change {
+                Change::Late { outcome, .. } => Some((&mut outcome.value, Lifetime::Journal, "the outcome of a step")),
+                _ => None,
+            },
             Record::Store { message, .. } => Some((&mut message.message.payload, Lifetime::Journal, "a message")),
             Record::Checkpoint { checkpoint, .. } => Some((&mut checkpoint.state, Lifetime::Journal, "a checkpoint")),
             Record::Output { payload, .. } => Some((payload, Lifetime::History, "an output")),
@@ -172,7 +177,8 @@ impl Journal {
 impl Assignment {
     /// Whether its journals refer to blobs.
     pub fn has_blobs(&self) -> bool {
-        self.journals.iter().flat_map(Journal::values).any(|value| value.content_type == REFERENCE)
+        let displaced = self.extension.rollbacks.iter().flat_map(|rollbacks| rollbacks.values());
+        self.journals.iter().flat_map(Journal::values).chain(displaced).any(|value| value.content_type == REFERENCE)
     }
 }
 
@@ -188,7 +194,7 @@ impl AppSession {
         let child_inputs = self.children.iter().map(|child| &child.request.input);
         let child_results = self.timers.iter().filter_map(|timer| timer.outcome.as_ref()).map(|child| &child.result);
         let values = [&self.input].into_iter().chain(journals).chain(signals).chain(child_inputs).chain(child_results);
-        values.filter_map(Reference::of)
+        values.chain(self.extension.rollbacks.iter().flat_map(|it| it.values())).filter_map(Reference::of)
     }
 }
 

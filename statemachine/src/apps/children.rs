@@ -40,6 +40,9 @@ pub(super) struct Refused {
     apps: BTreeSet<String>,
 }
 
+/// Follows the key of a child in the key under which its parent waits for its start.
+const STARTED_KEY: &str = "/started";
+
 /// An unfinished child, as its parent has it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Child {
@@ -117,6 +120,14 @@ impl AppSession {
             child.request.on_start.take_if(|own| own == key);
             child.request.on_finish.take_if(|own| own == key);
         }
+    }
+
+    /// A rollback has replaced the child with this key. [`cancel_dropped`] cancels it if it has started.
+    pub(super) fn drop_child(&mut self, role: RoleId, key: &str) {
+        let is_its = |own: &str| own.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest == STARTED_KEY);
+        self.timers.retain(|timer| timer.role != role || !is_its(&timer.key));
+        let dropped = self.children.extract_if(.., |it| it.role == role && it.request.keys().any(|own| is_its(own)));
+        self.extension.dropped_children.extend(dropped.filter_map(|child| child.generation));
     }
 
     fn answer(&mut self, role: RoleId, key: Option<String>, outcome: ChildOutcome, now: EntryTime) {
@@ -259,6 +270,17 @@ pub(super) fn follow_stop(context: &mut ApplyContext<'_>, generation: Generation
     });
     if let Ok((id, children)) = taken {
         cancel(context, &id, &children);
+    }
+}
+
+/// Cancels the children that a report has dropped.
+pub(super) fn cancel_dropped(context: &mut ApplyContext<'_>, generation: Generation) {
+    if context.state.session(generation).is_none_or(|session| session.extension.dropped_children.is_empty()) {
+        return;
+    }
+    let dropped = context.change(generation, |session, _, _| std::mem::take(&mut session.extension.dropped_children));
+    for child in dropped.unwrap_or_default() {
+        scheduling::cancel(context, child, "its parent was rolled back, and has started another child".to_owned());
     }
 }
 

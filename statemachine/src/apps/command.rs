@@ -7,9 +7,10 @@ use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use super::extensions::{RevisionExtension, SavedExtension, StartExtension};
-use super::journal::Report;
+use super::journal::{Record, Report};
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
+use super::rollback::rewind::RewindRequest;
 use super::saved::Restore;
 use super::spread::{DelegationId, Place, Stage};
 use crate::features::Feature;
@@ -55,6 +56,8 @@ pub enum AppCommand {
     Restore(Box<Restore>),
     /// From the leader: starts a requested child that has sizes of its own.
     StartChild(Box<StartChild>),
+    /// From clients, once the leader has found the step.
+    Rewind(#[serde(with = "crate::tagged::whole")] Box<RewindRequest>),
 }
 
 impl AppCommand {
@@ -64,6 +67,8 @@ impl AppCommand {
             AppCommand::Deploy(spec) => spec.extension != RevisionExtension::default(),
             AppCommand::Start(start) => start.extension != StartExtension::default(),
             AppCommand::Restore(restore) => restore.saved.extension != SavedExtension::default(),
+            AppCommand::Rewind(_) | AppCommand::Control { action: Action::ResumeWithRollback, .. } => true,
+            AppCommand::Report(report) => report.records.iter().any(|record| matches!(record, Record::Rollback(_))),
             _ => false,
         };
         if is_extended { Feature::Extensions } else { Feature::Applications }
@@ -133,6 +138,8 @@ pub enum Action {
     Resume,
     Upgrade,
     Delete,
+    /// A role whose replay differs keeps what it now does, and its dependants roll back.
+    ResumeWithRollback,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

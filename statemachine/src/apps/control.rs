@@ -25,12 +25,16 @@ pub(super) fn signal(context: &mut ApplyContext<'_>, request: &SignalRequest) ->
     let session = unfinished(context, &request.id)?;
     let role = check_signal(session, context.state.spec_of(session), request, context.now)?;
     let is_buffered = context.state.spec_of(session).is_external(&request.role) && !awaits_answer(session, role);
-    let time = context.now;
+    // A rollback may change the question, so an answer is bound to the one that its sender could see.
+    let may_change = !context.state.spec_of(session).extension.policies.is_empty() && awaits_answer(session, role);
+    let open =
+        session.roles[role.index()].question.as_ref().filter(|it| may_change && it.answers.contains(&request.label));
+    let (question, time) = (request.question.or(open.map(|it| it.number)), context.now);
     context.change(session.generation, |session, _, effects| {
         session.signalled += 1;
         session.bytes += request.payload.size() as u64;
         let (number, label, payload) = (session.signalled, request.label.clone(), request.payload.clone());
-        session.signals.push(Signal { number, role, label, payload, time, question: request.question });
+        session.signals.push(Signal { number, role, label, payload, time, question });
         session.notify(effects);
         if is_buffered { AppReply::Buffered } else { AppReply::Done }
     })
@@ -121,8 +125,13 @@ pub(super) fn control(
             }
             session.notify(effects);
         })?,
-        Action::Resume if session.pause.is_none() => return Err(Refusal::NotPaused(id.clone())),
-        Action::Resume => context.change(generation, |session, _, effects| {
+        Action::Resume | Action::ResumeWithRollback if session.pause.is_none() => {
+            return Err(Refusal::NotPaused(id.clone()));
+        }
+        Action::Resume | Action::ResumeWithRollback => context.change(generation, |session, _, effects| {
+            if action == Action::ResumeWithRollback {
+                session.rollbacks_mut().accepts_divergence = true;
+            }
             if let Some(retry) = session.lift_pause().and_then(|pause| pause.retry) {
                 session.retract(retry.role, &retry.steps);
             }

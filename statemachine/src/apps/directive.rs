@@ -15,6 +15,7 @@ use super::resources::Resources;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
 use super::session::{AppSession, Reshape};
 use super::spread::{DelegationId, Layout, Permit, Stage};
+use crate::features::Feature;
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 use crate::shared::Shared;
 
@@ -141,6 +142,7 @@ impl From<&AppSession> for Notices {
 
 impl From<&AppSession> for Assignment {
     fn from(session: &AppSession) -> Self {
+        let is_extended = session.extension.level.has(Feature::Extensions);
         Assignment {
             id: session.id.clone(),
             generation: session.generation,
@@ -163,6 +165,7 @@ impl From<&AppSession> for Assignment {
             notices: session.into(),
             extension: AssignmentExtension {
                 level: session.extension.level,
+                rollbacks: session.rollbacks().filter(|it| is_extended || it.request.is_some()),
                 stable_keys: session.extension.stable_keys,
                 follows_eviction: session.extension.evicted.is_some_and(|epoch| epoch.0 + 1 == session.epoch.0),
             },

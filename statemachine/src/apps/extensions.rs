@@ -3,6 +3,8 @@
 //! Each struct is encoded with field names ([`tagged`](crate::tagged)), so it may gain fields that have a default. Below
 //! [`Feature::Extensions`](crate::features::Feature::Extensions), every stored extension has its default value.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use super::children::Refused;
@@ -11,11 +13,12 @@ use super::directive::Assignment;
 use super::payload::Payload;
 use super::reruns::Reruns;
 use super::revision::RevisionSpec;
+use super::rollback::{AffectedStep, Policy, Rollback, Rollbacks};
 use super::saved::Saved;
 use super::session::AppSession;
 use super::summary::{Details, Summary};
 use crate::features::Level;
-use crate::ids::{Epoch, SessionId};
+use crate::ids::{Epoch, Generation, SessionId};
 use crate::tagged::extensible;
 
 extensible!(RevisionSpec, app: String);
@@ -31,6 +34,8 @@ extensible!(Details, input: Payload);
 pub struct RevisionExtension {
     /// A worker whose event loop is blocked for this long is killed.
     pub stall_timeout_ms: Option<u64>,
+    /// By role or family, unless it has the default.
+    pub policies: BTreeMap<String, Policy>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -50,6 +55,10 @@ pub struct SessionExtension {
     pub(super) evicted: Option<Epoch>,
     pub(super) reruns: Reruns,
     pub(super) refused_children: Option<Box<Refused>>,
+    pub rollbacks: Option<Box<Rollbacks>>,
+    /// Empty between entries.
+    #[serde(skip)]
+    pub(super) dropped_children: Vec<Generation>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +70,7 @@ pub struct AssignmentExtension {
     pub stable_keys: bool,
     /// The previous assignment ended while every role was waiting.
     pub follows_eviction: bool,
+    pub rollbacks: Option<Box<Rollbacks>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +78,8 @@ pub struct AssignmentExtension {
 pub struct SavedExtension {
     /// See [`SessionExtension::stable_keys`].
     pub stable_keys: bool,
+    /// Absent in a copy from before level 6.
+    pub rollbacks: Option<Box<Rollbacks>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -76,4 +88,8 @@ pub struct SummaryExtension {}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct DetailsExtension {}
+pub struct DetailsExtension {
+    pub rollbacks: Vec<Rollback>,
+    /// Steps that a rollback has displaced, and that no role has requested again.
+    pub orphaned: Vec<AffectedStep>,
+}

@@ -5,6 +5,7 @@
 //! * `0, !generation`: the [`Summary`], so that a scan lists the newest first;
 //! * `1, generation`: the [`Details`];
 //! * `1, generation, role, last number`: a chunk of [`Outputs`], also of an unfinished session;
+//! * `1, generation, 255`: from level 6 on, the journals since the last checkpoints, as a [`Saved`];
 //! * `2, hash of the id`: a session of a deployment file, as a snapshot that holds only that session.
 //!
 //! When a session finishes, every node writes its record and drops its journals. The state keeps a hash of the id, the generation, the
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::Apps;
 use super::command::{AppEffect, HistoryWrite};
 use super::payload::Payload;
+use super::saved::Saved;
 use super::session::Outputs;
 use super::summary::{Details, Summary};
 use crate::bytes::{self, DecodeError};
@@ -32,6 +34,7 @@ const EXPIRY_BATCH_SIZE: usize = 256;
 const SUMMARIES: u8 = 0;
 const DETAILS: u8 = 1;
 const SNAPSHOTS: u8 = 2;
+const JOURNALS: [u8; 1] = [u8::MAX];
 
 type IdHash = [u8; 16];
 
@@ -110,15 +113,16 @@ impl History {
     /// Stores a session of an app.
     pub(super) fn add(
         &mut self,
-        (summary, details): (&Summary, &Details),
+        (summary, details, journals): (&Summary, &Details, Option<&Saved>),
         spilled_bytes: u64,
         expires: EntryTime,
         effects: &mut Vec<AppEffect>,
     ) {
         let generation = summary.generation;
-        let records = [(summary_key(generation), encode(summary)), (details_key(generation), encode(details))];
+        let mut records = vec![(summary_key(generation), encode(summary)), (details_key(generation), encode(details))];
+        records.extend(journals.map(|saved| (journals_key(generation), encode(saved))));
         let bytes = spilled_bytes + records.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
-        effects.extend(records.map(|(key, value)| AppEffect::History(HistoryWrite::Put { key, value })));
+        effects.extend(records.into_iter().map(|(key, value)| AppEffect::History(HistoryWrite::Put { key, value })));
         let kind = Kind::App { app: app_hash(&summary.app), spilled: spilled_bytes > 0 };
         self.insert(&summary.id, generation, kind, bytes, expires);
     }
@@ -206,7 +210,10 @@ impl Finished {
             Kind::Deployment { .. } => vec![HistoryWrite::Delete { key: [&[SNAPSHOTS], &self.hash[..]].concat() }],
             // Range tombstones slow every read, so they are used only where the keys are not known.
             Kind::App { spilled: true, .. } => vec![summary(), delete_details(self.generation)],
-            Kind::App { .. } => vec![summary(), HistoryWrite::Delete { key: details_key(self.generation) }],
+            Kind::App { .. } => {
+                let others = [details_key, journals_key].map(|key| HistoryWrite::Delete { key: key(self.generation) });
+                [summary()].into_iter().chain(others).collect()
+            }
         }
     }
 }
@@ -233,6 +240,10 @@ pub fn details_key(generation: Generation) -> Vec<u8> {
     [&[DETAILS][..], &generation.0.to_be_bytes()].concat()
 }
 
+pub fn journals_key(generation: Generation) -> Vec<u8> {
+    [&details_key(generation)[..], &JOURNALS].concat()
+}
+
 /// A scan from the key with some number finds the chunk that holds that output first.
 pub fn outputs_key(generation: Generation, role: RoleId, last: u64) -> Vec<u8> {
     [&details_key(generation)[..], &role.0.to_be_bytes(), &last.to_be_bytes()].concat()
@@ -255,7 +266,7 @@ pub fn is_later(key: &[u8], apps: &Apps, index: u64) -> bool {
         Some((role, Ok(last))) => {
             session.roles.get(usize::from(role)).is_none_or(|role| u64::from_be_bytes(last) > role.outputs.before())
         }
-        _ => chunk.is_empty(),
+        _ => chunk.is_empty() || chunk == JOURNALS,
     }
 }
 
@@ -270,7 +281,8 @@ pub(super) fn spill(generation: Generation, role: RoleId, outputs: &mut Outputs,
 
 /// The session of a record of the store, and the inputs, results and outputs in the record.
 pub fn values(key: &[u8], value: &[u8]) -> Option<(Generation, Vec<Payload>)> {
-    let (generation, chunk) = key.strip_prefix(&[DETAILS])?.split_first_chunk()?;
+    let (generation, chunk) =
+        key.strip_prefix(&[DETAILS])?.split_first_chunk().filter(|(_, chunk)| *chunk != JOURNALS)?;
     let values = if chunk.is_empty() {
         let details: Details = decode(value).ok()?;
         let outputs = details.roles.into_iter().flat_map(|role| role.outputs.recent);
@@ -285,7 +297,7 @@ fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     bytes::versioned(VERSION, value)
 }
 
-/// Reads a [`Summary`], [`Details`] or [`Outputs`] from the store.
+/// Reads a [`Summary`], [`Details`], [`Outputs`] or [`Saved`] from the store.
 pub fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, DecodeError> {
     match bytes::split(value)? {
         (VERSION, body) => bytes::decode(body),

@@ -14,6 +14,7 @@ use rekindle_protocol::network::{Cursor, Trigger};
 use serde::{Deserialize, Serialize};
 
 use super::payload::Payload;
+use super::rollback::Change;
 use super::summary::Status;
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 
@@ -59,6 +60,17 @@ impl Journal {
                 self.begun.push(outcome.attempt);
             }
         }
+    }
+
+    /// The position after its last event.
+    pub fn end(&self) -> u64 {
+        self.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.progress.position) + self.events.len() as u64
+    }
+
+    /// The number of its events before a position.
+    pub(super) fn index_of(&self, position: u64) -> usize {
+        let later = usize::try_from(self.end().saturating_sub(position)).unwrap_or(usize::MAX);
+        self.events.len().saturating_sub(later)
     }
 
     pub fn bytes(&self) -> usize {
@@ -155,6 +167,10 @@ pub struct Taken {
 }
 
 impl Event {
+    pub fn outcome(&self) -> Option<&StepOutcome> {
+        if let Event::Step(outcome) = self { Some(outcome) } else { None }
+    }
+
     /// Whether it is a step outcome with one of these `order`s.
     pub fn is_outcome_of(&self, steps: &[u64]) -> bool {
         matches!(self, Event::Step(outcome) if steps.contains(&outcome.order))
@@ -390,6 +406,7 @@ pub enum Record {
         failures: Failures,
         retried: Vec<u64>,
     },
+    Rollback(#[serde(with = "crate::tagged::whole")] Box<Change>),
 }
 
 impl Record {
@@ -402,6 +419,11 @@ impl Record {
             Record::Checkpoint { checkpoint, .. } => 128 + checkpoint.state.size(),
             Record::Question { question, .. } => 128 + question.payload.size(),
             Record::Child { request, .. } => 512 + request.input.size(),
+            Record::Rollback(change) => match &**change {
+                Change::Late { outcome, .. } => 256 + outcome.value.size(),
+                Change::Cut { rollback, .. } => 4096 + 128 * rollback.cuts.len(),
+                _ => 256,
+            },
             Record::Log(line) => line.bytes(),
             _ => 256,
         }

@@ -47,3 +47,9 @@ pub const RETAINED_BYTES: usize = 1 << 30;
 pub const SUMMARY_ENTRIES: usize = 64;
 /// The tail of a session's log.
 pub const LOG_BYTES: usize = 128 << 10;
+/// Rollbacks in a session's summary.
+pub const ROLLBACKS: usize = 16;
+/// Steps and children of a role that earlier rollbacks have displaced, and that are kept for a later request.
+pub const DISPLACED_CALLS: usize = 1_024;
+/// The journals that a finished session keeps for forks, and that a fork or a snapshot starts with.
+pub const SAVED_BYTES: usize = 7 << 20;

@@ -6,11 +6,12 @@ use rekindle_protocol::mutants::Mutant;
 use super::command::{AppEffect, AppReply, Refusal};
 use super::history::spill;
 use super::journal::{Checkpoint, Event, Record, Release, Report, Signal};
+use super::payload::Payload;
 use super::revision::{self, RevisionSpec};
 use super::scheduling::finish;
 use super::session::{AppSession, Pause, Phase, Stop, Timer};
 use super::summary::{BranchSummary, Status};
-use super::{ApplyContext, children, reshaping};
+use super::{ApplyContext, children, reshaping, rollback};
 use crate::features::Feature;
 use crate::ids::EntryTime;
 
@@ -27,7 +28,11 @@ pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
     if session.host().is_none() || report.sequence != session.sequence + 1 {
         return Err(Refusal::Stale);
     }
-    if report.records.iter().filter_map(role_of).any(|role| role.index() >= session.roles.len()) {
+    let rolled_back = report.records.iter().flat_map(|record| match record {
+        Record::Rollback(change) => change.roles(),
+        _ => Vec::new(),
+    });
+    if report.records.iter().filter_map(role_of).chain(rolled_back).any(|role| role.index() >= session.roles.len()) {
         return Err(Refusal::Invalid("a report names a role that the protocol does not have".to_owned()));
     }
     let (now, revision) = (context.now, session.revision);
@@ -39,6 +44,7 @@ pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
         }
         session.stop.clone()
     })?;
+    rollback::follow_report(context, report);
     match (report.records.last(), stop) {
         (Some(Record::Finish { result: None }), Some(stop)) => {
             finish(context, report.session, stop.status, stop.reason, None);
@@ -66,7 +72,12 @@ fn role_of(record: &Record) -> Option<RoleId> {
         | Record::Checkpoint { role, .. }
         | Record::Failed { role, .. }
         | Record::Question { role, .. } => Some(*role),
-        Record::Recovery(_) | Record::Log(_) | Record::Fail { .. } | Record::Release(_) | Record::Finish { .. } => None,
+        Record::Rollback(_)
+        | Record::Recovery(_)
+        | Record::Log(_)
+        | Record::Fail { .. }
+        | Record::Release(_)
+        | Record::Finish { .. } => None,
     }
 }
 
@@ -86,17 +97,16 @@ fn apply_record(
             append(session, *role, event);
         }
         Record::Output { role, payload } => {
+            let position = session.roles[role.index()].journal.end();
             append(session, *role, &Event::Output);
             session.bytes += payload.data.len() as u64;
-            let outputs = &mut session.roles[role.index()].outputs;
-            outputs.count = outputs.count.saturating_add(1);
-            outputs.recent.push(payload.clone());
-            let bytes: usize = outputs.recent.iter().map(|output| output.data.len()).sum();
-            if outputs.recent.len() >= SPILL_OUTPUTS || bytes >= SPILL_BYTES {
-                session.spilled_bytes += spill(session.generation, *role, outputs, effects);
-                session.bytes = session.bytes.saturating_sub(bytes as u64);
+            if spec.has_nondeterministic_role() && !Mutant::OutputReleasedEarly.is_injected() {
+                session.rollbacks_mut().hold(*role, position, payload);
+            } else {
+                release_output(session, *role, payload.clone(), effects);
             }
         }
+        Record::Rollback(change) => rollback::apply(session, change, effects),
         Record::Begin { role, attempt } => session.roles[role.index()].journal.begun.push(attempt.clone()),
         Record::SetTimer { role, key, duration_ms } => {
             if !session.timers.iter().any(|timer| timer.role == *role && timer.key == *key) {
@@ -114,7 +124,11 @@ fn apply_record(
             session.bytes += message.bytes() as u64;
             session.roles[to.index()].journal.stored.push(message.clone());
         }
-        Record::Checkpoint { role, checkpoint } => store_checkpoint(session, *role, checkpoint),
+        Record::Checkpoint { role, checkpoint } => {
+            if !session.extension.rollbacks.as_mut().is_some_and(|it| it.stage(*role, checkpoint)) {
+                store_checkpoint(session, *role, checkpoint);
+            }
+        }
         Record::Question { role, question } => session.roles[role.index()].question = Some(question.clone()),
         Record::Failed { role, failures, retried } => {
             session.roles[role.index()].journal.failures = *failures;
@@ -135,9 +149,22 @@ fn apply_record(
             {
                 reshaping::complete(session, spec, (*number, border), leaving);
             }
+            session.extension.rollbacks.iter_mut().for_each(|rollbacks| rollbacks.accepts_divergence = false);
             session.phase = phase_after(session, release);
         }
-        Record::Finish { .. } => {}
+        Record::Finish { .. } => session.release_outputs(|_, _| true, effects),
+    }
+}
+
+/// Lets clients read an output.
+pub(super) fn release_output(session: &mut AppSession, role: RoleId, output: Payload, effects: &mut Vec<AppEffect>) {
+    let outputs = &mut session.roles[role.index()].outputs;
+    outputs.count = outputs.count.saturating_add(1);
+    outputs.recent.push(output);
+    let bytes: usize = outputs.recent.iter().map(|output| output.data.len()).sum();
+    if outputs.recent.len() >= SPILL_OUTPUTS || bytes >= SPILL_BYTES {
+        session.spilled_bytes += spill(session.generation, role, outputs, effects);
+        session.bytes = session.bytes.saturating_sub(bytes as u64);
     }
 }
 
@@ -173,7 +200,10 @@ fn append(session: &mut AppSession, id: RoleId, event: &Event) {
 }
 
 /// Garbage-collects what replay no longer needs.
-fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoint: &Checkpoint) {
+pub(super) fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoint: &Checkpoint) {
+    if let Some(effects) = session.extension.rollbacks.as_mut().and_then(|it| it.effects.get_mut(&role)) {
+        effects.forget_before(checkpoint.progress.position);
+    }
     let journal = &mut session.roles[role.index()].journal;
     let before = journal.checkpoint.as_ref().map_or(0, |old| old.progress.position);
     let passed = usize::try_from(checkpoint.progress.position.saturating_sub(before)).unwrap_or(usize::MAX);

@@ -170,6 +170,7 @@ impl RevisionSpec {
         roles::check(&self.roles, &self.network)?;
         self.roles.iter().try_for_each(resources::check)?;
         replication::check(&self.roles)?;
+        self.check_policies()?;
         if self.spread.as_ref().is_some_and(|label| label.contains('=') || labels::check(label).is_err()) {
             return invalid("`spread` must be \"host\" or the name of a label, such as \"zone\"");
         }

@@ -17,6 +17,7 @@ use super::roles::Hosting;
 use super::session::{AppSession, Outputs, RoleState, Timer};
 use super::summary::StepSummary;
 use super::{ApplyContext, scheduling};
+use crate::features::Feature;
 use crate::ids::{EntryTime, Epoch, SessionId};
 use crate::shared::Shared;
 
@@ -67,7 +68,12 @@ impl Saved {
                  hint: retry when they have finished, or use `rekindle cluster snapshot save`"
             )));
         }
-        Ok(Saved {
+        Ok(Saved::copy(session, spec))
+    }
+
+    /// Without its children. A role that was waiting for one requests it again.
+    pub fn copy(session: &AppSession, spec: &RevisionSpec) -> Self {
+        Saved {
             app: spec.app.clone(),
             network: session.network(spec).clone(),
             seed: session.seed,
@@ -81,8 +87,23 @@ impl Saved {
             past_steps: session.past_steps.clone(),
             version: session.version,
             external: external_roles(spec),
-            extension: SavedExtension { stable_keys: session.extension.stable_keys },
-        })
+            extension: SavedExtension {
+                stable_keys: session.extension.stable_keys,
+                rollbacks: session
+                    .extension
+                    .level
+                    .has(Feature::Extensions)
+                    .then(|| session.rollbacks().unwrap_or_default()),
+            },
+        }
+    }
+
+    pub(super) fn journals(&self) -> impl Iterator<Item = &Journal> {
+        self.roles.iter().map(|(journal, _)| journal)
+    }
+
+    pub(super) fn steps(&self) -> u64 {
+        self.steps
     }
 
     /// Each role with the number of its events so far.
@@ -98,6 +119,7 @@ impl Saved {
         let mut values = vec![&mut self.input];
         values.extend(self.signals.iter_mut().map(|signal| &mut signal.payload));
         values.extend(self.timers.iter_mut().filter_map(|timer| Some(&mut timer.outcome.as_mut()?.result)));
+        values.extend(self.extension.rollbacks.iter_mut().flat_map(|rollbacks| rollbacks.values_mut()));
         for (journal, _) in &mut self.roles {
             values.extend(journal.checkpoint.as_mut().map(|checkpoint| &mut checkpoint.state));
             values.extend(journal.stored.iter_mut().map(|stored| &mut stored.message.payload));
@@ -114,7 +136,11 @@ impl Saved {
 
     fn is_consistent(&self) -> bool {
         let mut named = self.timers.iter().map(|timer| timer.role).chain(self.signals.iter().map(|signal| signal.role));
+        let rollbacks = self.extension.rollbacks.iter();
+        let mut affected =
+            rollbacks.flat_map(|it| it.effects.keys().copied().chain(it.held_outputs().map(|(role, _)| role)));
         self.roles.len() == self.network.roles.len()
+            && affected.all(|role| role.index() < self.roles.len())
             && named.all(|role| role.index() < self.roles.len())
             && self.version < u64::MAX / 2
     }
@@ -132,6 +158,11 @@ impl Saved {
         session.past_steps.clone_from(&self.past_steps);
         (session.signalled, session.steps, session.version) = (self.signalled, self.steps, self.version);
         session.not_before = self.started.min(now);
+        if self.extension.rollbacks.is_some() {
+            session.extension.rollbacks.clone_from(&self.extension.rollbacks);
+            session.extension.level = Feature::Extensions.since();
+            session.separate_from_original();
+        }
         // It counts as having run, so that a cancellation compensates its steps.
         session.epoch = Epoch(1);
         session.measure();

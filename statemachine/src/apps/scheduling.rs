@@ -249,7 +249,11 @@ pub(super) fn finish(
     details.roles.iter_mut().for_each(|role| (role.question, role.agents) = (None, Vec::new()));
     details.steps.iter_mut().for_each(|step| step.verdict = step.verdict.or(Some(Verdict::Unknown)));
     let expires = EntryTime(context.now.0.saturating_add(revision.spec.keep_ms));
-    context.state.history.add((&summary, &details), session.spilled_bytes, expires, context.effects);
+    let journal_bytes: usize = session.roles.iter().map(|role| role.journal.bytes()).sum();
+    let can_fork =
+        context.level.has(Feature::Extensions) && journal_bytes + session.input.size() <= limits::SAVED_BYTES;
+    let journals = can_fork.then(|| Saved::copy(&session, &revision.spec));
+    context.state.history.add((&summary, &details, journals.as_ref()), session.spilled_bytes, expires, context.effects);
     context.effects.extend(session.host().map(|host| AppEffect::Direct { host: host.clone(), session: generation }));
     session.direct_delegates(context.effects);
     context.effects.push(AppEffect::Changed(generation));

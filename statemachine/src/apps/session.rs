@@ -262,7 +262,7 @@ impl AppSession {
         self.epoch.0 += 1;
         (self.phase, self.sequence) = (Phase::Running(host.clone()), 0);
         if level.has(Feature::Extensions) {
-            self.extension.level = level;
+            (self.extension.rollbacks, self.extension.level) = (self.rollbacks(), level);
         }
     }
 
@@ -311,6 +311,7 @@ impl AppSession {
     /// Ends a pause, after which the roles' failures are counted from zero.
     pub(super) fn lift_pause(&mut self) -> Option<Box<Pause>> {
         let pause = self.pause.take()?;
+        self.extension.rollbacks.iter_mut().for_each(|rollbacks| rollbacks.give_consent());
         self.roles.iter_mut().for_each(|role| role.journal.failures = Failures::default());
         Some(pause)
     }
@@ -322,6 +323,10 @@ impl AppSession {
             self.extension.reruns.note(role, journal, steps);
         }
         journal.retract(steps);
+    }
+
+    pub(super) fn log_error(&mut self, text: String, time: EntryTime) {
+        self.bytes += self.log.push(LogLine { time, role: RoleId(0), level: "error".to_owned(), text });
     }
 
     pub(super) fn note_recovery(&mut self, recovery: Recovery) {
@@ -340,6 +345,7 @@ impl AppSession {
         let network = self.network.as_ref().map_or(0, |network| network.roles.len() * PARTICIPANT_BYTES);
         // The estimate is replicated, so it must not depend on the fields that this build has added.
         let own = size_of::<Self>() - size_of::<SessionExtension>() + self.input.size() + network;
+        let own = own + self.extension.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
         self.bytes = (own + roles.chain(outputs).chain(signals).sum::<usize>()) as u64 + self.log.bytes;
     }
 }

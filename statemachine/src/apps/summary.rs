@@ -261,7 +261,10 @@ impl Details {
             branches: session.branches.clone(),
             recoveries: session.recoveries.clone(),
             log: session.log.clone(),
-            extension: DetailsExtension::default(),
+            extension: DetailsExtension {
+                rollbacks: session.extension.rollbacks.as_ref().map(|it| it.history.clone()).unwrap_or_default(),
+                orphaned: session.extension.rollbacks.iter().flat_map(|it| it.orphaned()).collect(),
+            },
         }
     }
 }

@@ -1,0 +1,131 @@
+//! Applies an agent's records about rollbacks to a session.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Trigger;
+
+use super::{Change, Cut, Origin, Rollback, rewind};
+use crate::apps::command::AppEffect;
+use crate::apps::journal::{Attempt, BACKOFF_KEY, Event, Record, Recovery, Report, Signal};
+use crate::apps::session::{AppSession, Timer};
+use crate::apps::{ApplyContext, children, limits, reports};
+
+pub(in crate::apps) fn apply(session: &mut AppSession, change: &Change, effects: &mut Vec<AppEffect>) {
+    session.rollbacks_mut().apply(change);
+    match change {
+        Change::Call { call, .. } => session.bytes += call.bytes() as u64,
+        Change::Late { outcome, .. } => {
+            session.steps = session.steps.max(outcome.order);
+            session.bytes += outcome.value.size() as u64;
+        }
+        Change::Cut { rollback, execution } => cut(session, rollback.clone(), execution, effects),
+        Change::Stage => session.rollbacks_mut().is_staging = true,
+        Change::Commit => {
+            for (role, checkpoint) in std::mem::take(&mut session.rollbacks_mut().staged) {
+                reports::store_checkpoint(session, role, &checkpoint);
+            }
+            session.measure();
+        }
+        Change::Stable(line) => {
+            let is_stable = |role: RoleId, position: u64| line.iter().any(|(its, end)| *its == role && position < *end);
+            session.release_outputs(is_stable, effects);
+        }
+        Change::DropChild { role, key } => session.drop_child(*role, key),
+        Change::Forget { .. } | Change::Blocked { .. } | Change::Refused => {}
+    }
+}
+
+/// The parts of a report that concern other sessions or revisions. The session has its records by now.
+pub(in crate::apps) fn follow_report(context: &mut ApplyContext<'_>, report: &Report) {
+    if matches!(report.records.last(), Some(Record::Release(_))) {
+        rewind::upgrade(context, report.session);
+    }
+    children::cancel_dropped(context, report.session);
+}
+
+impl AppSession {
+    pub(in crate::apps) fn release_outputs(
+        &mut self,
+        is_final: impl Fn(RoleId, u64) -> bool,
+        effects: &mut Vec<AppEffect>,
+    ) {
+        let Some(rollbacks) = &mut self.extension.rollbacks else { return };
+        let released: Vec<_> =
+            rollbacks.held.extract_if(.., |(role, position, _)| is_final(*role, *position)).collect();
+        for (role, _, output) in released {
+            reports::release_output(self, role, output, effects);
+        }
+    }
+}
+
+fn cut(session: &mut AppSession, mut rollback: Rollback, execution: &str, effects: &mut Vec<AppEffect>) {
+    let (mut rollbacks, origin) = (session.extension.rollbacks.take().unwrap_or_default(), rollback.origin);
+    rollbacks.cut(&mut rollback, execution, |cut| cut_journal(session, cut, origin));
+    rollback.steps.drain(..rollback.steps.len().saturating_sub(limits::SUMMARY_ENTRIES));
+    note_recovery(session, &mut rollback, rollbacks.history.last());
+    if rollbacks.history.len() >= limits::ROLLBACKS {
+        rollbacks.history.remove(0);
+    }
+    rollbacks.history.push(rollback);
+    session.extension.rollbacks = Some(rollbacks);
+    session.measure();
+    session.notify(effects);
+}
+
+/// A rollback has the time of the recovery that it belongs to. It counts as a further one, because it restarts other roles.
+fn note_recovery(session: &mut AppSession, rollback: &mut Rollback, previous: Option<&Rollback>) {
+    let is_its = |recovery: &&Recovery| {
+        !rollback.origin.is_manual()
+            && previous.is_none_or(|previous| previous.time < recovery.time)
+            && recovery.role.is_none_or(|role| rollback.cuts.iter().any(|cut| cut.role == role))
+    };
+    if let Some(recovery) = session.recoveries.last().filter(is_its) {
+        rollback.time = recovery.time;
+        session.recovered += 1;
+    } else if let Some(first) = rollback.cuts.first() {
+        let (time, cause) = (rollback.time, rollback.cause.clone());
+        session.note_recovery(Recovery { time, cause, role: Some(first.role), stays_down: false });
+    }
+}
+
+fn cut_journal(session: &mut AppSession, cut: &Cut, origin: Origin) -> (Vec<Event>, Vec<Attempt>) {
+    for (to, role) in (0..).map(RoleId).zip(&mut session.roles) {
+        role.journal.stored.retain(|stored| stored.from != cut.role || stored.index <= cut.sent.get(to));
+    }
+    let role = &mut session.roles[cut.role.index()];
+    let removed = role.journal.events.split_off(role.journal.index_of(cut.to));
+    let open = std::mem::take(&mut role.journal.begun);
+    if role.question.take().is_some() || !removed.is_empty() {
+        session.signals.retain(|signal| signal.role != cut.role || signal.question.is_none());
+    }
+    session.signals.extend(signals_to_repeat(cut.role, &removed, origin));
+    session.signals.sort_by_key(|signal| signal.number);
+    for event in &removed {
+        if let Event::Fired(timer) = event
+            && !(origin.is_manual() && timer.key.ends_with(BACKOFF_KEY))
+        {
+            let (key, outcome) = (timer.key.clone(), timer.outcome.clone());
+            session.timers.push(Timer { role: cut.role, key, due: timer.time, fired: true, outcome });
+        }
+    }
+    (removed, open)
+}
+
+/// The signals among a role's removed events that are delivered again. An answer counts only for the question that was shown.
+pub fn signals_to_repeat(role: RoleId, removed: &[Event], origin: Origin) -> impl Iterator<Item = Signal> {
+    let mut follows_message = false;
+    removed.iter().filter_map(move |event| {
+        follows_message |= matches!(event, Event::Received { .. });
+        match event {
+            // Only a session that expects rollbacks binds each answer to the question that is open when it arrives.
+            Event::Signal(signal) if signal.question.is_some() || (follows_message && origin.is_manual()) => None,
+            // Number 0 stands for the answer of a member that a quorum has outvoted.
+            Event::Signal(signal) => Some((**signal).clone()).filter(|signal| signal.number > 0),
+            Event::Taken(taken) => {
+                let Trigger::Signal { name } = &taken.trigger else { return None };
+                let (label, payload, time) = (name.clone(), taken.payload.clone(), taken.progress.now);
+                Some(Signal { number: taken.signal?, role, label, payload, time, question: None })
+            }
+            _ => None,
+        }
+    })
+}

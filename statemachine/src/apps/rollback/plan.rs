@@ -1,0 +1,78 @@
+//! Turns the places to which some roles have to go back into the cuts of all roles.
+
+use rekindle_protocol::image::RoleId;
+
+use super::{Arrow, Cut, Exchange, Origin, Points, Reason, Rollback, Trace};
+use crate::apps::limits;
+use crate::ids::EntryTime;
+
+/// A role that has to go back to this position at least.
+#[derive(Clone, Debug)]
+pub struct Bound {
+    pub role: RoleId,
+    pub position: u64,
+    pub reason: Reason,
+}
+
+/// A line that lies before the kept journals.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the checkpoint of role `{receiver}` depends on a later message of `{sender}`, and its earlier journal is gone"
+)]
+pub struct OutOfReach {
+    sender: String,
+    receiver: String,
+}
+
+impl Trace<'_> {
+    /// `checkpoints` returns, for a role that cannot replay, the positions of its checkpoints after the journal's.
+    pub fn plan(
+        &self,
+        bounds: &[Bound],
+        checkpoints: impl Fn(RoleId) -> Option<Vec<u64>>,
+        (origin, cause, time): (Origin, String, EntryTime),
+    ) -> Result<Rollback, OutOfReach> {
+        let bound_of = |role| bounds.iter().filter(|it| it.role == role).min_by_key(|it| it.position);
+        let points = |role| Points { bound: bound_of(role).map(|it| it.position), checkpoints: checkpoints(role) };
+        let line = self.line(&self.network.role_ids().map(points).collect::<Vec<_>>());
+        let mut cuts = Vec::new();
+        for ((role, timeline), sent) in self.network.role_ids().zip(&self.timelines).zip(self.sent_at(&line)) {
+            let own = bound_of(role);
+            let orphan =
+                self.first_orphan(role, &line).filter(|it| own.is_none_or(|own| it.received < Some(own.position)));
+            let orphan = orphan.map(|it| Reason::Orphan { from: it.from, label: it.label.to_owned() });
+            if let Some(reason) = orphan.or_else(|| own.map(|it| it.reason.clone())) {
+                cuts.push(Cut { role, from: timeline.end(), to: line[role.index()], sent, reason });
+            }
+        }
+        // A failure never goes back past the stable line, although a message that a quorum has discarded may look like it.
+        if origin != Origin::Failure {
+            cuts.iter().try_for_each(|cut| self.check_reach(cut))?;
+        }
+        Ok(Rollback { time, origin, cause, messages: self.arrows(&line), cuts, steps: Vec::new() })
+    }
+
+    fn check_reach(&self, cut: &Cut) -> Result<(), OutOfReach> {
+        let is_undone = |it: &&Exchange<'_>| it.from == cut.role && it.sent.is_some_and(|sent| sent >= cut.to);
+        let is_saved = |to: &RoleId| self.timelines[to.index()].base.received.get(cut.role) > cut.sent.get(*to);
+        let name = |role| self.network.role_name(role).to_owned();
+        let receiver = self.exchanges.iter().filter(is_undone).map(|it| it.to).find(is_saved);
+        receiver.map_or(Ok(()), |receiver| Err(OutOfReach { sender: name(cut.role), receiver: name(receiver) }))
+    }
+
+    /// The messages around the first one that is taken back.
+    fn arrows(&self, line: &[u64]) -> Vec<Arrow> {
+        let is_undone = |it: &Exchange<'_>| it.sent.is_some_and(|sent| sent >= line[it.from.index()]);
+        let (undone, kept): (Vec<&Exchange<'_>>, Vec<_>) = self.exchanges.iter().partition(|it| is_undone(it));
+        let half = limits::SUMMARY_ENTRIES / 2;
+        let arrow = |it: &&Exchange<'_>| Arrow {
+            from: it.from,
+            to: it.to,
+            label: it.label.to_owned(),
+            sent: it.sent,
+            received: it.received,
+            is_undone: is_undone(it),
+        };
+        kept[kept.len().saturating_sub(half)..].iter().chain(undone.iter().take(half)).map(arrow).collect()
+    }
+}
