@@ -169,6 +169,9 @@ impl Engine {
     fn assign(&mut self, assignment: Assignment, now: EntryTime) {
         let Assignment { generation, epoch, revision, .. } = assignment;
         if self.sessions.get(&generation).is_some_and(|hosted| hosted.epoch >= epoch) {
+            if let Some(rewind) = assignment.extension.rollbacks.and_then(|rollbacks| rollbacks.request) {
+                self.change(generation, epoch, |session| session.rewind(rewind));
+            }
             return self.notify((generation, epoch), assignment.notices, now);
         }
         self.remove(generation, now);

@@ -68,6 +68,9 @@ pub enum ToWorker {
         stable_keys: bool,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         undo: Option<Undo>,
+        /// The failure of some role can roll it back.
+        #[serde(default, skip_serializing_if = "is_default")]
+        exposed: bool,
     },
     Message {
         request: u64,
@@ -92,6 +95,9 @@ pub enum ToWorker {
         /// The attempt blocked an earlier process beyond its timeout.
         #[serde(default, skip_serializing_if = "is_default")]
         timed_out: bool,
+        /// Part of the step's idempotency key. It changes with a rollback.
+        #[serde(default, skip_serializing_if = "String::is_empty")]
+        execution: String,
     },
     Result {
         request: u64,
@@ -173,6 +179,8 @@ pub enum FromWorker {
         grace_ms: Option<u64>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         timeout_ms: Option<u64>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        call: Option<Box<CallInfo>>,
     },
     Complete {
         request: u64,
@@ -256,13 +264,23 @@ impl FamilyInfo {
     }
 }
 
+/// What a rollback has to know of a step.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CallInfo {
+    /// Differs if an argument differs. Absent if the worker cannot see the arguments.
+    pub digest: Option<String>,
+    pub idempotent: bool,
+    pub compensable: bool,
+}
+
 /// What an instance does about compensations that no replay would register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Undo {
-    /// The runtime may end a round of the role, so its outcomes and checkpoints have to describe their compensations.
+    /// The runtime may end a round of the role or roll it back, so its outcomes and checkpoints have to describe their compensations.
     Describe,
-    /// The role is down. The instance does not call its function, and only runs compensations.
+    /// The role is down, or was rolled back. The instance does not call its function, and only runs compensations.
     Only,
 }
 
@@ -297,6 +315,7 @@ pub enum RestartKind {
     Dependency,
     Rejuvenation,
     Disagreement,
+    Rollback,
 }
 
 impl Restart {

@@ -4,8 +4,10 @@
 //! waits an extra millisecond per journal event, because a long journal is expensive to replay.
 
 mod branches;
+mod calls;
 mod channels;
 mod checkpoints;
+mod compensation;
 mod context;
 mod departure;
 mod dependencies;
@@ -20,8 +22,10 @@ mod reporter;
 mod requests;
 mod reshaping;
 mod role;
+mod rollback;
 mod runner;
 mod slot;
+mod stability;
 mod steps;
 mod track;
 
@@ -37,17 +41,20 @@ use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::reshaping::borders;
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::rollback::rewind::Rewind;
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{EntryTime, Generation};
 
 use self::channels::Channels;
 use self::checkpoints::Candidate;
+use self::compensation::Gate;
 use self::context::{Context, Drain};
 use self::departure::Departure;
 pub(crate) use self::failures::Failure;
 use self::relocation::Relocation;
 use self::reporter::Reporter;
 use self::role::{Lifecycle, NEVER, Role};
+use self::rollback::Scope;
 use self::slot::Slot;
 use self::track::Track;
 use crate::frames::{FamilyInfo, FromWorker, Restart, RestartKind, ToWorker, Undo};
@@ -83,6 +90,8 @@ pub(crate) struct Session {
     waiting_since: Option<EntryTime>,
     /// Set once its agent is draining.
     departure: Option<Departure>,
+    /// It has to leave even if it is not paused.
+    is_draining: bool,
 }
 
 /// What each instance is told at its start.
@@ -108,12 +117,13 @@ impl Session {
         let Assignment { id, generation, epoch, seed, started, input, journals, steps, sequence, .. } = assignment;
         let network = assignment.network.unwrap_or_else(|| spec.network.clone());
         let restart = assignment.loss.map(|cause| Restart::new(RestartKind::Agent, &cause));
-        let channels = Channels::restore(&journals);
+        let (channels, exposed) = (Channels::restore(&journals), rollback::exposed_roles(&spec, &network));
         let roles = network.role_ids().zip(&network.roles).zip(journals);
         let slots = roles.map(|((id, machine), mut journal)| {
             let past = (std::mem::take(&mut journal.begun), journal.failures);
             let interval_ms = spec.settings(&machine.name).and_then(|settings| settings.checkpoint_interval_ms);
-            let track = Track::new(id, machine, journal, started);
+            let mut track = Track::new(id, machine, journal, started);
+            (track.policy, track.is_exposed) = (spec.policy(&machine.name), exposed.contains(&id));
             let mut role = (!spec.is_external(&machine.name)).then(|| Role::new(past, interval_ms, epoch.0 > 1, now));
             match &mut role {
                 Some(role) if track.progress.down && track.describes_undo() => role.restart_at(NEVER),
@@ -134,7 +144,11 @@ impl Session {
             let incarnation = epoch.0.saturating_sub(1) + assignment.recoveries;
             Slot { track, candidate: None, role, incarnation, deadline: None }
         });
-        let slots = slots.collect();
+        let slots: Vec<Slot> = slots.collect();
+        let rollback = Scope::new(*assignment.extension.rollbacks.unwrap_or_default(), generation, &spec);
+        // The last checkpoint of a nondeterministic role that has returned holds its result.
+        let result = slots.get(spec.result_role_in(&network).index()).map(|slot| &slot.track);
+        let result = result.filter(|track| track.is_nondeterministic() && track.base().down && !track.describes_undo());
         let context = Context {
             spec,
             id,
@@ -155,7 +169,9 @@ impl Session {
             checkpoint_bytes: 0,
             requested: assignment.children,
             steps,
-            result: Payload::default(),
+            result: result.and_then(Track::saved).cloned().unwrap_or_default(),
+            rollback,
+            dropped_children: Vec::new(),
         };
         let seed = format!("{:032x}", u128::from_be_bytes(seed));
         let identity = Identity { generation, seed, input, stable_keys: assignment.extension.stable_keys };
@@ -167,6 +183,7 @@ impl Session {
             notices: (0, 0),
             waiting_since: None,
             departure: None,
+            is_draining: false,
         };
         session.notify(assignment.notices);
         session
@@ -191,7 +208,27 @@ impl Session {
             self.context.drain = Drain::default();
         }
         self.context.reshape = reshape;
+        self.context.rollback.is_leaving &= self.is_draining;
         if notices.pause {
+            self.release_at_checkpoints();
+        }
+    }
+
+    pub(crate) fn rewind(&mut self, rewind: Rewind) {
+        self.context.rollback.request(rewind);
+    }
+
+    /// Hands the session back to the cluster as soon as that rolls no role back.
+    pub(crate) fn leave(&mut self) {
+        self.is_draining = true;
+        self.release_at_checkpoints();
+    }
+
+    fn release_at_checkpoints(&mut self) {
+        let has_instance = self.roles().any(|role| !matches!(role.lifecycle, Lifecycle::Absent(_)));
+        if self.context.spec.has_nondeterministic_role() && has_instance {
+            self.context.rollback.is_leaving = true;
+        } else {
             self.release(Release::Moved);
         }
     }
@@ -222,7 +259,11 @@ impl Session {
 
     /// Hands the session back to the cluster once its roles have saved, or cannot continue without a new step.
     pub(crate) fn depart(&mut self) {
-        self.departure.get_or_insert_default();
+        if self.context.spec.has_nondeterministic_role() {
+            self.leave();
+        } else {
+            self.departure.get_or_insert_default();
+        }
     }
 
     /// Whether only a frame from the agent can make the role do anything.
@@ -266,7 +307,7 @@ impl Session {
 
     /// The highest position that a role has ever reached.
     pub(crate) fn max_position(&self, role: RoleId) -> u64 {
-        self.slots[role.index()].track.last_progress_position()
+        self.slots[role.index()].track.achievement()
     }
 
     /// Takes in a frame of a role's current instance, other than `failed` and `aborted`.
@@ -284,7 +325,9 @@ impl Session {
             return;
         }
         let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
-        if let Err(violation) = role.accept(track, &mut self.context, header, body) {
+        if role.instance.compensation.is_some() {
+            compensation::accept(role, track, &mut self.context, header).into_iter().for_each(|it| self.fail(id, it));
+        } else if let Err(violation) = role.accept(track, &mut self.context, header, body) {
             self.reject(id, violation);
         }
     }
@@ -306,7 +349,9 @@ impl Session {
     /// The role's instance is replaced at its next checkpoint, or once it waits. That is not a failure.
     pub(crate) fn evacuate(&mut self, id: RoleId, restart: Restart, now: EntryTime) {
         let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
-        if role.lifecycle == Lifecycle::Running && matches!(self.stage, Stage::Running) {
+        if track.is_nondeterministic() {
+            self.relocate(id, restart);
+        } else if role.lifecycle == Lifecycle::Running && matches!(self.stage, Stage::Running) {
             role.instance.evacuate(|| Relocation::new(restart), relocation::deadline(track, &self.context, now));
         }
     }
@@ -409,7 +454,7 @@ impl Session {
     }
 
     fn launch(&mut self, out: &mut Vec<Output>) {
-        let (identity, context) = (&self.identity, &self.context);
+        let (identity, context, gate) = (&self.identity, &self.context, compensation::gate(&self.slots, &self.context));
         let network = &*context.network;
         for Slot { track, role, incarnation, candidate, .. } in &mut self.slots {
             let Some(role) = role else { continue };
@@ -421,13 +466,21 @@ impl Session {
             } else if role.is_dormant() && !track.progress.down && context.has_message_for(track) {
                 role.lifecycle = Lifecycle::Absent(context.now);
             }
-            if role.start_time().is_none_or(|at| at > context.now) {
-                continue;
+            let is_due = role.start_time().is_some_and(|at| at <= context.now);
+            let has_ended = role.is_dormant() || role.lifecycle == Lifecycle::Finished;
+            let compensation = match &gate {
+                // The role's next instance must not start before its journal is cut.
+                Gate::Open if is_due && !(track.is_nondeterministic() && role.has_run && !track.base().down) => None,
+                Gate::Only(its, step) if *its == track.role && (is_due || has_ended) => Some(step.clone()),
+                _ => continue,
+            };
+            if compensation.is_none() {
+                // A checkpoint must not be committed ahead of the instance that replays towards it.
+                *candidate = None;
+                *incarnation += 1;
+                track.rewind();
             }
-            // A checkpoint must not be committed ahead of the instance that replays towards it.
-            *candidate = None;
-            *incarnation += 1;
-            track.rewind();
+            let only_compensates = compensation.is_some() || track.progress.down;
             let info = |family: &Family| FamilyInfo::new(family.members.len(), machine.pools(family));
             let joined = track.base().joined;
             let start = ToWorker::Start {
@@ -438,20 +491,23 @@ impl Session {
                 // A member that joins again must not repeat the idempotency keys of its earlier life.
                 seed: if joined == 0 { identity.seed.clone() } else { format!("{}{joined:016x}", identity.seed) },
                 now: track.progress.now.0,
-                stopping: context.stop.is_some(),
+                stopping: context.stop.is_some() || compensation.is_some(),
                 content_type: identity.input.content_type.clone(),
                 families: network.families.iter().map(|family| (family.name.clone(), info(family))).collect(),
                 joined: joined > 0,
-                recovery: role.restart.take().map(|restart| Box::new(Restart { replay: track.remaining(), ..restart })),
+                recovery: role
+                    .restart
+                    .take_if(|_| compensation.is_none())
+                    .map(|restart| Box::new(Restart { replay: track.remaining(), ..restart })),
                 replica: None,
                 stable_keys: identity.stable_keys,
-                undo: (context.has_extensions && branches::may_lose_steps(machine)).then_some(if track.progress.down {
-                    Undo::Only
-                } else {
-                    Undo::Describe
-                }),
+                undo: context.has_extensions.then_some(if only_compensates { Undo::Only } else { Undo::Describe }),
+                exposed: track.is_exposed,
             };
-            role.start(track, start, identity.input.data.clone());
+            match compensation {
+                Some(step) => role.start_compensation(step, start, identity.input.data.clone()),
+                None => role.start(track, start, identity.input.data.clone()),
+            }
             out.push(Output::Launch(track.role));
         }
     }
@@ -465,6 +521,8 @@ impl Session {
         };
         let mut before = state(self);
         loop {
+            rollback::advance(&mut self.slots, &mut self.context);
+            compensation::check(&self.slots, &mut self.context);
             reshaping::hold_instead_of_restarts(&mut self.slots, network, &self.context);
             self.launch(out);
             for at in 0..self.slots.len() {
@@ -475,7 +533,7 @@ impl Session {
                 }
                 branches::advance(slot, network, &mut self.context);
                 let Slot { track, candidate, role: Some(role), .. } = slot else { continue };
-                if role.lifecycle == Lifecycle::Running {
+                if role.lifecycle == Lifecycle::Running && role.instance.compensation.is_none() {
                     let id = track.role;
                     match role.advance((track, candidate), &mut self.context, before.2) {
                         Ok(()) => out.extend((role.lifecycle == Lifecycle::Finished).then_some(Output::Ended(id))),
@@ -483,7 +541,14 @@ impl Session {
                     }
                 }
             }
+            if let Some(reason) = self.context.rollback.pause.clone() {
+                self.release(Release::Paused { reason: truncated(reason), retry: None });
+            } else if self.context.rollback.awaits_upgrade() {
+                self.release(Release::Moved);
+            }
             let is_settled = std::mem::replace(&mut before, state(self)) == before
+                && self.roles().all(|role| role.setback.is_none())
+                && !stability::release_awaited(&mut self.slots, &self.context)
                 && !external::skip_outvoted(&mut self.slots, network, &mut self.context)
                 && !reshaping::release_laggards(&mut self.slots, network, &self.context)
                 && !reshaping::suspend_stuck_drain(&self.slots, network, &mut self.context)
@@ -503,10 +568,17 @@ impl Session {
 
     fn commit_checkpoints(&mut self) {
         for Slot { track, candidate, .. } in self.slots.iter_mut().filter(|slot| slot.role.is_none()) {
-            if track.len() >= EXTERNAL_CHECKPOINT_EVENTS && track.recorded().is_none() {
+            if track.len() >= EXTERNAL_CHECKPOINT_EVENTS && track.recorded().is_none() && track.tentative().is_empty() {
                 let checkpoint = || Checkpoint { progress: track.progress.clone(), state: Payload::default() };
                 candidate.get_or_insert_with(|| Candidate::new(checkpoint(), None, self.context.now));
             }
+        }
+        if self.context.rollback.has_stable_line {
+            for Slot { track, candidate, .. } in &mut self.slots {
+                candidate.take().into_iter().for_each(|it| self.context.keep_tentative(track, it.checkpoint));
+            }
+            let is_urgent = !self.context.borders.is_empty();
+            return stability::commit(&mut self.slots, &mut self.context, is_urgent);
         }
         // Checkpoints that come faster than they are stored replace each other here, and do not fill the queue.
         if self.slots.iter().any(|slot| slot.candidate.is_some()) && !self.context.reporter.is_behind() {
@@ -523,12 +595,18 @@ impl Session {
                 slot.is_complete(&self.context) || external::is_outvoted(slot, &self.slots, &self.context.network)
             }),
         };
-        if is_finished && matches!(self.stage, Stage::Running) {
+        let is_at_checkpoint = |slot| stability::is_at_checkpoint(slot, &self.context);
+        let may_leave = self.context.rollback.is_leaving && self.slots.iter().all(is_at_checkpoint);
+        let is_rolling_back =
+            || self.roles().any(|role| role.instance.is_rolled_back) || compensation::is_pending(&self.context);
+        if is_finished && matches!(self.stage, Stage::Running) && !is_rolling_back() {
             let result = self.context.stop.is_none().then(|| std::mem::take(&mut self.context.result));
             self.context.reporter.push_now(Record::Finish { result });
             self.stage = Stage::Closed;
         } else if let Some(reason) = self.exceeded_limit() {
             self.release(Release::Paused { reason, retry: None });
+        } else if may_leave {
+            self.release(Release::Moved);
         } else if let Some(reshaped) = self.reach_border() {
             self.release(reshaped);
         } else if self.slots.iter().all(Slot::is_blocked) && self.departure.is_none() {
@@ -540,6 +618,7 @@ impl Session {
 
     fn reach_border(&mut self) -> Option<Release> {
         self.context.borders.first().filter(|_| matches!(self.stage, Stage::Running))?;
+        stability::is_settled(&self.slots, &self.context).then_some(())?;
         reshaping::complete(&mut self.slots, &self.context.network.clone(), &mut self.context)
     }
 
@@ -579,7 +658,8 @@ impl Session {
     fn eviction_time(&self) -> Option<EntryTime> {
         let events: usize = self.slots.iter().map(|slot| slot.track.len()).sum();
         let delay = self.context.spec.evict_after_ms?.saturating_add(events as u64);
-        Some(EntryTime(self.waiting_since?.0.saturating_add(delay)))
+        let at = EntryTime(self.waiting_since?.0.saturating_add(delay));
+        stability::is_settled(&self.slots, &self.context).then_some(at)
     }
 
     fn exceeded_limit(&self) -> Option<String> {
@@ -622,13 +702,20 @@ impl Session {
         if let Stage::Releasing(release) = &self.stage
             && self.roles().all(|role| matches!(role.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished))
         {
-            self.context.reporter.push_now(Record::Release(release.clone()));
+            let release = release.clone();
+            if self.context.rollback.has_stable_line && !matches!(release, Release::Reshaped { .. }) {
+                stability::commit(&mut self.slots, &mut self.context, true);
+            }
+            self.context.reporter.push_now(Record::Release(release));
             self.stage = Stage::Closed;
         }
     }
 
     fn deadline(&self) -> Option<EntryTime> {
-        let restarts = self.roles().filter_map(Role::start_time);
+        // A start that is overdue waits for a rollback's compensations.
+        let is_open = matches!(compensation::gate(&self.slots, &self.context), Gate::Open);
+        let restarts = self.roles().filter_map(Role::start_time).filter(|at| is_open || *at > self.context.now);
+        let commit = self.context.rollback.schedule.deadline().filter(|_| !self.context.reporter.is_behind());
         // A held role does nothing that would bring its checkpoint up again.
         let held = self
             .slots
@@ -637,6 +724,7 @@ impl Session {
         let checkpoints = held.filter_map(|slot| slot.candidate.as_ref()?.deadline(self.context.now));
         let own = restarts
             .chain(checkpoints)
+            .chain(commit)
             .chain(self.eviction_time())
             .chain(
                 self.roles().filter_map(|role| role.instance.evacuation_deadline()).filter(|at| *at > self.context.now),

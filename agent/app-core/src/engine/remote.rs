@@ -6,7 +6,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use rekindle_statemachine::apps::directive::{Notices, ToLeader};
-use rekindle_statemachine::apps::journal::Release;
 use rekindle_statemachine::apps::spread::{Delegation, DelegationId, Layout, Seat, Stage};
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
@@ -188,7 +187,7 @@ impl Engine {
         let deadline =
             hosted.spread.parked.values().map(|parked| EntryTime(parked.since.0 + PLACEMENT_TIMEOUT_MS)).min()?;
         if deadline <= now {
-            hosted.session.release(Release::Moved);
+            hosted.session.leave();
         }
         (deadline > now).then_some(deadline)
     }

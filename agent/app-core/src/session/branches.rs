@@ -12,7 +12,7 @@ use std::time::Duration;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use rekindle_protocol::image::Direction;
-use rekindle_protocol::network::{Fallback, Network, Participant, Trigger};
+use rekindle_protocol::network::{Fallback, Network, Trigger};
 use rekindle_statemachine::apps::blobs::REFERENCE;
 use rekindle_statemachine::apps::journal::{DEADLINE_KEY, Event, Record, Taken};
 use rekindle_statemachine::apps::payload::{JSON, Payload};
@@ -78,12 +78,6 @@ pub(super) fn advance(slot: &mut Slot, network: &Network, context: &mut Context)
 /// Whether a timer or a signal can make the runtime choose for the role.
 pub(super) fn can_wake(track: &Track, network: &Network, context: &Context) -> bool {
     open_fallbacks(track, network, context).iter().any(|it| !matches!(it.trigger, Trigger::Failure { .. }))
-}
-
-/// Whether the runtime can hide steps of the role from all its later instances.
-pub(super) fn may_lose_steps(machine: &Participant) -> bool {
-    let mut fallbacks = machine.nodes.iter().flat_map(|node| &node.fallbacks);
-    machine.may_crash || fallbacks.any(|fallback| !machine.node(fallback.to).is_final())
 }
 
 fn open_fallbacks<'a>(track: &Track, network: &'a Network, context: &Context) -> &'a [Fallback] {

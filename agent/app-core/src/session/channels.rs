@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Journal, Message, StoredMessage};
 use rekindle_statemachine::apps::limits::{INLINE_BYTES, VALUE_BYTES};
@@ -11,7 +12,7 @@ use super::reporter::Ticket;
 /// What storing a message in the blob store counts as: enough that a checkpoint first waits for the receiver's.
 const BLOB_COST: usize = 32 << 10;
 /// The same for a message that cannot be stored at all: more than any checkpoint accepts.
-const PROHIBITIVE_COST: usize = 4 * VALUE_BYTES;
+pub(super) const PROHIBITIVE_COST: usize = 4 * VALUE_BYTES;
 
 #[derive(Debug, Default)]
 pub(super) struct Channels {
@@ -127,6 +128,19 @@ impl Channels {
         channel.dropped = channel.dropped.max(received);
         channel.stored = channel.stored.max(received);
         channel.mark_delivered(received);
+    }
+
+    /// A role has gone back to where it had sent so many messages.
+    pub(super) fn take_back(&mut self, from: RoleId, sent: &Counts) {
+        for ((_, to), channel) in self.channels.range_mut((from, RoleId(0))..=(from, RoleId(u16::MAX))) {
+            while channel.last() > sent.get(*to)
+                && let Some(newest) = channel.retained.pop_back()
+            {
+                self.retained_bytes -= newest.memory;
+            }
+            (channel.stored, channel.delivered) =
+                (channel.stored.min(channel.last()), channel.delivered.min(channel.last()));
+        }
     }
 
     /// Drops the messages to a role that is down, now and later.

@@ -20,7 +20,7 @@ use super::track::Track;
 pub(super) const MAX_IMMEDIATE_BYTES: usize = 16 << 10;
 /// The same limit once the checkpoint has waited for [`RECEIVER_WAIT_MS`].
 const MAX_DELAYED_BYTES: usize = 2 * limits::VALUE_BYTES;
-const RECEIVER_WAIT_MS: u64 = 1_000;
+pub(super) const RECEIVER_WAIT_MS: u64 = 1_000;
 /// Checkpoints that rely on each other share an entry, which has at most 8 MiB.
 const MAX_JOINT_BYTES: usize = 7 << 20;
 
@@ -69,10 +69,13 @@ pub(super) fn commit_now(track: &mut Track, checkpoint: Checkpoint, context: &mu
     context.reporter.push_now(Record::Checkpoint { role: track.role, checkpoint: Box::new(checkpoint) });
 }
 
-fn advance_base(track: &mut Track, checkpoint: &Checkpoint, context: &mut Context) {
+pub(super) fn advance_base(track: &mut Track, checkpoint: &Checkpoint, context: &mut Context) {
     let bytes = checkpoint.state.data.len();
     context.checkpoint_bytes = context.checkpoint_bytes + bytes - std::mem::replace(&mut track.saved_bytes, bytes);
     track.commit(checkpoint);
+    if let Some(effects) = context.rollback.state.effects.get_mut(&track.role) {
+        effects.forget_before(checkpoint.progress.position);
+    }
     for (from, received) in checkpoint.progress.received.iter() {
         context.channels.drop_through((from, track.role), received);
     }

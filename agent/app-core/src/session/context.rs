@@ -7,7 +7,9 @@ use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::{CRASH, Network, Transition};
 use rekindle_statemachine::apps::directive::StreamEvent;
-use rekindle_statemachine::apps::journal::{Event, FiredTimer, LogLine, Message, Progress, Record, Recovery, Signal};
+use rekindle_statemachine::apps::journal::{
+    Checkpoint, Event, FiredTimer, LogLine, Message, Progress, Record, Recovery, Signal,
+};
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::session::Reshape;
@@ -17,6 +19,7 @@ use rekindle_statemachine::shared::Shared;
 
 use super::channels::Channels;
 use super::reporter::{Reporter, Ticket};
+use super::rollback::Scope;
 use super::track::Track;
 
 /// With this much waiting for the log, further lines of workers are dropped.
@@ -69,6 +72,9 @@ pub(super) struct Context {
     pub(super) steps: u64,
     /// What the result role returned.
     pub(super) result: Payload,
+    pub(super) rollback: Scope,
+    /// The ids of the children that roles have replaced after a rollback.
+    pub(super) dropped_children: Vec<String>,
 }
 
 impl Context {
@@ -76,6 +82,17 @@ impl Context {
     pub(super) fn record(&mut self, track: &mut Track, event: Event) {
         self.reporter.push(Record::Event { role: track.role, event: event.clone() });
         track.pass(Some(event));
+    }
+
+    /// Keeps a checkpoint in a session whose checkpoints wait for the stable line.
+    pub(super) fn keep_tentative(&mut self, track: &mut Track, checkpoint: Checkpoint) {
+        track.keep_tentative(checkpoint);
+        self.rollback.schedule.note_checkpoint();
+    }
+
+    /// The number of the question that an external role has, if it has one.
+    pub(super) fn question_number(&self, track: &Track) -> u64 {
+        track.progress.received.sum() + self.rollback.withdrawn_questions(track.role)
     }
 
     /// Takes a send transition and puts the message into its channel, unless it is there from an earlier instance.

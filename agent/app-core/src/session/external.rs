@@ -73,7 +73,7 @@ pub(super) fn skip_outvoted(slots: &mut [Slot], network: &Network, context: &mut
 /// The oldest buffered signal that the protocol allows now.
 pub(super) fn next_answer<'a>(track: &Track, network: &Network, context: &'a Context) -> Option<&'a Signal> {
     let mut own = context.signals.iter().filter(|signal| {
-        signal.role == track.role && signal.question.is_none_or(|number| number == track.progress.received.sum())
+        signal.role == track.role && signal.question.is_none_or(|number| number == context.question_number(track))
     });
     own.find(|signal| answers(track, network).any(|it| it.edge.action.label == signal.label))
 }
@@ -112,9 +112,10 @@ fn receive(track: &mut Track, network: &Network, context: &mut Context) -> Optio
     let mut answers: Vec<String> = answers(track, network).map(|it| it.edge.action.label.clone()).collect();
     answers.dedup();
     if !answers.is_empty() {
-        // A client sees a question only once it is durable with its causes, so no recovery can change it afterwards.
+        // A client sees a question only once it is durable with its causes, so only a rollback can withdraw it.
         let payload = if message.payload.size() > MAX_QUESTION_BYTES { Payload::default() } else { message.payload };
-        let question = Question { number: track.progress.received.sum(), from, label: message.label, payload, answers };
+        let question =
+            Question { number: context.question_number(track), from, label: message.label, payload, answers };
         context.reporter.push_now(Record::Question { role: track.role, question: Box::new(question) });
     }
     Some(())

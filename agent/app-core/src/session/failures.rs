@@ -3,13 +3,15 @@
 use rekindle_statemachine::apps::journal::{Event, Record, Release, Retry};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::truncated;
+use rekindle_statemachine::apps::rollback::Policy;
 
 use super::context::Context;
 use super::instance::Cancel;
 use super::role::{Lifecycle, NEVER};
+use super::rollback::Setback;
 use super::runner::Violation;
 use super::slot::Slot;
-use super::{branches, dependencies};
+use super::{branches, compensation, dependencies};
 use crate::frames::{Restart, RestartKind};
 
 const STEP_NOT_REPEATED_HINT: &str = "restarts replay the failure of this step, because running it again could repeat its effect; give it \
@@ -44,6 +46,11 @@ pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -
     let role = slot.role.as_mut().filter(|role| role.lifecycle == Lifecycle::Running)?;
     let (network, track, id, now) = (&context.network.clone(), &slot.track, slot.track.role, context.now);
     let (name, is_running) = (network.role_name(id), context.stop.is_none());
+    if role.instance.compensation.is_some() {
+        let (Failure::Exception { error, .. } | Failure::Violation(error) | Failure::Process { cause: error, .. }) =
+            &failure;
+        return compensation::fail(role, id, context, error);
+    }
     if track.was_ended() && is_running {
         role.restart_at(NEVER);
         return None;
@@ -67,6 +74,15 @@ pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -
         dependencies::restart_uncharged((id, role), provider, &cause, context);
         return None;
     }
+    let accepts_divergence = track.policy == Policy::ReplayOrRollBack || context.rollback.state.accepts_divergence;
+    let was_replaying = track.recorded().is_some() || role.has_open_attempts();
+    if kind == RestartKind::Violation && accepts_divergence && was_replaying && !context.cuts_replay {
+        (role.restart, role.setback) =
+            (Some(Restart::new(kind, &cause)), Some(Setback::Diverged(track.progress.position, cause.clone())));
+        role.restart_at(now);
+        context.report_recovery(id, cause);
+        return None;
+    }
     let failures = role.count_failure(track, charged, now);
     role.restart = Some(Restart::new(kind, &cause));
 
@@ -74,7 +90,11 @@ pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -
     let mut cause = cause;
     if track.machine(network).may_crash && on_failure.is_none() && charged && is_running && track.recorded().is_none() {
         role.restart_at(NEVER);
-        branches::stop_permanently(slot, context);
+        if track.is_exposed {
+            role.setback = Some(Setback::StaysDown);
+        } else {
+            branches::stop_permanently(slot, context);
+        }
         cause += "; it stays down, and its peers take their `crash` branches";
     } else if let Some((branch, _)) = on_failure.filter(|(_, count)| failures >= *count)
         && branches::give_up(slot, network, context, branch, (&truncated(error), failures))

@@ -7,11 +7,12 @@ use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
 
+use super::compensation::Compensation;
 use super::dependencies::OutageState;
 use super::receives::Receive;
 use super::relocation::Relocation;
 use super::reporter::{Reporter, Ticket};
-use crate::frames::{CREDIT_BYTES, ToWorker};
+use crate::frames::{CREDIT_BYTES, CallInfo, ToWorker};
 
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
@@ -46,6 +47,12 @@ pub(super) struct Instance {
     /// A role that it relies on is down, so neither it nor its steps start.
     pub(super) awaits_provider: bool,
     pub(super) outage_state: OutageState,
+    /// Its journal has been cut, so the outcomes of its running steps are no events.
+    pub(super) is_rolled_back: bool,
+    /// An earlier instance may have streamed items past the place where this one becomes live.
+    pub(super) retracts_stream: bool,
+    /// Set if it only compensates a step.
+    pub(super) compensation: Option<Box<Compensation>>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -116,6 +123,9 @@ pub(super) struct Step {
     pub(super) compensates: Option<u64>,
     pub(super) grace_ms: Option<u64>,
     pub(super) timeout_ms: Option<u64>,
+    pub(super) call: Option<Box<CallInfo>>,
+    /// Its arguments, for display.
+    pub(super) shown: String,
     /// Set once it may run.
     pub(super) granted: Option<Grant>,
     pub(super) streamed: u64,

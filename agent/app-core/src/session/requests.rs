@@ -86,7 +86,7 @@ pub(super) fn accept(
                 is_child: false,
             });
         }
-        FromWorker::Step { request, key, name, attempt, begin, compensates, grace_ms, timeout_ms } => {
+        FromWorker::Step { request, key, name, attempt, begin, compensates, grace_ms, timeout_ms, call } => {
             let attempt = Attempt { key, name, number: attempt };
             instance.steps.push(Step {
                 request,
@@ -95,6 +95,8 @@ pub(super) fn accept(
                 compensates,
                 grace_ms,
                 timeout_ms,
+                call,
+                shown: String::new(),
                 granted: None,
                 streamed: 0,
             });
@@ -126,6 +128,11 @@ fn child_id(track: &Track, context: &Context, name: &str) -> SessionId {
     if track.progress.joined > 0 {
         id += &format!("~{}", track.progress.joined);
     }
+    shortened(id)
+}
+
+/// The end of an id that is too long is replaced by a hash.
+pub(super) fn shortened(mut id: String) -> SessionId {
     if id.len() > limits::ID_BYTES {
         let hash = blake3::hash(id.as_bytes()).to_hex();
         id.truncate(id.floor_char_boundary(limits::ID_BYTES - HASH_CHARACTERS));

@@ -48,7 +48,7 @@ fn hold_instead_of_restart(slot: &mut Slot, network: &Network, context: &Context
 
 /// Lets the held roles continue that are behind the others, or all of them if no change is pending. Returns whether there were any.
 pub(super) fn release_laggards(slots: &mut [Slot], network: &Network, context: &Context) -> bool {
-    if !slots.iter().any(Slot::is_held) {
+    if !slots.iter().any(Slot::is_held) || (context.borders.is_empty() && context.rollback.is_leaving) {
         return false;
     }
     let mut behind = vec![context.borders.is_empty(); slots.len()];
@@ -111,7 +111,7 @@ pub(super) fn complete(slots: &mut [Slot], network: &Network, context: &mut Cont
         progress.sent.iter().all(|(to, sent)| of(to).is_none_or(|it| it.received.get(own) == sent))
             && progress.received.iter().all(|(from, count)| of(from).is_none_or(|it| it.sent.get(own) == count))
     };
-    let is_saving = |slot: &Slot| slot.is_held() && slot.candidate.is_some();
+    let is_saving = |slot: &Slot| slot.is_held() && (slot.candidate.is_some() || !slot.track.tentative().is_empty());
     if !slots.iter().all(|slot| slot.track.progress.down || (is_delivered(slot) && !is_saving(slot))) {
         return None;
     }

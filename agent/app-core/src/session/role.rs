@@ -5,11 +5,14 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Attempt, Failures, Record, StepOutcome};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::ids::EntryTime;
 
 use super::checkpoints::Candidate;
+use super::compensation::Compensation;
 use super::context::{CheckpointDemand, Context};
 use super::instance::{Action, Cancel, FailedStep, Instance, Sleep};
+use super::rollback::Setback;
 use super::runner::{RunOutcome, Runner, Violation};
 use super::steps::StepLog;
 use super::track::Track;
@@ -21,7 +24,7 @@ const CHECKPOINT_EVENTS: usize = 2_048;
 const CHECKPOINT_BYTES: usize = 32 << 20;
 const CHECKPOINT_INTERVAL_MS: u64 = 1_000;
 /// Large checkpoints are requested less often, so that saving them does not take most of the session's time.
-const CHECKPOINT_BYTES_PER_MS: usize = 50_000;
+pub(super) const CHECKPOINT_BYTES_PER_MS: usize = 50_000;
 /// The first restart is immediate; the pause before later ones doubles from here.
 const INITIAL_BACKOFF_MS: u64 = 100;
 const MAX_BACKOFF_MS: u64 = 30_000;
@@ -42,6 +45,13 @@ pub(super) struct Role {
     pub(super) held_at: Option<u64>,
     /// It was evicted while it waited, and has not moved since, so the session's log already has the lines that it logs.
     pub(super) repeats_logs: bool,
+    /// An instance has run since its journal was last cut to a checkpoint.
+    pub(super) has_run: bool,
+    pub(super) setback: Option<Setback>,
+    /// See [`Instance::retracts_stream`].
+    pub(super) retracts_stream: bool,
+    /// Attempts in a row to compensate a step after a rollback.
+    pub(super) failed_compensations: u32,
     steps: StepLog,
     pub(super) failures: Failures,
     /// The position of its last exception, and the failed steps that may have caused it.
@@ -59,6 +69,12 @@ pub(super) enum Lifecycle {
     Draining(EntryTime),
     Aborting(EntryTime),
     Finished,
+}
+
+/// When the attempt after so many failures starts.
+pub(super) fn backoff(failures: u32, now: EntryTime) -> EntryTime {
+    let pause = failures.checked_sub(2).map_or(0, |doublings| INITIAL_BACKOFF_MS << doublings.min(16));
+    EntryTime(now.0 + pause.min(MAX_BACKOFF_MS))
 }
 
 fn next_checkpoint(interval_ms: Option<u64>, now: EntryTime) -> EntryTime {
@@ -79,6 +95,10 @@ impl Role {
             providers: Vec::new(),
             restart: None,
             held_at: None,
+            has_run: resumes,
+            setback: None,
+            retracts_stream: false,
+            failed_compensations: 0,
             repeats_logs: false,
             steps: StepLog::new(begun),
             failures,
@@ -89,15 +109,46 @@ impl Role {
     }
 
     pub(super) fn start(&mut self, track: &Track, start: ToWorker, input: Bytes) {
-        (self.lifecycle, self.instance) = (Lifecycle::Running, Instance::default());
+        (self.lifecycle, self.instance, self.has_run) = (Lifecycle::Running, Instance::default(), true);
+        self.instance.retracts_stream = std::mem::take(&mut self.retracts_stream);
         if let Some(Payload { content_type, data }) = track.saved().cloned() {
             self.instance.write_after(<_>::default(), ToWorker::Restore { content_type }, data);
         }
-        for StepOutcome { attempt, order, value, .. } in track.orphaned_outcomes().cloned() {
-            let (Attempt { key, name, .. }, Payload { content_type, data }) = (attempt, value);
-            self.instance.write_after(<_>::default(), ToWorker::Adopt { key, name, order, content_type }, data);
-        }
+        track.orphaned_outcomes().for_each(|outcome| self.adopt(outcome.clone()));
         self.instance.write_after(<_>::default(), start, input);
+    }
+
+    pub(super) fn start_compensation(&mut self, compensation: Box<Compensation>, start: ToWorker, input: Bytes) {
+        (self.lifecycle, self.instance) = (Lifecycle::Running, Instance::default());
+        self.adopt(compensation.outcome.clone());
+        self.instance.write_after(<_>::default(), start, input);
+        self.instance.compensation = Some(compensation);
+    }
+
+    fn adopt(&mut self, StepOutcome { attempt, order, value, .. }: StepOutcome) {
+        let (Attempt { key, name, .. }, Payload { content_type, data }) = (attempt, value);
+        self.instance.write_after(<_>::default(), ToWorker::Adopt { key, name, order, content_type }, data);
+    }
+
+    /// Its journal has been cut, so it needs a new instance. Returns its open attempts, each with whether it may have run.
+    pub(super) fn roll_back(&mut self, is_down: bool, now: EntryTime) -> Vec<(Attempt, bool)> {
+        match self.lifecycle {
+            Lifecycle::Finished | Lifecycle::Absent(NEVER) if !is_down => self.lifecycle = Lifecycle::Absent(now),
+            Lifecycle::Finished | Lifecycle::Absent(_) => {}
+            Lifecycle::Running | Lifecycle::Draining(NEVER) | Lifecycle::Aborting(NEVER) => self.restart_at(now),
+            Lifecycle::Draining(_) | Lifecycle::Aborting(_) => {}
+        }
+        self.instance.is_rolled_back = !matches!(self.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished);
+        (self.instance.held, self.has_run, self.retracts_stream, self.repeats_logs) = (false, false, true, false);
+        self.steps.take_open_attempts()
+    }
+
+    pub(super) fn has_begun(&self, step: &str) -> bool {
+        self.steps.has_begun(step)
+    }
+
+    pub(super) fn has_open_attempts(&self) -> bool {
+        self.steps.has_open_attempts()
     }
 
     /// Whether the role has nothing left to do, unless the session stops.
@@ -263,7 +314,15 @@ impl Role {
         }
         match (candidate, need) {
             _ if !context.borders.is_empty() || instance.relocation.is_some() => true,
-            _ if track.len() == 0 => false,
+            // A role that cannot replay loses whatever it has computed since its checkpoint, also without an event.
+            _ if track.is_nondeterministic() && context.rollback.is_leaving => true,
+            _ if track.len() == 0 && !track.is_nondeterministic() => false,
+            _ if track.policy != Policy::Replay
+                && context.rollback.schedule.is_catching_up
+                && (self.checkpoint_interval_ms.is_none() || !track.tentative().is_empty()) =>
+            {
+                true
+            }
             (_, Some(CheckpointDemand::Awaited)) => true,
             (Some(candidate), Some(CheckpointDemand::Expected))
                 if candidate.replacements < MAX_CHECKPOINT_REPLACEMENTS =>
@@ -272,6 +331,7 @@ impl Role {
                 true
             }
             (Some(_), _) => false,
+            (None, _) if track.policy == Policy::Replay && !track.tentative().is_empty() => false,
             (None, _) => {
                 // With an interval of its own, a role saves early only to stay within the limits.
                 let (events, bytes) = match self.checkpoint_interval_ms {
@@ -364,11 +424,10 @@ impl Role {
 
     /// Counts a failure and schedules the next instance. Returns the number of failures at this place.
     pub(super) fn count_failure(&mut self, track: &Track, charged: bool, now: EntryTime) -> u32 {
-        let before = if track.last_progress_position() > self.failures.position { 0 } else { self.failures.count };
+        let before = if track.achievement() > self.failures.position { 0 } else { self.failures.count };
         let failures = before + u32::from(charged);
-        self.failures = Failures { count: failures, position: track.last_progress_position(), is_violation: false };
-        let pause = failures.checked_sub(2).map_or(0, |doublings| INITIAL_BACKOFF_MS << doublings.min(16));
-        self.restart_at(EntryTime(now.0 + pause.min(MAX_BACKOFF_MS)));
+        self.failures = Failures { count: failures, position: track.achievement(), is_violation: false };
+        self.restart_at(backoff(failures, now));
         failures
     }
 }

@@ -2,7 +2,7 @@
 
 use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{Network, Transition, declared_name};
-use rekindle_statemachine::apps::journal::{Checkpoint, ChildOutcome, Event, FiredTimer, Record};
+use rekindle_statemachine::apps::journal::{Checkpoint, ChildOutcome, Event, FiredTimer, Progress, Record};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::printable::excerpt;
@@ -13,7 +13,7 @@ use super::instance::{Action, Cancel, Cause, Instance, Sleep};
 use super::receives::{Receiver, request_for};
 use super::steps::StepLog;
 use super::track::{Track, describe};
-use super::{branches, digests};
+use super::{branches, calls, digests};
 use crate::frames::ToWorker;
 
 const NONDETERMINISM_HINT: &str = "use ctx.now(), ctx.random and ctx.uuid(), and put other inputs in steps";
@@ -43,12 +43,13 @@ impl Runner<'_> {
         let network = &self.context.network.clone();
         while !self.instance.held {
             self.drop_late_actions();
+            self.retract_stream();
             let moved = match self.instance.actions.front() {
                 Some(action) if action.is_unrecorded() => self.act(network)?,
                 Some(Action::Done { .. }) if self.may_return() => return self.finish(network),
                 _ if self.track.recorded().is_some() => self.replay(network)?,
                 Some(_) => self.act(network)?,
-                None => self.cancel() || (!self.instance.has_stopped() && self.deliver(network)),
+                None => self.cancel() || self.answer(network),
             };
             if !moved {
                 break;
@@ -60,13 +61,18 @@ impl Runner<'_> {
             || (self.track.was_ended() && self.context.stop.is_none());
         if self.track.recorded().is_none() && !is_muted {
             if self.instance.evacuation_deadline().is_none() {
-                self.steps.grant(self.track.role, self.instance, self.context, turn);
+                self.steps.grant(self.track, self.instance, self.context, turn);
                 *self.repeats_logs &= !self.instance.runs_a_step();
             }
             self.register_timers();
             self.check_claims()?;
         }
         Ok(RunOutcome::Blocked)
+    }
+
+    fn answer(&mut self, network: &Network) -> bool {
+        self.admit_children();
+        !self.instance.has_stopped() && self.deliver(network)
     }
 
     /// An idle instance will not ask for an interrupted step any more, and must not run another in its place.
@@ -101,6 +107,24 @@ impl Runner<'_> {
         }
     }
 
+    /// Takes back what earlier instances streamed past the place where this one becomes live.
+    fn retract_stream(&mut self) {
+        if self.instance.retracts_stream && self.track.recorded().is_none() {
+            self.instance.retracts_stream = false;
+            self.context.stream(self.track.role, "", self.track.progress.streamed, None);
+        }
+    }
+
+    fn admit_children(&mut self) {
+        let is_recorded = self.context.has_extensions;
+        for Sleep { key, cause, .. } in self.instance.sleeps.iter_mut().filter(|_| is_recorded) {
+            if let Some(Cause::Child(request)) = cause {
+                let key = if request.detached { key.strip_suffix("/started").unwrap_or(key) } else { key };
+                calls::admit_child(self.track, key, request, self.context);
+            }
+        }
+    }
+
     /// What a role does after the runtime has ended it has no effect, until it cleans up.
     fn drop_late_actions(&mut self) {
         if self.track.was_ended() && self.instance.cancel != Cancel::Confirmed {
@@ -127,7 +151,14 @@ impl Runner<'_> {
         } else if self.context.stop.is_none() && !is_at_end {
             return Err(format!("it returned, but the protocol requires it to {}", self.track.expected(network)));
         } else if is_result {
-            self.context.result = result;
+            self.context.result = result.clone();
+        }
+        // The return of a role that cannot replay counts as a checkpoint. A result in the blob store would not outlive that.
+        let state = if is_result { result } else { Payload::default() };
+        let is_final = self.track.is_nondeterministic() && self.context.stop.is_none() && counts && !compensations;
+        if is_final && state.size() <= limits::INLINE_BYTES {
+            let progress = Progress { down: true, ..self.track.progress.clone() };
+            self.context.keep_tentative(self.track, Checkpoint { progress, state });
         }
         let abandoned = std::mem::take(&mut self.instance.sleeps);
         self.drop_timers(abandoned);
@@ -163,6 +194,9 @@ impl Runner<'_> {
             }
             Some(Action::Output(payload)) => {
                 self.context.reporter.push_now(Record::Output { role, payload });
+                if self.context.spec.has_nondeterministic_role() {
+                    self.context.rollback.schedule.note_output(role, self.track.progress.position);
+                }
                 self.track.progress.outputs += 1;
                 self.track.pass(Some(Event::Output));
             }
@@ -176,6 +210,7 @@ impl Runner<'_> {
                 self.drop_timers(abandoned);
                 self.save(network, state);
             }
+            Some(Action::LocalCheckpoint(state)) if self.track.is_nondeterministic() => self.save(network, state),
             Some(Action::LocalCheckpoint(state)) => {
                 if is_live && self.track.may_checkpoint(self.track.machine(network)) {
                     self.track.keep_local(state);
@@ -205,7 +240,10 @@ impl Runner<'_> {
         }
         let node = self.track.progress.cursor.head(machine);
         self.instance.held = context.borders.iter().any(|border| machine.loops.get(border).copied() == node);
-        if self.candidate.is_none() || was_requested || self.instance.held || self.instance.has_stopped() {
+        if context.rollback.has_stable_line {
+            self.instance.held |= context.rollback.is_leaving && self.track.is_nondeterministic();
+            self.context.keep_tentative(self.track, Checkpoint { progress: self.track.progress.clone(), state });
+        } else if self.candidate.is_none() || was_requested || self.instance.held || self.instance.has_stopped() {
             let checkpoint = Checkpoint { progress: self.track.progress.clone(), state };
             let candidate = Candidate::new(checkpoint, self.candidate.as_ref(), context.now);
             *self.candidate = Some(if self.instance.has_stopped() { candidate.urgent() } else { candidate });
@@ -345,7 +383,10 @@ impl Runner<'_> {
             return false;
         }
         let (role, is_race) = (self.track.role, self.instance.pending() > 1);
-        let is_asked = |timer: &FiredTimer| self.instance.sleeps.iter().any(|sleep| sleep.key == timer.key);
+        let is_asked = |timer: &FiredTimer| {
+            self.instance.sleeps.iter().any(|sleep| sleep.key == timer.key)
+                && !calls::is_of_dropped_child(timer, self.context)
+        };
         let Some(at) = self.context.fired.iter().position(|(its, timer)| *its == role && is_asked(timer)) else {
             let is_delivered = self.receiver(network).deliver();
             *self.repeats_logs &= !is_delivered;

@@ -1,10 +1,13 @@
 //! Lets a role's steps run and records their outcomes.
 
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::journal::{Attempt, Event, Record, StepOutcome, Verdict};
 use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::apps::rollback::Change;
 use rekindle_statemachine::ids::EntryTime;
 
+use super::calls::{self, Admission};
 use super::context::Context;
 use super::instance::{Action, Cancel, FailedStep, Grant, Instance, Step};
 use super::reporter::Ticket;
@@ -24,8 +27,7 @@ pub(super) struct StepLog {
 
 #[derive(Debug)]
 struct OpenAttempt {
-    key: String,
-    name: String,
+    attempt: Attempt,
     /// False if no instance was ever told to run it.
     may_have_run: bool,
     /// An earlier instance began it.
@@ -33,8 +35,8 @@ struct OpenAttempt {
 }
 
 impl OpenAttempt {
-    fn new(Attempt { key, name, .. }: Attempt) -> Self {
-        OpenAttempt { key, name, may_have_run: true, is_inherited: true }
+    fn new(attempt: Attempt) -> Self {
+        OpenAttempt { attempt, may_have_run: true, is_inherited: true }
     }
 }
 
@@ -47,7 +49,8 @@ impl StepLog {
     /// The runtime has ended the round in which they began.
     pub(super) fn forget_open_attempts(&mut self, role: RoleId, context: &mut Context) {
         self.timed_out.clear();
-        for OpenAttempt { name, .. } in self.begun.drain(..).filter(|begun| begun.may_have_run) {
+        for OpenAttempt { attempt: Attempt { name, .. }, .. } in self.begun.drain(..).filter(|begun| begun.may_have_run)
+        {
             let text =
                 format!("step `{name}` was interrupted, and the role does not return to it; its outcome is unknown");
             context.log(role, "warning", text);
@@ -56,9 +59,9 @@ impl StepLog {
 
     /// The name of an attempt that may have had its effect, and that the instance has not asked for.
     pub(super) fn unclaimed(&self, instance: &Instance) -> Option<&str> {
-        let is_claimed = |begun: &OpenAttempt| instance.steps.iter().any(|step| step.attempt.key == begun.key);
+        let is_claimed = |begun: &OpenAttempt| instance.steps.iter().any(|step| step.attempt.key == begun.attempt.key);
         let mut inherited = self.begun.iter().filter(|begun| begun.is_inherited && begun.may_have_run);
-        inherited.find(|begun| !is_claimed(begun)).map(|begun| begun.name.as_str())
+        inherited.find(|begun| !is_claimed(begun)).map(|begun| begun.attempt.name.as_str())
     }
 
     /// Notes the running steps whose timeouts had passed at `due`. Returns the name of one.
@@ -69,39 +72,85 @@ impl StepLog {
         overdue().next().map(|step| step.attempt.name.clone())
     }
 
+    /// A rollback has displaced the open attempts. Returns each with whether it may have run.
+    pub(super) fn take_open_attempts(&mut self) -> Vec<(Attempt, bool)> {
+        self.timed_out.clear();
+        self.begun.drain(..).map(|begun| (begun.attempt, begun.may_have_run)).collect()
+    }
+
+    pub(super) fn has_begun(&self, step: &str) -> bool {
+        self.begun.iter().any(|begun| begun.attempt.step() == step)
+    }
+
     pub(super) fn has_open_attempts(&self) -> bool {
         !self.begun.is_empty()
     }
 
     pub(super) fn is_open(&self, key: &str) -> bool {
-        self.begun.iter().any(|begun| begun.key == key)
+        self.begun.iter().any(|begun| begun.attempt.key == key)
     }
 
     /// Grants the requested steps. Of compensations, only the one with this `order` may run.
-    pub(super) fn grant(&mut self, role: RoleId, instance: &mut Instance, context: &mut Context, turn: Option<u64>) {
+    pub(super) fn grant(
+        &mut self,
+        track: &mut Track,
+        instance: &mut Instance,
+        context: &mut Context,
+        turn: Option<u64>,
+    ) {
         // An attempt that was interrupted by a crash is resolved even in a stopping session: it may need to be compensated.
         let awaits_cancel = context.stop.is_some() && instance.cancel == Cancel::NotSent;
         // The role may be asking for the interrupted step under another key, which would repeat its effect.
         let awaits_claim = context.stop.is_none() && self.unclaimed(instance).is_some();
-        for at in 0..instance.steps.len() {
-            let step = &mut instance.steps[at];
-            if step.granted.is_some() || (step.compensates.is_some() && step.compensates != turn) {
+        let mut at = 0;
+        while let Some(step) = instance.steps.get_mut(at) {
+            at += 1;
+            let begun = self.begun.iter().position(|begun| begun.attempt.key == step.attempt.key);
+            let has_to_wait = begun.is_none() && (awaits_cancel || awaits_claim);
+            if step.granted.is_some() || (step.compensates.is_some() && step.compensates != turn) || has_to_wait {
                 continue;
             }
-            let (unknown, ticket) = match self.begun.iter_mut().find(|begun| begun.key == step.attempt.key) {
-                Some(begun) => (std::mem::replace(&mut begun.may_have_run, true), context.reporter.flush()),
-                None if awaits_cancel || awaits_claim => continue,
-                None if step.begin => {
+            let (execution, was_open) = match calls::admit(track, step, context) {
+                Admission::Run { execution, was_open } => (execution, was_open),
+                Admission::Blocked => return,
+                Admission::Answer(outcome, change) => {
+                    at -= 1;
+                    let step = instance.steps.remove(at);
+                    self.reuse((track, instance), context, &step, (*outcome, change));
+                    continue;
+                }
+            };
+            let (unknown, ticket) = match begun {
+                Some(begun) => (std::mem::replace(&mut self.begun[begun].may_have_run, true), context.reporter.flush()),
+                // A rollback has to know of every step that may have run.
+                None if step.begin || track.is_exposed => {
                     self.begun.push(OpenAttempt { is_inherited: false, ..OpenAttempt::new(step.attempt.clone()) });
-                    (false, context.reporter.push_now(Record::Begin { role, attempt: step.attempt.clone() }))
+                    let record = Record::Begin { role: track.role, attempt: step.attempt.clone() };
+                    (was_open, context.reporter.push_now(record))
                 }
                 None => (false, context.reporter.flush_choices()),
             };
             step.granted = Some(Grant { unknown, time: context.now });
             let timed_out = self.timed_out.contains(&step.attempt.key);
-            let run = ToWorker::Run { request: step.request, unknown, timed_out };
+            let run = ToWorker::Run { request: step.request, unknown, timed_out, execution };
             instance.write_after(ticket, run, bytes::Bytes::new());
         }
+    }
+
+    /// Answers a step with an outcome that it has without running.
+    fn reuse(
+        &mut self,
+        (track, instance): (&mut Track, &mut Instance),
+        context: &mut Context,
+        step: &Step,
+        (outcome, change): (StepOutcome, Option<Change>),
+    ) {
+        context.steps += 1;
+        let outcome = StepOutcome { order: context.steps, ..outcome };
+        context.record(track, Event::Step(Box::new(outcome.clone())));
+        change.into_iter().for_each(|change| context.change(change));
+        self.recorded = context.reporter.flush();
+        self.answer(track, instance, step, outcome);
     }
 
     pub(super) fn complete(
@@ -117,7 +166,7 @@ impl StepLog {
         if verdict != Verdict::Ok && step.streamed > 0 {
             context.stream(track.role, &step.attempt.key, 0, None);
         }
-        self.begun.retain(|begun| begun.key != step.attempt.key);
+        self.begun.retain(|begun| begun.attempt.key != step.attempt.key);
         self.timed_out.retain(|key| *key != step.attempt.key);
         context.steps += 1;
         let (error, order, time) = (truncated(error), context.steps, context.now);
@@ -134,6 +183,14 @@ impl StepLog {
             context.log(track.role, "info", format!("step `{name}` succeeded in attempt {number}"));
         }
         let outcome = StepOutcome { attempt: step.attempt.clone(), verdict, value, error, order, time };
+        if instance.is_rolled_back {
+            context.change(Change::Late { role: track.role, outcome });
+            if Mutant::CompensationLost.is_injected() {
+                context.change(Change::Forget { role: track.role, key: step.attempt.step().to_owned() });
+            }
+            context.reporter.flush();
+            return Ok(());
+        }
         context.record(track, Event::Step(Box::new(outcome.clone())));
         self.recorded = context.reporter.flush();
         self.answer(track, instance, &step, outcome);
@@ -155,7 +212,7 @@ impl StepLog {
     pub(super) fn interrupt(&mut self, role: RoleId, instance: &Instance, context: &mut Context) {
         self.abandon(role, instance, context);
         for Step { attempt, .. } in instance.steps.iter().filter(|step| step.granted.is_some()) {
-            self.begun.retain(|begun| begun.key != attempt.key);
+            self.begun.retain(|begun| begun.attempt.key != attempt.key);
             let name = &attempt.name;
             let text = format!("step `{name}` was interrupted because the session is stopping; its outcome is unknown");
             context.log(role, "warning", text);
@@ -169,7 +226,7 @@ impl StepLog {
             if step.streamed > 0 {
                 context.stream(role, &step.attempt.key, 0, None);
             }
-            if let Some(begun) = self.begun.iter_mut().find(|begun| begun.key == step.attempt.key) {
+            if let Some(begun) = self.begun.iter_mut().find(|begun| begun.attempt.key == step.attempt.key) {
                 begun.is_inherited = true;
                 begun.may_have_run = unknown || !instance.withholds_run(step.request);
             }

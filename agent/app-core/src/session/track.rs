@@ -8,14 +8,21 @@ use rekindle_protocol::network::{Cursor, Network, Participant, Transition};
 use rekindle_statemachine::apps::journal::{Checkpoint, Event, Journal, Progress, StepOutcome, Verdict};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::ids::EntryTime;
 
+/// A role keeps so many tentative checkpoints, and more than two only within so many bytes.
+const MAX_TENTATIVE: usize = 8;
+const MAX_TENTATIVE_BYTES: usize = 256 << 20;
 /// Maximum number of alternatives that an error message lists.
 const MAX_LISTED_ALTERNATIVES: usize = 6;
 
 #[derive(Debug)]
 pub(super) struct Track {
     pub(super) role: RoleId,
+    pub(super) policy: Policy,
+    /// The failure of some role can roll it back.
+    pub(super) is_exposed: bool,
     base: Progress,
     /// The state that was saved at `base`.
     saved: Option<Payload>,
@@ -23,6 +30,10 @@ pub(super) struct Track {
     pub(super) saved_bytes: usize,
     /// A later checkpoint that is not in the log. The channels still hold what the role sent before it.
     local: Option<Box<Checkpoint>>,
+    /// Later checkpoints that wait for the stable line, oldest first.
+    tentative: Vec<Checkpoint>,
+    /// Its checkpoints on this agent.
+    saves: u64,
     events: Vec<Event>,
     event_bytes: usize,
     pub(super) progress: Progress,
@@ -52,6 +63,10 @@ impl Track {
             saved,
             saved_bytes: 0,
             local: None,
+            tentative: Vec::new(),
+            saves: 0,
+            policy: Policy::default(),
+            is_exposed: false,
             events,
             event_bytes,
             hidden,
@@ -94,7 +109,7 @@ impl Track {
 
     /// The checkpoint of a role that has gone down with compensations. It keeps the state and the events that describe them.
     pub(super) fn final_checkpoint(&mut self) -> Checkpoint {
-        self.local = None;
+        (self.local, self.tentative) = (None, Vec::new());
         let progress = Progress { position: self.base.position, ..self.progress.clone() };
         Checkpoint { progress, state: self.saved.clone().filter(Payload::describes_undo).unwrap_or_default() }
     }
@@ -111,6 +126,86 @@ impl Track {
     /// Later instances on this agent start from the current place, with this state.
     pub(super) fn keep_local(&mut self, state: Payload) {
         self.local = Some(Box::new(Checkpoint { progress: self.progress.clone(), state }));
+    }
+
+    pub(super) fn is_nondeterministic(&self) -> bool {
+        self.policy == Policy::Checkpoint
+    }
+
+    pub(super) fn has_checkpoint(&self) -> bool {
+        self.local.is_some() || self.saved.is_some()
+    }
+
+    pub(super) fn tentative(&self) -> &[Checkpoint] {
+        &self.tentative
+    }
+
+    /// Keeps a checkpoint until the stable line has passed it. One at which the role is down stands for its return.
+    pub(super) fn keep_tentative(&mut self, checkpoint: Checkpoint) {
+        if !checkpoint.progress.down {
+            self.tentative.pop_if(|last| last.progress.position == checkpoint.progress.position);
+            self.local = Some(Box::new(checkpoint.clone()));
+        }
+        self.tentative.push(checkpoint);
+        self.saves += 1;
+        let bytes = |all: &[Checkpoint]| all.iter().map(|it| it.state.size()).sum::<usize>();
+        while self.tentative.len() > MAX_TENTATIVE
+            || (self.tentative.len() > 2 && bytes(&self.tentative) > MAX_TENTATIVE_BYTES)
+        {
+            // The oldest is the first that a lagging peer makes stable.
+            self.tentative.remove(1);
+        }
+    }
+
+    /// The positions that an instance reaches from the base or one of these checkpoints without repeating anything, ascending.
+    pub(super) fn recovery_points<'a>(&'a self, checkpoints: impl Iterator<Item = &'a Checkpoint>) -> Vec<u64> {
+        let saved = [&self.base].into_iter().chain(checkpoints.map(|it| &it.progress));
+        let mut points: Vec<u64> = saved.flat_map(|progress| self.past_hidden_rounds(progress.position)).collect();
+        points.sort_unstable();
+        points
+    }
+
+    /// The last position that the next instance reaches without repeating anything.
+    pub(super) fn resume_position(&self) -> u64 {
+        let saved = self.local.as_ref().map_or(&self.base, |it| &it.progress).position;
+        self.past_hidden_rounds(saved).last().unwrap_or(saved)
+    }
+
+    /// A position, and the end of each hidden round that directly follows it.
+    fn past_hidden_rounds(&self, position: u64) -> impl Iterator<Item = u64> {
+        std::iter::successors(Some(position), |position| Some(self.hidden.get(position)? + 1))
+    }
+
+    /// Deletes the events and checkpoints past a position, and rewinds. Returns the events.
+    pub(super) fn cut(&mut self, position: u64) -> Vec<Event> {
+        let kept = usize::try_from(position - self.base.position).unwrap_or(usize::MAX);
+        let removed = self.events.split_off(kept.min(self.events.len()));
+        self.event_bytes -= removed.iter().map(logged_bytes).sum::<usize>();
+        self.hidden = (self.base.position..).zip(&self.events).filter_map(|(at, it)| hidden_round(it, at)).collect();
+        self.forget_checkpoints_after(position);
+        self.rewind();
+        removed
+    }
+
+    fn forget_checkpoints_after(&mut self, position: u64) {
+        self.tentative.retain(|it| it.progress.position <= position && !it.progress.down);
+        if self.local.take_if(|local| local.progress.position > position).is_some() {
+            self.local = self.tentative.last().cloned().map(Box::new);
+        }
+    }
+
+    pub(super) fn events(&self) -> &[Event] {
+        &self.events
+    }
+
+    /// The position after its last event.
+    pub(super) fn end(&self) -> u64 {
+        self.base.position + self.events.len() as u64
+    }
+
+    /// Grows when the role gets further than a restart would take it back.
+    pub(super) fn achievement(&self) -> u64 {
+        if self.is_nondeterministic() { self.resume_position() + self.saves } else { self.last_progress_position() }
     }
 
     /// The number of recorded events that the instance has yet to repeat.
@@ -254,7 +349,7 @@ impl Track {
             self.event_bytes += logged_bytes(&event);
             if let Some((from, to)) = hidden_round(&event, self.progress.position) {
                 self.hidden.insert(from, to);
-                self.local.take_if(|local| local.progress.position > from);
+                self.forget_checkpoints_after(from);
             }
             self.events.push(event);
         }
@@ -272,6 +367,9 @@ impl Track {
         self.event_bytes -= self.events.drain(..passed).map(|event| logged_bytes(&event)).sum::<usize>();
         self.hidden.retain(|from, _| *from >= checkpoint.progress.position);
         self.local.take_if(|local| local.progress.position <= checkpoint.progress.position);
+        self.tentative.retain(|it| {
+            it.progress.position > checkpoint.progress.position || (it.progress.down && !checkpoint.progress.down)
+        });
         self.is_repeated = self.saved.is_some() && checkpoint.progress == self.base;
         (self.base, self.saved) = (checkpoint.progress.clone(), Some(checkpoint.state.clone()));
     }

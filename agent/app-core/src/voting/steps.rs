@@ -17,6 +17,7 @@ struct Step {
     /// Whether an interruption has to be reported as `unknown`.
     begin: bool,
     is_compensation: bool,
+    execution: String,
     state: State,
 }
 
@@ -39,11 +40,11 @@ enum State {
 
 impl Steps {
     pub(super) fn request(&mut self, request: u64, begin: bool, is_compensation: bool) {
-        self.0.insert(request, Step { begin, is_compensation, state: State::Requested });
+        self.0.insert(request, Step { begin, is_compensation, execution: String::new(), state: State::Requested });
     }
 
-    pub(super) fn grant(&mut self, request: u64, unknown: bool) {
-        self.0.entry(request).and_modify(|step| step.state = State::Granted { unknown });
+    pub(super) fn grant(&mut self, request: u64, unknown: bool, execution: String) {
+        self.0.entry(request).and_modify(|step| (step.state, step.execution) = (State::Granted { unknown }, execution));
     }
 
     pub(super) fn clear(&mut self) {
@@ -63,7 +64,10 @@ impl Steps {
         for (request, step) in &mut self.0 {
             if let (&State::Granted { unknown }, Some(&own)) = (&step.state, replica.requests.get(request)) {
                 step.state = State::Running { seat, own, unknown, has_streamed: false };
-                replica.write(ToWorker::Run { request: own, unknown, timed_out: false }, Bytes::new());
+                replica.write(
+                    ToWorker::Run { request: own, unknown, timed_out: false, execution: step.execution.clone() },
+                    Bytes::new(),
+                );
             }
         }
     }

@@ -5,6 +5,7 @@ mod audit;
 mod delegates;
 mod jobs;
 mod replication;
+mod rollbacks;
 mod rules;
 mod seeds;
 mod simulation;

@@ -200,7 +200,17 @@ impl Instance {
         let (begin, compensates) = (kind != Request::Quote, compensates.map(|(_, order)| order));
         let grace_ms = (kind == Request::Quote).then_some(1);
         self.emit(
-            FromWorker::Step { request, key, name, attempt: 1, begin, compensates, grace_ms, timeout_ms: None },
+            FromWorker::Step {
+                request,
+                key,
+                name,
+                attempt: 1,
+                begin,
+                compensates,
+                grace_ms,
+                timeout_ms: None,
+                call: None,
+            },
             0,
         );
     }

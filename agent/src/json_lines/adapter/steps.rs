@@ -118,6 +118,7 @@ impl Steps {
                 compensates: None,
                 grace_ms: None,
                 timeout_ms: None,
+                call: None,
             },
             None,
         );

@@ -147,6 +147,7 @@ impl Ctx {
                 compensates: None,
                 grace_ms: None,
                 timeout_ms: None,
+                call: None,
             },
             &Value::Null,
         );
@@ -181,6 +182,7 @@ impl Ctx {
                     compensates: None,
                     grace_ms: None,
                     timeout_ms: None,
+                    call: None,
                 },
                 &Value::Null,
             );

@@ -1,0 +1,154 @@
+//! Matches a role's steps and children with those that a rollback has displaced, and records the calls that one may displace.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::journal::{Attempt, ChildRequest, FiredTimer, StepOutcome, Verdict};
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::Change;
+use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced};
+use rekindle_statemachine::ids::SessionId;
+use rekindle_statemachine::printable::excerpt;
+
+use super::context::Context;
+use super::digests::digest;
+use super::instance::Step;
+use super::requests::shortened;
+use super::track::Track;
+
+/// Of the arguments of a call, in the reason for a pause.
+const SHOWN_BYTES: usize = 256;
+
+/// What happens to a requested attempt.
+pub(super) enum Admission {
+    /// `was_open`: it had begun before a rollback, and has no outcome.
+    Run { execution: String, was_open: bool },
+    /// It has an outcome already. The change follows the event, so that a large value is always referred to.
+    Answer(Box<StepOutcome>, Option<Change>),
+    /// The session pauses.
+    Blocked,
+}
+
+pub(super) fn admit(track: &Track, step: &Step, context: &mut Context) -> Admission {
+    let (role, key, state) = (track.role, step.attempt.step(), &context.rollback.state);
+    if step.compensates.is_some_and(|order| order <= state.inherited) {
+        let text = format!("`{}` is skipped, because the step is one of the fork's original", step.attempt.name);
+        context.log(role, "info", text);
+        return Admission::Answer(Box::new(skipped(&step.attempt, context)), None);
+    }
+    let effects = state.effects_of(role);
+    let current = || effects.map(|it| it.execution.clone()).unwrap_or_default();
+    let displaced = effects.and_then(|it| it.displaced.get(key)).cloned();
+    if displaced.is_none() {
+        let known = effects.and_then(|it| it.calls.get(key)).map(|call| call.execution.clone());
+        if known.is_some() || !context.has_extensions || !(step.begin || track.is_exposed) {
+            return Admission::Run { execution: known.unwrap_or_else(current), was_open: false };
+        }
+    }
+    let mut call = describe(track, step, current());
+    let note = |call, attempt: &str| Change::Call { role, key: key.to_owned(), attempt: attempt.to_owned(), call };
+    let mut was_open = false;
+    match displaced {
+        Some(earlier) if is_same(&earlier, &call) => {
+            call.execution = earlier.call.execution;
+            let own = earlier.outcomes.iter().find(|it| it.attempt.key == step.attempt.key);
+            if let Some(outcome) = own.or(earlier.outcomes.last().filter(|it| it.verdict == Verdict::Ok)) {
+                let change = note(call, &outcome.attempt.key);
+                return Admission::Answer(
+                    Box::new(StepOutcome { attempt: step.attempt.clone(), ..outcome.clone() }),
+                    Some(change),
+                );
+            }
+            was_open = earlier.open.as_ref() == Some(&step.attempt.key);
+        }
+        // It may be the same call, so its idempotency key has to stay.
+        Some(earlier) if call.is_idempotent && !earlier.is_discarded && !is_comparable(&earlier.call, &call) => {
+            call.execution = earlier.call.execution;
+        }
+        Some(earlier) if earlier.has_effect() && !earlier.is_discarded && earlier.consent != Consent::Given => {
+            context.rollback.pause = Some(conflict(role, (&earlier.call, &call), context));
+            context.change(Change::Blocked { role, key: key.to_owned() });
+            return Admission::Blocked;
+        }
+        Some(earlier) => earlier.outcomes.iter().for_each(|it| context.stream(role, &it.attempt.key, 0, None)),
+        None => {}
+    }
+    let execution = call.execution.clone();
+    context.change(note(call, &step.attempt.key));
+    Admission::Run { execution, was_open }
+}
+
+fn describe(track: &Track, step: &Step, execution: String) -> Call {
+    let info = step.call.as_ref();
+    Call {
+        name: step.attempt.name.clone(),
+        arguments: info.and_then(|it| Some(digest(&Payload::json(it.digest.clone()?), true))),
+        shown: excerpt(&step.shown, SHOWN_BYTES),
+        position: track.progress.position,
+        execution,
+        is_child: false,
+        is_idempotent: info.map_or(!step.begin, |it| it.idempotent),
+        has_compensation: info.map_or(step.begin && step.grace_ms.is_none(), |it| it.compensable),
+        compensates: step.compensates,
+    }
+}
+
+fn is_comparable(earlier: &Call, call: &Call) -> bool {
+    earlier.arguments.is_some() && call.arguments.is_some()
+}
+
+fn is_same(earlier: &Displaced, call: &Call) -> bool {
+    !earlier.is_discarded
+        && call.arguments.is_some()
+        && (&earlier.call.name, earlier.call.arguments) == (&call.name, call.arguments)
+}
+
+fn skipped(attempt: &Attempt, context: &Context) -> StepOutcome {
+    let (attempt, value, error) = (attempt.clone(), Payload::default(), String::new());
+    StepOutcome { attempt, verdict: Verdict::Ok, value, error, order: 0, time: context.now }
+}
+
+fn conflict(role: RoleId, (earlier, call): (&Call, &Call), context: &Context) -> String {
+    let show = |call: &Call| format!("`{}{}`", excerpt(&call.name, limits::NAME_BYTES), call.shown);
+    let before = if earlier.has_compensation { "was interrupted" } else { "has no compensation" };
+    let arguments = if is_comparable(earlier, call) { "other arguments" } else { "arguments that it does not declare" };
+    format!(
+        "role `{}` was rolled back across step {}, which {before}, and now calls {} with {arguments}\n\
+         hint: undo the first call yourself and resume the session to make the second one; to avoid this, give the step \
+         `compensate=` or `idempotent=True`, or call `ctx.checkpoint` between choosing its arguments and the step",
+        context.network.role_name(role),
+        show(earlier),
+        show(call),
+    )
+}
+
+/// Records the request for a child under `key`, and gives it its id. A displaced child with another input is cancelled.
+pub(super) fn admit_child(track: &Track, key: &str, request: &mut ChildRequest, context: &mut Context) {
+    let (role, effects) = (track.role, context.rollback.state.effects_of(track.role));
+    if let Some(call) = effects.and_then(|it| it.calls.get(key)) {
+        request.id = SessionId(call.name.clone());
+        return;
+    }
+    let described = Payload::json(format!("{} {:?} {}", request.app, request.sizes, digest(&request.input, true)));
+    let (arguments, position) = (Some(digest(&described, true)), track.progress.position);
+    let mut call = Call { name: request.id.0.clone(), arguments, position, is_child: true, ..Call::default() };
+    match effects.and_then(|it| Some((it.displaced.get(key)?.call.clone(), it.execution.clone()))) {
+        Some((earlier, _)) if earlier.arguments == arguments => call.name = earlier.name,
+        Some((earlier, execution)) => {
+            call.name = shortened(format!("{}~r{execution}", request.id)).0;
+            context.change(Change::DropChild { role, key: key.to_owned() });
+            context.dropped_children.push(earlier.name);
+        }
+        None => {}
+    }
+    request.id = SessionId(call.name.clone());
+    context.change(Change::Call { role, key: key.to_owned(), attempt: String::new(), call });
+}
+
+/// Whether this is news of a child that the role has replaced. Notices may have it until the state machine knows that.
+pub(super) fn is_of_dropped_child(timer: &FiredTimer, context: &Context) -> bool {
+    let id = timer.outcome.as_ref().map(|outcome| &outcome.id.0);
+    let is_its = |dropped: &String| {
+        id.and_then(|id| id.strip_prefix(dropped)).is_some_and(|it| it.is_empty() || it.starts_with('@'))
+    };
+    context.dropped_children.iter().any(is_its)
+}

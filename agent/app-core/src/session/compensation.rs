@@ -1,0 +1,117 @@
+//! Compensates the steps that a rollback has displaced: one at a time, newest first, and before any role starts again.
+//!
+//! Each runs in an instance of its own, which adopts the step's outcome and does not call the role's function.
+
+use bytes::Bytes;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::journal::{Release, StepOutcome, Verdict};
+use rekindle_statemachine::apps::payload::truncated;
+use rekindle_statemachine::apps::rollback::Change;
+use rekindle_statemachine::apps::rollback::effects::Displaced;
+
+use super::context::Context;
+use super::failures::Failure;
+use super::role::{Lifecycle, NEVER, Role, backoff};
+use super::slot::Slot;
+use super::track::Track;
+use crate::frames::{FromWorker, ToWorker};
+
+/// Which instances may start.
+#[derive(Debug)]
+pub(super) enum Gate {
+    Open,
+    Closed,
+    /// Only one that compensates this outcome of the role.
+    Only(RoleId, Box<Compensation>),
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Compensation {
+    key: String,
+    pub(super) outcome: StepOutcome,
+    execution: String,
+}
+
+fn displaced(context: &Context) -> impl Iterator<Item = (RoleId, &String, &Displaced)> {
+    let roles = context.rollback.state.effects.iter();
+    roles.flat_map(|(role, effects)| effects.displaced.iter().map(|(key, step)| (*role, key, step)))
+}
+
+pub(super) fn is_pending(context: &Context) -> bool {
+    displaced(context).any(|(.., step)| step.to_compensate().is_some())
+}
+
+pub(super) fn gate(slots: &[Slot], context: &Context) -> Gate {
+    // A step that is still running may need a compensation, and is newer than those that have ended.
+    let still_runs = |(role, _, step): (RoleId, &String, &Displaced)| {
+        let instance = slots[role.index()].role.as_ref().map(|role| &role.instance);
+        step.call.has_compensation && step.open.is_some() && instance.is_some_and(|it| it.is_rolled_back)
+    };
+    if context.rollback.pause.is_some() || context.rollback.awaits_upgrade() || displaced(context).any(still_runs) {
+        return Gate::Closed;
+    }
+    let due = displaced(context).filter_map(|(role, key, step)| Some((role, key, step, step.to_compensate()?)));
+    let Some((role, key, step, outcome)) = due.max_by_key(|(.., outcome)| outcome.order) else { return Gate::Open };
+    // A stopping session may have begun to compensate it under another idempotency key.
+    let begun = displaced(context).map(|(.., it)| it).find(|it| it.call.compensates == Some(outcome.order));
+    let execution = begun.unwrap_or(step).call.execution.clone();
+    Gate::Only(role, Box::new(Compensation { key: key.clone(), outcome: outcome.clone(), execution }))
+}
+
+/// Pauses the session if its next compensation is one that no other instance can run.
+pub(super) fn check(slots: &[Slot], context: &mut Context) {
+    if let Gate::Only(role, next) = gate(slots, context)
+        && !next.outcome.value.describes_undo()
+    {
+        let (name, step) = (context.network.role_name(role), &next.outcome.attempt.name);
+        context.rollback.pause = Some(format!(
+            "role `{name}` was rolled back across step `{step}`, whose compensation could not be saved\n\
+             hint: undo the step yourself, then resume the session; the session's log says why it was not saved"
+        ));
+        context.change(Change::Blocked { role, key: next.key });
+    }
+}
+
+/// Takes a frame of an instance that runs a compensation.
+pub(super) fn accept(role: &mut Role, track: &Track, context: &mut Context, header: FromWorker) -> Option<Failure> {
+    let Compensation { key, outcome, execution } = role.instance.compensation.as_deref().cloned()?;
+    match header {
+        FromWorker::Done { compensations: true, .. } => {
+            role.instance.write(ToWorker::Cancel { reason: "the role was rolled back".to_owned() });
+        }
+        FromWorker::Step { request, .. } => {
+            let run = ToWorker::Run { request, unknown: false, timed_out: false, execution };
+            role.instance.write_after(context.reporter.flush(), run, Bytes::new());
+        }
+        FromWorker::Complete { outcome: Verdict::Ok, .. } => {
+            context.change(Change::Forget { role: track.role, key });
+            context.reporter.mark_choice();
+            context.stream(track.role, &outcome.attempt.key, 0, None);
+            context.log(track.role, "info", format!("step `{}` was compensated", outcome.attempt.name));
+            role.failed_compensations = 0;
+            role.restart_at(if track.base().down { NEVER } else { context.now });
+        }
+        FromWorker::Complete { error, .. } => {
+            return Some(Failure::Exception { error: error.unwrap_or_default(), traceback: String::new() });
+        }
+        FromWorker::Done { .. } if role.lifecycle == Lifecycle::Running => {
+            return Some(Failure::Violation("its worker did not adopt the step".to_owned()));
+        }
+        FromWorker::Log { level, text } if role.lifecycle == Lifecycle::Running => {
+            context.log_for_worker(track.role, &level, text);
+        }
+        _ => {}
+    }
+    None
+}
+
+/// Retries a compensation that has failed. Returns why the session has to pause, if it has.
+pub(super) fn fail(role: &mut Role, id: RoleId, context: &mut Context, error: &str) -> Option<Release> {
+    let step = role.instance.compensation.as_ref().map(|it| it.outcome.attempt.name.clone()).unwrap_or_default();
+    let cause = format!("role `{}` could not compensate step `{step}`: {error}", context.network.role_name(id));
+    context.log(id, "error", cause.clone());
+    role.failed_compensations += 1;
+    role.restart_at(backoff(role.failed_compensations, context.now));
+    let pause = || Release::Paused { reason: truncated(cause), retry: None };
+    (role.failed_compensations > context.spec.max_restarts).then(pause)
+}

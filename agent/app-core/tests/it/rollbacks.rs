@@ -1,0 +1,320 @@
+//! Deterministic and nondeterministic roles together, under crashes of workers, agents and leaders, pauses and drains.
+//! `SEEDS=N` runs more seeds; a failure names its seed.
+
+mod exhaustive;
+mod model;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use rand::rngs::StdRng;
+use rand::seq::IteratorRandom;
+use rand::{Rng, SeedableRng};
+use rekindle_apps::ProcessId;
+use rekindle_apps::frames::{Frame, InstanceId, ToWorker};
+use rekindle_protocol::mutants::{self, Mutant};
+use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::command::{Action, AppCommand};
+use rekindle_statemachine::apps::directive::Assignment;
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::rollback::effects::Fate;
+use rekindle_statemachine::apps::rollback::{Policy, Rollback, Trace};
+use rekindle_statemachine::apps::summary::{Details, Status};
+
+use self::model::{Instance, Outside};
+use crate::agent::{Agent, Workers, send_directives};
+use crate::seeds::seeds;
+use crate::world::{self, Cluster, spec_of};
+
+const SESSION: &str = "job";
+const FAULTY_STEPS: usize = 2_500;
+const STEPS: usize = 40_000;
+
+const PIPELINE: &str = "global protocol Pipeline(role source, role filter, role sink) {
+  rec Next {
+    choice at source { item(int) from source to filter; item(int) from filter to sink; continue Next; }
+    or { stop() from source to filter; stop() from filter to sink; }
+  }
+}";
+const RING: &str = "global protocol Ring(role a, role b, role c) {
+  rec Round {
+    choice at a { pass(int) from a to b; pass(int) from b to c; pass(int) from c to a; continue Round; }
+    or { stop() from a to b; stop() from b to c; }
+  }
+}";
+const TRAIN: &str = "global protocol Train(role ps, role trainer[N]) {
+  rec Step {
+    choice at ps { weights(int) from ps to trainer[*]; grad(int) from trainer[*] to ps; continue Step; }
+    or { stop() from ps to trainer[*]; }
+  }
+}";
+const POOL: &str = "global protocol Pool(role boss, role worker[N]) {
+  par i in worker {
+    rec Next {
+      choice at boss { task(int) from boss to worker[i]; answer(int) from worker[i] to boss; continue Next; }
+      or { stop() from boss to worker[i]; }
+    }
+  }
+}";
+const VOTE: &str = "global protocol Vote(role chair, role voter[N]) {
+  rec Round {
+    choice at chair { ask(int) from chair to voter[*]; vote(int) from 2 of voter[*] to chair; continue Round; }
+    or { stop() from chair to voter[*]; }
+  }
+}";
+
+#[derive(Default)]
+struct Process {
+    inbox: VecDeque<Frame<ToWorker>>,
+    instances: BTreeMap<InstanceId, Instance>,
+}
+
+#[derive(Default)]
+struct Processes(BTreeMap<ProcessId, Process>);
+
+impl Workers for Processes {
+    fn spawn(&mut self, process: ProcessId) {
+        self.0.insert(process, Process::default());
+    }
+
+    fn write(&mut self, process: ProcessId, frame: Frame<ToWorker>) {
+        self.0.entry(process).and_modify(|process| process.inbox.push_back(frame));
+    }
+
+    fn kill(&mut self, process: ProcessId) -> bool {
+        self.0.remove(&process).is_some()
+    }
+}
+
+/// Which faults a run has.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Faults {
+    All,
+    /// Pauses, drains and changes of leader, none of which may roll a role back.
+    Planned,
+    /// Crashes of this role's worker.
+    Of(&'static str),
+}
+
+struct World {
+    random: StdRng,
+    spec: RevisionSpec,
+    cluster: Cluster,
+    agents: Vec<Agent<Processes>>,
+    outside: Outside,
+    searches: usize,
+}
+
+fn specs() -> [RevisionSpec; 5] {
+    [
+        (PIPELINE, None),
+        (RING, None),
+        (TRAIN, Some(("trainer", 3))),
+        (POOL, Some(("worker", 2))),
+        (VOTE, Some(("voter", 3))),
+    ]
+    .map(|(protocol, size)| RevisionSpec { max_restarts: 1_000, ..spec_of(protocol, size.as_slice(), &[]) })
+}
+
+impl World {
+    fn new(seed: u64, spec: RevisionSpec) -> Self {
+        let mut cluster = Cluster::with(spec.clone());
+        cluster.start(world::start(SESSION)).expect("started");
+        let agents = ["east", "west"].map(|name| Agent::new(cluster.register(name, 1))).into();
+        World { random: StdRng::seed_from_u64(seed), spec, cluster, agents, outside: Outside::default(), searches: 0 }
+    }
+
+    /// One role at least is not deterministic.
+    fn mixed(seed: u64, specs: &[RevisionSpec]) -> Self {
+        let mut random = StdRng::seed_from_u64(!seed);
+        let mut spec = specs[random.random_range(0..specs.len())].clone();
+        let subset = random.random_range(1..1 << spec.roles.len());
+        let chosen = spec.roles.iter().enumerate().filter(|(at, _)| subset & (1 << at) != 0);
+        spec.extension.policies = chosen.map(|(_, role)| (role.name.clone(), Policy::Checkpoint)).collect();
+        spec.durable_messages = random.random_bool(0.1);
+        World::new(seed, spec)
+    }
+
+    fn step(&mut self, faults: Option<Faults>) {
+        let session = self.cluster.machine.apps().find(&world::id(SESSION));
+        let (generation, host) = session.map(|it| (it.generation, it.host().cloned())).unzip();
+        let host = self.agents.iter().position(|agent| Some(&agent.host) == host.as_ref().and_then(Option::as_ref));
+        let at = host.filter(|_| self.random.random_bool(0.8)).unwrap_or_else(|| self.random.random_range(0..2));
+        match (self.random.random_range(0..100), faults) {
+            (0..64, _) => self.work(at),
+            (64..74, _) => drop(self.agents[at].report(&mut self.cluster)),
+            (74..90, _) => self.agents[at].handle_directive(&self.cluster),
+            (90..95, _) => self.cluster.now.0 += self.random.random_range(1..120),
+            (95..97, _) => {
+                let host = Some(self.agents[at].host.clone());
+                drop(generation.map(|session| self.cluster.apply(AppCommand::Wake { session, host })));
+            }
+            (97, _) => self.operate(at),
+            (_, Some(faults)) => self.fault(at, faults),
+            (_, None) => {}
+        }
+        send_directives(&mut self.cluster, &mut self.agents);
+        self.agents[at].poll(&self.cluster);
+    }
+
+    fn work(&mut self, at: usize) {
+        let Agent { engine, workers, .. } = &mut self.agents[at];
+        let busy = workers.0.iter_mut().filter(|(_, it)| !it.inbox.is_empty() || !it.instances.is_empty());
+        let Some((id, process)) = busy.choose(&mut self.random) else { return };
+        if self.random.random_bool(0.6)
+            && let Some(Frame { instance, header, body }) = process.inbox.pop_front()
+        {
+            let model = process.instances.entry(instance).or_default();
+            if !model.gone || matches!(header, ToWorker::Abort { .. }) {
+                model.take(header, &body, (&self.spec, &mut self.outside, &mut self.random));
+            }
+            return;
+        }
+        let live = process.instances.iter_mut().filter(|(_, it)| !it.gone || !it.out.is_empty());
+        let Some((instance, model)) = live.choose(&mut self.random) else { return };
+        if model.out.is_empty() {
+            model.idle();
+        }
+        for (header, body) in model.out.drain(..model.out.len().min(self.random.random_range(1..5))) {
+            engine.accept(*id, Frame { instance: *instance, header, body }, self.cluster.now);
+        }
+    }
+
+    fn operate(&mut self, at: usize) {
+        self.agents[at].engine.set_draining(false);
+        match self.cluster.get(SESSION) {
+            Some((summary, _)) if summary.status == Status::Paused && summary.reason != "paused by a client" => {
+                self.outside.complaints.push(summary.reason);
+            }
+            Some((summary, _)) if summary.status == Status::Paused => {
+                drop(self.cluster.control(SESSION, Action::Resume))
+            }
+            _ => {}
+        }
+    }
+
+    fn fault(&mut self, at: usize, faults: Faults) {
+        let agent = &mut self.agents[at];
+        match (self.random.random_range(0..24), faults) {
+            (0..8, Faults::All) => {
+                let process = agent.workers.0.keys().copied().choose(&mut self.random);
+                process.into_iter().for_each(|process| agent.kill(process, &self.cluster));
+            }
+            (0..8, Faults::Of(name)) => {
+                let role = self.spec.network.role(name);
+                let hosts = |process: &Process| process.instances.values().any(|it| it.role() == role);
+                let process = agent.workers.0.iter().find(|(_, process)| hosts(process)).map(|(id, _)| *id);
+                process.into_iter().for_each(|process| agent.kill(process, &self.cluster));
+            }
+            (_, Faults::Of(_)) => {}
+            (8..10, Faults::All) => agent.restart(&mut self.cluster),
+            (10..13, _) => agent.reconnect(&self.cluster),
+            (13, _) => drop(self.cluster.control(SESSION, Action::Pause)),
+            (14, _) => agent.engine.set_draining(true),
+            (15, _) => {
+                let restored = StateMachine::restore(&self.cluster.machine.snapshot()).expect("its own snapshot");
+                assert_eq!(restored, self.cluster.machine);
+            }
+            (16..20, Faults::All) => self.search(),
+            _ => {}
+        }
+    }
+
+    fn search(&mut self) {
+        let Some(session) = self.cluster.machine.apps().find(&world::id(SESSION)) else { return };
+        let journals = Assignment::from(session).journals;
+        let trace = Trace::of(&self.spec, &self.spec.network, &journals.iter().collect::<Vec<_>>());
+        match exhaustive::compare(&trace, &mut self.random) {
+            Ok(has_searched) => self.searches += usize::from(has_searched),
+            Err(difference) => self.outside.complaints.push(difference),
+        }
+    }
+
+    /// Runs the session to its end, and returns its rollbacks.
+    fn run(&mut self, faults: Faults) -> Result<Vec<Rollback>, String> {
+        for step in 0..STEPS {
+            self.step((step < FAULTY_STEPS).then_some(faults));
+            if let Some(complaint) = self.outside.complaints.pop() {
+                return Err(complaint);
+            }
+            if self.cluster.machine.apps().unfinished() == 0 {
+                let (summary, details) = self.cluster.get(SESSION).expect("in the history");
+                self.audit(&details)?;
+                assert_eq!(summary.status, Status::Completed);
+                return Ok(details.extension.rollbacks);
+            }
+        }
+        let engines: Vec<_> = self.agents.iter().map(|agent| &agent.engine).collect();
+        Err(format!("the session did not finish: {:?}\n{engines:#?}", self.cluster.get(SESSION).map(|it| it.0)))
+    }
+
+    /// The roles' last lives have to be one run, and everything outside has to agree with it.
+    fn audit(&self, details: &Details) -> Result<(), String> {
+        let Outside { lives, reserved, released, .. } = &self.outside;
+        for (role, life) in lives {
+            for (from, value) in &life.received {
+                if !lives[from].sent.contains(&(*role, *value)) {
+                    return Err(format!("{role:?} has kept an orphan of {from:?}"));
+                }
+            }
+            let outputs = details.roles[role.index()].outputs.recent.iter();
+            if !outputs
+                .map(|it| serde_json::from_slice::<u64>(&it.data).expect("a number"))
+                .eq(life.outputs.iter().copied())
+            {
+                return Err(format!("the released outputs of {role:?} are not those of its last life"));
+            }
+        }
+        let needed: BTreeSet<&String> = lives.values().flat_map(|life| &life.reservations).collect();
+        let held: BTreeSet<&String> = reserved.difference(released).collect();
+        if held == needed { Ok(()) } else { Err(format!("{held:?} are reserved, and {needed:?} should be")) }
+    }
+}
+
+#[test]
+fn no_orphan_survives_no_output_is_retracted_and_no_compensation_is_lost() {
+    let (specs, mut rollbacks, mut searches) = (specs(), Vec::new(), 0);
+    for seed in seeds(200) {
+        let mut world = World::mixed(seed, &specs);
+        rollbacks.extend(world.run(Faults::All).unwrap_or_else(|error| panic!("seed {seed}: {error}")));
+        searches += world.searches;
+    }
+    println!("{} rollbacks; {searches} lines equal to the exhaustive search", rollbacks.len());
+    assert!(searches > 0);
+    assert!(rollbacks.iter().any(|it| it.cuts.len() == 1) && rollbacks.iter().any(|it| it.cuts.len() > 2));
+    for fate in [Fate::Compensated, Fate::Kept] {
+        assert!(rollbacks.iter().flat_map(|it| &it.steps).any(|step| step.fate == fate), "no step was {fate:?}");
+    }
+}
+
+#[test]
+fn every_rollback_mutant_is_caught() {
+    let specs = specs();
+    for mutant in Mutant::ROLLBACK_MUTANTS {
+        let is_caught = || (0..500).any(|seed| World::mixed(seed, &specs).run(Faults::All).is_err());
+        assert!(mutants::with(mutant, is_caught), "{mutant:?} was not caught");
+    }
+}
+
+#[test]
+fn pauses_and_drains_roll_nothing_back() {
+    let specs = specs();
+    for seed in seeds(60) {
+        let rollbacks = World::mixed(seed, &specs).run(Faults::Planned);
+        assert_eq!(rollbacks, Ok(Vec::new()), "seed {seed}");
+    }
+}
+
+#[test]
+fn a_crash_in_a_pipeline_never_restarts_the_role_before_it() {
+    let [mut spec, ..] = specs();
+    spec.extension.policies = ["source", "filter"].map(|name| (name.to_owned(), Policy::Checkpoint)).into();
+    spec.evict_after_ms = None;
+    let (source, mut sink_restarts) = (spec.network.role("source").expect("a role"), 0);
+    for seed in seeds(30) {
+        let mut world = World::new(seed, spec.clone());
+        world.run(Faults::Of("filter")).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        assert_eq!(world.outside.starts[&source], 1, "seed {seed}");
+        sink_restarts += world.outside.starts.values().last().expect("the sink") - 1;
+    }
+    assert!(sink_restarts > 0);
+}
