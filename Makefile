@@ -11,13 +11,18 @@ CARGO := cargo
 # Inputs that `make fuzz` runs per target.
 RUNS ?= 1000000
 
-.PHONY: run build quick test test-rust test-python test-docs compat verify lint fmt-check clippy lint-python corpus fix bless
+.PHONY: run crawler build quick test test-rust test-python test-docs compat verify lint fmt-check clippy lint-python corpus fix bless
 .PHONY: bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image dist check-dist setup venv
 .PHONY: test-typescript test-conformance lint-javascript setup-node site docs
 
-# The main job: a crawl whose worker F1 is killed together with the leader of the cluster.
+# The demo: an app whose nondeterministic role is killed together with the leader of the cluster.
 # `--workspace` selects the same features as `make test`, which can then reuse the compiled dependencies.
 run: setup
+	$(CARGO) build --locked --workspace --bin rekindle
+	$(REKINDLE) demo
+
+# A deployment file: a crawl whose worker F1 is killed together with the leader.
+crawler: setup
 	$(CARGO) build --locked --workspace --bin rekindle --bin rekindle-crawler
 	$(REKINDLE) run examples/crawler/crawler.toml --crash F1@20 --kill-leader
 

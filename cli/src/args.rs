@@ -116,7 +116,7 @@ pub(crate) struct TlsFlags {
 /// The subcommands.
 #[derive(Subcommand, Debug)]
 pub(crate) enum Command {
-    /// Watch a job survive two crashes and the loss of the cluster's leader; needs only this binary
+    /// Watch an app survive the crash of a nondeterministic role together with the cluster's leader; needs only this binary
     Demo(starter::Demo),
     /// Create a project with an app, its protocol and a test
     Init(starter::Init),

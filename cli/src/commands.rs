@@ -6,7 +6,6 @@ mod changes;
 pub(crate) mod cluster;
 mod config;
 pub(crate) mod debug;
-pub(crate) mod demo;
 pub(crate) mod health;
 pub(crate) mod init;
 pub(crate) mod node;

@@ -67,7 +67,7 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
     refuse_other_formats(global.output, &command)?;
     rekindle_agent::python::register_package(embedded::PYTHON_PACKAGE);
     match command {
-        Command::Demo(demo) => commands::demo::run(&demo, &global, output),
+        Command::Demo(demo) => commands::apps::demo::run(&demo, &global, output),
         Command::Init(init) => commands::init::run(&init, output),
         Command::Run(run) => commands::run::run(run, &global, output),
         Command::Dev(dev) => commands::apps::dev::run(&dev, &global, output),

@@ -12,7 +12,7 @@ use crate::embedded::TEMPLATES;
 /// `demo`
 #[derive(Args, Debug)]
 pub(crate) struct Demo {
-    /// Print only lines, without the live table of roles
+    /// Print only lines, which is what the demo does in any case
     #[arg(long)]
     pub(crate) plain: bool,
     /// Also show the session in a browser, until Ctrl-C

@@ -112,7 +112,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-web",
             "rekindle-telemetry",
             "rekindle-bench",
-            "rekindle-worker",
+            "rekindle-sdk",
         ],
     ),
     ("rekindle-worker", &[]),

@@ -20,7 +20,8 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("cli/src/commands/apps/dev.rs", "serve", &[For("changes of the app")]),
     ("cli/src/commands/apps/list.rs", "app_sessions", &[For("pages")]),
     ("cli/src/commands/apps/watch.rs", "follow", &[For("events of a session"), For("its last events")]),
-    ("cli/src/commands/demo/roles.rs", "shop", &[For("the time of the next order")]),
+    ("cli/src/commands/apps/demo/roles.rs", "shop", &[For("the time of the next order")]),
+    ("cli/src/commands/apps/demo/roles.rs", "bank", &[For("its injected crash")]),
     (
         "crates/client/src/apps/app_file.rs",
         "deploy",

@@ -164,6 +164,12 @@ impl LocalSite {
         Ok(Client::connect(&self.endpoints)?.with_secret(self.secret.as_ref()))
     }
 
+    /// Kills a node with SIGKILL. Returns false if there is no such node.
+    pub async fn kill_node(&self, id: NodeId) -> bool {
+        let (answer, killed) = tokio::sync::oneshot::channel();
+        self.faults.kills.send((id, answer)).is_ok() && killed.await.unwrap_or(false)
+    }
+
     /// Kills workers and nodes, and waits until they are gone.
     pub async fn stop(self) {
         self.stop_or_kill(std::future::pending()).await;
@@ -197,6 +203,7 @@ fn lock(folder: &Path) -> Result<File> {
 struct FaultInjector {
     task: JoinHandle<()>,
     stop: tokio::sync::oneshot::Sender<()>,
+    kills: mpsc::UnboundedSender<(NodeId, tokio::sync::oneshot::Sender<bool>)>,
 }
 
 impl FaultInjector {
@@ -207,17 +214,19 @@ impl FaultInjector {
         told: mpsc::UnboundedSender<Fault>,
     ) -> Self {
         let (stop, mut stopped) = tokio::sync::oneshot::channel();
+        let (kills, mut requested) = mpsc::unbounded_channel::<(NodeId, tokio::sync::oneshot::Sender<bool>)>();
         let task = tokio::spawn(async move {
             let mut armed = kill_leader;
             loop {
                 tokio::select! {
                     _ = &mut stopped => break,
                     Some(event) = events.recv() => inject(event, &nodes, &mut armed, &told).await,
+                    Some((id, answer)) = requested.recv() => { let _ = answer.send(nodes.kill(id).await); }
                 }
             }
             nodes.stop().await;
         });
-        FaultInjector { task, stop }
+        FaultInjector { task, stop, kills }
     }
 
     async fn stop(self) {
