@@ -7,6 +7,7 @@ pub mod closed;
 pub mod disk;
 pub mod outputs;
 pub mod request;
+pub mod rollbacks;
 pub mod saved;
 pub mod token;
 pub mod view;

@@ -150,6 +150,47 @@ pub(crate) enum AppSession {
         /// Id of the session
         session: String,
     },
+    /// Take a role of an app session back to before a step, with the roles that depend on it
+    ///
+    /// The steps past that line are compensated if they can be, and run again. Outputs that were released stay. Use --dry-run to
+    /// see first which steps cannot be compensated. A paused session is resumed.
+    Rewind {
+        /// Id of the session
+        session: String,
+        #[command(flatten)]
+        point: RewindPoint,
+        /// Print which roles would go back, how far and why, and change nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Start a new session from the journals of an app session, which may have finished, taken back to before a step
+    ///
+    /// Only that step and what depends on it run again. The original is unchanged, and its steps are never compensated.
+    Fork {
+        /// Id of the original session
+        session: String,
+        /// Id of the new session
+        #[arg(long = "as", value_name = "ID", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        fork_as: String,
+        #[command(flatten)]
+        point: RewindPoint,
+        /// Print which roles would go back, how far and why, and start nothing
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct RewindPoint {
+    /// The role that goes back; without --step, to its checkpoint. Needed only if several roles have the step
+    #[arg(long)]
+    pub(crate) role: Option<String>,
+    /// The step's key, or its name for its last call. Default: the last step, if it failed
+    #[arg(long, value_name = "KEY")]
+    pub(crate) step: Option<String>,
+    /// Continue on the app's latest revision
+    #[arg(long)]
+    pub(crate) upgrade: bool,
 }
 
 #[derive(Args, Clone, Debug)]

@@ -169,6 +169,9 @@ pub(crate) enum Session {
         /// Discard only this role's checkpoints since the stable line; other roles roll back as far as that requires
         #[arg(long, conflicts_with = "from")]
         role: Option<String>,
+        /// For an app session: a role whose replay differs keeps what it now does, and the roles that depend on it roll back
+        #[arg(long)]
+        rollback: bool,
         /// Act only if the session has this generation (see `session show -o json`), not on another session with the same name
         #[arg(long, value_name = "NUMBER")]
         generation: Option<u64>,

@@ -1,5 +1,6 @@
 //! The commands for apps and their sessions.
 
+pub(crate) mod demo;
 pub(crate) mod deploy;
 pub(crate) mod dev;
 mod embedded;
@@ -7,6 +8,7 @@ mod feeds;
 pub(super) mod list;
 pub(super) mod python;
 pub(super) mod recoveries;
+mod rewind;
 pub(super) mod run;
 pub(super) mod session;
 pub(super) mod start;

@@ -90,7 +90,7 @@ fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCo
         Session::Signal { session, role, to, after, label, payload, .. } => {
             signal::say(&session, &signal::Signal { role, to, label, payload }, after, global, output)
         }
-        Session::Resume { session, from, role, generation } => {
+        Session::Resume { session, from, role, generation, .. } => {
             resume(&session, (from, role), generation, global, output)
         }
         Session::Restart { session, role, generation } => restart(&session, &role, generation, global, output),

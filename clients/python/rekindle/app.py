@@ -27,6 +27,10 @@ Hosting = Literal["shared", "process"]
 class Role:
     """A role that has code."""
 
+    deterministic = True
+    saves_every_round = False
+    """It cannot replay, so it saves at each `ctx.checkpoint` unless that takes much of its time."""
+
     def __init__(
         self, name: str, function: Callable[..., Awaitable[Any]], checkpoint_every: int | None, names: dict[str, Any]
     ):
@@ -166,6 +170,8 @@ class App:
         resources: Mapping[str, int] | None = None,
         labels: Sequence[str] | None = None,
         image: str | None = None,
+        deterministic: bool = True,
+        on_divergence: Literal["pause", "rollback"] = "pause",
     ) -> Callable[[RoleFunction], RoleFunction]:
         """Declares `async def role(ctx, input)` as the code of a role.
 
@@ -187,6 +193,10 @@ class App:
             resources: What each instance holds of its agent's resources, such as `{"gpu": 1}`. Implies its own process.
             labels: Labels that its agent must have, such as `["ssd", "zone=a"]`.
             image: A container image with `python3` and the app's dependencies, in which Docker runs the role.
+            deterministic: False frees the role from the determinism rule. After a crash it restarts from its last
+                checkpoint, and the roles that have consumed its later messages roll back.
+            on_divergence: With "rollback", a role whose replay differs keeps what it now does, and its dependants
+                roll back to the first difference.
         """
         if name is not None and not isinstance(name, str):
             raise AppError('`app.role` needs parentheses: write `@app.role("name")`')
@@ -200,12 +210,14 @@ class App:
         else:
             calls = _count("checkpoint_every", checkpoint_every)
         settings |= replication.settings(standby, replicas, restart_every, restart_above, relies_on)
-        settings |= _resources(resources) | _labels(labels)
+        settings |= _resources(resources) | _labels(labels) | _recovery(deterministic, on_divergence)
         caller = sys._getframe(1)
         names = {} if caller.f_locals is caller.f_globals else dict(caller.f_locals)
 
         def declare(function: RoleFunction) -> RoleFunction:
             role = Role(name or function.__name__, function, calls, names)
+            role.deterministic = deterministic
+            role.saves_every_round = not deterministic and checkpoint_every is None
             self._declare(role.name, settings)
             self.roles[role.name] = role
             return function
@@ -338,6 +350,17 @@ def _checkpoint_interval_ms(interval: timedelta | str) -> int:
         raise AppError(
             f'`checkpoint_every` must be a number of calls, such as 100, or a duration, such as "5m", but is {interval!r}'
         ) from None
+
+
+def _recovery(deterministic: object, on_divergence: object) -> dict[str, Any]:
+    if not isinstance(deterministic, bool):
+        raise AppError(f"`deterministic` must be True or False, but is {deterministic!r}")
+    if on_divergence not in ("pause", "rollback"):
+        raise AppError(f'`on_divergence` must be "pause" or "rollback", but is {on_divergence!r}')
+    return _present(
+        deterministic=None if deterministic else False,
+        on_divergence=None if on_divergence == "pause" else on_divergence,
+    )
 
 
 def _labels(labels: object) -> dict[str, Any]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+import time
 from collections.abc import AsyncIterable, AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from datetime import datetime, timedelta, timezone
 from json.encoder import encode_basestring_ascii as quote
@@ -34,6 +35,9 @@ if TYPE_CHECKING:
 T = TypeVar("T")
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+# A nondeterministic role saves a larger state only within this share of its time, or when the agent asks.
+_SMALL_CHECKPOINT_BYTES = 64 << 10
+_MAX_SAVING_SHARE = 0.05
 _MAX_SLEEP_MS = 1 << 50
 
 
@@ -51,11 +55,12 @@ class Context:
             directory. If None would hide that earlier calls are done, `NO_STATE`, which is false.
     """
 
-    __slots__ = ("_checkpoint_every", "_instance", "incarnation", "restored", "role", "session")
+    __slots__ = ("_save_again_at", "_saves_every_round", "_checkpoint_every", "_instance", "incarnation", "restored", "role", "session")
 
     def __init__(self, instance: Instance, role: Role, restored: Any) -> None:
         self._instance = instance
         self._checkpoint_every = role.checkpoint_every
+        self._saves_every_round, self._save_again_at = role.saves_every_round, 0.0
         self.session: str = instance.start["session"]
         self.role: str = instance.start["role"]
         self.incarnation: int = instance.start["incarnation"]
@@ -487,6 +492,9 @@ class Context:
             await directories.call(load, restored.path)
         if is_new and self._checkpoint_every and progress.checkpoint_calls % self._checkpoint_every == 0:
             instance.checkpoint_due = True
+        began = time.monotonic()
+        if is_new and self._saves_every_round and began >= self._save_again_at:
+            instance.checkpoint_due = True
         if not progress.can_restore(state):
             state = NO_STATE
         if is_new and not instance.checkpoint_due and (state is None or state is NO_STATE) and load is None:
@@ -501,6 +509,8 @@ class Context:
             if not instance.can_checkpoint():
                 return
         content_type, parts = progress.save(state, directory, instance.compensations)
+        if codecs.size((content_type, parts)) > _SMALL_CHECKPOINT_BYTES:
+            self._save_again_at = began + (time.monotonic() - began) / _MAX_SAVING_SHARE
         instance.checkpoint_due = False
         instance.timers.clear()
         stopped = ',"stopped":true' if instance.stops_at_checkpoint else ""

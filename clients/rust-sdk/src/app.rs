@@ -73,6 +73,7 @@ impl App {
         let role = Role {
             function: Box::new(move |context, input| function.call(context, input)),
             checkpoint_every: settings.checkpoint_every,
+            saves_every_round: settings.saves_every_round(),
             returns_result: self.roles.is_empty(),
         };
         self.roles.insert(name.to_owned(), role.into());
@@ -187,9 +188,12 @@ impl App {
                 Err(format!("this program is a Rekindle app\nhint: run `rekindle run {}`", program.display()).into())
             }
         };
-        let Err(error) = result else { return ExitCode::SUCCESS };
-        let _ = writeln!(io::stderr(), "error: {error}");
-        ExitCode::FAILURE
+        exit_code(result)
+    }
+
+    /// Hosts roles for the agent that has started this process, whatever its arguments are. For a program with its own command line.
+    pub async fn work(self) -> ExitCode {
+        exit_code(self.serve().await)
     }
 
     fn set(mut self, key: &str, value: impl Serialize) -> Self {
@@ -251,4 +255,10 @@ impl App {
             _ => std::process::exit(0),
         }
     }
+}
+
+fn exit_code(result: Result) -> ExitCode {
+    let Err(error) = result else { return ExitCode::SUCCESS };
+    let _ = writeln!(io::stderr(), "error: {error}");
+    ExitCode::FAILURE
 }

@@ -6,6 +6,7 @@ mod durations;
 mod feeds;
 mod handle;
 mod models;
+mod rollback;
 mod routing;
 mod settings;
 mod tls;
@@ -24,6 +25,7 @@ use serde_json::Value;
 
 pub use self::handle::Handle;
 pub use self::models::{LogLine, Question, Recovery, SessionInfo, Status, StepInfo, StreamEvent};
+pub use self::rollback::{AffectedStep, Cut, Rewind, Rollback};
 use self::routing::{Attempts, Router};
 pub use self::settings::ClientBuilder;
 use crate::error::Error;

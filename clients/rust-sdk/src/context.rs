@@ -27,6 +27,8 @@ use crate::instance::{Instance, attempt, checkpoint, progress};
 use crate::payload::{Decode, Encode, Payload, STREAM_BYTES, VALUE_BYTES, milliseconds};
 use crate::step::Step;
 
+/// A nondeterministic role saves a larger state only when the agent asks.
+const SMALL_CHECKPOINT_BYTES: usize = 64 << 10;
 const AMBIGUOUS_DRAW_WARNING: &str = "the restored role drew a UUID or random number on its way back to its checkpoint, from a line \
     that also draws in its loop, so that value differs from the first run; draw after the checkpoint, or mark the function that draws \
     with `#[track_caller]`";
@@ -50,6 +52,7 @@ pub struct Context {
     pub(crate) instance: Arc<Instance>,
     pub(crate) restored: Option<Payload>,
     pub(crate) checkpoint_every: Option<u64>,
+    pub(crate) saves_every_round: bool,
 }
 
 impl Context {
@@ -308,6 +311,7 @@ impl Context {
             }
             let passed = own.requests.progress.pass_checkpoint(dispatching.is_some(), has_saved_state);
             let Some((number, may_save)) = passed else { return Ok(()) };
+            own.checkpoint_due |= self.saves_every_round && own.saved_bytes <= SMALL_CHECKPOINT_BYTES;
             own.checkpoint_due |= self.checkpoint_every.is_some_and(|every| number.is_multiple_of(every));
             if !(may_save && own.checkpoint_due && own.can_checkpoint()) {
                 return Ok(());
@@ -321,7 +325,7 @@ impl Context {
             if self.instance.start.undo.is_some() && !own.compensations.is_empty() {
                 payload.content_type += UNDO;
             }
-            own.checkpoint_due = false;
+            (own.checkpoint_due, own.saved_bytes) = (false, payload.data.len());
             own.forget_requests();
             self.instance.port.write_with(ToAgent::Checkpoint { stopped: own.stops_at_checkpoint }, payload);
             if !own.stops_at_checkpoint {

@@ -41,6 +41,14 @@ pub(crate) enum UndoMode {
     Only,
 }
 
+/// What a rollback has to know of a step.
+#[derive(Debug, Serialize)]
+pub(crate) struct CallInfo {
+    pub(crate) digest: Option<String>,
+    pub(crate) idempotent: bool,
+    pub(crate) compensable: bool,
+}
+
 /// The step of an `adopt` frame. `key` is that of its attempt.
 #[derive(Debug, Deserialize)]
 pub(crate) struct Adopt {
@@ -131,6 +139,8 @@ pub(crate) enum FromAgent {
         unknown: bool,
         #[serde(default)]
         timed_out: bool,
+        #[serde(default)]
+        execution: String,
     },
     Result {
         request: u64,
@@ -188,6 +198,7 @@ pub(crate) enum ToAgent {
         compensates: Option<u64>,
         grace_ms: Option<u64>,
         timeout_ms: Option<u64>,
+        call: CallInfo,
     },
     Complete {
         request: u64,

@@ -52,6 +52,8 @@ pub(crate) struct State {
     pub(crate) compensations: Vec<Compensation>,
     pub(crate) now_ms: u64,
     pub(crate) checkpoint_due: bool,
+    /// Of its last checkpoint.
+    pub(crate) saved_bytes: usize,
     /// While positive, the role is at a place to which it could not return from a checkpoint.
     pub(crate) checkpoint_holds: usize,
     /// The role continues in another process after its next checkpoint.
@@ -76,6 +78,7 @@ impl Instance {
             compensations: Vec::new(),
             now_ms,
             checkpoint_due: false,
+            saved_bytes: 0,
             checkpoint_holds: 0,
             stops_at_checkpoint: false,
             stopped: None,
@@ -140,8 +143,8 @@ impl Instance {
                     let _ = answer.send((child, payload));
                 }
             }
-            FromAgent::Run { request, unknown, timed_out } => {
-                return state.steps.run(self, request, unknown, timed_out);
+            FromAgent::Run { request, unknown, timed_out, execution } => {
+                return state.steps.run(self, request, unknown, timed_out, &execution);
             }
             FromAgent::Result { request, outcome, order } => {
                 state.compensations.extend(state.steps.conclude(

@@ -53,6 +53,7 @@ fn saving<T: Encode + 'static>(role: impl Future<Output = Result<T>> + Send + 's
 pub(crate) struct Role {
     pub(crate) function: Box<Function>,
     pub(crate) checkpoint_every: Option<u64>,
+    pub(crate) saves_every_round: bool,
     pub(crate) returns_result: bool,
 }
 
@@ -140,6 +141,23 @@ impl RoleSettings {
     /// Also saves at every n-th call of [`Context::checkpoint`], not only when the agent asks for it.
     pub fn checkpoint_every(self, calls: u64) -> Self {
         RoleSettings { checkpoint_every: Some(calls), ..self }
+    }
+
+    /// Frees the role from the determinism rule. After a crash it restarts from its last checkpoint, and the roles that have consumed
+    /// its later messages roll back. It saves at each [`Context::checkpoint`], unless its state is large or an interval is set.
+    pub fn nondeterministic(self) -> Self {
+        self.set("deterministic", false)
+    }
+
+    /// If the role's replay differs, it keeps what it now does, and its dependants roll back. By default the session pauses.
+    pub fn roll_back_on_divergence(self) -> Self {
+        self.set("on_divergence", "rollback")
+    }
+
+    pub(crate) fn saves_every_round(&self) -> bool {
+        self.keys.contains_key("deterministic")
+            && self.checkpoint_every.is_none()
+            && !self.keys.contains_key("checkpoint_interval_ms")
     }
 
     fn set(mut self, key: &str, value: impl Into<Value>) -> Self {

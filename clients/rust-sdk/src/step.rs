@@ -57,6 +57,14 @@ impl<T: Encode + Decode + 'static> Step<T> {
         self
     }
 
+    /// Declares the values that the step's closure captures. After a rollback, a call with the same values gets the recorded outcome.
+    /// Without them, an idempotent step runs again, and any other pauses the session.
+    pub fn arguments(mut self, values: &impl serde::Serialize) -> Self {
+        let digest = |json: serde_json::Value| blake3::hash(json.to_string().as_bytes()).to_hex()[..24].to_owned();
+        self.plan.options.arguments = serde_json::to_value(values).ok().map(digest);
+        self
+    }
+
     /// If a crash interrupts the step, runs it again. Pass [`idempotency_key`] to the external system.
     pub fn idempotent(mut self) -> Self {
         self.plan.options.idempotent = true;

@@ -69,6 +69,13 @@ export interface RoleOptions<Input = unknown> extends HostingOptions, Replicatio
   checkpointEvery?: number;
   /** The time after which a checkpoint is due. Default: one second. */
   checkpointInterval?: Duration;
+  /**
+   * False frees the role from the determinism rule. After a crash it restarts from its last checkpoint, and the roles that
+   * have consumed its later messages roll back.
+   */
+  deterministic?: boolean;
+  /** With "rollback", a role whose replay differs keeps what it now does, and its dependants roll back. */
+  onDivergence?: "pause" | "rollback";
 }
 
 export interface ScheduleOptions {
@@ -87,6 +94,8 @@ export interface Role extends Hooks {
   readonly run: RoleFunction;
   readonly input: Parser<unknown> | undefined;
   readonly checkpointEvery: number | undefined;
+  /** It cannot replay, so it saves at each `ctx.checkpoint` while its state is small. */
+  readonly savesEveryRound: boolean;
 }
 
 /**
@@ -165,7 +174,8 @@ export class App {
     }
     const { hosting = this.#hosting.hosting, processes = this.#hosting.processes, labels, ...others } = options;
     const { input, maxConcurrent, count, checkpointEvery, checkpointInterval, resources, ...remaining } = others;
-    const { keys, hooks, rest } = splitReplication(remaining);
+    const { deterministic, onDivergence, ...replication } = remaining;
+    const { keys, hooks, rest } = splitReplication(replication);
     rejectUnknown(`role \`${name}\``, rest);
     this.#declare(name, {
       hosting,
@@ -175,10 +185,13 @@ export class App {
       resources,
       labels,
       checkpoint_interval_ms: optionalMs(checkpointInterval),
+      deterministic,
+      on_divergence: onDivergence,
       ...keys,
     });
     integer("checkpointEvery", checkpointEvery);
-    this.roles.set(name, { run: run as RoleFunction, input, checkpointEvery, ...hooks });
+    const savesEveryRound = deterministic === false && (checkpointEvery ?? checkpointInterval) === undefined;
+    this.roles.set(name, { run: run as RoleFunction, input, checkpointEvery, savesEveryRound, ...hooks });
     return this;
   }
 

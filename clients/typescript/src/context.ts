@@ -105,6 +105,11 @@ export interface StepOptions<T> {
    * after the step has failed is logged and compensated.
    */
   timeout?: Duration;
+  /**
+   * The values that the function uses. After a rollback, a call with the same values gets the recorded outcome. Without
+   * them, an idempotent step runs again, and any other pauses the session.
+   */
+  args?: unknown;
   /** If a crash interrupts the step, run it again. */
   idempotent?: boolean;
   /**

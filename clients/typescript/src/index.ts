@@ -14,3 +14,4 @@ export * from "./errors.js";
 export type { ReplicationOptions } from "./replication.js";
 export type { ErrorClass, Retry } from "./retry.js";
 export * as typed from "./typed.js";
+export type { RewindOptions, Rollback } from "./client/rollbacks.js";

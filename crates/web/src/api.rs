@@ -3,6 +3,7 @@
 mod error;
 mod events;
 mod extract;
+mod rewinds;
 mod sessions;
 
 use std::sync::Arc;
@@ -31,6 +32,8 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/sessions/{id}", get(sessions::show).delete(sessions::delete))
         .route("/sessions/{id}/result", get(sessions::result))
         .route("/sessions/{id}/signal", post(sessions::signal))
+        .route("/sessions/{id}/rewind", post(rewinds::rewind))
+        .route("/sessions/{id}/fork", post(rewinds::fork))
         .route("/sessions/{id}/outputs", get(events::outputs))
         .route("/sessions/{id}/stream", get(events::stream))
         .route("/sessions/{id}/logs", get(events::logs))

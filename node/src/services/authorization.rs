@@ -111,6 +111,7 @@ asked! {
     Operate DeleteAppRequest Some("delete an app"), |asked| Resource::Session(&asked.app);
     Operate AppStartRequest Some("start a session"), |asked| Resource::Session(&asked.id);
     Operate AppRestoreRequest Some("start a session from a snapshot"), |asked| Resource::Session(&asked.id);
+    Operate AppRewindRequest Some("rewind or fork a session"), |asked| Resource::Session(&asked.id);
     Operate AppSignalRequest Some("signal a session"), |asked| Resource::Session(&asked.id);
     Operate AppControlRequest Some("control a session"), |asked| Resource::Session(&asked.id);
     Admin LoseAgentRequest Some("declare an agent lost"), |asked| named(&asked.agent);

@@ -133,6 +133,15 @@ impl Client {
         self.call_apps(id, request, |mut it, request| async move { it.control(request).await }).await.map(drop)
     }
 
+    /// Rewinds or forks a session, once however often the call is retried.
+    pub async fn rewind_app_session(
+        &self,
+        mut request: v1::AppRewindRequest,
+    ) -> Result<v1::AppRewindReply, ClientError> {
+        let id = Some(fill(&mut request.request_id));
+        self.call_apps(id, request, |mut it, request| async move { it.rewind(request).await }).await
+    }
+
     /// Returns the session when it has finished.
     pub async fn wait_app_session(&self, request: v1::AppWaitRequest) -> Result<v1::AppSession, ClientError> {
         Ok(self.persist(request).await?.1)

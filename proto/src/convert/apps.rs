@@ -6,6 +6,7 @@ use rekindle_statemachine::apps::journal::{Question, Recovery, Verdict};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::summary::{BranchSummary, Details, RoleDetails, Status, StepSummary, Summary};
 
+use super::rollbacks;
 use crate::status::RequestError;
 use crate::v1;
 
@@ -99,11 +100,16 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
     let recovery = |Recovery { time, cause, role, stays_down }| {
         let with_code = (0..).map(RoleId).zip(roles).filter(|(_, role)| !role.external).map(|(id, _)| id);
         let with_code = with_code.filter(|id| !(stays_down && role == Some(*id)));
-        let (restarted, unaffected): (Vec<_>, Vec<_>) = with_code.partition(|id| role.is_none_or(|only| only == *id));
+        let cuts = || details.extension.rollbacks.iter().filter(|it| it.time == time).flat_map(|it| &it.cuts);
+        let is_restarted = |id: &RoleId| role.is_none_or(|only| only == *id) || cuts().any(|cut| cut.role == *id);
+        let (restarted, unaffected): (Vec<_>, Vec<_>) = with_code.partition(is_restarted);
         let [restarted, unaffected] = [restarted, unaffected].map(|ids| ids.into_iter().map(name).collect());
         v1::AppRecovery { time_ms: time.0, cause, restarted, unaffected }
     };
+    let names: Vec<_> = roles.iter().map(|role| (role.name.as_str(), role.external)).collect();
     v1::AppSession {
+        rollbacks: details.extension.rollbacks.iter().map(|it| rollbacks::rollback(it, &names)).collect(),
+        orphaned_steps: details.extension.orphaned.iter().map(|it| rollbacks::step(it, &names)).collect(),
         result: details.result.map(Into::into),
         input: Some(details.input.into()),
         roles: roles.iter().map(role).collect(),

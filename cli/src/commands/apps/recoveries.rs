@@ -1,6 +1,7 @@
 //! `rekindle recovery …` for app sessions.
 
 use anyhow::{Context, Result};
+use rekindle_client::apps::rollbacks;
 use rekindle_client::terminal::output::{Output, shown};
 use rekindle_proto::v1;
 use serde_json::{Value, json};
@@ -30,7 +31,11 @@ pub(in crate::commands) fn instead_of(
     };
     let missing = || format!("session `{}` has no recovery {number}; it has {}", shown(id), numbered.len());
     let found = numbered.iter().find(|(its, _)| *its == number).with_context(missing)?;
-    output.value(&value(found), |_| line(found))
+    let rollback = session.rollbacks.iter().rfind(|rollback| rollback.time_ms == found.1.time_ms);
+    let mut explained = value(found);
+    explained["rollback"] = rollback.map(rollbacks::json).into();
+    let lines = rollback.map(rollbacks::lines).unwrap_or_default();
+    output.value(&explained, |_| [vec![line(found)], lines].concat().join("\n  "))
 }
 
 fn line((number, recovery): &(u32, &v1::AppRecovery)) -> String {

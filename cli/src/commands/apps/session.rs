@@ -14,7 +14,7 @@ use rekindle_proto::v1::{self, AppAction};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{feeds, read_payload, refuse_flags, text, watch};
+use super::{feeds, read_payload, refuse_flags, rewind, text, watch};
 use crate::args::apps::{AppSession, Stop};
 use crate::args::{Global, ResumeFrom, Session};
 use crate::commands::{Interrupts, block_on, client};
@@ -102,6 +102,13 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
                 confirm(session, AppAction::Resize, output)?;
             }
             AppSession::Upgrade { session } => control(&client, session, AppAction::Upgrade, None, output).await?,
+            AppSession::Rewind { session, point, dry_run } => {
+                rewind::run(&client, rewind::request(session, point, *dry_run), output).await?;
+            }
+            AppSession::Fork { session, fork_as, point, dry_run } => {
+                let request = rewind::request(session, point, *dry_run);
+                rewind::run(&client, v1::AppRewindRequest { fork_as: fork_as.clone(), ..request }, output).await?;
+            }
         }
         Ok(ExitCode::SUCCESS)
     })
@@ -116,7 +123,8 @@ pub(in crate::commands) fn with_fallback(
     for_deployment: impl FnOnce() -> Result<ExitCode>,
 ) -> Result<ExitCode> {
     let Some(id) = subject(command) else { return for_deployment() };
-    let is_for_apps = session_id(id).is_err() || matches!(command, Session::Signal { question: Some(_), .. });
+    let is_for_apps = session_id(id).is_err()
+        || matches!(command, Session::Signal { question: Some(_), .. } | Session::Resume { rollback: true, .. });
     let unknown = match (!is_for_apps).then(for_deployment) {
         None => None,
         Some(Err(error)) if is_unknown_session(&error) => Some(error),
@@ -180,10 +188,19 @@ async fn shared(command: &Session, session: &v1::AppSession, client: &Client, ou
             let sent = json!({"session": id, "role": role, "label": label, "payload": payload, "buffered": buffered});
             output.value(&sent, |_| text::signalled(role, label, buffered))?;
         }
-        Session::Resume { from, role, generation, .. } => {
+        Session::Resume { from, role, generation, rollback, .. } => {
             let from_stable = *from == ResumeFrom::Stable;
             refuse(&[("--from", from_stable), ("--role", role.is_some()), ("--generation", generation.is_some())])?;
-            control(client, id, AppAction::Resume, None, output).await?;
+            let (action, rollback) = (AppAction::Resume.into(), *rollback);
+            client
+                .control_app_session(v1::AppControlRequest {
+                    id: id.to_owned(),
+                    action,
+                    rollback,
+                    ..Default::default()
+                })
+                .await?;
+            confirm(id, AppAction::Resume, output)?;
         }
         Session::Cancel { generation, .. } | Session::Delete { generation, .. } => {
             refuse(&[("--generation", generation.is_some())])?;

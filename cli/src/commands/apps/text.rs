@@ -108,6 +108,10 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
         lines.push("\nbranches taken by the runtime".to_owned());
         lines.extend(session.branches.iter().map(branch));
     }
+    if !session.orphaned_steps.is_empty() {
+        lines.push("\norphaned steps, which no role has requested since a rollback".to_owned());
+        lines.extend(session.orphaned_steps.iter().map(|it| shown(&format!("{}  {} ({})", it.role, it.name, it.key))));
+    }
     if !session.recoveries.is_empty() {
         lines.push("\nrecoveries".to_owned());
         lines.extend(session.recoveries.iter().map(|it| format!("{}  {}", time(it.time_ms), recovery(it))));

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import asyncio
+import uuid
 from collections.abc import AsyncGenerator, Generator, Iterable, Mapping, Sequence
 from datetime import datetime
 from typing import Any, Generic, TypeVar, overload
@@ -15,7 +16,7 @@ from ..durations import Duration, seconds
 from ..errors import ClientError, Timeout
 from . import inputs
 from . import apps_pb2 as pb
-from . import feeds, messages, settings
+from . import feeds, messages, rollbacks, settings
 from .models import LogLine, Question, SessionInfo, StreamEvent
 from .routing import Attempts, Router
 from .settings import File
@@ -188,9 +189,41 @@ class AsyncHandle:
         """Stops running the session until `resume`."""
         await self._control("PAUSE", reason)
 
-    async def resume(self) -> None:
-        """Continues a paused session."""
-        await self._control("RESUME")
+    async def resume(self, *, rollback: bool = False) -> None:
+        """Continues a paused session.
+
+        With `rollback`, a role whose replay differs keeps what it now does, and its dependants roll back.
+        """
+        request = messages.control(self.id, "RESUME")
+        request.rollback = rollback
+        await _call(Attempts(self._router), "Control", request)
+
+    async def rewind(
+        self, role: str | None = None, *, step: str | None = None, upgrade: bool = False, dry_run: bool = False
+    ) -> rollbacks.Rollback:
+        """Takes a role back to before a step, with the roles that depend on it, and returns the plan.
+
+        The steps past that line are compensated if they can be, and run again. A paused session is resumed.
+
+        Args:
+            role: Without `step`, it goes back to its checkpoint. Needed only if several roles have the step.
+            step: A step's key, or its name for its last call. Default: the last step, if it failed.
+            upgrade: Continue on the latest revision.
+            dry_run: Only return the plan.
+
+        Raises:
+            InvalidRequest: The step is unknown or before the kept journal. The message names the available ones.
+        """
+        request = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
+        return rollbacks.rollback((await _call(Attempts(self._router), "Rewind", request)).plan)
+
+    async def fork(
+        self, id: str | None = None, role: str | None = None, *, step: str | None = None, upgrade: bool = False
+    ) -> AsyncHandle:
+        """Like `rewind`, in a new session with this id. This session is unchanged, and may have finished."""
+        id = str(uuid.uuid4()) if id is None else id
+        reply = await _call(Attempts(self._router), "Rewind", rollbacks.request(self.id, id, role, step, upgrade, False))
+        return AsyncHandle(self._router, id, self._annotation, reply.created)
 
     async def upgrade(self) -> None:
         """Moves the session to the latest revision. A running one moves at the head of its next loop."""

@@ -254,7 +254,7 @@ class AppWaitRequest(_message.Message):
     def __init__(self, id: _Optional[str] = ..., or_paused: _Optional[bool] = ..., details: _Optional[bool] = ...) -> None: ...
 
 class AppSession(_message.Message):
-    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "result", "input", "roles", "steps", "recoveries", "branches")
+    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -277,6 +277,8 @@ class AppSession(_message.Message):
     STEPS_FIELD_NUMBER: _ClassVar[int]
     RECOVERIES_FIELD_NUMBER: _ClassVar[int]
     BRANCHES_FIELD_NUMBER: _ClassVar[int]
+    ROLLBACKS_FIELD_NUMBER: _ClassVar[int]
+    ORPHANED_STEPS_FIELD_NUMBER: _ClassVar[int]
     id: str
     app: str
     revision: int
@@ -292,7 +294,9 @@ class AppSession(_message.Message):
     steps: _containers.RepeatedCompositeFieldContainer[AppStep]
     recoveries: _containers.RepeatedCompositeFieldContainer[AppRecovery]
     branches: _containers.RepeatedCompositeFieldContainer[AppBranch]
-    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ...) -> None: ...
+    rollbacks: _containers.RepeatedCompositeFieldContainer[AppRollback]
+    orphaned_steps: _containers.RepeatedCompositeFieldContainer[AppAffectedStep]
+    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ...) -> None: ...
 
 class AppRole(_message.Message):
     __slots__ = ("name", "external", "outputs", "question", "agents")
@@ -368,6 +372,90 @@ class AppRecovery(_message.Message):
     unaffected: _containers.RepeatedScalarFieldContainer[str]
     def __init__(self, time_ms: _Optional[int] = ..., cause: _Optional[str] = ..., restarted: _Optional[_Iterable[str]] = ..., unaffected: _Optional[_Iterable[str]] = ...) -> None: ...
 
+class AppRollback(_message.Message):
+    __slots__ = ("time_ms", "origin", "cause", "cuts", "unaffected", "steps", "messages")
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    ORIGIN_FIELD_NUMBER: _ClassVar[int]
+    CAUSE_FIELD_NUMBER: _ClassVar[int]
+    CUTS_FIELD_NUMBER: _ClassVar[int]
+    UNAFFECTED_FIELD_NUMBER: _ClassVar[int]
+    STEPS_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    time_ms: int
+    origin: str
+    cause: str
+    cuts: _containers.RepeatedCompositeFieldContainer[AppCut]
+    unaffected: _containers.RepeatedScalarFieldContainer[str]
+    steps: _containers.RepeatedCompositeFieldContainer[AppAffectedStep]
+    messages: _containers.RepeatedCompositeFieldContainer[AppRollbackMessage]
+    def __init__(self, time_ms: _Optional[int] = ..., origin: _Optional[str] = ..., cause: _Optional[str] = ..., cuts: _Optional[_Iterable[_Union[AppCut, _Mapping]]] = ..., unaffected: _Optional[_Iterable[str]] = ..., steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., messages: _Optional[_Iterable[_Union[AppRollbackMessage, _Mapping]]] = ...) -> None: ...
+
+class AppCut(_message.Message):
+    __slots__ = ("role", "from_position", "to_position", "reason")
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    FROM_POSITION_FIELD_NUMBER: _ClassVar[int]
+    TO_POSITION_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    role: str
+    from_position: int
+    to_position: int
+    reason: str
+    def __init__(self, role: _Optional[str] = ..., from_position: _Optional[int] = ..., to_position: _Optional[int] = ..., reason: _Optional[str] = ...) -> None: ...
+
+class AppAffectedStep(_message.Message):
+    __slots__ = ("role", "key", "name", "fate")
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    FATE_FIELD_NUMBER: _ClassVar[int]
+    role: str
+    key: str
+    name: str
+    fate: str
+    def __init__(self, role: _Optional[str] = ..., key: _Optional[str] = ..., name: _Optional[str] = ..., fate: _Optional[str] = ...) -> None: ...
+
+class AppRollbackMessage(_message.Message):
+    __slots__ = ("sender", "receiver", "label", "sent_position", "received_position", "undone")
+    SENDER_FIELD_NUMBER: _ClassVar[int]
+    RECEIVER_FIELD_NUMBER: _ClassVar[int]
+    LABEL_FIELD_NUMBER: _ClassVar[int]
+    SENT_POSITION_FIELD_NUMBER: _ClassVar[int]
+    RECEIVED_POSITION_FIELD_NUMBER: _ClassVar[int]
+    UNDONE_FIELD_NUMBER: _ClassVar[int]
+    sender: str
+    receiver: str
+    label: str
+    sent_position: int
+    received_position: int
+    undone: bool
+    def __init__(self, sender: _Optional[str] = ..., receiver: _Optional[str] = ..., label: _Optional[str] = ..., sent_position: _Optional[int] = ..., received_position: _Optional[int] = ..., undone: _Optional[bool] = ...) -> None: ...
+
+class AppRewindRequest(_message.Message):
+    __slots__ = ("request_id", "id", "role", "step", "upgrade", "dry_run", "fork_as")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    STEP_FIELD_NUMBER: _ClassVar[int]
+    UPGRADE_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    FORK_AS_FIELD_NUMBER: _ClassVar[int]
+    request_id: bytes
+    id: str
+    role: str
+    step: str
+    upgrade: bool
+    dry_run: bool
+    fork_as: str
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., role: _Optional[str] = ..., step: _Optional[str] = ..., upgrade: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., fork_as: _Optional[str] = ...) -> None: ...
+
+class AppRewindReply(_message.Message):
+    __slots__ = ("plan", "created")
+    PLAN_FIELD_NUMBER: _ClassVar[int]
+    CREATED_FIELD_NUMBER: _ClassVar[int]
+    plan: AppRollback
+    created: bool
+    def __init__(self, plan: _Optional[_Union[AppRollback, _Mapping]] = ..., created: _Optional[bool] = ...) -> None: ...
+
 class AppListRequest(_message.Message):
     __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search")
     class LabelsEntry(_message.Message):
@@ -424,7 +512,7 @@ class AppSignalReply(_message.Message):
     def __init__(self, buffered: _Optional[bool] = ...) -> None: ...
 
 class AppControlRequest(_message.Message):
-    __slots__ = ("request_id", "id", "action", "reason", "sizes")
+    __slots__ = ("request_id", "id", "action", "reason", "sizes", "rollback")
     class SizesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -437,12 +525,14 @@ class AppControlRequest(_message.Message):
     ACTION_FIELD_NUMBER: _ClassVar[int]
     REASON_FIELD_NUMBER: _ClassVar[int]
     SIZES_FIELD_NUMBER: _ClassVar[int]
+    ROLLBACK_FIELD_NUMBER: _ClassVar[int]
     request_id: bytes
     id: str
     action: AppAction
     reason: str
     sizes: _containers.ScalarMap[str, int]
-    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ...) -> None: ...
+    rollback: bool
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ..., rollback: _Optional[bool] = ...) -> None: ...
 
 class AppControlReply(_message.Message):
     __slots__ = ()

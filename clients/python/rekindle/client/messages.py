@@ -25,6 +25,7 @@ from ..errors import (
     printable,
 )
 from . import apps_pb2 as pb
+from . import rollbacks
 from .models import Question, Recovery, SessionInfo, Status, StepInfo
 
 _REFERENCE = "application/vnd.rekindle.blob"
@@ -174,6 +175,8 @@ def session_info(session: pb.AppSession) -> SessionInfo:
             Question(role, q.number, q.sender, q.label, _displayed(q.payload), list(q.answers)) for role, q in questions
         ],
         agents={role.name: list(role.agents) for role in session.roles},
+        rollbacks=list(map(rollbacks.rollback, session.rollbacks)),
+        orphaned_steps=list(map(rollbacks.step, session.orphaned_steps)),
     )
 
 

@@ -5,7 +5,10 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from datetime import datetime
 from enum import Enum
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from .rollbacks import AffectedStep, Rollback
 
 
 class Status(str, Enum):
@@ -84,6 +87,9 @@ class SessionInfo:
     questions: list[Question]
     agents: dict[str, list[str]] = field(default_factory=dict)
     """Where each role of a spread session runs: one agent, or one for each voting copy."""
+    rollbacks: list[Rollback] = field(default_factory=list)
+    orphaned_steps: list[AffectedStep] = field(default_factory=list)
+    """Steps that a rollback has displaced, and that no role has requested again."""
 
     @property
     def state(self) -> Status:

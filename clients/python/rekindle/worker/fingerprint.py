@@ -1,10 +1,12 @@
-"""A step's arguments in the form in which the copies of a replicated role compare them."""
+"""A step's arguments in the form in which they are compared: between copies of a role, and across a rollback."""
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable, Mapping
 from functools import partial
 from hashlib import blake2b
+from types import FunctionType
 from typing import Any
 
 from ..codecs import exact
@@ -20,6 +22,19 @@ def fingerprint(function: Callable[..., Any], arguments: tuple[Any, ...], keywor
         arguments, keywords = (*function.args, *arguments), {**function.keywords, **keywords}
     parts = [*map(_describe, arguments), *(f"{name}={_describe(value)}" for name, value in keywords.items())]
     return f"({', '.join(parts)})".encode(errors="backslashreplace")
+
+
+def captured(function: Callable[..., Any]) -> list[Any]:
+    """Returns the variables and defaults through which a lambda or nested function gets its arguments."""
+    while isinstance(function, partial):
+        function = function.func
+    if not isinstance(function, FunctionType) or "<" not in function.__qualname__:
+        return []
+    values = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
+    for cell in function.__closure__ or ():
+        with contextlib.suppress(ValueError):
+            values.append(cell.cell_contents)
+    return values
 
 
 def _describe(value: Any) -> str:

@@ -7,6 +7,7 @@ import contextvars
 import inspect
 from collections.abc import Awaitable, Callable
 from functools import partial
+from hashlib import blake2b
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any
 
@@ -17,7 +18,7 @@ from ..errors import NotExecuted, OutcomeUnknown, PayloadError, StepTimeout, Usa
 from ..retry import Retry
 from . import mutations, undo
 from .connection import Header
-from .fingerprint import fingerprint
+from .fingerprint import captured, fingerprint
 from .introspection import Answer
 from .scope import current_instance, current_step
 from .stragglers import Straggler
@@ -36,7 +37,8 @@ _attempt: contextvars.ContextVar[int] = contextvars.ContextVar("rekindle_attempt
 def idempotency_key() -> str:
     """Returns a UUID that identifies the running step, to pass to an external system.
 
-    It is the same in every attempt and after every crash, and differs between sessions, roles and steps.
+    It is the same in every attempt and after every crash, and differs between sessions, roles and steps. A step that
+    runs anew after a rollback has a new one.
 
     Raises:
         UsageError: No step is running.
@@ -45,7 +47,7 @@ def idempotency_key() -> str:
     if scope is None:
         raise UsageError("`rekindle.idempotency_key()` is only available inside a function that `ctx.step` runs")
     step = scope[0]
-    return str(step.instance.progress.derive_uuid(f"step/{step.key}"))
+    return str(step.instance.progress.derive_uuid(f"step/{step.key}{step.execution and '@'}{step.execution}"))
 
 
 def step_attempt() -> int:
@@ -79,6 +81,9 @@ class Step:
     place: str | None = None
     """The line of the app that calls the step. None for a step of the runtime."""
     compensates: int | None = None
+    execution = ""
+    """Tells this call from one with the same key that a rollback has displaced."""
+    _call_info = ""
     task: asyncio.Task[Any] | None = None
 
     def __init__(
@@ -123,11 +128,22 @@ class Step:
             fields += f',"compensates":{self.compensates}'
         elif self.on_success is None:
             fields += f',"grace_ms":{self.instance.host.app.cancel_grace_ms}'
+        start = self.instance.start
+        if self.attempt == 1 and "undo" in start and (begin == "true" or "exposed" in start):
+            self._call_info = self._describe_call()
+        fields += self._call_info
         # Only the copy that ran an attempt may have changed the arguments, so later attempts are not compared.
         is_compared = self.attempt == 1 and "replica" in self.instance.start
         arguments = (fingerprint(self.function, self.arguments, self.keywords),) if is_compared else ()
         self._request = self.instance.request("step", fields, arguments)
         self.instance.steps[self._request] = self
+
+    def _describe_call(self) -> str:
+        """Returns the fields by which the agent recognises the call after a rollback."""
+        text = fingerprint(self.function, (*self.arguments, *captured(self.function)), self.keywords)
+        digest = blake2b(text, digest_size=12).hexdigest()
+        idempotent, compensable = str(self.idempotent).lower(), str(self.on_success is not None).lower()
+        return f',"call":{{"digest":"{digest}","idempotent":{idempotent},"compensable":{compensable}}}'
 
     def abandon(self) -> None:
         """Lets the current attempt finish, and makes no further one."""
@@ -155,6 +171,7 @@ class Step:
     def receive(self, kind: str, header: Header, body: Body) -> None:
         """Handles a frame for the current request."""
         if kind == "run":
+            self.execution = header.get("execution", "")
             self._run(bool(header.get("unknown")), bool(header.get("timed_out")))
             return
         del self.instance.steps[self._request]
@@ -173,7 +190,9 @@ class Step:
 
     def for_undo(self) -> Step:
         """Returns the identity under which the compensation of a late success runs."""
-        return Step(self.instance, f"undo/{self.key}/late", f"compensate {self.name}", self.function, ())
+        step = Step(self.instance, f"undo/{self.key}/late", f"compensate {self.name}", self.function, ())
+        step.execution = self.execution
+        return step
 
     def encode_result(self, value: Any) -> Encoded:
         """Encodes what an attempt returned."""
@@ -428,7 +447,7 @@ class Step:
                 encoded = self.describe_undo(encoded)
             except PayloadError as refusal:
                 self.instance.warn_once(
-                    f"{self.place}: step `{self.name}` cannot be compensated if the runtime takes a branch for the role, "
+                    f"{self.place}: step `{self.name}` cannot be compensated after a rollback or a branch of the runtime, "
                     f"because its compensation cannot be saved: {refusal}"
                 )
         line = "" if error is None else f',"error":{quote(summary(error))}'

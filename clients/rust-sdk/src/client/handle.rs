@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use super::models::{LogLine, Question, SessionInfo, Status, StreamEvent};
+use super::rollback::{Rewind, Rollback};
 use super::routing::{Attempts, Router};
 use super::v1::{self, AppAction};
 use super::{Items, feeds};
@@ -113,6 +114,32 @@ impl Handle {
     /// Continues a paused session.
     pub async fn resume(&self) -> Result<(), Error> {
         self.control(AppAction::Resume, "").await
+    }
+
+    /// Like [`resume`](Self::resume), but a role whose replay differs keeps what it now does, and its dependants roll back.
+    pub async fn resume_with_rollback(&self) -> Result<(), Error> {
+        self.request(AppAction::Resume, v1::AppControlRequest { rollback: true, ..Default::default() }).await
+    }
+
+    /// Takes a role back to before a step, with the roles that depend on it, and returns the plan. The steps past that line are
+    /// compensated if they can be, and run again. A paused session is resumed.
+    pub async fn rewind(&self, to: Rewind) -> Result<Rollback, Error> {
+        self.go_back(String::new(), to).await
+    }
+
+    /// Like [`rewind`](Self::rewind), in a new session with this id. This session is unchanged, and may have finished.
+    pub async fn fork(&self, id: &str, to: Rewind) -> Result<Rollback, Error> {
+        if id.is_empty() {
+            return Err(Error::new(ErrorKind::Invalid, "the id of a fork is empty"));
+        }
+        self.go_back(id.to_owned(), to).await
+    }
+
+    async fn go_back(&self, fork_as: String, Rewind(to): Rewind) -> Result<Rollback, Error> {
+        let request = v1::AppRewindRequest { request_id: request_id(), id: self.id.clone(), fork_as, ..to };
+        let reply =
+            Attempts::new(&self.router).call(&request, |mut api, it| async move { api.rewind(it).await }).await?;
+        Ok(Rollback::of(reply.plan.unwrap_or_default()))
     }
 
     /// Changes the size of a family at the head of the session's next loop.

@@ -59,7 +59,7 @@ fn run(
         instance.state().requests.progress = Progress::restore(saved.position);
         saved.state
     });
-    let context = Context { instance, restored, checkpoint_every: Some(1) };
+    let context = Context { instance, restored, checkpoint_every: Some(1), saves_every_round: false };
     let result = CURRENT.sync_scope(1, || {
         let mut call = pin!(role(&context));
         let mut result = call.as_mut().now_or_never();

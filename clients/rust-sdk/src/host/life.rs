@@ -92,7 +92,12 @@ async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, past: Past)
     if instance.start.undo == Some(UndoMode::Only) {
         return Ok(Payload::default());
     }
-    let context = Context { instance: Arc::clone(instance), restored, checkpoint_every: role.checkpoint_every };
+    let context = Context {
+        instance: Arc::clone(instance),
+        restored,
+        checkpoint_every: role.checkpoint_every,
+        saves_every_round: role.saves_every_round,
+    };
     let name = &instance.start.role;
     let call = (role.function)(context, &input)
         .map_err(|error| Error::terminal(format!("the input of role `{name}` does not decode: {error}")))?;

@@ -37,6 +37,8 @@ pub(crate) struct Options {
     pub(crate) timeout: Option<Duration>,
     pub(crate) cancel_grace: Option<Duration>,
     pub(crate) idempotent: bool,
+    /// A digest.
+    pub(crate) arguments: Option<String>,
     pub(crate) unknown: Option<Action>,
     pub(crate) undo: Option<Undo>,
     /// The `order` of the step that this one undoes.

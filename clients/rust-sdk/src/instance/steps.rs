@@ -14,7 +14,7 @@ use super::compensations::{Compensation, Completed, take_undo};
 use super::requests::Requests;
 use super::{Instance, progress};
 use crate::error::Error;
-use crate::frames::{Outcome, ToAgent};
+use crate::frames::{CallInfo, Outcome, ToAgent};
 use crate::payload::{Payload, milliseconds};
 
 type Answer = Result<Payload, Error>;
@@ -60,10 +60,12 @@ impl Steps {
         request: u64,
         interrupted: bool,
         timed_out: bool,
+        execution: &str,
     ) -> Option<Attempt> {
         let step = self.0.get_mut(&request)?;
         step.has_run = true;
-        let idempotency_key = progress::uuid(progress::derive(&instance.start, &format!("step/{}", step.plan.key)));
+        let purpose = format!("step/{}{}{execution}", step.plan.key, if execution.is_empty() { "" } else { "@" });
+        let idempotency_key = progress::uuid(progress::derive(&instance.start, &purpose));
         let (plan, port) = (Arc::clone(&step.plan), instance.port.clone());
         let role_failed = Arc::clone(&step.role_failed);
         let beginning = match (timed_out, (interrupted || step.is_in_doubt) && !plan.options.idempotent) {
@@ -76,7 +78,7 @@ impl Steps {
         if description == Some(None) {
             let (name, remedy) = (&plan.name, "pass an `async fn`, and declare it with `App::compensation`");
             let text =
-                format!("step `{name}` cannot be compensated if the runtime takes a branch for the role; {remedy}");
+                format!("step `{name}` cannot be compensated after a rollback or a branch of the runtime; {remedy}");
             instance.log("warning", &text);
         }
         let undo_description = description.flatten().unwrap_or_default();
@@ -159,6 +161,11 @@ impl Steps {
             compensates: options.compensates,
             grace_ms: options.grace().map(milliseconds),
             timeout_ms: options.timeout.map(milliseconds),
+            call: CallInfo {
+                digest: options.arguments.clone(),
+                idempotent: options.idempotent,
+                compensable: options.undo.is_some(),
+            },
         });
         self.0.insert(request, Pending { attempt, backing_off: false, ..step });
     }

@@ -2,9 +2,10 @@ import { randomBytes } from "node:crypto";
 
 import type { Parser } from "../context.js";
 import { type Duration, after, milliseconds } from "../durations.js";
-import { Timeout } from "../errors.js";
+import { InvalidRequest, Timeout } from "../errors.js";
 import { fromPayload, sessionInfo, sessionResult, sizeEntries, toPayload } from "./messages.js";
 import type { LogLine, Question, SessionInfo, StreamEvent } from "./models.js";
+import { type RewindOptions, type Rollback, rollback } from "./rollbacks.js";
 import type { Router } from "./router.js";
 
 /** `AppAction`. */
@@ -173,9 +174,25 @@ export class Handle<Result = unknown> {
     return this.#control("pause", reason);
   }
 
-  /** Continues a paused session. */
-  resume(): Promise<void> {
-    return this.#control("resume");
+  /** Continues a paused session. With `rollback`, a role whose replay differs keeps what it now does. */
+  async resume({ rollback }: { rollback?: boolean } = {}): Promise<void> {
+    await this.#router.unary("Control", { 1: randomBytes(16), 2: this.id, 3: ACTIONS.resume, 100: rollback });
+  }
+
+  /**
+   * Takes a role back to before a step, with the roles that depend on it, and returns the plan. The steps past that line are
+   * compensated if they can be, and run again. A paused session is resumed.
+   */
+  async rewind({ role, step, upgrade, dryRun }: RewindOptions & { dryRun?: boolean } = {}): Promise<Rollback> {
+    const request = { 1: randomBytes(16), 2: this.id, 3: role, 4: step, 5: upgrade, 6: dryRun };
+    return rollback((await this.#router.unary("Rewind", request)).message(1));
+  }
+
+  /** Like `rewind`, in a new session with this id. This session is unchanged, and may have finished. */
+  async fork(id: string, { role, step, upgrade }: RewindOptions = {}): Promise<Handle<Result>> {
+    if (!id) throw new InvalidRequest("the id of a fork is empty");
+    const reply = await this.#router.unary("Rewind", { 2: this.id, 3: role, 4: step, 5: upgrade, 7: id });
+    return new Handle(this.#router, id, reply.boolean(2));
   }
 
   /** Changes the sizes of families at the head of the session's next loop. */

@@ -38,6 +38,8 @@ export class RunningAttempt {
     private readonly plan: StepPlan,
     readonly request: number,
     private readonly number: number,
+    /** Tells the step from one with the same key that a rollback has displaced. */
+    private readonly execution: string | undefined,
   ) {}
 
   /**
@@ -105,11 +107,11 @@ export class RunningAttempt {
   }
 
   #argument(): Attempt {
-    const { instance, plan, controller } = this;
+    const { instance, plan, controller, execution } = this;
     return {
       attempt: this.number,
       get idempotencyKey() {
-        return instance.progress.deriveUuid(`step/${plan.key}`);
+        return instance.progress.deriveUuid(`step/${plan.key}${execution ? `@${execution}` : ""}`);
       },
       get signal() {
         return controller.signal;
@@ -211,7 +213,7 @@ export class RunningAttempt {
     const description = describeUndo(plan.compensate, instance.app);
     if (description !== undefined) return description;
     instance.warnOnce(
-      `step \`${plan.name}\` cannot be compensated if the runtime takes a branch for the role, because its compensation ` +
+      `step \`${plan.name}\` cannot be compensated after a rollback or a branch of the runtime, because its compensation ` +
         'has no name of at most 128 bytes; declare it at the top level with `app.compensation("name", fn)`',
     );
     return "";

@@ -1,5 +1,7 @@
 /** Implements `Context`, which documents the calls. */
 
+import { createHash } from "node:crypto";
+
 import type { App, Role } from "../app.js";
 import { STREAM_BYTES, type Payload, checkSize } from "../codecs/envelope.js";
 import * as exact from "../codecs/exact.js";
@@ -19,6 +21,8 @@ import { type Dispatching, type Feeder, dispatch } from "./pools.js";
 import type { Position } from "./progress.js";
 import { scope } from "./scope.js";
 
+/** A nondeterministic role saves a larger state only when the agent asks. */
+const SMALL_CHECKPOINT_BYTES = 64 << 10;
 const NAME_CHARACTERS = 200;
 
 interface Checkpoint {
@@ -36,12 +40,14 @@ export class RoleContext implements Context {
   readonly joined: boolean;
   readonly #instance: Instance;
   readonly #checkpointEvery: number | undefined;
+  #savesEveryRound: boolean;
   readonly #restored: unknown;
   #readsRestored = false;
 
   constructor(instance: Instance, role: Role, checkpoint: Payload | undefined) {
     this.#instance = instance;
     this.#checkpointEvery = role.checkpointEvery;
+    this.#savesEveryRound = role.savesEveryRound;
     this.session = instance.start.session;
     this.role = instance.start.role;
     this.incarnation = instance.start.incarnation;
@@ -164,7 +170,7 @@ export class RoleContext implements Context {
 
   step<T>(key: string, fn: StepFunction<T>, options: StepOptions<T> = {}): Promise<T> {
     return this.#call("step", (instance) => {
-      const { retry, timeout, idempotent, unknown, compensate, ...rest } = options;
+      const { retry, timeout, idempotent, unknown, compensate, args, ...rest } = options;
       if (
         typeof fn !== "function" ||
         [unknown, compensate].some((it) => it !== undefined && typeof it !== "function")
@@ -184,6 +190,7 @@ export class RoleContext implements Context {
         idempotent,
         unknown,
         compensate,
+        digest: args === undefined ? undefined : digest(args),
         origin: new Error(),
       }) as Promise<T>;
     });
@@ -245,6 +252,7 @@ export class RoleContext implements Context {
       const maySave = progress.passCheckpoint(dispatching !== undefined);
       if (maySave === undefined) return;
       if (this.#checkpointEvery && progress.passes % this.#checkpointEvery === 0) instance.checkpointDue = true;
+      instance.checkpointDue ||= this.#savesEveryRound;
       // The role would take such a restore for its first start, and repeat the calls before its loop.
       const looksNew = state === undefined && this.#readsRestored && !progress.position.loopComesFirst;
       if (!maySave || looksNew || !instance.checkpointDue || !instance.canCheckpoint) return;
@@ -255,6 +263,7 @@ export class RoleContext implements Context {
       const mark = compensations.length > 0 && instance.start.undo !== undefined ? UNDO : "";
       instance.write({ type: "checkpoint", stopped }, { contentType: contentType + mark, body });
       instance.checkpointDue = false;
+      this.#savesEveryRound &&= body.length <= SMALL_CHECKPOINT_BYTES;
       instance.timers.clear();
       instance.children.clear();
       if (stopped) await instance.stop();
@@ -313,4 +322,8 @@ function decodeMessage<T>({ sender, label, payload, item }: Delivery, parse: Par
     const { message, cause } = error as Error;
     throw new PayloadError(`the payload of \`${label}\` from \`${sender}\` does not decode: ${message}`, { cause });
   }
+}
+
+function digest(values: unknown): string {
+  return createHash("sha256").update(exact.encode(values).body).digest("hex").slice(0, 24);
 }

@@ -62,7 +62,7 @@ export interface ChildFrame {
 export type Take = "each" | "available";
 
 export type StepFrame =
-  | { type: "run"; request: number; unknown?: boolean; timed_out?: boolean }
+  | { type: "run"; request: number; unknown?: boolean; timed_out?: boolean; execution?: string }
   | { type: "result"; request: number; outcome: Outcome; order: number; now: number }
   | { type: "fired"; request: number; now: number };
 
@@ -90,6 +90,7 @@ export type Request =
       compensates: number | undefined;
       grace_ms: number | undefined;
       timeout_ms: number | undefined;
+      call: { digest: string | undefined; idempotent: boolean; compensable: boolean };
     }
   | { type: "sleep"; key: string; ms: number };
 

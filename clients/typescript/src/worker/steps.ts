@@ -27,6 +27,8 @@ export interface StepPlan {
   readonly origin?: Error;
   /** The order of the step that this one undoes. */
   readonly compensates?: number;
+  /** Of its declared arguments. */
+  readonly digest?: string;
 }
 
 /** Frames drive it, not the code that awaits `answer`, so a side effect is recorded even if the role has moved on. */
@@ -51,7 +53,7 @@ export class Step {
 
   /** Asks the agent for the next attempt. */
   beginAttempt(): void {
-    const { key, name, idempotent, compensate, compensates, timeoutMs } = this.plan;
+    const { key, name, idempotent, compensate, compensates, timeoutMs, digest } = this.plan;
     const { app } = this.instance;
     const attempt = (this.#attempt += 1);
     const begin = !idempotent || compensate !== undefined;
@@ -66,6 +68,7 @@ export class Step {
       compensates,
       grace_ms: compensate === undefined && compensates === undefined ? app.cancelGraceMs : undefined,
       timeout_ms: timeoutMs === undefined ? undefined : Math.min(Math.ceil(timeoutMs), 2 ** 50),
+      call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined },
     });
     this.instance.steps.set(this.#request, this);
   }
@@ -85,7 +88,7 @@ export class Step {
 
   /** Handles a frame for the current request. */
   receive(header: StepFrame, payload: Payload): void {
-    if (header.type === "run") return this.#run(header.unknown === true, header.timed_out === true);
+    if (header.type === "run") return this.#run(header.unknown === true, header.timed_out === true, header.execution);
     this.instance.steps.delete(this.#request);
     if (header.type === "fired") return this.beginAttempt();
     // Only the record is used, so that the first run and a replay behave alike.
@@ -124,9 +127,9 @@ export class Step {
     this.instance.steps.set(this.#request, this);
   }
 
-  #run(wasInterrupted: boolean, hasTimedOut: boolean): void {
+  #run(wasInterrupted: boolean, hasTimedOut: boolean, execution: string | undefined): void {
     this.#hasRun = true;
-    this.#running = new RunningAttempt(this.instance, this.plan, this.#request, this.#attempt);
+    this.#running = new RunningAttempt(this.instance, this.plan, this.#request, this.#attempt, execution);
     if (hasTimedOut) return this.#running.reportTimeout();
     this.#running.start(this.#caller, wasInterrupted || this.#isInDoubt);
     if (this.#graceMs !== undefined) this.#running.interruptAfter(this.#graceMs);

@@ -8,6 +8,7 @@ use serde_json::value::RawValue;
 use serde_json::{Value as Json, json};
 
 use super::payload::Value;
+use super::rollbacks;
 
 const STATUSES: [(AppStatus, &str); 10] = [
     (AppStatus::Delayed, "delayed"),
@@ -94,6 +95,8 @@ pub struct Session<'a> {
     steps: Vec<Json>,
     branches: Vec<Json>,
     recoveries: Vec<Json>,
+    rollbacks: Vec<Json>,
+    orphaned_steps: Vec<Json>,
 }
 
 impl<'a> Session<'a> {
@@ -121,6 +124,8 @@ impl<'a> Session<'a> {
             steps: session.steps.iter().map(step).collect(),
             branches: session.branches.iter().map(branch).collect(),
             recoveries: session.recoveries.iter().map(recovery).collect(),
+            rollbacks: session.rollbacks.iter().map(rollbacks::json).collect(),
+            orphaned_steps: session.orphaned_steps.iter().map(rollbacks::step).collect(),
         }
     }
 }

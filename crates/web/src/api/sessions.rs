@@ -188,6 +188,8 @@ pub(super) async fn signal(
 #[serde(deny_unknown_fields)]
 pub(super) struct Control {
     reason: Option<String>,
+    #[serde(default)]
+    rollback: bool,
     sizes: Option<BTreeMap<String, u32>>,
 }
 
@@ -208,7 +210,8 @@ pub(super) async fn control(
     };
     let (request_id, reason) = (request_id(&headers, &name, &id), control.reason.unwrap_or_default());
     let sizes = control.sizes.into_iter().flatten().collect();
-    client.control_app_session(v1::AppControlRequest { request_id, id, action: action.into(), reason, sizes }).await?;
+    let (action, rollback) = (action.into(), control.rollback);
+    client.control_app_session(v1::AppControlRequest { request_id, id, action, reason, sizes, rollback }).await?;
     Ok(no_content())
 }
 
@@ -223,7 +226,7 @@ fn no_content() -> Response {
 }
 
 /// The same id for each request with the same `Idempotency-Key`, so that the cluster applies only one. Empty without that header.
-fn request_id(headers: &HeaderMap, operation: &str, session: &str) -> Vec<u8> {
+pub(super) fn request_id(headers: &HeaderMap, operation: &str, session: &str) -> Vec<u8> {
     let Some(key) = headers.get(IDEMPOTENCY_KEY) else { return Vec::new() };
     blake3::hash(&[operation.as_bytes(), session.as_bytes(), key.as_bytes()].join(&0_u8)).as_bytes()[..16].to_vec()
 }

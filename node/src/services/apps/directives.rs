@@ -39,11 +39,15 @@ impl Directives {
                 continue;
             };
             directives.extend(self.revision_of(apps, session));
-            directives.push(if self.assigned.insert(generation, session.epoch) == Some(session.epoch) {
-                ToAgent::Notify { session: generation, epoch: session.epoch, notices: session.into() }
-            } else {
-                ToAgent::Assign(Box::new(session.into()))
-            });
+            // Only an assignment can carry a rewind. An agent that has the session takes the notices and the rewind from it.
+            let is_known = self.assigned.insert(generation, session.epoch) == Some(session.epoch);
+            directives.push(
+                if is_known && session.extension.rollbacks.as_ref().is_none_or(|it| it.request.is_none()) {
+                    ToAgent::Notify { session: generation, epoch: session.epoch, notices: session.into() }
+                } else {
+                    ToAgent::Assign(Box::new(session.into()))
+                },
+            );
         }
         directives
     }

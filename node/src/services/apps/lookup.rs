@@ -5,6 +5,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::command::Refusal;
 use rekindle_statemachine::apps::history::{self, Kind};
 use rekindle_statemachine::apps::revision::{Revision, unknown_role};
+use rekindle_statemachine::apps::saved::Saved;
 use rekindle_statemachine::apps::session::{AppSession, Log, Outputs};
 use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::apps::{SessionRef, limits};
@@ -36,6 +37,11 @@ pub(super) fn find(cluster: &ClusterService, id: &SessionId, only: Option<Genera
     let summary = read(cluster, &history::summary_key(generation))?.ok_or_else(unknown)?;
     let details = read(cluster, &history::details_key(generation))?.ok_or_else(unknown)?;
     Ok(Found::Finished(Box::new((summary, details))))
+}
+
+/// The journals that a finished session had, unless the history has none.
+pub(super) fn journals(cluster: &ClusterService, session: Generation) -> Result<Option<Saved>, RequestError> {
+    read(cluster, &history::journals_key(session))
 }
 
 fn read<T: DeserializeOwned>(cluster: &ClusterService, key: &[u8]) -> Result<Option<T>, RequestError> {

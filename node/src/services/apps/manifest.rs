@@ -9,6 +9,7 @@ use rekindle_statemachine::apps::extensions::RevisionExtension;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec, Schedule, unknown_role};
 use rekindle_statemachine::apps::roles::{self, ProtocolSource, RoleSettings};
+use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::limits::KEEP_MS;
 use serde::Deserialize;
 
@@ -63,6 +64,16 @@ struct RoleManifest {
     image: Option<String>,
     resources: BTreeMap<String, u32>,
     labels: BTreeSet<String>,
+    deterministic: Option<bool>,
+    on_divergence: OnDivergence,
+}
+
+#[derive(Clone, Copy, Default, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum OnDivergence {
+    #[default]
+    Pause,
+    Rollback,
 }
 
 #[derive(Default, Deserialize)]
@@ -114,6 +125,14 @@ pub(super) async fn revision(
 }
 
 impl RoleManifest {
+    fn policy(&self) -> Policy {
+        match (self.deterministic, self.on_divergence) {
+            (Some(false), _) => Policy::Checkpoint,
+            (_, OnDivergence::Rollback) => Policy::ReplayOrRollBack,
+            (_, OnDivergence::Pause) => Policy::Replay,
+        }
+    }
+
     fn into_settings(self, name: &str) -> RoleSettings {
         let hosting = match self.hosting {
             _ if self.external => roles::Hosting::External,
@@ -168,6 +187,8 @@ impl Manifest {
             return Err(unknown_role(unknown, &names).to_string());
         }
         let max_concurrent = declared.values().filter_map(|role| role.max_concurrent).chain(self.max_concurrent).min();
+        let policies = declared.iter().map(|(name, role)| (name.clone(), role.policy()));
+        let policies = policies.filter(|(_, policy)| *policy != Policy::Replay).collect();
         let settings = |name: &&str| match declared.remove(*name) {
             None => Err(format!(
                 "the app does not define role `{name}` of protocol `{}`\n\
@@ -206,7 +227,7 @@ impl Manifest {
             source: if network.families.is_empty() { ProtocolSource::default() } else { source },
             needs_sizes: defaulted,
             network,
-            extension: RevisionExtension { stall_timeout_ms: self.stall_timeout_ms.filter(|ms| *ms > 0) },
+            extension: RevisionExtension { policies, stall_timeout_ms: self.stall_timeout_ms.filter(|ms| *ms > 0) },
         })
     }
 }

@@ -8,6 +8,7 @@ mod listing;
 mod lookup;
 pub(crate) mod manifest;
 mod placement;
+mod rewinds;
 pub(crate) mod scheduler;
 mod schedules;
 mod search;
@@ -25,7 +26,7 @@ use futures::{StreamExt, TryStreamExt};
 use rekindle_proto::convert::{apps as convert, request};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_statemachine::apps::command::{AppCommand, AppReply, SignalRequest, Start};
+use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, SignalRequest, Start};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::ids::{RequestId, SessionId};
@@ -180,11 +181,18 @@ impl v1::applications_server::Applications for AppsService {
         let (id, upgrades) = (SessionId(request.id), action == v1::AppAction::Upgrade);
         let command = if upgrades || (action == v1::AppAction::Resize && !request.sizes.is_empty()) {
             sizes::reshape(&self.cluster, id, &request.sizes, upgrades).await?
+        } else if request.rollback && action == v1::AppAction::Resume {
+            AppCommand::Control { id, action: Action::ResumeWithRollback, reason: request.reason }
         } else {
             AppCommand::Control { id, action: convert::action(request.action)?, reason: request.reason }
         };
         self.commit(&caller, Some(request_id), command).await?;
         Ok(Response::new(v1::AppControlReply {}))
+    }
+
+    async fn rewind(&self, request: Request<v1::AppRewindRequest>) -> Answer<v1::AppRewindReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(rewinds::rewind(self, &caller, request).await?))
     }
 
     async fn snapshot(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppSnapshot> {

@@ -5,7 +5,7 @@ use rekindle_proto::status::{RequestError, VALUE_UNAVAILABLE};
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::blobs::{REFERENCE, Reference};
 use rekindle_statemachine::apps::command::Refusal;
-use rekindle_statemachine::apps::limits::{BLOB_BYTES, INLINE_BYTES, VALUE_BYTES};
+use rekindle_statemachine::apps::limits::{BLOB_BYTES, INLINE_BYTES, SAVED_BYTES, VALUE_BYTES};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::saved::{Restore, Saved};
 use rekindle_statemachine::ids::SessionId;
@@ -17,8 +17,6 @@ use crate::services::cluster::ClusterService;
 
 /// A BLAKE3 checksum of the bytes follows them.
 const STATE: Format = Format::file("snapshot of an app session", 1);
-/// What a snapshot may have in the one entry that starts a session from it.
-const ENTRY_BYTES: usize = 7 << 20;
 /// A session may replace a checkpoint, and delete its blob, before that is copied.
 const MAX_ATTEMPTS: usize = 10;
 
@@ -50,12 +48,23 @@ async fn read(cluster: &ClusterService, id: &SessionId) -> Result<Saved, Request
 }
 
 async fn export(cluster: &ClusterService, id: &SessionId, mut saved: Saved) -> Result<v1::AppSnapshot, RequestError> {
-    let own_bytes = run_blocking(|| STATE.encode(&saved).len());
-    let small_bytes = own_bytes - bytes_of(&large(&mut saved));
-    if small_bytes > ENTRY_BYTES {
+    load_values(cluster, id, &mut saved).await?;
+    let positions = saved.positions().map(|(role, position)| (role.to_owned(), position)).collect();
+    Ok(v1::AppSnapshot { state: run_blocking(|| encode(&saved)), app: saved.app, positions })
+}
+
+/// Replaces the references in a copy by their values.
+pub(super) async fn load_values(
+    cluster: &ClusterService,
+    id: &SessionId,
+    saved: &mut Saved,
+) -> Result<(), RequestError> {
+    let own_bytes = run_blocking(|| STATE.encode(&*saved).len());
+    let small_bytes = own_bytes - bytes_of(&large(saved));
+    if small_bytes > SAVED_BYTES {
         return Err(Refusal::Limit(format!(
             "session `{id}` has {small_bytes} bytes of events and small values since its checkpoints, and a snapshot holds \
-             {ENTRY_BYTES}\nhint: call `ctx.checkpoint` in each role's loop"
+             {SAVED_BYTES}\nhint: call `ctx.checkpoint` in each role's loop"
         ))
         .into());
     }
@@ -71,8 +80,7 @@ async fn export(cluster: &ClusterService, id: &SessionId, mut saved: Saved) -> R
     for (reference, value) in stored {
         *value = values::load(cluster, &reference).await?;
     }
-    let positions = saved.positions().map(|(role, position)| (role.to_owned(), position)).collect();
-    Ok(v1::AppSnapshot { state: run_blocking(|| encode(&saved)), app: saved.app, positions })
+    Ok(())
 }
 
 pub(super) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
@@ -80,7 +88,7 @@ pub(super) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
     request: v1::AppRestoreRequest,
     commit: impl FnOnce(Restore) -> F,
 ) -> Result<T, RequestError> {
-    let (id, mut saved) = (SessionId(request.id), run_blocking(|| decode(&request.state))?);
+    let (id, saved) = (SessionId(request.id), run_blocking(|| decode(&request.state))?);
     let app = saved.app.clone();
     if app != request.app {
         return Err(RequestError::invalid(format!(
@@ -95,16 +103,25 @@ pub(super) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
             "the latest revision of app `{app}` has another protocol than the snapshot\nhint: deploy the protocol that the session had"
         )));
     }
+    let (timeout_ms, labels) = (Some(request.timeout_ms).filter(|ms| *ms > 0), request.labels.into_iter().collect());
+    commit_with_values(cluster, Restore { id, revision, timeout_ms, labels, saved }, commit).await
+}
+
+/// Commits the start of a session from a copy, whose large values go to the blob store first.
+pub(super) async fn commit_with_values<T, F: Future<Output = Result<T, RequestError>>>(
+    cluster: &ClusterService,
+    mut restore: Restore,
+    commit: impl FnOnce(Restore) -> F,
+) -> Result<T, RequestError> {
     // Without a need for it, a cluster need not have a blob store.
-    let fits = run_blocking(|| STATE.encode(&saved).len()) <= ENTRY_BYTES;
-    let large = large(&mut saved);
+    let fits = run_blocking(|| STATE.encode(&restore.saved).len()) <= SAVED_BYTES;
+    let large = large(&mut restore.saved);
     let uploads = if fits && large.iter().all(|value| value.data.len() <= VALUE_BYTES) {
         Uploads::default()
     } else {
-        Uploads::store(cluster, (&id, "the snapshot"), large).await?
+        Uploads::store(cluster, (&restore.id, "the snapshot"), large).await?
     };
-    let (timeout_ms, labels) = (Some(request.timeout_ms).filter(|ms| *ms > 0), request.labels.into_iter().collect());
-    uploads.settle(cluster, commit(Restore { id, revision, timeout_ms, labels, saved }).await)
+    uploads.settle(cluster, commit(restore).await)
 }
 
 fn large(saved: &mut Saved) -> Vec<&mut Payload> {

@@ -1,0 +1,68 @@
+"""Rollbacks as the cluster reports them, and the requests for rewinds and forks."""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from typing import Literal, cast
+
+from ..errors import InvalidRequest
+from . import apps_pb2 as pb
+
+Fate = Literal["compensated", "kept", "repeated", "uncompensated"]
+
+
+@dataclass(frozen=True)
+class Cut:
+    """How far a role goes back, in events since its start."""
+
+    role: str
+    from_position: int
+    to_position: int
+    reason: str
+
+
+@dataclass(frozen=True)
+class AffectedStep:
+    """A step past the recovery line."""
+
+    role: str
+    key: str
+    name: str
+    fate: Fate
+    """With "kept", its outcome answers the same call. With "uncompensated", its effect stays, and it may run again."""
+
+
+@dataclass(frozen=True)
+class Rollback:
+    """The roles that go back to a recovery line, and what becomes of their steps."""
+
+    origin: str
+    """One of "failure", "divergence", "rewind" and "fork"."""
+    cause: str
+    cuts: list[Cut]
+    unaffected: list[str]
+    steps: list[AffectedStep]
+
+
+def rollback(message: pb.AppRollback) -> Rollback:
+    """Converts a rollback."""
+    cuts = [Cut(cut.role, cut.from_position, cut.to_position, cut.reason) for cut in message.cuts]
+    return Rollback(message.origin, message.cause, cuts, list(message.unaffected), list(map(step, message.steps)))
+
+
+def step(message: pb.AppAffectedStep) -> AffectedStep:
+    """Converts a step."""
+    return AffectedStep(message.role, message.key, message.name, cast(Fate, message.fate))
+
+
+def request(
+    id: str, fork_as: str | None, role: str | None, step: str | None, upgrade: bool, dry_run: bool
+) -> pb.AppRewindRequest:
+    """Builds the request of `rewind` or `fork`."""
+    for name, text in (("id", fork_as), ("role", role), ("step", step)):
+        if text is not None and not (isinstance(text, str) and text):
+            raise InvalidRequest(f"`{name}` must be a string that is not empty, but is {text!r}")
+    return pb.AppRewindRequest(
+        request_id=os.urandom(16), id=id, fork_as=fork_as, role=role, step=step, upgrade=upgrade, dry_run=dry_run
+    )

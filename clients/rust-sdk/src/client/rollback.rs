@@ -1,0 +1,86 @@
+//! Rewinds and forks.
+
+use super::v1;
+
+/// Where a session goes back to, for [`Handle::rewind`](super::Handle::rewind) and [`Handle::fork`](super::Handle::fork).
+///
+/// The default is the last step, if it failed.
+#[derive(Clone, Debug, Default)]
+#[must_use]
+pub struct Rewind(pub(super) v1::AppRewindRequest);
+
+impl Rewind {
+    /// The role that goes back; without a step, to its checkpoint. Needed only if several roles have the step.
+    pub fn role(mut self, role: &str) -> Self {
+        role.clone_into(&mut self.0.role);
+        self
+    }
+
+    /// A step's key, or its name for its last call.
+    pub fn step(mut self, step: &str) -> Self {
+        step.clone_into(&mut self.0.step);
+        self
+    }
+
+    /// Continues on the app's latest revision.
+    pub fn upgrade(mut self) -> Self {
+        self.0.upgrade = true;
+        self
+    }
+
+    /// Changes nothing, and only returns the plan.
+    pub fn dry_run(mut self) -> Self {
+        self.0.dry_run = true;
+        self
+    }
+}
+
+/// The roles that go back to a recovery line, and what becomes of their steps.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Rollback {
+    /// The roles that go back.
+    pub cuts: Vec<Cut>,
+    /// The roles that continue.
+    pub unaffected: Vec<String>,
+    /// The steps past the line.
+    pub steps: Vec<AffectedStep>,
+}
+
+/// How far a role goes back, in events since its start.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Cut {
+    /// The role.
+    pub role: String,
+    /// Where it was.
+    pub from_position: u64,
+    /// Where it resumes.
+    pub to_position: u64,
+    /// Why it goes back.
+    pub reason: String,
+}
+
+/// A step past the recovery line.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AffectedStep {
+    /// Its role.
+    pub role: String,
+    /// Its key.
+    pub key: String,
+    /// Its name.
+    pub name: String,
+    /// `compensated`, `kept`, `repeated`, or `uncompensated` if its effect stays and it may run again.
+    pub fate: String,
+}
+
+impl Rollback {
+    pub(super) fn of(plan: v1::AppRollback) -> Self {
+        let cut =
+            |v1::AppCut { role, from_position, to_position, reason }| Cut { role, from_position, to_position, reason };
+        let step = |v1::AppAffectedStep { role, key, name, fate }| AffectedStep { role, key, name, fate };
+        let (cuts, steps) = (plan.cuts.into_iter().map(cut).collect(), plan.steps.into_iter().map(step).collect());
+        Rollback { cuts, unaffected: plan.unaffected, steps }
+    }
+}

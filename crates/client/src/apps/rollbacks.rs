@@ -1,0 +1,44 @@
+//! A rollback as JSON and as text.
+
+use rekindle_proto::v1;
+use serde_json::{Value as Json, json};
+
+use crate::terminal::output::shown;
+
+pub fn json(it: &v1::AppRollback) -> Json {
+    let cut = |it: &v1::AppCut| json!({"role": it.role, "from_position": it.from_position, "to_position": it.to_position, "reason": it.reason});
+    let message = |it: &v1::AppRollbackMessage| {
+        json!({
+            "sender": it.sender, "receiver": it.receiver, "label": it.label, "sent_position": it.sent_position,
+            "received_position": it.received_position, "undone": it.undone,
+        })
+    };
+    json!({
+        "time_ms": it.time_ms, "origin": it.origin, "cause": it.cause, "unaffected": it.unaffected,
+        "cuts": it.cuts.iter().map(cut).collect::<Vec<_>>(), "steps": it.steps.iter().map(step).collect::<Vec<_>>(),
+        "messages": it.messages.iter().map(message).collect::<Vec<_>>(),
+    })
+}
+
+pub fn step(it: &v1::AppAffectedStep) -> Json {
+    json!({"role": it.role, "key": it.key, "name": it.name, "fate": it.fate})
+}
+
+/// Which roles go back, how far and why, and what becomes of their steps.
+pub fn lines(it: &v1::AppRollback) -> Vec<String> {
+    let cuts = it.cuts.iter().map(|cut| {
+        let (from, to) = (cut.from_position, cut.to_position);
+        format!("{} goes back from event {from} to event {to}: {}", shown(&cut.role), shown(&cut.reason))
+    });
+    let steps = it.steps.iter().map(|step| {
+        let fate = match step.fate.as_str() {
+            "compensated" => "is compensated",
+            "kept" => "keeps its outcome for the same call",
+            "repeated" => "runs again",
+            _ => "is NOT compensated, and may run again",
+        };
+        format!("step {} of {} ({}) {fate}", shown(&step.name), shown(&step.role), shown(&step.key))
+    });
+    let spared = (!it.unaffected.is_empty()).then(|| format!("not affected: {}", shown(&it.unaffected.join(", "))));
+    cuts.chain(steps).chain(spared).collect()
+}

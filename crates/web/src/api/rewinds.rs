@@ -1,0 +1,61 @@
+//! Rewinding and forking sessions.
+
+use axum::Json;
+use axum::http::{HeaderMap, StatusCode};
+use axum::response::IntoResponse;
+use rekindle_client::apps::{random_id, rollbacks};
+use rekindle_proto::v1;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::error::{ApiError, Reply};
+use super::extract::{Body, Caller, Segments};
+use super::sessions::request_id;
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Rewind {
+    /// Of a fork.
+    id: Option<String>,
+    role: Option<String>,
+    step: Option<String>,
+    #[serde(default)]
+    upgrade: bool,
+    #[serde(default)]
+    dry_run: bool,
+}
+
+impl Rewind {
+    fn request(self, id: String) -> v1::AppRewindRequest {
+        let Rewind { role, step, upgrade, dry_run, .. } = self;
+        let (role, step) = (role.unwrap_or_default(), step.unwrap_or_default());
+        v1::AppRewindRequest { id, role, step, upgrade, dry_run, ..Default::default() }
+    }
+}
+
+pub(super) async fn rewind(
+    Caller(client): Caller,
+    Segments(id): Segments<String>,
+    headers: HeaderMap,
+    Body(rewind): Body<Rewind>,
+) -> Reply {
+    if rewind.id.is_some() {
+        return Err(ApiError::invalid("`id` names a fork, and a rewind keeps the session's id"));
+    }
+    let request =
+        v1::AppRewindRequest { request_id: request_id(&headers, "rewind", &id), ..rewind.request(id.clone()) };
+    let plan = client.rewind_app_session(request).await?.plan.unwrap_or_default();
+    Ok(Json(json!({"id": id, "plan": rollbacks::json(&plan)})).into_response())
+}
+
+pub(super) async fn fork(Caller(client): Caller, Segments(id): Segments<String>, Body(fork): Body<Rewind>) -> Reply {
+    let fork_as = fork.id.clone().unwrap_or_else(random_id);
+    if fork_as.is_empty() {
+        return Err(ApiError::invalid("`id` is empty"));
+    }
+    let reply =
+        client.rewind_app_session(v1::AppRewindRequest { fork_as: fork_as.clone(), ..fork.request(id) }).await?;
+    let (status, plan) =
+        (if reply.created { StatusCode::CREATED } else { StatusCode::OK }, reply.plan.unwrap_or_default());
+    Ok((status, Json(json!({"id": fork_as, "created": reply.created, "plan": rollbacks::json(&plan)}))).into_response())
+}

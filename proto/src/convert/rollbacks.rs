@@ -1,0 +1,49 @@
+//! The rollbacks of application sessions as the `Applications` service shows them.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::rollback::{AffectedStep, Arrow, Cut, Rollback};
+
+use crate::v1;
+
+/// The name of each role, and whether it is external.
+pub type Roles<'a> = [(&'a str, bool)];
+
+fn name(roles: &Roles<'_>, role: RoleId) -> String {
+    roles.get(role.index()).map(|(name, _)| (*name).to_owned()).unwrap_or_default()
+}
+
+pub fn rollback(rollback: &Rollback, roles: &Roles<'_>) -> v1::AppRollback {
+    let cut = |cut: &Cut| v1::AppCut {
+        role: name(roles, cut.role),
+        from_position: cut.from,
+        to_position: cut.to,
+        reason: cut.reason.describe(|role| name(roles, role)),
+    };
+    let arrow = |arrow: &Arrow| v1::AppRollbackMessage {
+        sender: name(roles, arrow.from),
+        receiver: name(roles, arrow.to),
+        label: arrow.label.clone(),
+        sent_position: arrow.sent,
+        received_position: arrow.received,
+        undone: arrow.is_undone,
+    };
+    let spared = (0..).map(RoleId).zip(roles).filter(|(id, _)| rollback.cuts.iter().all(|cut| cut.role != *id));
+    v1::AppRollback {
+        time_ms: rollback.time.0,
+        origin: rollback.origin.name().to_owned(),
+        cause: rollback.cause.clone(),
+        cuts: rollback.cuts.iter().map(cut).collect(),
+        unaffected: spared.filter(|(_, (_, is_external))| !is_external).map(|(id, _)| name(roles, id)).collect(),
+        steps: rollback.steps.iter().map(|it| step(it, roles)).collect(),
+        messages: rollback.messages.iter().map(arrow).collect(),
+    }
+}
+
+pub fn step(step: &AffectedStep, roles: &Roles<'_>) -> v1::AppAffectedStep {
+    v1::AppAffectedStep {
+        role: name(roles, step.role),
+        key: step.key.clone(),
+        name: step.name.clone(),
+        fate: step.fate.name().to_owned(),
+    }
+}
