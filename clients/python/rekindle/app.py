@@ -27,7 +27,6 @@ Hosting = Literal["shared", "process"]
 class Role:
     """A role that has code."""
 
-    deterministic = True
     saves_every_round = False
     """It cannot replay, so it saves at each `ctx.checkpoint` unless that takes much of its time."""
 
@@ -216,7 +215,6 @@ class App:
 
         def declare(function: RoleFunction) -> RoleFunction:
             role = Role(name or function.__name__, function, calls, names)
-            role.deterministic = deterministic
             role.saves_every_round = not deterministic and checkpoint_every is None
             self._declare(role.name, settings)
             self.roles[role.name] = role
@@ -294,6 +292,11 @@ class App:
         if not self.roles:
             raise AppError(f'app `{self.name}` has no role: declare one with `@app.role("name")`')
         return next(iter(self.roles.values()))
+
+    @property
+    def may_roll_back(self) -> bool:
+        """Whether a crash may make some role do something else than before."""
+        return any("deterministic" in it or "on_divergence" in it for it in self._role_settings.values())
 
     def manifest(self, file: str | os.PathLike[str]) -> dict[str, Any]:
         """Describes the app for the cluster. `file` is the Python file that workers load."""

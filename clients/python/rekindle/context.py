@@ -55,7 +55,16 @@ class Context:
             directory. If None would hide that earlier calls are done, `NO_STATE`, which is false.
     """
 
-    __slots__ = ("_save_again_at", "_saves_every_round", "_checkpoint_every", "_instance", "incarnation", "restored", "role", "session")
+    __slots__ = (
+        "_save_again_at",
+        "_saves_every_round",
+        "_checkpoint_every",
+        "_instance",
+        "incarnation",
+        "restored",
+        "role",
+        "session",
+    )
 
     def __init__(self, instance: Instance, role: Role, restored: Any) -> None:
         self._instance = instance
@@ -221,7 +230,9 @@ class Context:
             UsageError: The items differ from those before a restart, or every member has ended and items remain.
         """
         instance = self._enter("dispatch", while_cancelled=False)
-        return await pools.dispatch(self, instance, family.partition("[")[0], items, type=type, state=state, label=label)
+        return await pools.dispatch(
+            self, instance, family.partition("[")[0], items, type=type, state=state, label=label
+        )
 
     async def collect(self, family: str, type: Any = None) -> AsyncIterator[Message[Any]]:
         """Yields the messages of a family's members as they arrive, up to and including the last one of each lane."""

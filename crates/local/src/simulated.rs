@@ -5,6 +5,7 @@
 //! others pass between the engine and the test unchanged. Nothing is written before a `sync`, so neither side blocks the other.
 
 mod messages;
+mod retractions;
 mod world;
 
 use std::io::{Read, Write};

@@ -222,7 +222,9 @@ class AsyncHandle:
     ) -> AsyncHandle:
         """Like `rewind`, in a new session with this id. This session is unchanged, and may have finished."""
         id = str(uuid.uuid4()) if id is None else id
-        reply = await _call(Attempts(self._router), "Rewind", rollbacks.request(self.id, id, role, step, upgrade, False))
+        reply = await _call(
+            Attempts(self._router), "Rewind", rollbacks.request(self.id, id, role, step, upgrade, False)
+        )
         return AsyncHandle(self._router, id, self._annotation, reply.created)
 
     async def upgrade(self) -> None:

@@ -78,6 +78,11 @@ class Plan:
     replacements: tuple[tuple[object, Callable[..., Any]], ...] = ()
     """A step's name or function, and what runs in its place."""
 
+    @property
+    def may_roll_back(self) -> bool:
+        """Whether runs may differ. They then share no outcomes, and only the way in which they end is compared."""
+        return any(app.may_roll_back for app in (self.app, *self.children))
+
     def start(self, cluster: Cluster) -> None:
         """Starts the session on a cluster that has forgotten all earlier runs."""
         content_type, body = self.input

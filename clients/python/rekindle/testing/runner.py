@@ -74,6 +74,7 @@ def run(
     """Runs a session and returns its result, decoded by the first role's return annotation.
 
     Steps run for real once. The runs with a crash reuse their outcomes, except for the step that the crash interrupts.
+    If a role is not deterministic or has `on_divergence="rollback"`, every run has its own steps, result and outputs.
 
     Args:
         app: The app.
@@ -217,7 +218,7 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | No
                 if outcome.inconclusive:
                     inconclusive += 1
                 else:
-                    _compare(baseline, outcome)
+                    _compare(baseline, outcome, plan.may_roll_back)
                     crashes += 1
             except RekindleError as error:
                 error.args = (f"when role `{point.role}` crashes {description}: {error}",)
@@ -294,10 +295,12 @@ def _crash_points(baseline: Outcome, crash: CrashPoints, limit: int) -> list[tup
     return points
 
 
-def _compare(baseline: Outcome, outcome: Outcome) -> None:
+def _compare(baseline: Outcome, outcome: Outcome, may_differ: bool) -> None:
     if type(outcome.error) is not type(baseline.error):
         endings = [error or "the session completed" for error in (outcome.error, baseline.error)]
         raise Nondeterminism(f"{endings[0]}, but without a crash {endings[1]}")
+    if may_differ:
+        return
     if baseline.error is None and outcome.result != baseline.result:
         actual, expected = codecs.decode(*outcome.result), codecs.decode(*baseline.result)
         raise Nondeterminism(f"the result is {actual!r}, but without a crash it is {expected!r}")

@@ -51,7 +51,7 @@ class Session:
         self._crash = crash
         self._is_baseline = baseline is None
         self._outcome = Outcome(restless=baseline.restless if baseline else set())
-        self._attempts = Attempts(baseline.steps if baseline else {})
+        self._attempts = Attempts(baseline.steps if baseline and not plan.may_roll_back else {})
         self._interrupted: tuple[str, str] | None = None
         self._hosts = {app.name: self._create_host(app) for app in (plan.app, *plan.children)}
         self._players: dict[str, Player] = {}
@@ -292,7 +292,9 @@ class Session:
         elif kind in ("output", "stream"):
             values = outcome.outputs if kind == "output" else outcome.streams
             values.setdefault(self._name(notice["session"], notice["role"]), []).append(payload)
-        elif kind == "recovered" and (fault := errors.violation(notice["cause"])):
+        elif kind == "retracted" and notice["outputs"]:
+            del outcome.outputs[self._name(notice["session"], notice["role"])][-notice["outputs"] :]
+        elif kind == "recovered" and not self._plan.may_roll_back and (fault := errors.violation(notice["cause"])):
             raise fault
         elif kind == "paused":
             self._on_pause(notice["session"], notice["reason"])

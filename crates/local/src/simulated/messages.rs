@@ -65,6 +65,12 @@ pub(super) enum Notice<'a> {
         role: &'a str,
         content_type: &'a str,
     },
+    /// A rollback has taken back the role's last outputs.
+    Retracted {
+        session: &'a str,
+        role: &'a str,
+        outputs: usize,
+    },
     Stream {
         session: &'a str,
         role: &'a str,

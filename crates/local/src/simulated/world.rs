@@ -24,6 +24,7 @@ use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, Generation, NodeId, SessionId, StoreId};
 
 use super::messages::{Notice, Outbox};
+use super::retractions::Retractions;
 
 pub(super) struct World {
     machine: StateMachine,
@@ -42,6 +43,7 @@ pub(super) struct World {
     is_finished: bool,
     /// Stands in for the blob store: the values that the state machine would refuse, by their numbers.
     large_values: Vec<Payload>,
+    retractions: Retractions,
 }
 
 /// A test has one real process, and crashes single instances. The settings are still checked, by deploying the original first.
@@ -79,6 +81,7 @@ impl World {
             session: SessionId(session),
             is_finished: false,
             large_values: Vec::new(),
+            retractions: Retractions::default(),
         };
         world.commit(Command::RaiseLevel { to: Level::HIGHEST })?;
         let (Host { agent, instance }, address) = (host, "test:1".to_owned());
@@ -244,11 +247,16 @@ impl World {
     }
 
     /// Shows the test what a report makes durable. That includes each message, because the test deploys with `durable_messages`.
-    fn publish(&self, report: &Report, out: &mut Outbox) {
+    fn publish(&mut self, report: &Report, out: &mut Outbox) {
         let apps = self.machine.apps();
         let Some(state) = apps.session(report.session) else { return };
         let (session, name) = (state.id.0.as_str(), |role| state.network(apps.spec_of(state)).role_name(role));
+        let holds_outputs = apps.spec_of(state).has_nondeterministic_role();
         for record in &report.records {
+            for (role, outputs) in self.retractions.follow(report.session, record).into_iter().filter(|_| holds_outputs)
+            {
+                out.notice(&Notice::Retracted { session, role: name(role), outputs });
+            }
             match record {
                 Record::Store { to, message } => {
                     let (from, to, label) = (name(message.from), name(*to), &message.message.label);

@@ -1,0 +1,38 @@
+//! Counts the outputs that a rollback takes back. A test sees each output at once, before the stable line has released it.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::journal::Record;
+use rekindle_statemachine::apps::rollback::Change;
+use rekindle_statemachine::ids::Generation;
+
+/// For each event of each role, whether it is an output.
+#[derive(Debug, Default)]
+pub(super) struct Retractions(BTreeMap<(Generation, RoleId), Vec<bool>>);
+
+impl Retractions {
+    /// Follows a record. Returns the roles whose last outputs it takes back, with their number.
+    pub(super) fn follow(&mut self, session: Generation, record: &Record) -> Vec<(RoleId, usize)> {
+        let mut remove = |role: RoleId, count: usize| {
+            let events = self.0.entry((session, role)).or_default();
+            (role, events.drain(events.len().saturating_sub(count)..).filter(|is_output| *is_output).count())
+        };
+        match record {
+            Record::Rollback(change) => {
+                let Change::Cut { rollback, .. } = &**change else { return Vec::new() };
+                let cuts = rollback.cuts.iter();
+                return cuts
+                    .map(|cut| remove(cut.role, usize::try_from(cut.from - cut.to).unwrap_or(usize::MAX)))
+                    .collect();
+            }
+            // No output follows a step that is retried.
+            Record::Failed { role, retried, .. } => _ = remove(*role, retried.len()),
+            Record::Event { role, .. } | Record::Output { role, .. } => {
+                self.0.entry((session, *role)).or_default().push(matches!(record, Record::Output { .. }));
+            }
+            _ => {}
+        }
+        Vec::new()
+    }
+}
