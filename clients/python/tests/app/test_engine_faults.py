@@ -120,7 +120,10 @@ def test_stall_timeout_restarts_a_blocked_worker(tmp_path):
 
 
 def test_terminate_interrupts_no_step_of_another_session(tmp_path):
-    with client_of(ABORT_TIMEOUT="200ms") as client:
+    # `rekindle dev` replaces the app's `abort_timeout`.
+    with Cluster(tmp_path, nodes=1) as cluster, cluster.client() as client:
+        cluster.environment["ABORT_TIMEOUT"] = "200ms"
+        cluster.deploy(APP)
         victim, slow = (Session(client, "slow_step", tmp_path / name) for name in ("victim", "slow"))
         assert until(victim.notes) == until(slow.notes)
         slow.handle.terminate()
