@@ -3,6 +3,9 @@
 //! Rejections and the reasons why a session paused or ended are part of the replicated state, so every release must produce the same
 //! bytes for them. Outdated phrases are therefore replaced when the text is shown.
 
+use rekindle_statemachine::command::Rejection;
+use rekindle_statemachine::printable::as_verbatim;
+
 /// Stored phrases and their replacements, applied in this order.
 const PHRASES: &[(&str, &str)] = &[
     (
@@ -75,14 +78,24 @@ const PHRASES: &[(&str, &str)] = &[
 
 /// Stored text as it is shown.
 pub(crate) fn reword(stored: &str) -> String {
+    if let Some(text) = as_verbatim(stored) {
+        return text.to_owned();
+    }
     let replace =
         |text: String, (old, new): &(&str, &str)| if text.contains(old) { text.replace(old, new) } else { text };
     if stored.is_empty() { String::new() } else { PHRASES.iter().fold(stored.to_owned(), replace) }
 }
 
+/// The refusals of applications have no outdated phrases, and may quote a user's names.
+pub(crate) fn rejection(rejection: &Rejection) -> String {
+    if matches!(rejection, Rejection::App(_)) { rejection.to_string() } else { reword(&rejection.to_string()) }
+}
+
 #[cfg(test)]
 mod tests {
-    use rekindle_statemachine::command::{FailureCause, Rejection};
+    use rekindle_statemachine::apps::command::Refusal;
+    use rekindle_statemachine::command::FailureCause;
+    use rekindle_statemachine::ids::SessionId;
 
     use super::*;
     use crate::status::RequestError;
@@ -94,5 +107,12 @@ mod tests {
         let what = "sessions that wait for a local supervisor".to_owned();
         let error = RequestError::from(Rejection::Limit { what, limit: 2 });
         assert_eq!(error.to_string(), "limit reached: sessions that wait for an agent is limited to 2");
+    }
+
+    #[test]
+    fn the_text_of_users_is_not_reworded() {
+        assert_eq!(reword("\u{1}the local supervisor is away"), "the local supervisor is away");
+        let unknown = Refusal::UnknownSession(SessionId("local supervisor".to_owned()));
+        assert_eq!(RequestError::from(Rejection::App(unknown)).to_string(), "no session `local supervisor`");
     }
 }

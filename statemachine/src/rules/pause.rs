@@ -7,8 +7,9 @@ use rekindle_protocol::recovery::policy::FailureKind;
 use crate::command::{FailureCause, Rejection, Reply, ResumeFrom};
 use crate::effect::Effect;
 use crate::events::SessionEventKind;
+use crate::features::Feature;
 use crate::ids::Generation;
-use crate::printable::excerpt;
+use crate::printable::{excerpt, verbatim};
 use crate::recovery::{FailedRole, Scope};
 use crate::rules::context::{RuleContext, require_live, require_named};
 use crate::rules::recovery_start::Failure;
@@ -38,7 +39,7 @@ pub(crate) fn by_operator(
         return Ok(Reply::Done);
     }
     let reason = if reason.is_empty() { "paused by an operator".to_owned() } else { excerpt(reason, MAX_REASON_CHARS) };
-    pause(ctx, session, reason);
+    pause(ctx, session, if ctx.has_feature(Feature::Extensions) { verbatim(&reason) } else { reason });
     match session.phase {
         Phase::Running => recovery_start::open(ctx, session, Vec::new(), Scope::Minimal, ctx.meta.time, effects),
         Phase::Restoring(_) => directives::order_everyone(session, effects),
