@@ -38,6 +38,14 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The lowest `max_line`, which still fits a worker's smallest messages.
 const MIN_LINE_BYTES: u64 = 1 << 10;
 
+/// Which engine runs a deployment file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Engine {
+    App,
+    Deployment,
+}
+
 /// The file as it is written.
 #[derive(Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
@@ -47,6 +55,9 @@ pub struct DeploymentFile {
     /// Runs it as an app of this name.
     #[serde(default)]
     pub(crate) app: Option<String>,
+    /// Without it, the other keys and the protocol decide.
+    #[serde(default)]
+    pub(crate) engine: Option<Engine>,
     /// Which global protocol of the module.
     #[serde(default)]
     pub name: Option<String>,
@@ -366,8 +377,18 @@ impl DeploymentFile {
         }
         let text = rekindle_files::read_document(path, MAX_FILE_BYTES)
             .with_context(|| format!("cannot read the deployment file {}", path.display()))?;
-        let file = Self::parse(&text).and_then(|file| file.expanded(path.parent().unwrap_or(Path::new(""))));
+        let file = Self::parse(&text)
+            .and_then(Self::with_one_engine)
+            .and_then(|file| file.expanded(path.parent().unwrap_or(Path::new(""))));
         file.with_context(|| format!("{} is not a valid deployment file", path.display()))
+    }
+
+    fn with_one_engine(self) -> Result<Self> {
+        let asks_for_app = self.app.is_some() || matches!(self.checkpoint_every, CheckpointEvery::Interval(_));
+        if asks_for_app && self.engine == Some(Engine::Deployment) {
+            bail!("`app`, and a duration for `checkpoint_every`, need `engine = \"app\"`");
+        }
+        Ok(self)
     }
 
     fn parse(text: &str) -> Result<Self> {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use rekindle_apps::frames::FromWorker;
+use rekindle_apps::frames::{CallInfo, FromWorker};
 use rekindle_session::worker_api::{AgentLine, StepState};
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::limits;
@@ -93,7 +93,7 @@ impl Steps {
     /// Returns whether the agent has to answer.
     pub(super) fn begin(&mut self, key: String, idempotent: bool, out: &mut Outbox) -> Result<bool, String> {
         if key == COMPENSATION_KEY {
-            return Err("uses `undo`, which an app never calls, because it rolls nothing back; remove it".to_owned());
+            return Err("uses `undo`, which an app never calls; remove it".to_owned());
         }
         let first = self.first.as_ref().filter(|_| !self.has_passed_border);
         let results = [self.open.as_ref().map(|open| &open.inner), Some(&self.known), first];
@@ -118,7 +118,8 @@ impl Steps {
                 compensates: None,
                 grace_ms: None,
                 timeout_ms: None,
-                call: None,
+                // A worker's key names the whole call.
+                call: Some(Box::new(CallInfo { digest: Some(String::new()), idempotent, compensable: false })),
             },
             None,
         );

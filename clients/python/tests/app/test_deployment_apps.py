@@ -93,6 +93,14 @@ def test_a_key_without_effect_is_rejected(job, text, message):
         assert message in run.stdout + run.stderr
 
 
+def test_a_role_in_mode_checkpoint_resumes_at_its_checkpoint(job):
+    text = score('engine = "app"').replace('mode = "replay"', 'mode = "checkpoint"')
+    run = rekindle(job, text, "run", "--env", "ITEMS=200")
+    assert run.returncode == 0, run.stderr
+    assert json.loads(re.search(r"writer: output: (.*)", run.stderr)[1])[0] == [n for n in range(200) if n != 4]
+    assert "it is not deterministic" in run.stderr and "unaffected: reader, worker" in run.stderr
+
+
 def test_a_missing_program_pauses_the_session_with_its_name(job):
     text = score("max_restarts = 0").replace(json.dumps([sys.executable, "lines.py", "reader"]), '"./absent"')
     run = rekindle(job, text, "run")

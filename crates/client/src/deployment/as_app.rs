@@ -11,12 +11,23 @@ use rekindle_protocol::recovery::policy::Retention;
 use rekindle_statemachine::apps::limits::NAME_BYTES;
 use serde_json::{Value, json};
 
-use super::{CheckpointEvery, DeploymentFile, MAX_FILE_BYTES, PlaceTable, RoleTable, milliseconds};
+use super::{CheckpointEvery, DeploymentFile, Engine, MAX_FILE_BYTES, PlaceTable, RoleTable, milliseconds};
 use crate::{external_role, job_directory, protocols};
 
 /// The keys that have a meaning in an app.
-const FILE_KEYS: [&str; 10] =
-    ["app", "protocol", "name", "retention", "max_restarts", "checkpoint_every", "spread", "max_line", "env", "roles"];
+const FILE_KEYS: [&str; 11] = [
+    "app",
+    "engine",
+    "protocol",
+    "name",
+    "retention",
+    "max_restarts",
+    "checkpoint_every",
+    "spread",
+    "max_line",
+    "env",
+    "roles",
+];
 const ROLE_KEYS: [&str; 7] = ["command", "count", "mode", "recovery", "fresh_at_borders", "place", "env"];
 
 /// Whether a deployment file asks to be an app, or needs what only apps have. An invalid file does not.
@@ -24,6 +35,9 @@ pub fn is_app(path: &Path, sizes: &BTreeMap<String, u16>) -> bool {
     let check = || {
         // Reading a pipe would consume it.
         let file = DeploymentFile::read(Some(path).filter(|path| path.is_file())?).ok()?;
+        if let Some(engine) = file.engine {
+            return Some(engine == Engine::App);
+        }
         if file.app.is_some() || matches!(file.checkpoint_every, CheckpointEvery::Interval(_)) {
             return Some(true);
         }
@@ -43,6 +57,13 @@ pub fn manifest(path: &Path) -> Result<Value> {
     let mut manifest = manifest.with_context(|| format!("{} runs as an app", path.display()))?;
     // An app counts restarts without progress, so it has a default of its own.
     manifest["max_restarts"] = json!(written.contains_key("max_restarts").then_some(file.max_restarts));
+    // Its roles replay unless the file says otherwise.
+    for (name, role) in written.get("roles").and_then(toml::Value::as_table).into_iter().flatten() {
+        let mode = role.get("mode").or(role.get("recovery")).and_then(toml::Value::as_str);
+        if matches!(mode, Some("checkpoint" | "restart")) && manifest["roles"][name].get("external").is_none() {
+            manifest["roles"][name]["deterministic"] = json!(false);
+        }
+    }
     Ok(manifest)
 }
 
@@ -73,8 +94,8 @@ fn check_keys(file: &toml::Table) -> Result<()> {
     for (name, role) in roles.filter_map(|(name, role)| Some((name, role.as_table()?))) {
         check(role, &ROLE_KEYS, &format!("[roles.{name}]: "))?;
         ensure!(
-            role.get("mode").or(role.get("recovery")).is_none_or(|mode| mode.as_str() == Some("replay")),
-            "[roles.{name}]: the roles of an app recover by replay\nhint: write mode = \"replay\"; checkpoints still apply"
+            role.get("mode").or(role.get("recovery")).is_none_or(|mode| mode.as_str() != Some("stateless")),
+            "[roles.{name}]: an app has no stateless roles\nhint: write mode = \"replay\"; checkpoints still apply"
         );
     }
     Ok(())
