@@ -39,7 +39,7 @@ pub(crate) fn by_operator(
         return Ok(Reply::Done);
     }
     let reason = if reason.is_empty() { "paused by an operator".to_owned() } else { excerpt(reason, MAX_REASON_CHARS) };
-    pause(ctx, session, if ctx.has_feature(Feature::Extensions) { verbatim(&reason) } else { reason });
+    pause(ctx, session, if ctx.meta.has_feature(Feature::Extensions) { verbatim(&reason) } else { reason });
     match session.phase {
         Phase::Running => recovery_start::open(ctx, session, Vec::new(), Scope::Minimal, ctx.meta.time, effects),
         Phase::Restoring(_) => directives::order_everyone(session, effects),
