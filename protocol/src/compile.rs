@@ -49,6 +49,13 @@ impl Program {
 
     /// Like [`Program::compile`], for applications. A key of `sizes` names a family or a size parameter.
     pub fn compile_network(&self, protocol: Option<&str>, sizes: &BTreeMap<String, u16>) -> Result<Network, Report> {
+        // A protocol that is valid as written keeps its network.
+        self.network_as_written(protocol, sizes).or_else(|report| {
+            self.adapted().and_then(|adapted| adapted.network_as_written(protocol, sizes).ok()).ok_or(report)
+        })
+    }
+
+    fn network_as_written(&self, protocol: Option<&str>, sizes: &BTreeMap<String, u16>) -> Result<Network, Report> {
         let valid = self.valid(self.choose(protocol)?, sizes)?;
         self.runnable(&valid.global, refusal)?;
         match valid.network {

@@ -7,6 +7,7 @@
 
 pub(crate) mod automaton;
 mod crashes;
+mod externals;
 pub(crate) mod flow;
 pub(crate) mod inline;
 mod messages;

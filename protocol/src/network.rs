@@ -24,6 +24,10 @@ use crate::image::{Action, Edge, Image, RoleId, StateId};
 /// The label of the receive edge that a role takes when the sender has crashed and its messages are exhausted.
 pub const CRASH: &str = "crash";
 
+/// The label of the message that the runtime sends to an external role when a role with code begins to wait for it. No protocol can
+/// spell it.
+pub const PROMPT: &str = "(waiting)";
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
     /// Simple name of the global protocol.
@@ -107,6 +111,16 @@ pub enum Trigger {
 }
 
 impl Network {
+    /// A protocol in which these roles exchange no messages.
+    pub fn without_messages(name: &str, roles: &[&str]) -> Self {
+        let roles = roles.iter().map(|role| Participant::retired(role)).collect();
+        Network { name: name.to_owned(), roles, families: Vec::new() }
+    }
+
+    pub fn has_prompts(&self) -> bool {
+        self.roles.iter().flat_map(|role| &role.nodes).flat_map(|node| &node.edges).any(|it| it.action.label == PROMPT)
+    }
+
     pub fn role_ids(&self) -> impl Iterator<Item = RoleId> + use<> {
         (0..u16::try_from(self.roles.len()).unwrap_or(u16::MAX)).map(RoleId)
     }

@@ -30,6 +30,10 @@ pub struct Program {
     pub(crate) sizes: BTreeMap<String, u16>,
     /// The roles and families that are known to have code.
     pub(crate) roles_with_code: Vec<String>,
+    /// The roles whose messages clients send.
+    pub(crate) external_roles: Vec<String>,
+    /// Set if protocols are adapted to those roles: the label of their prompts.
+    pub(crate) prompt: Option<crate::syntax::names::Name>,
 }
 
 /// Returns whether the caller still needs the result of the running check.
@@ -122,6 +126,8 @@ pub fn load_as(
         should_continue: ContinueCheck(Arc::new(|| true)),
         sizes: BTreeMap::new(),
         roles_with_code: Vec::new(),
+        external_roles: Vec::new(),
+        prompt: None,
     };
     names::check(&program, &links, &mut findings);
     findings.sort_by_key(|finding| finding.span);
@@ -166,6 +172,12 @@ impl Program {
     #[must_use]
     pub fn with_code_for(self, roles_with_code: Vec<String>) -> Self {
         Program { roles_with_code, ..self }
+    }
+
+    /// Lets [`Program::compile_network`] accept that these roles send without being asked, and are not told of choices.
+    #[must_use]
+    pub fn with_external(self, external_roles: Vec<String>) -> Self {
+        Program { external_roles, ..self }
     }
 
     /// What [`Program::with_sizes`] has set.
