@@ -60,6 +60,8 @@ pub struct NodeConfig {
     pub token_rate: NonZeroU32,
     /// Bytes of finished sessions on disk above which this node, as the leader, rejects new sessions.
     pub history_budget: u64,
+    /// Where callbacks reach the HTTP API, such as `https://rekindle.example.org`; empty if it is not known.
+    pub public_url: String,
     /// Of the connections to this node.
     pub connections: ConnectionLimits,
     /// Of the consensus.
@@ -146,6 +148,7 @@ impl NodeConfig {
             highest_level: Level::HIGHEST,
             token_rate: Self::TOKEN_RATE,
             history_budget: Self::HISTORY_BUDGET,
+            public_url: String::new(),
             connections: ConnectionLimits::default(),
             timings: Timings::default(),
             compaction: Compaction::default(),

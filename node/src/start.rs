@@ -374,6 +374,7 @@ fn services(
         admission: admission.clone(),
         observer: Observer::of(observed),
         history_budget: config.history_budget,
+        public_url: config.public_url.clone(),
         stop: stop.clone(),
     };
     let (admission, guard) = (admission.clone(), admission.guard.clone());
@@ -422,10 +423,10 @@ fn services(
 
 /// The services of applications, with the leader's scheduler behind them.
 fn add_applications(routes: Routes, cluster: &ClusterService, relay: &Relay, tasks: &TaskTracker) -> Routes {
-    let ClusterService { consensus, replica, admission, stop, .. } = cluster.clone();
+    let ClusterService { consensus, replica, admission, stop, public_url, .. } = cluster.clone();
     let scheduler = Scheduler::new(cluster.clone());
     tasks.spawn(stop.clone().run_until_cancelled_owned(scheduler.run()));
-    let hosts = AppHostsServer::new(AppHostsService { consensus, replica, tasks: tasks.clone(), stop });
+    let hosts = AppHostsServer::new(AppHostsService { consensus, replica, tasks: tasks.clone(), stop, public_url });
     let apps = ApplicationsServer::new(AppsService { cluster: Arc::new(cluster.clone()) });
     routes.add_service(InterceptedService::new(relay.around(hosts), admission.guard.clone())).add_service(
         InterceptedService::new(

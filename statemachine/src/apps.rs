@@ -16,6 +16,7 @@ mod control;
 pub mod directive;
 pub mod extensions;
 pub mod history;
+pub mod inbox;
 mod index;
 pub mod journal;
 pub mod limits;
@@ -33,6 +34,7 @@ mod scheduling;
 pub mod session;
 pub mod spread;
 pub mod summary;
+pub mod workflows;
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -105,10 +107,10 @@ impl Apps {
         self.session(*self.ids.get(id)?)
     }
 
-    /// An unfinished session with its revision.
+    /// An unfinished session with its revision, as [`Revision::seen_by`] returns it.
     pub fn share(&self, id: &SessionId) -> Option<(SessionRef, Revision)> {
         let session = self.sessions.get(&Reverse(*self.ids.get(id)?))?;
-        Some((SessionRef(session.clone()), self.revision(session.revision)?.clone()))
+        Some((SessionRef(session.clone()), self.revision(session.revision)?.seen_by(session)?))
     }
 
     /// Unfinished sessions from this generation downwards.
@@ -124,13 +126,14 @@ impl Apps {
         &self.history
     }
 
-    /// The revision of an unfinished session.
+    /// The spec that an unfinished session follows: that of its workflow.
     ///
     /// # Panics
     /// If the session is not of this state.
     pub fn spec_of(&self, session: &AppSession) -> &Arc<RevisionSpec> {
         // Invariant: a revision outlives its sessions; `check` verifies it for a snapshot.
-        &self.revision(session.revision).expect("a session's revision exists").spec
+        let revision = self.revision(session.revision).expect("a session's revision exists");
+        revision.spec.workflow(&session.extension.workflow).expect("a session's revision has its workflow")
     }
 
     /// The writes that delete the records which this state has in the history store and a later one has not.
@@ -147,10 +150,10 @@ impl Apps {
     /// Verifies a state that was read from a snapshot.
     pub(crate) fn check(&self) -> Result<(), String> {
         let invariants_hold = |(Reverse(generation), session): (&Reverse<Generation>, &Shared<AppSession>)| {
-            let revision = self.revision(session.revision);
+            let spec = self.revision(session.revision).and_then(|it| it.spec.workflow(&session.extension.workflow));
             *generation == session.generation
                 && self.ids.get(&session.id) == Some(generation)
-                && revision.is_some_and(|revision| session.network(&revision.spec).roles.len() == session.roles.len())
+                && spec.is_some_and(|spec| session.network(spec).roles.len() == session.roles.len())
                 && session.revisions().into_iter().flatten().all(|id| self.revision(id).is_some())
         };
         let has_app = |revision: &Revision| self.apps.contains_key(&revision.spec.app);
@@ -197,6 +200,8 @@ impl ApplyContext<'_> {
             AppCommand::Tick(tick) => scheduling::tick(self, tick),
             AppCommand::Wake { session, host } => scheduling::wake(self, *session, host.as_ref()),
             AppCommand::Signal(signal) => control::signal(self, signal),
+            AppCommand::Send { id, delivery } => inbox::send(self, id, delivery),
+            AppCommand::Callback { id, name, payload } => inbox::call_back(self, id, name, payload),
             AppCommand::Control { id, action, reason } => control::control(self, id, *action, reason),
             AppCommand::Reshape { id, revision, network } => {
                 let generation = control::unfinished(self, id)?.generation;
@@ -222,6 +227,7 @@ impl ApplyContext<'_> {
         let Apps { sessions, revisions, .. } = &mut *self.state;
         let session = sessions.get_mut(&Reverse(generation)).ok_or(Refusal::Stale)?.to_mut();
         let spec = &revisions.get(&session.revision).ok_or(Refusal::Stale)?.spec;
+        let spec = spec.workflow(&session.extension.workflow).ok_or(Refusal::Stale)?;
         self.index.remove(session, &spec.app);
         let result = rule(session, spec, self.effects);
         self.index.add(session, &spec.app);

@@ -175,7 +175,10 @@ impl Engine {
             return self.notify((generation, epoch), assignment.notices, now);
         }
         self.remove(generation, now);
-        let Some(spec) = self.pools.spec(revision).cloned() else { return };
+        let Some(spec) = self.pools.spec(revision).and_then(|it| it.workflow(&assignment.extension.workflow)).cloned()
+        else {
+            return;
+        };
         let (version, layout) = (assignment.notices.version, assignment.notices.layout.clone());
         let mut session = Session::new(assignment, Arc::clone(&spec), now);
         if self.has_blob_store {
@@ -521,7 +524,8 @@ impl Engine {
         let placement = &mut hosted.roles[role.index()];
         let network = hosted.session.network();
         let declared = declared_name(network.role_name(role));
-        let (pool, settings) = hosted.spec.roles.iter().enumerate().find(|(_, it)| it.name == declared)?;
+        let (at, settings) = hosted.spec.roles.iter().enumerate().find(|(_, it)| it.name == declared)?;
+        let pool = hosted.spec.pool_of(at);
         let members =
             network.family(declared).map_or(1, |family| family.members.len().clamp(1, DEFAULT_MAX_FAMILY_PROCESSES));
         let (isolation, pool_size) = match (settings.hosting, placement.isolation) {

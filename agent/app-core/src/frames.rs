@@ -71,6 +71,21 @@ pub enum ToWorker {
         /// The failure of some role can roll it back.
         #[serde(default, skip_serializing_if = "is_default")]
         exposed: bool,
+        /// Empty for the app's own protocol.
+        #[serde(default, skip_serializing_if = "is_default")]
+        workflow: String,
+        /// Whether the instance may send `listen`, `withdraw`, `publish`, `label`, `reply` and `callback`.
+        #[serde(default, skip_serializing_if = "is_default")]
+        signals: bool,
+        #[serde(default, skip_serializing_if = "is_default")]
+        public_url: String,
+    },
+    /// Answers `listen`.
+    Signal {
+        request: u64,
+        number: u64,
+        content_type: String,
+        now: u64,
     },
     Message {
         request: u64,
@@ -144,6 +159,7 @@ impl ToWorker {
             | ToWorker::Start { content_type, .. }
             | ToWorker::Message { content_type, .. }
             | ToWorker::Child { content_type, .. }
+            | ToWorker::Signal { content_type, .. }
             | ToWorker::Result { content_type, .. } => Some(content_type),
             _ => None,
         }
@@ -204,6 +220,44 @@ pub enum FromWorker {
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         sizes: BTreeMap<String, u32>,
         content_type: Option<String>,
+    },
+    Listen {
+        request: u64,
+        key: String,
+        /// Of the signal; with `callback`, the callback's token.
+        name: String,
+        #[serde(default, skip_serializing_if = "is_default")]
+        callback: bool,
+        timeout_ms: Option<u64>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        type_name: String,
+        /// The body is what the question is about, and only an answer to this question counts.
+        #[serde(default, skip_serializing_if = "is_default")]
+        exclusive: bool,
+        content_type: Option<String>,
+    },
+    /// Ends the `listen` with this key as its timeout would, unless it is answered already.
+    Withdraw {
+        key: String,
+    },
+    Publish {
+        content_type: Option<String>,
+    },
+    Label {
+        key: String,
+        value: String,
+    },
+    Reply {
+        signal: u64,
+        error: Option<String>,
+        content_type: Option<String>,
+    },
+    Callback {
+        token: String,
+        #[serde(default, skip_serializing_if = "is_default")]
+        closed: bool,
+        #[serde(default, skip_serializing_if = "is_default")]
+        public_url: String,
     },
     Output {
         content_type: Option<String>,
@@ -325,7 +379,10 @@ impl Restart {
 }
 
 pub fn credit_cost(header: &FromWorker, body: &Bytes) -> u64 {
-    let costs = matches!(header, FromWorker::Send { .. } | FromWorker::Output { .. } | FromWorker::Stream { .. });
+    let costs = matches!(
+        header,
+        FromWorker::Send { .. } | FromWorker::Output { .. } | FromWorker::Stream { .. } | FromWorker::Publish { .. }
+    );
     if costs { body.len() as u64 + FRAME_CREDIT } else { 0 }
 }
 

@@ -16,6 +16,7 @@ mod draining;
 mod external;
 mod failures;
 mod instance;
+mod prompts;
 mod receives;
 mod relocation;
 mod reporter;
@@ -24,6 +25,7 @@ mod reshaping;
 mod role;
 mod rollback;
 mod runner;
+mod signals;
 mod slot;
 mod stability;
 mod steps;
@@ -101,6 +103,7 @@ struct Identity {
     seed: String,
     input: Payload,
     stable_keys: bool,
+    public_url: String,
 }
 
 #[derive(Debug)]
@@ -174,7 +177,8 @@ impl Session {
             dropped_children: Vec::new(),
         };
         let seed = format!("{:032x}", u128::from_be_bytes(seed));
-        let identity = Identity { generation, seed, input, stable_keys: assignment.extension.stable_keys };
+        let (stable_keys, public_url) = (assignment.extension.stable_keys, assignment.extension.public_url);
+        let identity = Identity { generation, seed, input, stable_keys, public_url };
         let mut session = Session {
             identity,
             slots,
@@ -503,6 +507,9 @@ impl Session {
                 stable_keys: identity.stable_keys,
                 undo: context.has_extensions.then_some(if only_compensates { Undo::Only } else { Undo::Describe }),
                 exposed: track.is_exposed,
+                workflow: context.spec.extension.workflow.clone(),
+                signals: context.has_extensions,
+                public_url: identity.public_url.clone(),
             };
             match compensation {
                 Some(step) => role.start_compensation(step, start, identity.input.data.clone()),

@@ -176,7 +176,7 @@ impl Adapter {
                 self.end(DONE);
             }
             ToWorker::Abort { .. } => self.end(FromWorker::Aborted),
-            ToWorker::Fired { .. } | ToWorker::Child { .. } | ToWorker::Adopt { .. } => {}
+            ToWorker::Fired { .. } | ToWorker::Child { .. } | ToWorker::Adopt { .. } | ToWorker::Signal { .. } => {}
         }
         Ok(())
     }

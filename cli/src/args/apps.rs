@@ -54,7 +54,7 @@ pub(crate) enum App {
 /// `session start --app`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct AppStart {
-    /// Start a session of this deployed app instead of a deployment file
+    /// Start a session of this deployed app, or of its workflow APP.WORKFLOW, instead of a deployment file
     #[arg(long, value_name = "NAME", conflicts_with_all = ["file", "env", "within", "blobs"])]
     pub(crate) app: Option<String>,
     /// For an app: the input, as JSON or @FILE (@- is standard input)
@@ -72,6 +72,15 @@ pub(crate) struct AppStart {
     /// For an app: cancel the session if it has not finished in this time, counted from the end of --delay
     #[arg(long, value_name = "TIME", value_parser = parse_duration_or_seconds)]
     pub(crate) session_timeout: Option<Duration>,
+    /// For an app: send this signal to the new session, or to the unfinished one that has the id
+    #[arg(long, value_name = "NAME=JSON", value_parser = variable, conflicts_with = "from")]
+    pub(crate) signal: Option<(String, String)>,
+    /// For an app: replace a finished session that has the id
+    #[arg(long, value_name = "WHICH", value_parser = ["finished"], conflicts_with = "from")]
+    pub(crate) reuse: Option<String>,
+    /// For an app: start this workflow of the app
+    #[arg(long, value_name = "NAME")]
+    pub(crate) workflow: Option<String>,
 }
 
 impl AppStart {
@@ -80,6 +89,9 @@ impl AppStart {
         let flags = [
             ("--input", self.input.is_some()),
             ("--wait", self.wait),
+            ("--signal", self.signal.is_some()),
+            ("--reuse", self.reuse.is_some()),
+            ("--workflow", self.workflow.is_some()),
             ("--label", !self.label.is_empty()),
             ("--delay", self.delay.is_some()),
             ("--session-timeout", self.session_timeout.is_some()),
@@ -91,7 +103,7 @@ impl AppStart {
 /// `session list`
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct SessionFilter {
-    /// Only sessions of this app
+    /// Only sessions of this app, or of its workflow APP.WORKFLOW
     #[arg(long, value_name = "NAME", conflicts_with = "stale")]
     pub(crate) app: Option<String>,
     /// Only sessions with one of these statuses, separated by commas
@@ -122,6 +134,8 @@ pub(crate) enum AppSession {
         /// Id of the session
         session: String,
     },
+    /// Send a request that a workflow receives with `ctx.request`, and print the reply
+    Request(Request),
     /// Print the provisional output of an app session until it finishes
     Stream {
         /// Id of the session
@@ -191,6 +205,23 @@ pub(crate) struct RewindPoint {
     /// Continue on the app's latest revision
     #[arg(long)]
     pub(crate) upgrade: bool,
+}
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Request {
+    /// Id of the session
+    pub(crate) session: String,
+    /// Name of the request
+    pub(crate) name: String,
+    /// Its payload, as JSON or @FILE
+    #[arg(allow_negative_numbers = true)]
+    pub(crate) payload: Option<String>,
+    /// The role that receives it, if the session has several
+    #[arg(long)]
+    pub(crate) role: Option<String>,
+    /// A repetition with the same key prints the same reply, and sends nothing
+    #[arg(long, value_name = "KEY")]
+    pub(crate) idempotency_key: Option<String>,
 }
 
 #[derive(Args, Clone, Debug)]

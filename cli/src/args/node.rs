@@ -108,6 +108,9 @@ pub(crate) struct NodeStart {
     /// Address for the web UI, which shows the cluster and its sessions in a browser
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) web: Option<SocketAddr>,
+    /// The URL at which callbacks reach the HTTP API, such as that of a load balancer; by default this node's --web
+    #[arg(long, value_name = "URL", value_parser = public_url)]
+    pub(crate) public_url: Option<String>,
     #[command(flatten)]
     pub(crate) trust: Trust,
     /// Take the listening socket from standard input, and exit when the parent process with this id exits
@@ -138,4 +141,10 @@ mod tests {
             assert!(peer(bad).is_err(), "{bad}");
         }
     }
+}
+
+fn public_url(text: &str) -> Result<String, String> {
+    let is_url =
+        ["http://", "https://"].iter().any(|scheme| text.strip_prefix(scheme).is_some_and(|it| !it.is_empty()));
+    if is_url { Ok(text.trim_end_matches('/').to_owned()) } else { Err("use http://HOST or https://HOST".to_owned()) }
 }

@@ -19,6 +19,13 @@ pub(crate) struct Run {
     /// The input of an app's session, as JSON or @FILE (@- is standard input)
     #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
     pub(crate) input: Option<String>,
+    /// The workflow to run, if the app has several
+    #[arg(long, value_name = "NAME")]
+    pub(crate) workflow: Option<String>,
+    /// Answer an app's next question with this name, as `NAME=JSON` or `ROLE:LABEL[:JSON]`; may be repeated. Other questions are
+    /// asked on the terminal
+    #[arg(long, value_name = "SIGNAL")]
+    pub(crate) signal: Vec<String>,
     /// Kill the worker of ROLE (SIGKILL) after N events; may be repeated. Deployment files only
     #[arg(long, value_name = "ROLE@N", value_parser = crash)]
     pub(crate) crash: Vec<Crash>,

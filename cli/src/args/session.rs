@@ -121,11 +121,13 @@ pub(crate) enum Session {
     Query {
         /// Id of the session
         session: String,
-        /// Name of the role
+        /// Name of the role; required for a session of a deployment file
         #[arg(long)]
-        role: String,
+        role: Option<String>,
     },
-    /// Send a message as an external role, such as a person's approval
+    /// Send a signal to a workflow, or a message as an external role, such as a person's approval
+    ///
+    /// A workflow receives it with `ctx.signal`, and needs no --role.
     ///
     /// In an app, the role is declared with `app.external`, and `session show` prints its open question. A signal sent while no
     /// question is open is buffered and answers the next one, unless you pass --question. A signal can also trigger an
@@ -139,9 +141,9 @@ pub(crate) enum Session {
     Signal {
         /// Id of the session
         session: String,
-        /// The external role
+        /// The external role, or the role that receives the signal; required for a session of a deployment file
         #[arg(long)]
-        role: String,
+        role: Option<String>,
         /// The receiver; not needed if only one role can receive this message. A deployment file's session needs it to queue
         /// an early signal
         #[arg(long)]
@@ -153,10 +155,10 @@ pub(crate) enum Session {
         /// For an app session: only as the answer to this open question, which `session show` prints
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
         question: Option<u64>,
-        /// Label of the message
+        /// Label of the message, or name of the signal
         label: String,
         /// Payload of the message, as JSON
-        #[arg(default_value = "null")]
+        #[arg(default_value = "null", allow_negative_numbers = true)]
         payload: String,
     },
     /// Resume a paused session

@@ -31,6 +31,6 @@ pub(crate) struct Init {
     #[arg(value_name = "DIR")]
     pub(crate) directory: PathBuf,
     /// The kind of project
-    #[arg(long, default_value = "basic", value_parser = PossibleValuesParser::new(TEMPLATES.iter().map(|it| it.0)))]
+    #[arg(long, default_value = "workflow", value_parser = PossibleValuesParser::new(TEMPLATES.iter().map(|it| it.0)))]
     pub(crate) template: String,
 }

@@ -17,7 +17,10 @@ pub(crate) struct Test {
     /// The input of an app's session, as JSON or @FILE (@- is standard input)
     #[arg(long, value_name = "JSON", allow_negative_numbers = true)]
     pub(crate) input: Option<String>,
-    /// A message of an app's external role; may be repeated
+    /// The workflow to test, if the app has several
+    #[arg(long, value_name = "NAME")]
+    pub(crate) workflow: Option<String>,
+    /// A message of an app's external role, or a workflow's signal as NAME=JSON; may be repeated
     #[arg(long, value_name = "ROLE:LABEL[:JSON]")]
     pub(crate) signal: Vec<String>,
     /// The app file of a child session; may be repeated

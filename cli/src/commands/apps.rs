@@ -1,5 +1,6 @@
 //! The commands for apps and their sessions.
 
+mod answers;
 pub(crate) mod demo;
 pub(crate) mod deploy;
 pub(crate) mod dev;
@@ -11,6 +12,7 @@ pub(super) mod recoveries;
 mod rewind;
 pub(super) mod run;
 pub(super) mod session;
+mod signals;
 pub(super) mod start;
 mod text;
 pub(super) mod typescript;
@@ -52,7 +54,8 @@ fn table(apps: &[v1::AppInfo]) -> String {
     if apps.is_empty() {
         return "no apps".to_owned();
     }
-    let heading = ["APP", "REVISION", "DEPLOYED", "SESSIONS", "QUEUED", "SCHEDULES"].map(str::to_owned).to_vec();
+    let heading =
+        ["APP", "REVISION", "DEPLOYED", "SESSIONS", "QUEUED", "SCHEDULES", "WORKFLOWS"].map(str::to_owned).to_vec();
     let rows = apps.iter().map(|app| {
         let latest = app.revisions.last().filter(|_| !app.deleted);
         let schedules = app.schedules.iter().map(|it| format!("{} (next {})", it.cron, text::time(it.next_ms)));
@@ -63,6 +66,7 @@ fn table(apps: &[v1::AppInfo]) -> String {
             app.revisions.iter().map(|revision| revision.sessions).sum::<u64>().to_string(),
             app.queued.to_string(),
             schedules.collect::<Vec<_>>().join(", "),
+            latest.map(|latest| latest.workflows.join(", ")).unwrap_or_default(),
         ]
     });
     columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())

@@ -102,6 +102,8 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
         let mut interrupts = Interrupts::new()?;
         let joins = client_of(&config.join, global);
         let endpoint = config.peers.get(&config.id).cloned().unwrap_or_default();
+        let own_url = page.as_ref().map(|page| web_url(page, &endpoint)).transpose()?;
+        config.public_url = start.public_url.clone().or(own_url).unwrap_or_default();
         let page = page.map(|page| shown(page, &config, guarded)).transpose()?;
         let (cluster, transport) = (config.cluster.clone(), config.transport.clone());
         let mut node = rekindle_node::start(config, listener).await?;
@@ -135,8 +137,18 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
 /// The cluster of a node, for those who look at its page.
 fn shown(page: TcpListener, config: &NodeConfig, guarded: bool) -> Result<(TcpListener, Site)> {
     let nodes = Client::connect(config.peers.values().chain(&config.join))?.with_transport(config.transport.clone());
-    let site = Site::new(&page, nodes, Access::Cluster { guarded }, None)?;
+    let callbacks = nodes.clone().with_secret(config.secret.as_ref());
+    let site = Site::new(&page, nodes, Access::Cluster { guarded }, None)?.with_callbacks(callbacks);
     Ok((page, site))
+}
+
+/// A listener on all addresses is reached at the host of the node's endpoint.
+fn web_url(page: &TcpListener, endpoint: &str) -> Result<String> {
+    let address = page.local_addr()?;
+    Ok(match endpoint.rsplit_once(':').filter(|_| address.ip().is_unspecified()) {
+        Some((host, _)) => format!("http://{host}:{}", address.port()),
+        None => format!("http://{address}"),
+    })
 }
 
 /// Who the node is: what it is told, or what the cluster says that it joins.

@@ -53,6 +53,9 @@ pub(crate) fn run(args: Run, global: &Global, output: &Output) -> Result<ExitCod
     if is_app_file(&args.file) || as_app::is_app(&args.file, &args.sizes.by_family()) {
         return super::apps::run::run(&args, global, output);
     }
+    if args.workflow.is_some() || !args.signal.is_empty() {
+        return Err(exit::usage("--workflow and --signal apply to app files, not to deployment files"));
+    }
     if args.input.is_some() {
         return Err(exit::usage("--input applies to app files, not to deployment files"));
     }

@@ -83,12 +83,12 @@ fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCo
             block_on(checkpoint::checkpoint(&session, role.as_deref(), global, output))
         }
         Session::Output(asked) => output::output(asked, global, output),
-        Session::Query { session, role } => query::query(&session, &role, global, output),
+        Session::Query { session, role } => query::query(&session, &required(role)?, global, output),
         Session::Snapshot { session, file, blobs } => {
             snapshot::snapshot(&session, &file, blobs.as_deref(), global, output)
         }
         Session::Signal { session, role, to, after, label, payload, .. } => {
-            signal::say(&session, &signal::Signal { role, to, label, payload }, after, global, output)
+            signal::say(&session, &signal::Signal { role: required(role)?, to, label, payload }, after, global, output)
         }
         Session::Resume { session, from, role, generation, .. } => {
             resume(&session, (from, role), generation, global, output)
@@ -100,6 +100,10 @@ fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCo
         Session::Cancel { session, generation } => cancel(&session, generation, global, output),
         Session::Delete { session, generation } => delete(&session, generation, global, output),
     }
+}
+
+fn required(role: Option<String>) -> Result<String> {
+    role.ok_or_else(|| exit::usage("--role is required for a session of a deployment file"))
 }
 
 /// The environment variable that gives a worker its deadline.

@@ -37,6 +37,9 @@ pub(crate) fn run(args: &Test, global: &Global, output: &Output) -> Result<ExitC
     if args.input.is_some() || !args.signal.is_empty() {
         return Err(exit::usage("--input and --signal apply to app files (.py), not to deployment files"));
     }
+    if args.workflow.is_some() {
+        return Err(exit::usage("--workflow applies to app files (.py), not to deployment files"));
+    }
     if !args.app.is_empty() {
         return Err(exit::usage("--app applies to app files (.py), not to deployment files"));
     }

@@ -78,8 +78,9 @@ impl Server {
     fn request(&mut self, request: Request, data: Bytes) -> Result<Reply> {
         match request {
             Request::Deploy { protocol } => {
-                let program = protocols::read(Path::new(&protocol), &[])?.map_err(protocols::invalid)?;
-                let spec = rekindle_node::apps::local_revision(std::str::from_utf8(&data)?, &program);
+                let directory = Path::new(&protocol).parent().unwrap_or(Path::new(""));
+                let read = |path: &str| protocols::module(&directory.join(path).to_string_lossy()).ok();
+                let spec = rekindle_node::apps::local_revision(std::str::from_utf8(&data)?, read);
                 self.apps.push(Arc::new(spec.map_err(anyhow::Error::msg)?));
             }
             Request::Start { app, session, now, content_type } => {
@@ -89,6 +90,7 @@ impl Server {
             Request::Signal { role, label, content_type } => {
                 self.world()?.signal(role, label, Payload { content_type, data })?;
             }
+            Request::Send { name, content_type } => self.world()?.send(name, Payload { content_type, data }),
             Request::Cancel { reason } => self.world()?.cancel(reason)?,
             Request::Restart { instance } => self.world()?.restart(InstanceId(instance)),
             Request::Kill { instance } => self.world()?.kill(InstanceId(instance)),

@@ -5,6 +5,7 @@ mod events;
 mod extract;
 mod rewinds;
 mod sessions;
+mod signals;
 
 use std::sync::Arc;
 
@@ -34,6 +35,10 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/sessions/{id}/signal", post(sessions::signal))
         .route("/sessions/{id}/rewind", post(rewinds::rewind))
         .route("/sessions/{id}/fork", post(rewinds::fork))
+        .route("/sessions/{id}/send", post(signals::send))
+        .route("/sessions/{id}/request", post(signals::request))
+        .route("/sessions/{id}/query", get(signals::query))
+        .route("/callbacks/{id}/{token}", post(signals::callback))
         .route("/sessions/{id}/outputs", get(events::outputs))
         .route("/sessions/{id}/stream", get(events::stream))
         .route("/sessions/{id}/logs", get(events::logs))

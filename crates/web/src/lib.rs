@@ -98,6 +98,8 @@ pub enum Access {
 /// What is shown, and to whom.
 pub struct Site {
     client: Client,
+    /// Passes on callbacks, whose URLs are their only credentials.
+    callbacks: Client,
     access: Access,
     /// What was seen of one session since its start.
     recorder: Option<Recorder>,
@@ -108,7 +110,14 @@ pub struct Site {
 impl Site {
     /// To be shown by who listens there.
     pub fn new(listener: &TcpListener, client: Client, access: Access, recorder: Option<Recorder>) -> Result<Self> {
-        Ok(Site { client: client.with_timeout(REQUEST_TIMEOUT), access, recorder, address: listener.local_addr()? })
+        let client = client.with_timeout(REQUEST_TIMEOUT);
+        Ok(Site { callbacks: client.clone(), client, access, recorder, address: listener.local_addr()? })
+    }
+
+    /// Passes on callbacks with this client's credentials. All other requests still need their own.
+    #[must_use]
+    pub fn with_callbacks(self, client: Client) -> Self {
+        Site { callbacks: client.with_timeout(REQUEST_TIMEOUT), ..self }
     }
 
     /// Whether nothing is told to who shows nothing.

@@ -113,6 +113,9 @@ asked! {
     Operate AppRestoreRequest Some("start a session from a snapshot"), |asked| Resource::Session(&asked.id);
     Operate AppRewindRequest Some("rewind or fork a session"), |asked| Resource::Session(&asked.id);
     Operate AppSignalRequest Some("signal a session"), |asked| Resource::Session(&asked.id);
+    Operate AppSendRequest Some("signal a session"), |asked| Resource::Session(&asked.id);
+    Operate AppCallbackRequest Some("use a callback"), |asked| Resource::Session(&asked.id);
+    Read AppQueryRequest None, |asked| Resource::Session(&asked.id);
     Operate AppControlRequest Some("control a session"), |asked| Resource::Session(&asked.id);
     Admin LoseAgentRequest Some("declare an agent lost"), |asked| named(&asked.agent);
     Admin CordonAgentRequest Some("cordon, uncordon or drain an agent"), |asked| named(&asked.agent);

@@ -63,6 +63,8 @@ pub(crate) struct ClusterService {
     pub(crate) observer: Observer,
     /// New sessions are rejected while the history is larger.
     pub(crate) history_budget: u64,
+    /// The base of callback URLs; empty if it is not known.
+    pub(crate) public_url: String,
     pub(crate) stop: CancellationToken,
 }
 

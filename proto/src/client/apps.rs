@@ -55,6 +55,8 @@ macro_rules! long_calls {
 
 long_calls! {
     wait(v1::AppWaitRequest) -> v1::AppSession;
+    ask(v1::AppSendRequest) -> v1::Payload;
+    query(v1::AppQueryRequest) -> v1::AppQueryReply;
     watch(v1::AppGetRequest) -> Streaming<v1::AppSession>;
     outputs(v1::AppOutputsRequest) -> Streaming<v1::AppOutput>;
     stream(v1::AppStreamRequest) -> Streaming<v1::AppStreamEvent>;
@@ -88,8 +90,8 @@ impl Client {
     }
 
     /// Starts a session. Returns false if one with this id existed, which an earlier attempt of this call may have started.
-    pub async fn start_app_session(&self, request: v1::AppStartRequest) -> Result<bool, ClientError> {
-        let (id, limit) = (Some(new_request_id()), upload_time(request.input.as_ref()));
+    pub async fn start_app_session(&self, mut request: v1::AppStartRequest) -> Result<bool, ClientError> {
+        let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.input.as_ref()));
         let call = self.upload(limit, id, request, |mut it, request| async move { it.start(request).await });
         Ok(call.await?.created)
     }
@@ -126,6 +128,32 @@ impl Client {
     ) -> Result<v1::AppSignalReply, ClientError> {
         let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.payload.as_ref()));
         self.upload(limit, id, request, |mut it, request| async move { it.signal(request).await }).await
+    }
+
+    /// Sends a signal, once however often the call is retried.
+    pub async fn send_to_app_session(
+        &self,
+        mut request: v1::AppSendRequest,
+    ) -> Result<v1::AppSignalReply, ClientError> {
+        let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.payload.as_ref()));
+        self.upload(limit, id, request, |mut it, request| async move { it.send(request).await }).await
+    }
+
+    /// Sends a request, once however often the call is retried, and waits for the reply.
+    pub async fn ask_app_session(&self, mut request: v1::AppSendRequest) -> Result<v1::Payload, ClientError> {
+        if request.idempotency_key.is_empty() {
+            request.idempotency_key = format!("{:?}", new_request_id());
+        }
+        Ok(self.persist(request).await?.1)
+    }
+
+    pub async fn query_app_session(&self, request: v1::AppQueryRequest) -> Result<v1::AppQueryReply, ClientError> {
+        Ok(self.persist(request).await?.1)
+    }
+
+    pub async fn use_app_callback(&self, mut request: v1::AppCallbackRequest) -> Result<(), ClientError> {
+        let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.payload.as_ref()));
+        self.upload(limit, id, request, |mut it, request| async move { it.callback(request).await }).await.map(drop)
     }
 
     pub async fn control_app_session(&self, mut request: v1::AppControlRequest) -> Result<(), ClientError> {

@@ -2,9 +2,11 @@
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::command::Action;
+use rekindle_statemachine::apps::inbox::Wait;
 use rekindle_statemachine::apps::journal::{Question, Recovery, Verdict};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::summary::{BranchSummary, Details, RoleDetails, Status, StepSummary, Summary};
+use rekindle_statemachine::apps::workflows::qualified;
 
 use super::rollbacks;
 use crate::status::RequestError;
@@ -13,6 +15,18 @@ use crate::v1;
 impl From<Payload> for v1::Payload {
     fn from(Payload { content_type, data }: Payload) -> Self {
         v1::Payload { content_type, data }
+    }
+}
+
+impl v1::AppSession {
+    /// The name by which it was started: the app, or `APP.WORKFLOW`.
+    pub fn name(&self) -> String {
+        qualified(&self.app, &self.workflow)
+    }
+
+    /// The open questions of all roles, each with the name of its role.
+    pub fn questions(&self) -> impl Iterator<Item = (&str, &v1::AppQuestion)> {
+        self.roles.iter().flat_map(|role| role.question.iter().chain(&role.waits).map(|it| (role.name.as_str(), it)))
     }
 }
 
@@ -52,6 +66,7 @@ pub fn summary(summary: Summary) -> v1::AppSession {
     v1::AppSession {
         id: summary.id.0,
         app: summary.app,
+        workflow: summary.extension.workflow,
         revision: summary.revision,
         status: status(summary.status).into(),
         reason: summary.reason,
@@ -73,8 +88,21 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
         payload: Some(question.payload.clone().into()),
         answers: question.answers.clone(),
         expires_ms: role.deadline.unwrap_or_default().0,
+        ..v1::AppQuestion::default()
     };
-    let role = |role: &RoleDetails| v1::AppRole {
+    let wait = |Wait { number, role, listener, due }: &Wait| v1::AppQuestion {
+        number: *number,
+        sender: name(*role),
+        label: listener.label().to_owned(),
+        payload: listener.about.clone().map(Into::into),
+        answers: vec![listener.label().to_owned()],
+        expires_ms: due.unwrap_or_default().0,
+        type_name: listener.type_name.clone(),
+        exclusive: listener.about.is_some(),
+    };
+    let role = |(id, role): (RoleId, &RoleDetails)| v1::AppRole {
+        waits: details.extension.waits.iter().filter(|it| it.role == id).map(wait).collect(),
+        published: details.extension.published.get(&id).cloned().map(Into::into),
         name: role.name.clone(),
         external: role.external,
         outputs: role.outputs.count,
@@ -112,7 +140,7 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
         orphaned_steps: details.extension.orphaned.iter().map(|it| rollbacks::step(it, &names)).collect(),
         result: details.result.map(Into::into),
         input: Some(details.input.into()),
-        roles: roles.iter().map(role).collect(),
+        roles: (0..).map(RoleId).zip(roles).map(role).collect(),
         steps: details.steps.into_iter().map(step).collect(),
         branches: details.branches.into_iter().map(branch).collect(),
         recoveries: details.recoveries.into_iter().map(recovery).collect(),

@@ -7,6 +7,7 @@ use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use super::extensions::{RevisionExtension, SavedExtension, StartExtension};
+use super::inbox::Delivery;
 use super::journal::{Record, Report};
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
@@ -58,6 +59,17 @@ pub enum AppCommand {
     StartChild(Box<StartChild>),
     /// From clients, once the leader has found the step.
     Rewind(#[serde(with = "crate::tagged::whole")] Box<RewindRequest>),
+    /// From clients: a signal or request for a role with code.
+    Send {
+        id: SessionId,
+        delivery: Box<Delivery>,
+    },
+    /// From clients: uses the callback with this [name](super::inbox::callback_name).
+    Callback {
+        id: SessionId,
+        name: String,
+        payload: Payload,
+    },
 }
 
 impl AppCommand {
@@ -67,6 +79,8 @@ impl AppCommand {
             AppCommand::Deploy(spec) => spec.extension != RevisionExtension::default(),
             AppCommand::Start(start) => start.extension != StartExtension::default(),
             AppCommand::Restore(restore) => restore.saved.extension != SavedExtension::default(),
+            AppCommand::Send { .. } | AppCommand::Callback { .. } => true,
+            AppCommand::Report(report) if report.records.iter().any(|it| matches!(it, Record::Note { .. })) => true,
             AppCommand::Rewind(_) | AppCommand::Control { action: Action::ResumeWithRollback, .. } => true,
             AppCommand::Report(report) => report.records.iter().any(|record| matches!(record, Record::Rollback(_))),
             _ => false,
@@ -187,6 +201,10 @@ pub enum Refusal {
     /// The session has moved on since the leader or an agent proposed this.
     #[error("the session has finished or was assigned to another agent")]
     Stale,
+    #[error("{0}")]
+    UnknownWorkflow(String),
+    #[error("the callback is not open: it was used, has expired, or never existed")]
+    UnknownCallback,
 }
 
 /// What a node does after an entry. Every node maintains the history; only the leader has agents and watchers to notify.

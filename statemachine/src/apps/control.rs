@@ -4,8 +4,9 @@ use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::network::Trigger;
 
 use super::command::{Action, AppReply, Refusal, SignalRequest};
+use super::inbox::{self, Delivery};
 use super::journal::{DEADLINE_KEY, Signal};
-use super::payload::truncated;
+use super::payload::{Payload, truncated};
 use super::revision::{RevisionSpec, unknown_app, unknown_role};
 use super::scheduling::{cancel, finish};
 use super::session::{AppSession, Pause, Phase, Timer};
@@ -22,6 +23,17 @@ pub(super) fn unfinished<'a>(context: &'a ApplyContext<'_>, id: &SessionId) -> R
 }
 
 pub(super) fn signal(context: &mut ApplyContext<'_>, request: &SignalRequest) -> Result<AppReply, Refusal> {
+    let session = unfinished(context, &request.id)?;
+    let spec = context.state.spec_of(session);
+    let answers_wait = request.question.is_some() && session.inbox().is_some() && !spec.is_external(&request.role);
+    if !spec.extension.is_plain && !answers_wait {
+        return signal_in_protocol(context, request);
+    }
+    let SignalRequest { id, role, label: name, payload, question } = request.clone();
+    inbox::send(context, &id, &Delivery { role, name, payload, question, request: None })
+}
+
+pub(super) fn signal_in_protocol(context: &mut ApplyContext<'_>, request: &SignalRequest) -> Result<AppReply, Refusal> {
     let session = unfinished(context, &request.id)?;
     let role = check_signal(session, context.state.spec_of(session), request, context.now)?;
     let is_buffered = context.state.spec_of(session).is_external(&request.role) && !awaits_answer(session, role);
@@ -90,15 +102,20 @@ fn check_signal(
         let (label, labels) = (excerpt(&request.label, limits::NAME_BYTES), labels.join(", "));
         return Err(Refusal::Invalid(format!("role `{name}` cannot send `{label}`; the protocol allows: {labels}")));
     }
-    request.payload.check_inline("the signal")?;
+    check_buffer(session, &request.payload).map(|()| role)
+}
+
+/// Verifies that the session's buffer can take another signal.
+pub(super) fn check_buffer(session: &AppSession, payload: &Payload) -> Result<(), Refusal> {
+    payload.check_inline("the signal")?;
     let buffered: usize = session.signals.iter().map(|signal| signal.payload.size()).sum();
-    if session.signals.len() >= limits::SIGNALS || buffered + request.payload.size() > limits::SIGNALS_BYTES {
+    if session.signals.len() >= limits::SIGNALS || buffered + payload.size() > limits::SIGNALS_BYTES {
         let (count, bytes) = (limits::SIGNALS, limits::SIGNALS_BYTES);
         return Err(Refusal::QueueFull(format!(
             "the session's signal buffer is full ({count} signals or {bytes} bytes)"
         )));
     }
-    Ok(role)
+    Ok(())
 }
 
 pub(super) fn control(
@@ -147,8 +164,9 @@ pub(super) fn control(
 
 /// For a session whose families have the app's own sizes. The leader proposes `Reshape` for any other.
 fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) -> Result<AppReply, Refusal> {
-    let spec = context.state.spec_of(context.state.session(generation).ok_or(Refusal::Stale)?);
+    let session = context.state.session(generation).ok_or(Refusal::Stale)?;
+    let spec = context.state.spec_of(session);
     let (revision, latest) = context.state.latest(&spec.app).ok_or_else(|| unknown_app(&spec.app))?;
-    let network = latest.spec.network.clone();
+    let network = latest.spec.successor(session)?.network.clone();
     reshaping::request(context, generation, revision, &network)
 }

@@ -168,6 +168,8 @@ impl From<&AppSession> for Assignment {
                 rollbacks: session.rollbacks().filter(|it| is_extended || it.request.is_some()),
                 stable_keys: session.extension.stable_keys,
                 follows_eviction: session.extension.evicted.is_some_and(|epoch| epoch.0 + 1 == session.epoch.0),
+                workflow: session.extension.workflow.clone(),
+                public_url: session.inbox().map(|inbox| inbox.public_url.clone()).unwrap_or_default(),
             },
         }
     }

@@ -5,11 +5,13 @@
 
 use std::collections::BTreeMap;
 
+use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 use super::children::Refused;
 use super::command::Start;
 use super::directive::Assignment;
+use super::inbox::{Delivery, Exchange, Inbox, Wait};
 use super::payload::Payload;
 use super::reruns::Reruns;
 use super::revision::RevisionSpec;
@@ -17,6 +19,7 @@ use super::rollback::{AffectedStep, Policy, Rollback, Rollbacks};
 use super::saved::Saved;
 use super::session::AppSession;
 use super::summary::{Details, Summary};
+use super::workflows::Workflow;
 use crate::features::Level;
 use crate::ids::{Epoch, Generation, SessionId};
 use crate::tagged::extensible;
@@ -36,11 +39,28 @@ pub struct RevisionExtension {
     pub stall_timeout_ms: Option<u64>,
     /// By role or family, unless it has the default.
     pub policies: BTreeMap<String, Policy>,
+    /// Of a revision: the specs that its sessions follow, unless it has only its own protocol.
+    pub workflows: BTreeMap<String, Workflow>,
+    /// Of a revision: the workflow of each schedule that names one.
+    pub scheduled: BTreeMap<String, String>,
+    /// Its protocol has prompts for external roles, which agents send from level 6 on.
+    pub has_prompts: bool,
+    /// Of a workflow: its name within the app.
+    pub workflow: String,
+    /// Of a workflow: it has one role and no protocol.
+    pub is_plain: bool,
+    /// Of a workflow: for each role, its pool among the revision's roles.
+    pub pools: Vec<usize>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct StartExtension {}
+pub struct StartExtension {
+    /// For the new session, or for the unfinished one that has the id.
+    pub signal: Option<Box<Delivery>>,
+    /// Whether the start deletes a finished session that has the id.
+    pub reuses_finished: bool,
+}
 
 /// Aligned so that it adds exactly its own size to a session's; see [`AppSession::bytes`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +79,9 @@ pub struct SessionExtension {
     /// Empty between entries.
     #[serde(skip)]
     pub(super) dropped_children: Vec<Generation>,
+    /// Empty for the app's own protocol.
+    pub workflow: String,
+    pub inbox: Option<Box<Inbox>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +94,9 @@ pub struct AssignmentExtension {
     /// The previous assignment ended while every role was waiting.
     pub follows_eviction: bool,
     pub rollbacks: Option<Box<Rollbacks>>,
+    pub workflow: String,
+    /// Where callbacks reach the HTTP API; empty if the cluster does not know.
+    pub public_url: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -80,11 +106,15 @@ pub struct SavedExtension {
     pub stable_keys: bool,
     /// Absent in a copy from before level 6.
     pub rollbacks: Option<Box<Rollbacks>>,
+    pub workflow: String,
+    pub inbox: Option<Box<Inbox>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct SummaryExtension {}
+pub struct SummaryExtension {
+    pub workflow: String,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -92,4 +122,9 @@ pub struct DetailsExtension {
     pub rollbacks: Vec<Rollback>,
     /// Steps that a rollback has displaced, and that no role has requested again.
     pub orphaned: Vec<AffectedStep>,
+    pub published: BTreeMap<RoleId, Payload>,
+    /// The open questions of roles with code.
+    pub waits: Vec<Wait>,
+    /// The last replies of a finished session.
+    pub exchanges: Vec<Exchange>,
 }

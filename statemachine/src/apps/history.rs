@@ -23,6 +23,7 @@ use super::payload::Payload;
 use super::saved::Saved;
 use super::session::Outputs;
 use super::summary::{Details, Summary};
+use super::workflows::qualified;
 use crate::bytes::{self, DecodeError};
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::shared::{Shared, SharedMap};
@@ -59,7 +60,7 @@ pub struct Finished {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Kind {
-    /// `app` is a hash of the app's name; `spilled` says whether it has chunks of outputs.
+    /// `app` is a hash of the app's name, with that of the workflow; `spilled` says whether it has chunks of outputs.
     App { app: [u8; 4], spilled: bool },
     /// A session of a deployment file. `outcome` is its `Outcome` as a number.
     Deployment { outcome: u8 },
@@ -123,7 +124,10 @@ impl History {
         records.extend(journals.map(|saved| (journals_key(generation), encode(saved))));
         let bytes = spilled_bytes + records.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
         effects.extend(records.into_iter().map(|(key, value)| AppEffect::History(HistoryWrite::Put { key, value })));
-        let kind = Kind::App { app: app_hash(&summary.app), spilled: spilled_bytes > 0 };
+        let kind = Kind::App {
+            app: app_hash(&qualified(&summary.app, &summary.extension.workflow)),
+            spilled: spilled_bytes > 0,
+        };
         self.insert(&summary.id, generation, kind, bytes, expires);
     }
 

@@ -13,6 +13,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Cursor, Trigger};
 use serde::{Deserialize, Serialize};
 
+use super::inbox::Note;
 use super::payload::Payload;
 use super::rollback::Change;
 use super::summary::Status;
@@ -145,7 +146,7 @@ pub enum Event {
     Step(Box<StepOutcome>),
     Fired(Box<FiredTimer>),
     Output,
-    /// An external role sent this.
+    /// An external role sent this, or a role with code received it.
     Signal(Box<Signal>),
     Cancelled,
     Taken(Box<Taken>),
@@ -407,6 +408,10 @@ pub enum Record {
         retried: Vec<u64>,
     },
     Rollback(#[serde(with = "crate::tagged::whole")] Box<Change>),
+    Note {
+        role: RoleId,
+        note: Box<Note>,
+    },
 }
 
 impl Record {
@@ -425,6 +430,7 @@ impl Record {
                 _ => 256,
             },
             Record::Log(line) => line.bytes(),
+            Record::Note { note, .. } => note.bytes(),
             _ => 256,
         }
     }

@@ -21,6 +21,7 @@ pub const ROLES: usize = 4_096;
 pub const NETWORK_BYTES: usize = 1 << 20;
 /// Generations of child sessions.
 pub const CHILD_DEPTH: u16 = 32;
+pub const WORKFLOWS: usize = 256;
 pub const SCHEDULES: usize = 64;
 pub const LABELS: usize = 32;
 /// A label's key or value, or a content type.
@@ -37,6 +38,10 @@ pub const SESSIONS_PER_AGENT: usize = 4_096;
 /// Buffered signals of one session.
 pub const SIGNALS: usize = 1_024;
 pub const SIGNALS_BYTES: usize = 8 << 20;
+/// Open callbacks of one session.
+pub const CALLBACKS: usize = 1_024;
+/// Requests of one session whose retries get the same reply. Their replies have at most [`SIGNALS_BYTES`].
+pub const REPLIES: usize = 2_048;
 /// Events of one role since its last checkpoint.
 pub const JOURNAL_EVENTS: usize = 500_000;
 /// Step outcomes, signals and stored messages of one session since its last checkpoints.

@@ -39,6 +39,7 @@ pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
     let stop = context.change(report.session, |session, spec, effects| {
         session.sequence = report.sequence;
         report.records.iter().for_each(|record| apply_record(session, spec, record, now, effects));
+        session.prune_waits();
         if report.records.iter().any(|record| matches!(record, Record::Checkpoint { .. })) {
             session.measure();
         }
@@ -71,6 +72,7 @@ fn role_of(record: &Record) -> Option<RoleId> {
         | Record::Store { to: role, .. }
         | Record::Checkpoint { role, .. }
         | Record::Failed { role, .. }
+        | Record::Note { role, .. }
         | Record::Question { role, .. } => Some(*role),
         Record::Rollback(_)
         | Record::Recovery(_)
@@ -134,6 +136,7 @@ fn apply_record(
             session.roles[role.index()].journal.failures = *failures;
             session.retract(*role, retried);
         }
+        Record::Note { role, note } => session.apply_note(*role, note, now),
         Record::Recovery(recovery) => session.note_recovery(recovery.clone()),
         Record::Log(line) => session.bytes += session.log.push(line.clone()),
         Record::Fail { reason } => {
@@ -169,6 +172,9 @@ pub(super) fn release_output(session: &mut AppSession, role: RoleId, output: Pay
 }
 
 fn append(session: &mut AppSession, id: RoleId, event: &Event) {
+    if let Event::Signal(signal) = event {
+        session.end_wait(signal);
+    }
     let role = &mut session.roles[id.index()];
     match event {
         Event::Step(outcome) => {

@@ -26,10 +26,11 @@ pub(super) fn request(
     let session = context.state.session(generation).ok_or(Refusal::Stale)?;
     let (spec, id) = (context.state.spec_of(session), &session.id);
     let target = context.state.revision(revision).filter(|it| it.spec.app == spec.app).ok_or(Refusal::Stale)?;
-    roles::check(&target.spec.roles, network)?;
+    let target = target.spec.successor(session)?;
+    roles::check(&target.roles, network)?;
     let current = session.network(spec);
     let changes_kind = |name: &&str| {
-        let kinds = spec.settings(name).zip(target.spec.settings(name));
+        let kinds = spec.settings(name).zip(target.settings(name));
         kinds.is_some_and(|(old, new)| {
             (old.hosting == roles::Hosting::External) != (new.hosting == roles::Hosting::External)
         })
@@ -51,7 +52,7 @@ pub(super) fn request(
             )
         }));
     }
-    let own = (*network != *target.spec.network).then(|| network.clone());
+    let own = (*network != *target.network).then(|| network.clone());
     let before = session.revisions();
     context.change(generation, |session, _, effects| {
         session.reshape = None;

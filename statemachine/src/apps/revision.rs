@@ -147,6 +147,10 @@ impl RevisionSpec {
         self.spread.is_some() || self.roles.iter().any(|role| !role.resources.is_empty() || !role.labels.is_empty())
     }
 
+    pub fn external_roles(&self) -> Vec<String> {
+        self.roles.iter().filter(|role| role.hosting == Hosting::External).map(|role| role.name.clone()).collect()
+    }
+
     pub fn is_external(&self, role: &str) -> bool {
         self.settings(role).is_some_and(|settings| settings.hosting == Hosting::External)
     }
@@ -160,21 +164,28 @@ impl RevisionSpec {
     pub fn missing_size(&self, family: &str) -> Refusal {
         Refusal::Invalid(format!(
             "family `{family}` of app `{}` has no size\nhint: pass `--size {family}=N` or `sizes=`, or declare the role with `count=N`",
-            self.app
+            self.name()
         ))
     }
 
-    fn check(&self) -> Result<(), Refusal> {
+    pub(super) fn check(&self) -> Result<(), Refusal> {
         check_name("an app", &self.app)?;
         let invalid = |message: &str| Err(Refusal::Invalid(message.to_owned()));
-        roles::check(&self.roles, &self.network)?;
-        self.roles.iter().try_for_each(resources::check)?;
-        replication::check(&self.roles)?;
-        self.check_policies()?;
+        let has_workflows = !self.extension.workflows.is_empty();
+        if has_workflows {
+            self.check_workflows()?;
+        } else if !self.extension.scheduled.is_empty() {
+            return invalid("a schedule names a workflow, but the app has none");
+        } else {
+            roles::check(&self.roles, &self.network)?;
+            self.roles.iter().try_for_each(resources::check)?;
+            replication::check(&self.roles)?;
+            self.check_policies()?;
+        }
         if self.spread.as_ref().is_some_and(|label| label.contains('=') || labels::check(label).is_err()) {
             return invalid("`spread` must be \"host\" or the name of a label, such as \"zone\"");
         }
-        if self.settings(&self.result_role).is_none() {
+        if !has_workflows && self.settings(&self.result_role).is_none() {
             return Err(unknown_role(&self.result_role, &self.network.declared()));
         }
         if self.command.is_empty() {

@@ -13,9 +13,9 @@ use super::extensions::{SavedExtension, StartExtension};
 use super::journal::{Event, Journal, Question, Signal};
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec};
-use super::roles::Hosting;
 use super::session::{AppSession, Outputs, RoleState, Timer};
 use super::summary::StepSummary;
+use super::workflows::qualified;
 use super::{ApplyContext, scheduling};
 use crate::features::Feature;
 use crate::ids::{EntryTime, Epoch, SessionId};
@@ -86,8 +86,10 @@ impl Saved {
             steps: session.steps,
             past_steps: session.past_steps.clone(),
             version: session.version,
-            external: external_roles(spec),
+            external: spec.external_roles(),
             extension: SavedExtension {
+                workflow: session.extension.workflow.clone(),
+                inbox: session.extension.inbox.clone(),
                 stable_keys: session.extension.stable_keys,
                 rollbacks: session
                     .extension
@@ -104,6 +106,11 @@ impl Saved {
 
     pub(super) fn steps(&self) -> u64 {
         self.steps
+    }
+
+    /// The name by which clients start its workflow.
+    pub fn name(&self) -> String {
+        qualified(&self.app, &self.extension.workflow)
     }
 
     /// Each role with the number of its events so far.
@@ -155,6 +162,7 @@ impl Saved {
         session.roles = self.roles.iter().map(role).collect();
         session.timers.clone_from(&self.timers);
         session.signals.clone_from(&self.signals);
+        session.extension.inbox.clone_from(&self.extension.inbox);
         session.past_steps.clone_from(&self.past_steps);
         (session.signalled, session.steps, session.version) = (self.signalled, self.steps, self.version);
         session.not_before = self.started.min(now);
@@ -169,23 +177,20 @@ impl Saved {
     }
 }
 
-fn external_roles(spec: &RevisionSpec) -> Vec<String> {
-    spec.roles.iter().filter(|role| role.hosting == Hosting::External).map(|role| role.name.clone()).collect()
-}
-
 pub(super) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Result<AppReply, Refusal> {
     let Restore { id, revision, timeout_ms, labels, saved } = restore;
     if !saved.is_consistent() {
         return Err(Refusal::Invalid("the snapshot is damaged: its roles are not those of its protocol".to_owned()));
     }
-    if context.state.revision(*revision).is_some_and(|revision| external_roles(&revision.spec) != saved.external) {
+    let spec = context.state.revision(*revision).and_then(|it| it.spec.workflow(&saved.extension.workflow));
+    if spec.is_some_and(|spec| spec.external_roles() != saved.external) {
         return Err(Refusal::Invalid(format!(
             "the latest revision of app `{}` has other external roles than the snapshot\nhint: deploy the roles that the session had",
             saved.app
         )));
     }
     let start = Start {
-        app: saved.app.clone(),
+        app: saved.name(),
         id: id.clone(),
         input: saved.input.clone(),
         timeout_ms: *timeout_ms,

@@ -14,11 +14,12 @@ use super::extensions::StartExtension;
 use super::history::{Kind, app_hash};
 use super::journal::{ChildOutcome, Recovery, Verdict};
 use super::payload::Payload;
-use super::revision::{self, LastTick, RevisionSpec, unknown_app};
+use super::revision::{self, LastTick, RevisionSpec};
 use super::saved::Saved;
 use super::session::{AppSession, Phase};
 use super::summary::{Details, Status, Summary};
-use super::{ApplyContext, children, limits, roles};
+use super::workflows::qualified;
+use super::{ApplyContext, children, inbox, limits, roles};
 use crate::features::Feature;
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::printable::excerpt;
@@ -37,45 +38,65 @@ pub(super) fn start_from(
     saved: Option<&Saved>,
 ) -> Result<AppReply, Refusal> {
     check(start)?;
-    if let Some(is_same_app) = owner(context, &start.id, &start.app) {
-        let exists = AppReply::Started { created: false };
-        return if is_same_app { Ok(exists) } else { Err(Refusal::IdInUse(start.id.clone())) };
+    let resolved = context.state.resolve(&start.app);
+    let name = resolved.as_ref().map_or_else(|_| start.app.clone(), |(_, spec)| spec.name());
+    let is_reused = start.extension.reuses_finished && context.state.history.get(&start.id).is_some();
+    match owner(context, &start.id, &name) {
+        Some(false) => {
+            let unknown = resolved.err().filter(|refusal| matches!(refusal, Refusal::UnknownWorkflow(_)));
+            return Err(unknown.unwrap_or_else(|| Refusal::IdInUse(start.id.clone())));
+        }
+        Some(true) if !is_reused => return signal(context, start).and(Ok(AppReply::Started { created: false })),
+        Some(true) | None => {}
     }
-    let (id, revision) = context.state.latest(&start.app).ok_or_else(|| unknown_app(&start.app))?;
+    let (id, spec) = resolved?;
     // The leader compiled the sizes for the revision that was the latest then.
-    let (id, revision) = match &start.network {
+    let (id, spec) = match &start.network {
         Some((compiled_for, network)) => {
             let retry = || Refusal::QueueFull(format!("app `{}` was deployed during the start", start.app));
             let revision = context.state.revision(*compiled_for).ok_or_else(retry)?;
-            roles::check(&revision.spec.roles, network)?;
-            (*compiled_for, revision)
+            let spec = revision.spec.workflow(&spec.extension.workflow).ok_or_else(retry)?;
+            roles::check(&spec.roles, network)?;
+            (*compiled_for, spec)
         }
-        None => match revision.spec.needs_sizes.first() {
-            Some(family) => return Err(revision.spec.missing_size(family)),
-            None => (id, revision),
+        None => match spec.needs_sizes.first() {
+            Some(family) => return Err(spec.missing_size(family)),
+            None => (id, spec),
         },
     };
-    check_capacity(context, &revision.spec)?;
+    check_capacity(context, spec)?;
     // Concurrent starts would all count on the same free resources, so the scheduler places such a session.
-    let host = start.host.as_ref().filter(|_| !revision.spec.constrains_placement());
+    let host = start.host.as_ref().filter(|_| !spec.constrains_placement());
     let generation = Generation(context.entry);
-    let mut session = AppSession::new(start, generation, (id, &revision.spec), context.now);
+    let mut session = AppSession::new(start, generation, (id, spec), context.now);
     session.extension.stable_keys =
         context.level.has(Feature::Extensions) && saved.is_none_or(|saved| saved.extension.stable_keys);
     if let Some(saved) = saved {
         saved.copy_into(&mut session, context.now);
     }
-    context.index.add(&session, &start.app);
+    if let Some(delivery) = &start.extension.signal {
+        delivery.check_for(&session, spec)?;
+    }
+    context.index.add(&session, &spec.app);
+    if is_reused {
+        context.state.history.delete(&start.id, context.effects);
+    }
     context.state.ids.insert(start.id.clone(), generation);
     context.state.sessions.insert(Reverse(generation), Shared::new(session));
+    signal(context, start)?;
     wake(context, generation, host)?;
     Ok(AppReply::Started { created: true })
 }
 
-/// If the id is in use: whether by a session of this app.
+/// Sends the start's signal, if it has one.
+fn signal(context: &mut ApplyContext<'_>, start: &Start) -> Result<(), Refusal> {
+    start.extension.signal.iter().try_for_each(|delivery| inbox::send(context, &start.id, delivery).map(drop))
+}
+
+/// If the id is in use: whether by a session of this app or workflow.
 fn owner(context: &ApplyContext<'_>, id: &SessionId, name: &str) -> Option<bool> {
     if let Some(session) = context.state.find(id) {
-        return Some(context.state.spec_of(session).app == name);
+        return Some(context.state.spec_of(session).name() == name);
     }
     let finished = context.state.history.get(id).filter(|_| !Mutant::IdRunsTwice.is_injected());
     match finished.map(|finished| finished.kind) {
@@ -137,7 +158,7 @@ pub(super) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
         Ok(AppReply::Started { created: false })
     } else {
         let request = Start {
-            app: tick.app.clone(),
+            app: qualified(&tick.app, revision.spec.extension.scheduled.get(&schedule.name).map_or("", String::as_str)),
             id: tick.id.clone(),
             input: schedule.input.clone(),
             timeout_ms: None,
@@ -240,7 +261,7 @@ pub(super) fn finish(
     result: Option<Payload>,
 ) {
     let Some(session) = context.state.sessions.remove(&Reverse(generation)) else { return };
-    let Some(revision) = context.state.revision(session.revision).cloned() else { return };
+    let Some(revision) = context.state.revision(session.revision).and_then(|it| it.seen_by(&session)) else { return };
     context.state.ids.remove(&session.id);
     context.index.remove(&session, &revision.spec.app);
     let finished = Some(context.now);
@@ -248,6 +269,7 @@ pub(super) fn finish(
     let mut details = Details { result, ..Details::of(&session, &revision) };
     details.roles.iter_mut().for_each(|role| (role.question, role.agents) = (None, Vec::new()));
     details.steps.iter_mut().for_each(|step| step.verdict = step.verdict.or(Some(Verdict::Unknown)));
+    details.close_inbox(&session, context.now);
     let expires = EntryTime(context.now.0.saturating_add(revision.spec.keep_ms));
     let journal_bytes: usize = session.roles.iter().map(|role| role.journal.bytes()).sum();
     let can_fork =

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::children::{Child, Parent};
 use super::command::{AppEffect, Host, Start};
 use super::extensions::SessionExtension;
+use super::inbox::{Inbox, NEVER};
 use super::journal::{ChildOutcome, Failures, Journal, LogLine, Question, Recovery, Retry, Signal};
 use super::limits;
 use super::payload::Payload;
@@ -234,7 +235,7 @@ impl AppSession {
             log: Log::default(),
             bytes: 0,
             spilled_bytes: 0,
-            extension: SessionExtension::default(),
+            extension: SessionExtension { workflow: spec.extension.workflow.clone(), ..SessionExtension::default() },
         };
         session.measure();
         session
@@ -272,7 +273,7 @@ impl AppSession {
         let other = match self.phase {
             Phase::Delayed => Some(self.not_before),
             Phase::Running(_) | Phase::Waiting => {
-                self.timers.iter().filter(|timer| !timer.fired).map(|timer| timer.due).min()
+                self.timers.iter().filter(|timer| !timer.fired && timer.due != NEVER).map(|timer| timer.due).min()
             }
             Phase::Queued | Phase::Ready | Phase::Paused => None,
         };
@@ -346,6 +347,7 @@ impl AppSession {
         // The estimate is replicated, so it must not depend on the fields that this build has added.
         let own = size_of::<Self>() - size_of::<SessionExtension>() + self.input.size() + network;
         let own = own + self.extension.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
+        let own = own + self.inbox().map_or(0, Inbox::bytes);
         self.bytes = (own + roles.chain(outputs).chain(signals).sum::<usize>()) as u64 + self.log.bytes;
     }
 }

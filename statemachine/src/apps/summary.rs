@@ -209,7 +209,7 @@ impl Summary {
             finished: None,
             labels: session.labels.clone(),
             agent: session.host().map(|host| host.agent.clone()),
-            extension: SummaryExtension::default(),
+            extension: SummaryExtension { workflow: session.extension.workflow.clone() },
         }
     }
 }
@@ -264,6 +264,9 @@ impl Details {
             extension: DetailsExtension {
                 rollbacks: session.extension.rollbacks.as_ref().map(|it| it.history.clone()).unwrap_or_default(),
                 orphaned: session.extension.rollbacks.iter().flat_map(|it| it.orphaned()).collect(),
+                published: session.inbox().map(|inbox| inbox.published.clone()).unwrap_or_default(),
+                waits: session.open_waits().into_iter().cloned().collect(),
+                ..DetailsExtension::default()
             },
         }
     }

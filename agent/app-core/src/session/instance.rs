@@ -3,6 +3,7 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use rekindle_statemachine::apps::inbox::{Listener, Note};
 use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::ids::EntryTime;
@@ -81,6 +82,7 @@ pub(super) enum Action {
         abandoned: Vec<Sleep>,
     },
     LocalCheckpoint(Payload),
+    Note(Box<Note>),
     Log {
         level: String,
         text: String,
@@ -95,7 +97,14 @@ pub(super) enum Action {
 impl Action {
     /// Whether the journal has no event for it.
     pub(super) fn is_unrecorded(&self) -> bool {
-        matches!(self, Action::Stream(_) | Action::Checkpoint { .. } | Action::LocalCheckpoint(_) | Action::Log { .. })
+        matches!(
+            self,
+            Action::Stream(_)
+                | Action::Checkpoint { .. }
+                | Action::LocalCheckpoint(_)
+                | Action::Log { .. }
+                | Action::Note(_)
+        )
     }
 }
 
@@ -106,6 +115,15 @@ pub(super) struct Sleep {
     /// `None` once the cluster has been told, or if another request tells it.
     pub(super) cause: Option<Cause>,
     pub(super) is_child: bool,
+    /// Set if a signal ends it too.
+    pub(super) listen: Option<Box<Listen>>,
+}
+
+#[derive(Debug)]
+pub(super) struct Listen {
+    pub(super) listener: Listener,
+    /// The role no longer waits.
+    pub(super) is_withdrawn: bool,
 }
 
 /// What ends a [`Sleep`].
@@ -113,6 +131,7 @@ pub(super) struct Sleep {
 pub(super) enum Cause {
     Timer { duration_ms: u64 },
     Child(Box<ChildRequest>),
+    Signal(Box<Note>),
 }
 
 #[derive(Debug)]

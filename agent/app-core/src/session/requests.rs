@@ -12,6 +12,7 @@ use super::context::Context;
 use super::digests::digest;
 use super::instance::{Action, Cause, Instance, Sleep, Step};
 use super::receives::{Receive, family_named};
+use super::signals;
 use super::track::Track;
 use crate::frames::FromWorker;
 
@@ -51,7 +52,7 @@ pub(super) fn send(
     }));
 }
 
-/// `input` is the body of a `call`.
+/// `input` is the body of a `call` or `listen`.
 pub(super) fn accept(
     (track, instance): (&Track, &mut Instance),
     context: &Context,
@@ -69,12 +70,15 @@ pub(super) fn accept(
         {
             return Err(long_key());
         }
-        FromWorker::Sleep { key, .. } if key.len() > limits::KEY_BYTES => return Err(long_key()),
+        FromWorker::Sleep { key, .. } | FromWorker::Listen { key, .. } if key.len() > limits::KEY_BYTES => {
+            return Err(long_key());
+        }
         FromWorker::Call { sizes, .. }
             if sizes.keys().map(|family| family.len() + 1).sum::<usize>() > limits::KEY_BYTES =>
         {
             return Err(format!("the family names in the sizes of a child session exceed {} bytes", limits::KEY_BYTES));
         }
+        listen @ FromWorker::Listen { .. } => signals::accept(instance, context, listen, input)?,
         FromWorker::Receive { request, from, take } => {
             instance.receives.push(Receive::new(&context.network, request, from.as_deref(), take)?);
         }
@@ -84,6 +88,7 @@ pub(super) fn accept(
                 key,
                 cause: Some(Cause::Timer { duration_ms: ms }),
                 is_child: false,
+                listen: None,
             });
         }
         FromWorker::Step { request, key, name, attempt, begin, compensates, grace_ms, timeout_ms, call } => {
@@ -115,6 +120,7 @@ pub(super) fn accept(
                 key,
                 cause: cause.take(),
                 is_child: true,
+                listen: None,
             }));
         }
         _ => {}

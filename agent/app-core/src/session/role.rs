@@ -16,7 +16,7 @@ use super::rollback::Setback;
 use super::runner::{RunOutcome, Runner, Violation};
 use super::steps::StepLog;
 use super::track::Track;
-use super::{receives, requests};
+use super::{receives, requests, signals};
 use crate::frames::{CREDIT_BYTES, FromWorker, Restart, ToWorker, credit_cost};
 
 /// A checkpoint is requested after so many events, bytes of messages, or milliseconds.
@@ -245,6 +245,17 @@ impl Role {
             FromWorker::Call { ref content_type, .. } => {
                 let input = logged(payload(content_type.clone()), "the input of a child session")?;
                 return requests::accept((track, instance), context, header, input);
+            }
+            FromWorker::Listen { ref content_type, .. } => {
+                let about = payload(content_type.clone());
+                return requests::accept((track, instance), context, header, about);
+            }
+            FromWorker::Publish { ref content_type } | FromWorker::Reply { ref content_type, .. } => {
+                let value = payload(content_type.clone());
+                return signals::accept(instance, context, header, value);
+            }
+            FromWorker::Withdraw { .. } | FromWorker::Label { .. } | FromWorker::Callback { .. } => {
+                return signals::accept(instance, context, header, Payload::default());
             }
             request => return requests::accept((track, instance), context, request, Payload::default()),
         };

@@ -13,7 +13,7 @@ use super::instance::{Action, Cancel, Cause, Instance, Sleep};
 use super::receives::{Receiver, request_for};
 use super::steps::StepLog;
 use super::track::{Track, describe};
-use super::{branches, calls, digests};
+use super::{branches, calls, digests, prompts, signals};
 use crate::frames::ToWorker;
 
 const NONDETERMINISM_HINT: &str = "use ctx.now(), ctx.random and ctx.uuid(), and put other inputs in steps";
@@ -44,6 +44,7 @@ impl Runner<'_> {
         while !self.instance.held {
             self.drop_late_actions();
             self.retract_stream();
+            prompts::queue(self.track, self.instance, self.context);
             let moved = match self.instance.actions.front() {
                 Some(action) if action.is_unrecorded() => self.act(network)?,
                 Some(Action::Done { .. }) if self.may_return() => return self.finish(network),
@@ -221,6 +222,7 @@ impl Runner<'_> {
                     self.context.log_for_worker(role, &level, text);
                 }
             }
+            Some(Action::Note(note)) => signals::report(self.context, role, note, is_live),
             Some(Action::Done { .. }) | None => return Ok(false),
         }
         Ok(true)
@@ -294,7 +296,8 @@ impl Runner<'_> {
                 self.instance.actions.pop_front().is_some()
             }
             (Event::Sent { .. } | Event::Output, Some(_)) => return Err(self.divergence(network)),
-            (Event::Sent { .. } | Event::Output | Event::Signal(_), _) => false,
+            (Event::Sent { .. } | Event::Output, _) => false,
+            (Event::Signal(signal), _) => signals::hand_over(self.track, self.instance, &signal),
             (Event::Received { from, more }, _) => self.receiver(network).repeat(from, more),
             (Event::Taken(taken), _) => {
                 branches::perform(self.track, network, self.context, &taken);
@@ -345,7 +348,8 @@ impl Runner<'_> {
             Some(Event::Fired(timer)) if timer.outcome.is_some() => "call a child session".to_owned(),
             Some(Event::Fired(_)) => "sleep".to_owned(),
             Some(Event::Output) => "emit an output".to_owned(),
-            Some(Event::Signal(_) | Event::Cancelled | Event::Taken(_)) | None => "stop".to_owned(),
+            Some(Event::Signal(signal)) => format!("wait for the signal `{}`", signal.name()),
+            Some(Event::Cancelled | Event::Taken(_)) | None => "stop".to_owned(),
         };
         let instead = match (self.instance.actions.front(), self.instance.steps.first()) {
             (Some(Action::Send { to, label, .. }), _) => format!("sends `{label}` to `{to}`"),
@@ -353,7 +357,10 @@ impl Runner<'_> {
             (Some(_), _) => "returns".to_owned(),
             (None, Some(step)) => format!("runs step `{}`", step.attempt.name),
             (None, None) if self.instance.sleeps.is_empty() => "receives".to_owned(),
-            (None, None) => "sleeps".to_owned(),
+            (None, None) => match self.instance.sleeps.iter().find_map(|sleep| sleep.listen.as_ref()) {
+                Some(listen) => format!("waits for the signal `{}`", listen.listener.label()),
+                None => "sleeps".to_owned(),
+            },
         };
         let position = self.track.progress.position + 1;
         format!("its replay differs at event {position}: it has to {before}, but it {instead}; {NONDETERMINISM_HINT}")
@@ -382,6 +389,9 @@ impl Runner<'_> {
         if (self.context.stop.is_some() || self.track.was_ended()) && self.instance.cancel != Cancel::Confirmed {
             return false;
         }
+        if signals::deliver(self.track, self.instance, self.context) {
+            return true;
+        }
         let (role, is_race) = (self.track.role, self.instance.pending() > 1);
         let is_asked = |timer: &FiredTimer| {
             self.instance.sleeps.iter().any(|sleep| sleep.key == timer.key)
@@ -394,6 +404,8 @@ impl Runner<'_> {
         };
         *self.repeats_logs = false;
         let (_, timer) = self.context.fired.remove(at);
+        // Without its record, a signal that arrives later could take the place of the timeout.
+        let is_race = is_race || self.instance.sleeps.iter().any(|sleep| sleep.listen.is_some());
         self.fire(&timer);
         self.context.record(self.track, Event::Fired(Box::new(timer)));
         if is_race {
@@ -431,6 +443,7 @@ impl Runner<'_> {
             }
             self.context.reporter.push_now(match cause {
                 Cause::Timer { duration_ms } => Record::SetTimer { role, key: sleep.key.clone(), duration_ms },
+                Cause::Signal(note) => Record::Note { role, note },
                 Cause::Child(request) => Record::Child { role, request },
             });
         }

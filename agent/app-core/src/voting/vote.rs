@@ -107,13 +107,19 @@ pub(super) fn request_number(position: u64, index: u64) -> u64 {
 /// The numbers of the requests that a frame makes.
 pub(super) fn requests_of(header: &mut FromWorker) -> [Option<&mut u64>; 2] {
     match header {
-        FromWorker::Receive { request, .. } | FromWorker::Step { request, .. } | FromWorker::Sleep { request, .. } => {
-            [Some(request), None]
-        }
+        FromWorker::Receive { request, .. }
+        | FromWorker::Step { request, .. }
+        | FromWorker::Sleep { request, .. }
+        | FromWorker::Listen { request, .. } => [Some(request), None],
         FromWorker::Call { started, request, .. } => [started.as_mut(), request.as_mut()],
         FromWorker::Hello { .. }
         | FromWorker::Send { .. }
         | FromWorker::Complete { .. }
+        | FromWorker::Withdraw { .. }
+        | FromWorker::Publish { .. }
+        | FromWorker::Label { .. }
+        | FromWorker::Reply { .. }
+        | FromWorker::Callback { .. }
         | FromWorker::Output { .. }
         | FromWorker::Stream { .. }
         | FromWorker::Checkpoint { .. }
@@ -132,6 +138,7 @@ pub(super) fn answer_of(header: &mut ToWorker) -> Option<(&mut u64, u64)> {
         ToWorker::Message { request, now, .. }
         | ToWorker::Result { request, now, .. }
         | ToWorker::Child { request, now, .. }
+        | ToWorker::Signal { request, now, .. }
         | ToWorker::Fired { request, now } => Some((request, *now)),
         ToWorker::Restore { .. }
         | ToWorker::Adopt { .. }

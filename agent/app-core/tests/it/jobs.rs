@@ -5,6 +5,7 @@ mod cuts;
 mod failures;
 mod run;
 mod sdk;
+mod signals;
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

@@ -92,8 +92,8 @@ impl Server<'_> {
     async fn serve(&self, app: AppFile, loaded: SystemTime, web: TcpListener) -> Result<Infallible> {
         let mut sources = Sources { directory: app.directory.clone(), others: app.other_files() };
         let mut seen = sources.scan();
-        let deployed = self.deploy(app).await?;
-        self.announce(&deployed, web)?;
+        let deployed = self.deploy(app, &web).await?;
+        self.announce(&deployed, web.try_clone()?)?;
         let now = SystemTime::now();
         if seen.iter().any(|(_, _, modified)| modified.is_some_and(|time| (loaded..now).contains(&time))) {
             // A file was saved during the start.
@@ -104,14 +104,15 @@ impl Server<'_> {
             let redeployed = async {
                 let app = AppFile::read(&self.args.app.file).await?;
                 sources.others = app.other_files();
-                self.deploy(app).await
+                self.deploy(app, &web).await
             };
             self.report(redeployed.await)?;
         }
     }
 
     /// Workers run a copy of the code, so that a broken save reaches neither running sessions nor new ones.
-    async fn deploy(&self, mut app: AppFile) -> Result<v1::DeployReply> {
+    async fn deploy(&self, mut app: AppFile, web: &TcpListener) -> Result<v1::DeployReply> {
+        embedded::set_public_url(&mut app, Some(web))?;
         app.add_environment(&self.args.app.env)?;
         // The interpreter that has just imported the app is on this host.
         app.add_environment(&[(INSTALL_VARIABLE.to_owned(), "0".to_owned())])?;
@@ -134,7 +135,7 @@ impl Server<'_> {
     fn announce(&self, deployed: &v1::DeployReply, web: TcpListener) -> Result<()> {
         let (endpoints, url) = (self.site.endpoints(), format!("http://{}", web.local_addr()?));
         let access = Access::Cluster { guarded: self.global.secret_file.is_some() };
-        let site = Site::new(&web, Client::connect(endpoints)?, access, None)?;
+        let site = Site::new(&web, Client::connect(endpoints)?, access, None)?.with_callbacks(self.site.client()?);
         rekindle_web::serve(web, site)?;
         let v1::DeployReply { app, revision, .. } = deployed;
         let ready = json!({"event": "ready", "app": app, "revision": revision, "endpoints": endpoints, "web": url});

@@ -1,6 +1,7 @@
 //! The embedded cluster of `run` and `dev`.
 
 use std::io::ErrorKind;
+use std::net::TcpListener;
 use std::path::Path;
 
 use anyhow::{Context, Result};
@@ -45,6 +46,15 @@ pub(super) fn allow_debugging(app: &mut AppFile, data_dir: &Path) -> Result<()> 
     let data_dir = data_dir.to_str().context("the path of the data directory is not UTF-8")?;
     app.add_environment(&DEBUG_STREAMS.map(|(variable, name, _)| (variable.to_owned(), format!("{data_dir}/{name}"))))?;
     app.set("abort_timeout_ms", &DEBUG_ABORT_TIMEOUT_MS)
+}
+
+/// Tells the workers where callbacks reach the HTTP API, if it is served.
+pub(super) fn set_public_url(app: &mut AppFile, web: Option<&TcpListener>) -> Result<()> {
+    const VARIABLE: &str = "REKINDLE_PUBLIC_URL";
+    match web.filter(|_| std::env::var_os(VARIABLE).is_none()) {
+        Some(web) => app.default_variable(VARIABLE, format!("http://{}", web.local_addr()?)),
+        None => Ok(()),
+    }
 }
 
 /// Deploys once the agent is attached and the cluster has the feature level for it.

@@ -111,7 +111,7 @@ fn tables(deployments: &[Row], apps: &[v1::AppSession]) -> String {
     });
     let apps = apps.iter().map(|it| {
         let status = status_name(it.status()).to_owned();
-        vec![it.id.clone(), it.app.clone(), status, text::time(it.started_ms), it.reason.clone()]
+        vec![it.id.clone(), it.name(), status, text::time(it.started_ms), it.reason.clone()]
     });
     let deployments = table(["SESSION", "PROTOCOL", "PHASE", "RECOVERIES", "REASON"], deployments.collect());
     let apps = table(["SESSION", "APP", "STATUS", "STARTED", "REASON"], apps.collect());

@@ -32,6 +32,7 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
         let mut command = python.command(&[OsStr::new("test"), args.file.as_os_str()])?;
         command.arg(format!("--input=@{}", input.path().display())).envs(args.env.iter().cloned());
         command.arg(format!("--events={}", args.events));
+        command.args(args.workflow.iter().map(|name| format!("--workflow={name}")));
         command.args(args.signal.iter().map(|signal| format!("--signal={signal}")));
         command.args(args.app.iter().map(|file| format!("--app={file}")));
         command.args(args.sizes.flags());

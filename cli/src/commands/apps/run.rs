@@ -8,16 +8,18 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use rekindle_client::apps::app_file::AppFile;
+use rekindle_client::exit;
 use rekindle_client::runtime::signalled;
 use rekindle_client::terminal::output::{Output, shell_word, shown};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_local::{LocalSite, SiteConfig};
-use rekindle_proto::client::Client;
+use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1::{self, AppAction};
 use rekindle_web::{Access, Site};
 
+use super::answers::Answers;
 use super::session::conclude;
-use super::start::Launch;
+use super::start::{Launch, with_workflow};
 use super::watch::{self, Event};
 use super::{embedded, refuse_flags};
 use crate::args::{Global, Run};
@@ -27,12 +29,13 @@ use crate::commands::{Interrupts, block_on_agent};
 pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> Result<ExitCode> {
     refuse_flags(&[("--crash", !args.crash.is_empty())], "`rekindle test` crashes each role of an app at each event")?;
     let launch = Launch::read(args.session.as_deref(), args.input.as_deref(), &args.sizes, args.from.as_deref())?;
-    let id = launch.request.id.clone();
+    let (id, answers) = (launch.request.id.clone(), Answers::new(&args.signal, args.web.is_some())?);
     block_on_agent(async {
         let mut app = AppFile::read(&args.file).await?;
         let mut interrupts = Interrupts::new()?;
         let web = args.web.map(rekindle_web::listen).transpose()?;
         let data = DataFolder::new(args.data_dir.clone())?;
+        embedded::set_public_url(&mut app, web.as_ref())?;
         app.add_environment(&args.env)?;
         // Only the session that was asked for runs.
         app.set("schedules", &[(); 0])?;
@@ -49,7 +52,7 @@ pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> 
         let site = embedded::start(config).await?;
         let (outcome, is_unfinished) = tokio::select! {
             signal = interrupts.next() => (Ok(signalled(signal)), true),
-            session = play(&site, global, revision, launch, web) => {
+            session = play(&site, global, (revision, args.workflow.as_deref()), (launch, answers), web) => {
                 let is_paused = session.as_ref().is_ok_and(|session| session.status() == v1::AppStatus::Paused);
                 let outcome = session.and_then(|session| conclude(&session, output));
                 if args.web.is_some() && outcome.is_ok() {
@@ -74,13 +77,13 @@ pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> 
 async fn play(
     site: &LocalSite,
     global: &Global,
-    revision: v1::DeployRequest,
-    mut launch: Launch,
+    (revision, workflow): (v1::DeployRequest, Option<&str>),
+    (mut launch, answers): (Launch, Answers),
     web: Option<TcpListener>,
 ) -> Result<v1::AppSession> {
-    let (client, id, has_web) = (embedded::client(site, global)?, launch.request.id.clone(), web.is_some());
-    launch.request.app = embedded::deploy(site, global, revision).await?.app;
-    if !launch.start(&client).await? {
+    let (client, id) = (embedded::client(site, global)?, launch.request.id.clone());
+    launch.request.app = with_workflow(&embedded::deploy(site, global, revision).await?.app, workflow);
+    if !launch.start(&client).await.map_err(with_workflow_hint)? {
         resume(&client, &id).await?;
     }
     if let Some(web) = web {
@@ -89,17 +92,30 @@ async fn play(
         rekindle_web::serve(web, served)?;
     }
     let tracebacks = RefCell::new(BTreeMap::new());
+    let (questions, asked) = tokio::sync::mpsc::unbounded_channel();
     let report = |mut event: Event| {
         if let Event::Log(line) = &mut event {
             shorten_repeated_traceback(line, &mut tracebacks.borrow_mut());
         }
         say(&event.text());
-        if matches!(&event, Event::Question(_, question) if !question.answers.is_empty()) && !has_web {
-            say("hint: to send signals, use `rekindle dev`, or --web and the HTTP API");
+        if let Event::Question(role, question) = event {
+            drop(questions.send((role, question)));
         }
         Ok(())
     };
-    watch::follow(&client, &id, report).await
+    tokio::select! {
+        session = watch::follow(&client, &id, report) => session,
+        never = answers.serve(&client, &id, asked) => match never {},
+    }
+}
+
+fn with_workflow_hint(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref() {
+        Some(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_WORKFLOW" => {
+            exit::usage(format!("{error}\nhint: --workflow chooses the one to run"))
+        }
+        _ => error,
+    }
 }
 
 /// A role that restarts usually fails in the same way again. `last` has the last traceback of each role.

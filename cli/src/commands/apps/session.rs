@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use rekindle_client::apps::snapshot;
 use rekindle_client::apps::views::{self, status_name};
 use rekindle_client::runtime::signalled;
@@ -14,7 +14,7 @@ use rekindle_proto::v1::{self, AppAction};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{feeds, read_payload, refuse_flags, rewind, text, watch};
+use super::{feeds, read_payload, refuse_flags, rewind, signals, text, watch};
 use crate::args::apps::{AppSession, Stop};
 use crate::args::{Global, ResumeFrom, Session};
 use crate::commands::{Interrupts, block_on, client};
@@ -85,6 +85,7 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
         let client = client(global)?;
         match command {
             AppSession::Result { session } => return await_result(&client, session, false, output).await,
+            AppSession::Request(args) => signals::request(&client, args, output).await?,
             AppSession::Stream { session, role, after } => {
                 let role = role.clone().unwrap_or_default();
                 feeds::stream(&client, v1::AppStreamRequest { id: session.clone(), role, after: *after }, output)
@@ -125,6 +126,8 @@ pub(in crate::commands) fn with_fallback(
     let Some(id) = subject(command) else { return for_deployment() };
     let is_for_apps = session_id(id).is_err()
         || matches!(command, Session::Signal { question: Some(_), .. } | Session::Resume { rollback: true, .. });
+    let lacks_role = matches!(command, Session::Signal { role: None, .. } | Session::Query { role: None, .. });
+    let is_for_apps = is_for_apps || lacks_role;
     let unknown = match (!is_for_apps).then(for_deployment) {
         None => None,
         Some(Err(error)) if is_unknown_session(&error) => Some(error),
@@ -134,6 +137,9 @@ pub(in crate::commands) fn with_fallback(
         let client = client(global)?;
         match client.get_app_session(id).await {
             Ok(session) => shared(command, &session, &client, output).await,
+            Err(ClientError::Refused { reason, .. }) if lacks_role && reason == "UNKNOWN_SESSION" => {
+                bail!("no app session `{}`\nhint: a session of a deployment file needs --role", shown(id))
+            }
             Err(error) => Err(unknown.unwrap_or_else(|| error.into())),
         }
     })
@@ -176,18 +182,19 @@ async fn shared(command: &Session, session: &v1::AppSession, client: &Client, ou
         }
         Session::Signal { role, to, after, question, label, payload, .. } => {
             refuse(&[("--to", to.is_some()), ("--after", after.is_some())])?;
-            let request = v1::AppSignalRequest {
-                request_id: Vec::new(),
+            let request = v1::AppSendRequest {
                 id: id.to_owned(),
-                role: role.clone(),
-                label: label.clone(),
+                role: role.clone().unwrap_or_default(),
+                name: label.clone(),
                 payload: read_payload("the payload", Some(payload))?,
                 question: question.unwrap_or(0),
+                ..Default::default()
             };
-            let buffered = client.signal_app_session(request).await?.buffered;
+            let buffered = signals::send(client, request).await?;
             let sent = json!({"session": id, "role": role, "label": label, "payload": payload, "buffered": buffered});
-            output.value(&sent, |_| text::signalled(role, label, buffered))?;
+            output.value(&sent, |_| text::signalled(role.as_deref(), label, buffered))?;
         }
+        Session::Query { role, .. } => signals::query(client, id, role.as_deref(), output).await?,
         Session::Resume { from, role, generation, rollback, .. } => {
             let from_stable = *from == ResumeFrom::Stable;
             refuse(&[("--from", from_stable), ("--role", role.is_some()), ("--generation", generation.is_some())])?;

@@ -12,6 +12,7 @@ use rekindle_client::terminal::output::{Output, shown};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_statemachine::apps::workflows::qualified;
 use serde_json::json;
 
 use super::session::await_result;
@@ -40,18 +41,24 @@ impl Launch {
 
     /// Returns false if a session with this id existed.
     pub(super) async fn start(self, client: &Client) -> Result<bool> {
-        let shown_id = shown(&self.request.id);
+        let (shown_id, signals) = (shown(&self.request.id), !self.request.signal.is_empty());
         let created = if let Some(state) = self.snapshot {
             let v1::AppStartRequest { app, id, timeout_ms, labels, .. } = self.request;
             client.restore_app_session(v1::AppRestoreRequest { app, id, state, timeout_ms, labels }).await?
         } else {
             client.start_app_session(self.request).await?
         };
-        if !created {
+        if !created && !signals {
             say(&format!("session {shown_id} already exists, and keeps its first input"));
         }
         Ok(created)
     }
+}
+
+/// The name of a workflow, which may already begin with that of its app.
+pub(super) fn with_workflow(app: &str, workflow: Option<&str>) -> String {
+    let workflow = workflow.unwrap_or_default();
+    qualified(app, workflow.strip_prefix(&format!("{app}.")).unwrap_or(workflow))
 }
 
 /// `session start --app`, or `session start` with a deployment file that runs as an app.
@@ -66,6 +73,10 @@ pub(in crate::commands) fn run(command: &Session, global: &Global, output: &Outp
     request.timeout_ms = args.session_timeout.map_or(0, millis);
     request.delay_ms = args.delay.map_or(0, millis);
     request.labels = args.label.iter().cloned().collect();
+    request.reuse_finished = args.reuse.is_some();
+    if let Some((name, payload)) = &args.signal {
+        (request.signal, request.signal_payload) = (name.clone(), read_payload("--signal", Some(payload))?);
+    }
     block_on(async {
         let client = client(global)?;
         let app = match file {
@@ -78,7 +89,7 @@ pub(in crate::commands) fn run(command: &Session, global: &Global, output: &Outp
             }
             None => args.app.clone().unwrap_or_default(),
         };
-        launch.request.app.clone_from(&app);
+        launch.request.app = with_workflow(&app, args.workflow.as_deref());
         let created = launch.start(&client).await?;
         if *watch || args.wait {
             return await_result(&client, &id, *watch, output).await;

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use rekindle_client::apps::payload::Value;
 use rekindle_client::apps::views::status_name;
 use rekindle_client::families::{fold_names, fold_rows};
-use rekindle_client::terminal::output::{Output, Tone, columns, shown};
+use rekindle_client::terminal::output::{Output, Tone, columns, shell_word, shown};
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::limits::SUMMARY_ENTRIES;
 use rekindle_statemachine::printable::{excerpt, printable};
@@ -59,11 +59,25 @@ pub(super) fn question(role: &str, question: &v1::AppQuestion) -> String {
     let (number, answers) = (question.number, question.answers.join(", "));
     let expiry =
         if question.expires_ms > 0 { format!("; expires {}", time(question.expires_ms)) } else { String::new() };
+    if question.sender == role {
+        let kind = if question.type_name.is_empty() { String::new() } else { format!(" ({})", question.type_name) };
+        let about = if question.exclusive { format!(" about {payload}") } else { String::new() };
+        return shown(&format!("question {number}: {role} waits for {label}{kind}{about}{expiry}"));
+    }
     shown(&format!("question {number} for {role}: {label} {payload} from {sender}; answers: {answers}{expiry}"))
 }
 
-pub(super) fn signalled(role: &str, label: &str, is_buffered: bool) -> String {
-    let sent = format!("sent `{}` as {}", shown(label), shown(role));
+/// The command that answers this question and no later one.
+fn answer_hint(id: &str, role: &str, question: &v1::AppQuestion) -> String {
+    let word = |text: &str| shell_word(text.as_ref());
+    let role = if question.sender == role { String::new() } else { format!(" --role {}", word(role)) };
+    let label = if let [only] = &question.answers[..] { word(only) } else { "LABEL".to_owned() };
+    shown(&format!("hint: rekindle session signal {}{role} --question {} {label} JSON", word(id), question.number))
+}
+
+pub(super) fn signalled(role: Option<&str>, label: &str, is_buffered: bool) -> String {
+    let sent =
+        format!("sent `{}`{}", shown(label), role.map(|role| format!(" as {}", shown(role))).unwrap_or_default());
     if !is_buffered {
         return sent;
     }
@@ -80,7 +94,7 @@ fn branch(branch: &v1::AppBranch) -> String {
 }
 
 pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
-    let (id, app) = (output.paint(Tone::Strong, shown(&session.id)), shown(&session.app));
+    let (id, app) = (output.paint(Tone::Strong, shown(&session.id)), shown(&session.name()));
     let mut lines = vec![format!("session {id} of {app}, revision {}: {}", session.revision, status(session))];
     let mut labels: Vec<_> = session.labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
     labels.sort();
@@ -97,7 +111,12 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
         lines.push(format!("{name:9}{}", excerpt(text, VALUE_CHARS)));
     }
     lines.extend(placement(session));
-    lines.extend(session.roles.iter().filter_map(|role| Some(question(&role.name, role.question.as_ref()?))));
+    for role in session.roles.iter().filter(|role| role.published.is_some()) {
+        let published = excerpt(&value(role.published.as_ref()), VALUE_CHARS);
+        lines.push(format!("{} has published {published}", shown(&role.name)));
+    }
+    lines.extend(session.questions().map(|(role, it)| question(role, it)));
+    lines.extend(session.questions().next().map(|(role, it)| answer_hint(&session.id, role, it)));
     if !session.steps.is_empty() {
         lines.push(format!("\n{}", steps(&session.steps).trim_end()));
     }

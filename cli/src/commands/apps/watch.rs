@@ -91,10 +91,8 @@ impl Progress {
         let now = &self.details;
         let recoveries = now.recoveries.iter().filter(|recovery| !before.recoveries.contains(recovery));
         let mut events: Vec<_> = recoveries.cloned().map(Event::Recovery).collect();
-        for role in &now.roles {
-            let is_new = !before.roles.iter().any(|old| old.name == role.name && old.question == role.question);
-            events.extend(role.question.clone().filter(|_| is_new).map(|it| Event::Question(role.name.clone(), it)));
-        }
+        let asked = now.questions().filter(|question| !before.questions().any(|old| old == *question));
+        events.extend(asked.map(|(role, question)| Event::Question(role.to_owned(), question.clone())));
         if now.status != before.status && matches!(now.status(), v1::AppStatus::Delayed | v1::AppStatus::Queued) {
             events.push(Event::Held(now.status(), now.reason.clone()));
         }

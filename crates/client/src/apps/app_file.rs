@@ -31,10 +31,11 @@ pub struct AppFile {
     /// An absolute path.
     pub directory: PathBuf,
     manifest: Manifest,
-    /// These three are those of [`Description`].
+    /// These four are those of [`Description`].
     entries: Vec<PathBuf>,
     files: BTreeMap<PathBuf, PathBuf>,
     executables: Vec<PathBuf>,
+    has_sources: bool,
     /// The protocol's sources, by their path from `directory`.
     sources: BTreeMap<String, String>,
 }
@@ -42,37 +43,28 @@ pub struct AppFile {
 impl AppFile {
     /// Loads the file in a process of its language, and compiles its protocol.
     pub async fn read(file: &Path) -> Result<Self> {
-        let Description { directory, manifest, entries, files, executables } = describe(file).await?;
-        let mut app = AppFile { directory, manifest, entries, files, executables, sources: BTreeMap::new() };
-        app.sources = app.read_protocol()?;
+        let Description { directory, manifest, entries, files, executables, has_sources } = describe(file).await?;
+        let mut app =
+            AppFile { directory, manifest, entries, files, executables, has_sources, sources: BTreeMap::new() };
+        app.sources = app.read_protocols()?;
         Ok(app)
     }
 
-    fn read_protocol(&self) -> Result<BTreeMap<String, String>> {
-        let main: String = self.get("protocol").context("the manifest names no protocol")?;
-        let read = |path: &str| protocols::module(&self.directory.join(path).to_string_lossy());
-        read(&main).with_context(|| format!("cannot read the protocol {main}"))?;
-        let program = load(&main, &[], &mut |path| read(path).ok()).map_err(protocols::invalid)?;
-        let program = program.with_sizes(self.sizes()).with_code_for(self.roles_with_code());
-        let name = self.get::<String>("global_protocol");
-        // A family without a `count` gets its size from each start.
-        let sizes = program.typical_sizes(name.as_deref()).unwrap_or_else(|| self.sizes());
-        program.compile_network(name.as_deref(), &sizes).map_err(protocols::invalid)?;
-        Ok(program.sources().iter().map(|source| (source.path.clone(), source.text.clone())).collect())
+    fn read_protocols(&self) -> Result<BTreeMap<String, String>> {
+        let workflows: BTreeMap<String, Manifest> = self.get("workflows").unwrap_or_default();
+        ensure!(!workflows.is_empty() || self.get::<String>("protocol").is_some(), "the manifest names no protocol");
+        let mut sources = BTreeMap::new();
+        for manifest in std::iter::once(&self.manifest).chain(workflows.values()) {
+            sources.extend(read_protocol(&self.directory, manifest)?);
+        }
+        Ok(sources)
     }
 
-    fn roles_with_code(&self) -> Vec<String> {
-        let roles: BTreeMap<String, serde_json::Value> = self.get("roles").unwrap_or_default();
-        roles.into_iter().filter(|(_, role)| role["external"] != true).map(|(name, _)| name).collect()
-    }
-
-    /// The `count` of each family that has one.
-    fn sizes(&self) -> BTreeMap<String, u16> {
-        let roles: BTreeMap<String, serde_json::Value> = self.get("roles").unwrap_or_default();
-        roles
-            .into_iter()
-            .filter_map(|(name, role)| Some((name, role.get("count")?.as_u64()?.try_into().ok()?)))
-            .collect()
+    /// Sets an environment variable for the workers, unless the app does.
+    pub fn default_variable(&mut self, name: &str, value: String) -> Result<()> {
+        let mut environment: BTreeMap<String, String> = self.get("environment").unwrap_or_default();
+        environment.entry(name.to_owned()).or_insert(value);
+        self.set("environment", &environment)
     }
 
     fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
@@ -111,7 +103,7 @@ impl AppFile {
 
     /// A revision with its own copy of the code, compressed to at most `limit` bytes.
     pub fn bundled(&self, limit: usize) -> Result<v1::DeployRequest> {
-        let mut files = bundle::files(&self.directory)?;
+        let mut files = if self.has_sources { bundle::files(&self.directory)? } else { Vec::new() };
         for entry in &self.entries {
             ensure!(
                 files.iter().any(|file| file.path == *entry),
@@ -165,6 +157,31 @@ impl AppFile {
         let sources = self.sources.clone().into_iter().collect();
         Ok(v1::DeployRequest { manifest: serde_json::to_string(manifest)?, sources, ..Default::default() })
     }
+}
+
+/// Compiles the protocol of an app or a workflow, if it has one, and returns the files that it was read from.
+fn read_protocol(directory: &Path, manifest: &Manifest) -> Result<BTreeMap<String, String>> {
+    let Some(main) = manifest.get::<String>("protocol") else { return Ok(BTreeMap::new()) };
+    let inline = manifest.get::<String>("protocol_text");
+    let read = |path: &str| match &inline {
+        Some(text) if path == main => Ok(text.clone()),
+        _ => protocols::module(&directory.join(path).to_string_lossy()),
+    };
+    read(&main).with_context(|| format!("cannot read the protocol {main}"))?;
+    let roles: BTreeMap<String, serde_json::Value> = manifest.get("roles").unwrap_or_default();
+    let count = |(name, role): (&String, &serde_json::Value)| {
+        Some((name.clone(), u16::try_from(role.get("count")?.as_u64()?).ok()?))
+    };
+    let counts: BTreeMap<_, _> = roles.iter().filter_map(count).collect();
+    let (external, with_code) = roles.keys().cloned().partition(|name| roles[name]["external"] == true);
+    let program = load(&main, &[], &mut |path| read(path).ok()).map_err(protocols::invalid)?;
+    let program = program.with_sizes(counts.clone()).with_code_for(with_code).with_external(external);
+    let name = manifest.get::<String>("global_protocol");
+    // A family without a `count` gets its size from each start.
+    let sizes = program.typical_sizes(name.as_deref()).unwrap_or(counts);
+    program.compile_network(name.as_deref(), &sizes).map_err(protocols::invalid)?;
+    let files = program.sources().iter().filter(|source| inline.is_none() || source.path != main);
+    Ok(files.map(|source| (source.path.clone(), source.text.clone())).collect())
 }
 
 /// Deploys a revision. A new cluster takes a moment to reach the feature level of apps; `level_timeout` bounds the wait for it.

@@ -44,7 +44,7 @@ impl Language {
 }
 
 /// Raw values, so that the inputs of schedules keep their numbers.
-#[derive(Clone, Serialize)]
+#[derive(Clone, Serialize, serde::Deserialize)]
 pub(super) struct Manifest(BTreeMap<String, Box<RawValue>>);
 
 impl Manifest {
@@ -90,6 +90,8 @@ pub(super) struct Description {
     pub(super) files: BTreeMap<PathBuf, PathBuf>,
     /// The apps that are executables, as the commands name them.
     pub(super) executables: Vec<PathBuf>,
+    /// Whether the files in `directory` travel with the app.
+    pub(super) has_sources: bool,
 }
 
 pub(super) async fn describe(file: &Path) -> Result<Description> {
@@ -126,7 +128,8 @@ async fn describe_alone(file: &Path) -> Result<Description> {
     let manifest = manifest.ok().with_context(|| format!("{name} exited while it was imported\nhint: {hint}"))?;
     let mut manifest = Manifest(manifest);
     let files = manifest.take("files")?;
-    let mut app = Description { directory, manifest, entries: Vec::new(), files, executables: Vec::new() };
+    let mut app =
+        Description { directory, manifest, entries: Vec::new(), files, executables: Vec::new(), has_sources: true };
     match language {
         Language::Executable => executable::locate(&mut app)?,
         Language::Python | Language::Node => app.entries.push(file_name),
@@ -137,7 +140,14 @@ async fn describe_alone(file: &Path) -> Result<Description> {
 fn describe_deployment(file: &Path) -> Result<Description> {
     let manifest = Manifest(serde_json::from_str(&as_app::manifest(file)?.to_string())?);
     let directory = job_directory::of(file)?;
-    Ok(Description { directory, manifest, entries: Vec::new(), files: BTreeMap::new(), executables: Vec::new() })
+    Ok(Description {
+        directory,
+        manifest,
+        entries: Vec::new(),
+        files: BTreeMap::new(),
+        executables: Vec::new(),
+        has_sources: true,
+    })
 }
 
 async fn describe_python(file: &Path, out: &Path) -> Result<()> {

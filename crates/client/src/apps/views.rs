@@ -36,7 +36,7 @@ pub fn app(app: &v1::AppInfo) -> Json {
     let revisions = app.revisions.iter().map(|it| {
         json!({
             "number": it.number, "deployed_ms": it.deployed_ms, "sessions": it.sessions, "protocol": it.protocol,
-            "roles": it.roles,
+            "roles": it.roles, "workflows": it.workflows,
         })
     });
     let schedules = app.schedules.iter();
@@ -54,6 +54,7 @@ pub fn app(app: &v1::AppInfo) -> Json {
 pub struct Summary<'a> {
     id: &'a str,
     app: &'a str,
+    workflow: Option<&'a str>,
     revision: u64,
     status: &'static str,
     reason: &'a str,
@@ -68,6 +69,7 @@ impl<'a> Summary<'a> {
         Summary {
             id: &session.id,
             app: &session.app,
+            workflow: Some(session.workflow.as_str()).filter(|name| !name.is_empty()),
             revision: session.revision,
             status: status_name(session.status()),
             reason: &session.reason,
@@ -92,6 +94,7 @@ pub struct Session<'a> {
     result_content_type: Option<String>,
     roles: Vec<Json>,
     questions: Vec<WithPayload>,
+    published: Vec<WithPayload>,
     steps: Vec<Json>,
     branches: Vec<Json>,
     recoveries: Vec<Json>,
@@ -120,7 +123,12 @@ impl<'a> Session<'a> {
             result: result.json,
             result_content_type: result.content_type,
             roles: session.roles.iter().map(role).collect(),
-            questions: session.roles.iter().filter_map(|it| Some(question(&it.name, it.question.as_ref()?))).collect(),
+            questions: session.questions().map(|(role, it)| question(role, it)).collect(),
+            published: session
+                .roles
+                .iter()
+                .filter_map(|it| Some(published(&it.name, it.published.as_ref()?)))
+                .collect(),
             steps: session.steps.iter().map(step).collect(),
             branches: session.branches.iter().map(branch).collect(),
             recoveries: session.recoveries.iter().map(recovery).collect(),
@@ -149,8 +157,22 @@ pub fn question(role: &str, it: &v1::AppQuestion) -> WithPayload {
     let fields = json!({
         "role": role, "number": it.number, "sender": it.sender, "label": it.label, "answers": it.answers,
         "expires_ms": Some(it.expires_ms).filter(|ms| *ms > 0),
+        "type": Some(&it.type_name).filter(|name| !name.is_empty()), "exclusive": it.exclusive,
     });
     with_payload(fields, it.payload.as_ref())
+}
+
+pub fn published(role: &str, value: &v1::Payload) -> WithPayload {
+    with_payload(json!({"role": role}), Some(value))
+}
+
+/// The reply to a request.
+pub fn reply(value: &v1::Payload) -> WithPayload {
+    with_payload(json!({}), Some(value))
+}
+
+pub fn query(reply: &v1::AppQueryReply) -> WithPayload {
+    with_payload(json!({"role": reply.role, "published": reply.value.is_some()}), reply.value.as_ref())
 }
 
 pub fn recovery(it: &v1::AppRecovery) -> Json {

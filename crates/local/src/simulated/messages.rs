@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub(super) enum Request {
-    /// The body is a manifest, and `protocol` is the path of its Scribble file.
+    /// The body is a manifest, whose paths start at the directory of the file `protocol`.
     Deploy {
         protocol: String,
     },
@@ -24,6 +24,11 @@ pub(super) enum Request {
     Signal {
         role: String,
         label: String,
+        content_type: String,
+    },
+    /// A signal that answers the next question with this name, in whichever session.
+    Send {
+        name: String,
         content_type: String,
     },
     Cancel {
@@ -75,6 +80,20 @@ pub(super) enum Notice<'a> {
         session: &'a str,
         role: &'a str,
         content_type: &'a str,
+    },
+    Published {
+        session: &'a str,
+        content_type: &'a str,
+    },
+    /// The body is the reply to a request.
+    Replied {
+        session: &'a str,
+        content_type: &'a str,
+    },
+    Labelled {
+        session: &'a str,
+        key: &'a str,
+        value: &'a str,
     },
     /// A role has failed and restarts.
     Recovered {

@@ -8,11 +8,13 @@ use bytes::Bytes;
 use rekindle_apps::frames::{self, Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_apps::{Effect, Engine, ProcessId};
 use rekindle_node::apps::{Directives, child_starts, wakes};
+use rekindle_protocol::network::PROMPT;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::blobs::REFERENCE;
 use rekindle_statemachine::apps::command::{Action, AppCommand, AppEffect, HistoryWrite, Host, SignalRequest, Start};
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::inbox::{Delivery, Note, Wait};
 use rekindle_statemachine::apps::journal::{Record, Release, Report};
 use rekindle_statemachine::apps::limits::VALUE_BYTES;
 use rekindle_statemachine::apps::payload::Payload;
@@ -44,11 +46,16 @@ pub(super) struct World {
     /// Stands in for the blob store: the values that the state machine would refuse, by their numbers.
     large_values: Vec<Payload>,
     retractions: Retractions,
+    /// Signals whose questions have not been asked.
+    answers: Vec<(String, Payload)>,
 }
 
 /// A test has one real process, and crashes single instances. The settings are still checked, by deploying the original first.
 fn without_extra_processes(spec: &RevisionSpec) -> RevisionSpec {
     let mut spec = spec.clone();
+    for workflow in spec.extension.workflows.values_mut() {
+        workflow.0 = Arc::new(without_extra_processes(&workflow.0));
+    }
     for role in &mut spec.roles {
         // A kill then hits one instance only.
         if role.hosting != Hosting::External {
@@ -74,7 +81,7 @@ impl World {
             now,
             history: BTreeMap::new(),
             host: host.clone(),
-            directives: Directives::new(host.clone()),
+            directives: Directives::new(host.clone()).with_public_url("http://localhost".to_owned()),
             engine: Engine::with_blob_store(),
             processes: BTreeMap::new(),
             instances: BTreeMap::new(),
@@ -82,6 +89,7 @@ impl World {
             is_finished: false,
             large_values: Vec::new(),
             retractions: Retractions::default(),
+            answers: Vec::new(),
         };
         world.commit(Command::RaiseLevel { to: Level::HIGHEST })?;
         let (Host { agent, instance }, address) = (host, "test:1".to_owned());
@@ -126,6 +134,24 @@ impl World {
         self.apply(AppCommand::Signal(Box::new(signal)))
     }
 
+    pub(super) fn send(&mut self, name: String, payload: Payload) {
+        let payload = self.store_if_large(payload);
+        self.answers.push((name, payload));
+    }
+
+    /// The command that sends the first scripted signal whose question is open.
+    fn next_answer(&mut self) -> Option<AppCommand> {
+        let sessions = || self.machine.apps().sessions_from(Generation(u64::MAX));
+        let (at, id, number) = self.answers.iter().enumerate().find_map(|(at, (name, _))| {
+            let mut waits = sessions().flat_map(|it| it.open_waits().into_iter().map(move |wait| (it, wait)));
+            let is_open = |wait: &Wait| wait.listener.label() == name && wait.due.is_none_or(|due| due > self.now);
+            waits.find(|(_, wait)| is_open(wait)).map(|(session, wait)| (at, session.id.clone(), wait.number))
+        })?;
+        let (name, payload) = self.answers.remove(at);
+        let delivery = Box::new(Delivery { name, payload, question: Some(number), ..Delivery::default() });
+        Some(AppCommand::Send { id, delivery })
+    }
+
     pub(super) fn cancel(&mut self, reason: String) -> Result<(), Rejection> {
         self.apply(AppCommand::Control { id: self.session.clone(), action: Action::Cancel, reason })
     }
@@ -157,8 +183,9 @@ impl World {
     /// Lets the leader and the agent do everything that they can without a worker, and without time passing.
     pub(super) fn settle(&mut self, out: &mut Outbox) {
         loop {
-            let commands =
+            let mut commands =
                 [wakes(&self.machine, vec![self.host.clone()], self.now), child_starts(&self.machine)].concat();
+            commands.extend(self.next_answer());
             // A rejected command would be planned again and again.
             let committed = commands.into_iter().filter_map(|command| self.apply(command).ok()).count();
             let (effects, _) = self.engine.poll(self.now);
@@ -258,7 +285,7 @@ impl World {
                 out.notice(&Notice::Retracted { session, role: name(role), outputs });
             }
             match record {
-                Record::Store { to, message } => {
+                Record::Store { to, message } if message.message.label != PROMPT => {
                     let (from, to, label) = (name(message.from), name(*to), &message.message.label);
                     out.notice(&Notice::Sent { session, from, to, label });
                 }
@@ -266,6 +293,16 @@ impl World {
                     let (role, content_type) = (name(*role), &payload.content_type);
                     out.value(&Notice::Output { session, role, content_type }, payload);
                 }
+                Record::Note { note, .. } => match &**note {
+                    Note::Publish(value) => {
+                        out.value(&Notice::Published { session, content_type: &value.content_type }, value);
+                    }
+                    Note::Reply { reply: Ok(value), .. } => {
+                        out.value(&Notice::Replied { session, content_type: &value.content_type }, value);
+                    }
+                    Note::Label { key, value } => out.notice(&Notice::Labelled { session, key, value }),
+                    _ => {}
+                },
                 Record::Recovery(recovery) => out.notice(&Notice::Recovered { session, cause: &recovery.cause }),
                 Record::Release(Release::Paused { reason, .. }) => out.notice(&Notice::Paused { session, reason }),
                 _ => {}

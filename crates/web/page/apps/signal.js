@@ -18,13 +18,13 @@ const QUESTIONS = 10;
  */
 export function signals({ id, roles, questions, finished_ms }, perform) {
   const external = roles.filter((role) => role.external).map(({ name }) => [name]);
-  if (finished_ms !== null || external.length === 0) return undefined;
+  if (finished_ms !== null || (external.length === 0 && questions.length === 0)) return undefined;
   // The id makes a new question a new form, so that text typed for the previous one cannot answer it.
   const asked = questions.slice(0, QUESTIONS).map((question) =>
     html(
       "article",
       { id: `question-${question.role}-${question.number}` },
-      html("h3", {}, `${question.sender} asks ${question.role}: ${question.label}`),
+      html("h3", {}, question.sender === question.role ? `${question.role} waits for ${question.label}` : `${question.sender} asks ${question.role}: ${question.label}`),
       payload(question.payload, question.payload_content_type),
       may("operate") && form(id, perform, question, field("Answer", html("select", { name: "label" }, options(question.answers.map((it) => [it]), "")))),
     ),
@@ -38,6 +38,7 @@ export function signals({ id, roles, questions, finished_ms }, perform) {
     { id: "signals" },
     html("div", {}, asked, questions.length > QUESTIONS && note(`${questions.length - QUESTIONS} more questions follow.`)),
     may("operate") &&
+      external.length > 0 &&
       html(
         "details",
         {},

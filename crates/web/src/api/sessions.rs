@@ -18,8 +18,8 @@ use super::error::{ApiError, Reply};
 use super::events;
 use super::extract::{Body, Caller, Parameters, Segments};
 
-const DEFAULT_WAIT_MS: u64 = 30_000;
-const IDEMPOTENCY_KEY: &str = "idempotency-key";
+pub(super) const DEFAULT_WAIT_MS: u64 = 30_000;
+pub(super) const IDEMPOTENCY_KEY: &str = "idempotency-key";
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -31,6 +31,22 @@ pub(super) struct Start {
     delay_ms: Option<u64>,
     labels: Option<BTreeMap<String, String>>,
     sizes: Option<BTreeMap<String, u32>>,
+    signal: Option<StartSignal>,
+    reuse: Option<Reuse>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct StartSignal {
+    name: String,
+    payload: Option<Box<RawValue>>,
+    payload_content_type: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum Reuse {
+    Finished,
 }
 
 #[derive(Deserialize)]
@@ -62,7 +78,7 @@ fn wait_status(session: &v1::AppSession) -> StatusCode {
     if session.finished_ms > 0 { StatusCode::OK } else { StatusCode::ACCEPTED }
 }
 
-fn decode(json: Option<&RawValue>, content_type: Option<String>) -> Result<Option<v1::Payload>, ApiError> {
+pub(super) fn decode(json: Option<&RawValue>, content_type: Option<String>) -> Result<Option<v1::Payload>, ApiError> {
     payload::from_json(json, content_type).map_err(|error| ApiError::invalid(&error.to_string()))
 }
 
@@ -70,6 +86,7 @@ pub(super) async fn start(
     Caller(client): Caller,
     Segments(app): Segments<String>,
     Parameters(wait): Parameters<Wait>,
+    headers: HeaderMap,
     Body(start): Body<Start>,
 ) -> Reply {
     #[derive(Serialize)]
@@ -79,7 +96,16 @@ pub(super) async fn start(
         session: views::Session<'a>,
     }
     let id = start.id.unwrap_or_else(random_id);
+    let (signal, signal_payload) = match start.signal {
+        Some(it) if it.name.is_empty() => return Err(ApiError::invalid("the signal needs a name")),
+        Some(it) => (it.name, decode(it.payload.as_deref(), it.payload_content_type)?),
+        None => (String::new(), None),
+    };
     let request = v1::AppStartRequest {
+        signal,
+        signal_payload,
+        reuse_finished: start.reuse.is_some(),
+        request_id: request_id(&headers, "start", &id),
         app: app.clone(),
         id: id.clone(),
         input: decode(start.input.as_deref(), start.input_content_type)?,

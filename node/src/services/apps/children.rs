@@ -8,7 +8,7 @@ use rekindle_protocol::network::Network;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{AppCommand, StartChild};
 use rekindle_statemachine::apps::payload::truncated;
-use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec, unknown_app};
+use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::roles::check_size;
 use rekindle_statemachine::ids::{Generation, SessionId};
 use rekindle_statemachine::shared::Shared;
@@ -34,8 +34,7 @@ impl SizedChild {
         let parents = state.app_index().sizing().filter_map(|parent| apps.session(parent));
         let children = parents.flat_map(|parent| {
             parent.sized_children().map(|request| {
-                let latest = apps.latest(&request.app).map(|(id, revision)| (id, Arc::clone(&revision.spec)));
-                let revision = latest.ok_or_else(|| unknown_app(&request.app).into());
+                let revision = apps.resolve(&request.app).map(|(id, spec)| (id, Arc::clone(spec))).map_err(Into::into);
                 let sizes = request.sizes.clone().into_iter().collect();
                 SizedChild { parent: parent.generation, id: request.id.clone(), revision, sizes }
             })
@@ -60,7 +59,10 @@ impl SizedChild {
     fn compile_here(self) -> AppCommand {
         let network = self.checked().map_err(|error| error.to_string()).and_then(|(revision, spec, sizes)| {
             let (name, sizes) = (spec.source.global_protocol.as_deref(), sizes::complete(&spec, &[sizes]));
-            let compiled = spec.source.load().and_then(|program| sizes::compile(&program, name, &sizes));
+            let compiled = spec
+                .source
+                .load()
+                .and_then(|program| sizes::compile(&program.with_external(spec.external_roles()), name, &sizes));
             Ok((revision, compiled.map_err(|report| report.to_string())?.network))
         });
         self.command(network)

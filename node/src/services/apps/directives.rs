@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::command::Host;
-use rekindle_statemachine::apps::directive::ToAgent;
+use rekindle_statemachine::apps::directive::{Assignment, ToAgent};
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{Epoch, Generation};
 
 /// The assignments and revisions that an agent has been sent on one stream.
@@ -17,11 +18,20 @@ pub struct Directives {
     assigned: BTreeMap<Generation, Epoch>,
     delegated: BTreeSet<Generation>,
     revisions: BTreeSet<RevisionId>,
+    /// For the sessions that have not made a callback URL yet.
+    public_url: String,
 }
 
 impl Directives {
     pub fn new(host: Host) -> Self {
-        Directives { host, assigned: BTreeMap::new(), delegated: BTreeSet::new(), revisions: BTreeSet::new() }
+        let (assigned, delegated, revisions, public_url) = Default::default();
+        Directives { host, assigned, delegated, revisions, public_url }
+    }
+
+    /// Tells agents where callbacks reach the HTTP API.
+    #[must_use]
+    pub fn with_public_url(self, public_url: String) -> Self {
+        Directives { public_url, ..self }
     }
 
     pub(super) fn is_assigned(&self, session: Generation) -> bool {
@@ -45,7 +55,12 @@ impl Directives {
                 if is_known && session.extension.rollbacks.as_ref().is_none_or(|it| it.request.is_none()) {
                     ToAgent::Notify { session: generation, epoch: session.epoch, notices: session.into() }
                 } else {
-                    ToAgent::Assign(Box::new(session.into()))
+                    let mut assignment = Box::new(Assignment::from(session));
+                    let extension = &mut assignment.extension;
+                    if extension.public_url.is_empty() && extension.level.has(Feature::Extensions) {
+                        extension.public_url.clone_from(&self.public_url);
+                    }
+                    ToAgent::Assign(assignment)
                 },
             );
         }
@@ -54,8 +69,8 @@ impl Directives {
 
     /// The session's revision, unless the agent has it.
     fn revision_of(&mut self, apps: &Apps, session: &AppSession) -> Option<ToAgent> {
-        let is_new = self.revisions.insert(session.revision);
-        is_new.then(|| ToAgent::Revision(session.revision, Arc::clone(apps.spec_of(session))))
+        let revision = apps.revision(session.revision).filter(|_| self.revisions.insert(session.revision))?;
+        Some(ToAgent::Revision(session.revision, Arc::clone(&revision.spec)))
     }
 
     fn delegate(&mut self, apps: &Apps, generation: Generation, directives: &mut Vec<ToAgent>) {

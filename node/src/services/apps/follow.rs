@@ -24,7 +24,7 @@ use crate::services::authorization::Caller;
 use crate::services::cluster::{ClusterService, stopping};
 use crate::state::app_hub::Subscription;
 
-struct Follower {
+pub(super) struct Follower {
     cluster: Arc<ClusterService>,
     caller: Caller,
     id: SessionId,
@@ -35,7 +35,12 @@ struct Follower {
 
 impl Follower {
     /// Without `fresh`, a session that this node knows is followed from what the node has applied; later changes follow anyway.
-    async fn new(cluster: Arc<ClusterService>, caller: Caller, id: String, fresh: bool) -> Result<Self, RequestError> {
+    pub(super) async fn new(
+        cluster: Arc<ClusterService>,
+        caller: Caller,
+        id: String,
+        fresh: bool,
+    ) -> Result<Self, RequestError> {
         let (id, leadership) = (SessionId(id), cluster.consensus.leadership());
         cluster.consensus.leading()?;
         let known = cluster.replica.state().apps().find(&id).map(|session| session.generation).filter(|_| !fresh);
@@ -49,13 +54,13 @@ impl Follower {
         Ok(Follower { cluster, caller, id, generation, changes, leadership })
     }
 
-    fn look(&self) -> Result<Found, RequestError> {
+    pub(super) fn look(&self) -> Result<Found, RequestError> {
         self.caller.check_session_access(&self.id.0)?;
         lookup::find(&self.cluster, &self.id, Some(self.generation))
     }
 
     /// A node that no longer leads may be cut off, so the client has to find the new leader.
-    async fn changed(&mut self) -> Result<(), RequestError> {
+    pub(super) async fn changed(&mut self) -> Result<(), RequestError> {
         let deposed = async { drop(self.leadership.wait_for(|now| !matches!(now, Leadership::Leading { .. })).await) };
         tokio::select! {
             biased;
@@ -120,7 +125,7 @@ pub(super) async fn changes(
     Ok(follower.stream(true, move |_, found| {
         let session =
             v1::AppSession { input: None, result: None, ..convert::session(found.summary(), found.details()) };
-        let questions: Vec<_> = session.roles.iter().map(|role| role.question.clone()).collect();
+        let questions: Vec<_> = session.roles.iter().map(|role| (role.question.clone(), role.waits.clone())).collect();
         let now = Some((session.status, session.reason.clone(), questions, session.recoveries.clone()));
         Ok(if std::mem::replace(&mut last, now) == last { Vec::new() } else { vec![session] })
     }))

@@ -39,6 +39,7 @@ pub(crate) struct AppHostsService {
     pub(crate) replica: Arc<Replica>,
     pub(crate) tasks: TaskTracker,
     pub(crate) stop: CancellationToken,
+    pub(crate) public_url: String,
 }
 
 #[tonic::async_trait]
@@ -61,7 +62,7 @@ impl v1::app_hosts_server::AppHosts for AppHostsService {
         let mailbox = self.replica.apps().attach(host.clone());
         let stream = AgentStream {
             service: self.clone(),
-            directives: Directives::new(host.clone()),
+            directives: Directives::new(host.clone()).with_public_url(self.public_url.clone()),
             host: host.clone(),
             mailbox,
             outgoing,

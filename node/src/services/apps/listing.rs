@@ -16,8 +16,9 @@ pub(super) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             number: revision.number,
             deployed_ms: revision.deployed.0,
             sessions: index.sessions_of(id),
-            protocol: revision.spec.network.name.clone(),
-            roles: revision.spec.roles.iter().map(|role| role.name.clone()).collect(),
+            protocol: revision.spec.workflow("").map(|own| own.network.name.clone()).unwrap_or_default(),
+            roles: revision.spec.workflow("").iter().flat_map(|own| &own.roles).map(|it| it.name.clone()).collect(),
+            workflows: revision.spec.extension.workflows.values().map(|workflow| workflow.0.name()).collect(),
         });
         let schedule = |schedule: &Schedule| {
             let next = app.ticks.get(&schedule.name).and_then(|last| Times::parse(schedule).ok()?.next(last.at, now));

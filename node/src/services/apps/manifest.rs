@@ -4,26 +4,37 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_protocol::program::Program;
+use rekindle_protocol::network::Network;
+use rekindle_protocol::program::load;
 use rekindle_statemachine::apps::extensions::RevisionExtension;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec, Schedule, unknown_role};
 use rekindle_statemachine::apps::roles::{self, ProtocolSource, RoleSettings};
 use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::limits::KEEP_MS;
+use rekindle_statemachine::shared::Shared;
 use serde::Deserialize;
+use serde_json::value::RawValue;
 
 use super::schedules::Times;
 use super::sizes::{self, Compiled, Sizes};
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
 
+/// The keys that describe one protocol. Workflows do not inherit them.
+const PROTOCOL_KEYS: [&str; 5] = ["protocol", "protocol_text", "global_protocol", "roles", "result_role"];
+/// The keys that apply to the app as a whole.
+const APP_KEYS: [&str; 2] = ["schedules", "max_concurrent"];
+
 /// See `docs/reference/worker-protocol-2.md`.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Manifest {
     name: String,
-    protocol: String,
+    /// Absent for a workflow with one role, and for an app that has only workflows.
+    protocol: Option<String>,
+    /// The text of `protocol`, if that is a source file of the app.
+    protocol_text: Option<String>,
     global_protocol: Option<String>,
     command: Vec<String>,
     #[serde(default)]
@@ -90,9 +101,10 @@ struct ScheduleManifest {
     name: String,
     cron: String,
     timezone: Option<String>,
-    input: Option<Box<serde_json::value::RawValue>>,
+    input: Option<Box<RawValue>>,
     #[serde(default)]
     overlap: Overlap,
+    workflow: Option<String>,
 }
 
 #[derive(Default, PartialEq, Deserialize)]
@@ -108,20 +120,90 @@ pub(super) async fn revision(
     caller: &Caller,
     request: v1::DeployRequest,
 ) -> Result<RevisionSpec, RequestError> {
-    let manifest: Manifest = serde_json::from_str(&request.manifest)
-        .map_err(|error| RequestError::invalid(format!("the manifest is not valid: {error}")))?;
+    let parts = Parts::parse(&request.manifest).map_err(RequestError::invalid)?;
     // A token that is limited to some sessions deploys only apps with that prefix.
-    caller.check_session_access(&manifest.name)?;
-    let source = ProtocolSource {
-        main: manifest.protocol.clone(),
-        include: request.include,
-        files: request.sources.into_iter().collect(),
-        global_protocol: manifest.global_protocol.clone().filter(|name| !name.is_empty()),
-    };
-    let compiled = sizes::compile_in_pool(cluster, source.clone(), manifest.sizes()).await?;
+    caller.check_session_access(&parts.app.name)?;
+    let files: BTreeMap<_, _> = request.sources.into_iter().collect();
+    let mut protocols = Vec::new();
+    for manifest in parts.manifests() {
+        protocols.push(match manifest.source(&request.include, files.clone()) {
+            Some(source) => Some((
+                source.clone(),
+                sizes::compile_in_pool(cluster, source, manifest.sizes(), manifest.external()).await?,
+            )),
+            None => None,
+        });
+    }
     let code =
         if request.bundle.is_empty() { Code::Directory(request.directory) } else { Code::Bundle(request.bundle) };
-    manifest.into_spec(source, compiled, code).map_err(RequestError::invalid)
+    parts.into_spec(protocols, code).map_err(RequestError::invalid)
+}
+
+/// A manifest, and a complete one for each of its workflows.
+struct Parts {
+    app: Manifest,
+    workflows: Vec<(String, Manifest)>,
+}
+
+impl Parts {
+    fn parse(text: &str) -> Result<Self, String> {
+        type Keys = BTreeMap<String, Box<RawValue>>;
+        let invalid = |error: serde_json::Error| format!("the manifest is not valid: {error}");
+        let read = |keys: &Keys| serde_json::to_string(keys).and_then(|text| serde_json::from_str::<Manifest>(&text));
+        let mut keys: Keys = serde_json::from_str(text).map_err(invalid)?;
+        let workflows = keys.remove("workflows").map(|it| serde_json::from_str(it.get())).transpose();
+        let mut workflows: BTreeMap<String, Keys> = workflows.map_err(invalid)?.unwrap_or_default();
+        if workflows.contains_key("") {
+            return Err("a workflow needs a name".to_owned());
+        }
+        if workflows.is_empty() {
+            let app = read(&keys).map_err(invalid)?;
+            app.protocol.as_ref().ok_or("the manifest is not valid: it has neither `protocol` nor `workflows`")?;
+            return Ok(Parts { app, workflows: Vec::new() });
+        }
+        let own: Keys = PROTOCOL_KEYS.iter().filter_map(|key| keys.remove_entry(*key)).collect();
+        let app = read(&keys).map_err(invalid)?;
+        keys.retain(|key, _| !APP_KEYS.contains(&key.as_str()));
+        let has_protocol = own.get("protocol").is_some_and(|path| path.get() != "null");
+        workflows.extend(has_protocol.then(|| (String::new(), own)));
+        let complete = |(name, own): (String, Keys)| {
+            if let Some(key) = ["name", "schedules", "command", "environment"].iter().find(|it| own.contains_key(**it))
+            {
+                return Err(format!("workflow `{name}` cannot set `{key}`, which belongs to the app"));
+            }
+            Ok((name, read(&keys.clone().into_iter().chain(own).collect()).map_err(invalid)?))
+        };
+        Ok(Parts { app, workflows: workflows.into_iter().map(complete).collect::<Result<_, _>>()? })
+    }
+
+    fn manifests(&self) -> impl Iterator<Item = &Manifest> {
+        std::iter::once(&self.app).chain(self.workflows.iter().map(|(_, manifest)| manifest))
+    }
+
+    /// `protocols` has an entry for each of [`Parts::manifests`].
+    fn into_spec(self, protocols: Vec<Option<(ProtocolSource, Compiled)>>, code: Code) -> Result<RevisionSpec, String> {
+        let without_protocol = |name: &str, roles: &[&str]| {
+            let network = Shared::new(Network::without_messages(name, roles));
+            (ProtocolSource::default(), Compiled { network, defaulted: Vec::new() })
+        };
+        let mut protocols = protocols.into_iter();
+        let scheduled = self.app.schedules.iter().filter_map(|it| Some((it.name.clone(), it.workflow.clone()?)));
+        let scheduled = scheduled.collect();
+        let (source, compiled) = protocols.next().flatten().unwrap_or_else(|| without_protocol("", &[]));
+        let mut app = self.app.into_spec(source, compiled, code)?;
+        (app.extension.scheduled, app.extension.has_prompts) = (scheduled, app.network.has_prompts());
+        for ((name, manifest), protocol) in self.workflows.into_iter().zip(protocols) {
+            let is_plain = protocol.is_none();
+            let (source, compiled) = protocol.unwrap_or_else(|| without_protocol(&name, &[&name]));
+            let mut spec = manifest.into_spec(source, compiled, Code::Directory("/".to_owned()))?;
+            (spec.extension.is_plain, spec.extension.has_prompts) = (is_plain, spec.network.has_prompts());
+            if name.is_empty() {
+                app.max_concurrent = app.max_concurrent.into_iter().chain(spec.max_concurrent).min();
+            }
+            app.add_workflow(name, spec);
+        }
+        Ok(app)
+    }
 }
 
 impl RoleManifest {
@@ -159,21 +241,32 @@ impl RoleManifest {
     }
 }
 
-/// The revision for a manifest whose `protocol` is the compiled `program`. Its workers are never started.
-pub fn local_revision(manifest: &str, program: &Program) -> Result<RevisionSpec, String> {
-    let manifest: Manifest =
-        serde_json::from_str(manifest).map_err(|error| format!("the manifest is not valid: {error}"))?;
-    let compiled = sizes::compile(program, manifest.global_protocol.as_deref(), &manifest.sizes());
-    let source = ProtocolSource {
-        main: program.sources().first().map(|main| main.path.clone()).unwrap_or_default(),
-        include: Vec::new(),
-        files: program.sources().iter().map(|file| (file.path.clone(), file.text.clone())).collect(),
-        global_protocol: manifest.global_protocol.clone(),
+/// The revision for a manifest whose protocols `read` returns by their paths. Its workers are never started.
+pub fn local_revision(manifest: &str, read: impl Fn(&str) -> Option<String>) -> Result<RevisionSpec, String> {
+    let parts = Parts::parse(manifest)?;
+    let compile = |manifest: &Manifest| {
+        let Some(mut source) = manifest.source(&[], BTreeMap::new()) else { return Ok(None) };
+        let program = load(&source.main, &[], &mut |path| source.files.get(path).cloned().or_else(|| read(path)))?;
+        source.files = program.sources().iter().map(|file| (file.path.clone(), file.text.clone())).collect();
+        let program = program.with_external(manifest.external());
+        sizes::compile(&program, source.global_protocol.as_deref(), &manifest.sizes()).map(|it| Some((source, it)))
     };
-    manifest.into_spec(source, compiled.map_err(|report| report.to_string())?, Code::Directory("/".to_owned()))
+    let protocols = parts.manifests().map(compile).collect::<Result<_, _>>().map_err(|report| report.to_string())?;
+    parts.into_spec(protocols, Code::Directory("/".to_owned()))
 }
 
 impl Manifest {
+    fn source(&self, include: &[String], mut files: BTreeMap<String, String>) -> Option<ProtocolSource> {
+        let main = self.protocol.clone()?;
+        files.extend(self.protocol_text.clone().map(|text| (main.clone(), text)));
+        let global_protocol = self.global_protocol.clone().filter(|name| !name.is_empty());
+        Some(ProtocolSource { main, include: include.to_vec(), files, global_protocol })
+    }
+
+    fn external(&self) -> Vec<String> {
+        self.roles.iter().flatten().filter(|(_, role)| role.external).map(|(name, _)| name.clone()).collect()
+    }
+
     fn sizes(&self) -> Sizes {
         self.roles.iter().flatten().filter_map(|(name, role)| Some((name.clone(), role.count?))).collect()
     }
@@ -227,7 +320,11 @@ impl Manifest {
             source: if network.families.is_empty() { ProtocolSource::default() } else { source },
             needs_sizes: defaulted,
             network,
-            extension: RevisionExtension { policies, stall_timeout_ms: self.stall_timeout_ms.filter(|ms| *ms > 0) },
+            extension: RevisionExtension {
+                policies,
+                stall_timeout_ms: self.stall_timeout_ms.filter(|ms| *ms > 0),
+                ..RevisionExtension::default()
+            },
         })
     }
 }

@@ -12,6 +12,7 @@ mod rewinds;
 pub(crate) mod scheduler;
 mod schedules;
 mod search;
+mod signals;
 pub(crate) mod sizes;
 mod snapshots;
 mod spreading;
@@ -106,6 +107,7 @@ impl v1::applications_server::Applications for AppsService {
 
     async fn start(&self, request: Request<v1::AppStartRequest>) -> Answer<v1::AppStartReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
+        let (request_id, extension) = signals::for_start(&request)?;
         let (id, input) = (SessionId(request.id), convert::payload(request.input));
         self.cluster.check_history_budget(&id.0)?;
         let network = sizes::for_start(&self.cluster, (&request.app, request.revision), &request.sizes).await?;
@@ -123,9 +125,9 @@ impl v1::applications_server::Applications for AppsService {
             seed: rand::random(),
             host,
             network,
-            extension: <_>::default(),
+            extension,
         };
-        let commit = |input| self.commit(&caller, None, AppCommand::Start(Box::new(Start { input, ..start })));
+        let commit = |input| self.commit(&caller, request_id, AppCommand::Start(Box::new(Start { input, ..start })));
         let reply = values::commit_with(&self.cluster, (&id, "the input"), input, commit).await?;
         Ok(Response::new(v1::AppStartReply { created: reply == AppReply::Started { created: true } }))
     }
@@ -170,6 +172,27 @@ impl v1::applications_server::Applications for AppsService {
         let commit = |payload| self.commit(&caller, Some(request_id), AppCommand::Signal(Box::new(signal(payload))));
         let reply = values::commit_with(&self.cluster, (&id, "the signal"), payload, commit).await?;
         Ok(Response::new(v1::AppSignalReply { buffered: reply == AppReply::Buffered }))
+    }
+
+    async fn send(&self, request: Request<v1::AppSendRequest>) -> Answer<v1::AppSignalReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(signals::send(self, &caller, request).await?))
+    }
+
+    async fn ask(&self, request: Request<v1::AppSendRequest>) -> Answer<v1::Payload> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(signals::ask(self, caller, request).await?))
+    }
+
+    async fn query(&self, request: Request<v1::AppQueryRequest>) -> Answer<v1::AppQueryReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        Ok(Response::new(signals::query(self, caller, request).await?))
+    }
+
+    async fn callback(&self, request: Request<v1::AppCallbackRequest>) -> Answer<v1::AppSignalReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        signals::call_back(self, &caller, request).await?;
+        Ok(Response::new(v1::AppSignalReply::default()))
     }
 
     async fn control(&self, request: Request<v1::AppControlRequest>) -> Answer<v1::AppControlReply> {

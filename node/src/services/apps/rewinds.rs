@@ -102,15 +102,16 @@ async fn continuation(
         let own = state.apps().revisions().find(|(_, it)| it.spec.app == *app && it.number == summary.revision);
         // A deleted app that is deployed again numbers its revisions from 1.
         let own = own.filter(|(_, it)| summary.finished.is_none_or(|finished| it.deployed <= finished));
+        let own = own.and_then(|(revision, it)| Some((revision, it.spec.workflow(&saved.extension.workflow)?)));
         let (revision, own) = own.ok_or_else(|| {
             Refusal::Invalid(format!(
                 "revision {} of app `{app}`, which ran session `{id}`, no longer exists\nhint: pass `--upgrade` to use the latest",
                 summary.revision
             ))
         })?;
-        return Ok(Continuation { revision, spec: Arc::clone(&own.spec), network: None });
+        return Ok(Continuation { revision, spec: Arc::clone(own), network: None });
     }
-    let (revision, spec) = sizes::latest(cluster, app)?;
+    let (revision, spec) = sizes::latest(cluster, &saved.name())?;
     let network = sizes::network(cluster, &spec, &[saved.network.sizes()]).await?;
     if network.renumbered(&saved.network) != *saved.network {
         return Err(RequestError::invalid(format!(

@@ -37,7 +37,10 @@ pub(super) async fn sessions(
     request.search.make_ascii_lowercase();
     let limit = if request.limit == 0 { DEFAULT_PAGE } else { (request.limit as usize).min(MAX_PAGE) };
     let (apps, store) = (cluster.replica.state().apps().clone(), cluster.consensus.history().clone());
-    let (search, hub) = (Search { apps, access, request, limit }, Arc::clone(cluster.replica.apps()));
+    let (app, workflow) = apps.split_name(&request.app);
+    let workflow = workflow.to_owned();
+    request.app = app.to_owned();
+    let (search, hub) = (Search { apps, access, request, workflow, limit }, Arc::clone(cluster.replica.apps()));
     let page = move || {
         let finished = search.finished(&store, &hub.history_index, newest)?;
         Ok(search.unfinished(newest).merge(finished, limit))
@@ -50,6 +53,8 @@ struct Search {
     access: Access,
     /// Its `search` is in lower case.
     request: v1::AppListRequest,
+    /// Empty matches every workflow of the app.
+    workflow: String,
     limit: usize,
 }
 
@@ -90,10 +95,17 @@ impl Search {
         self.request.status.is_empty() || self.request.status().any(|status| is_final(status) == finished)
     }
 
-    fn matches(&self, id: &SessionId, app: &str, status: Status, labels: &BTreeMap<String, String>) -> bool {
+    fn matches(
+        &self,
+        id: &SessionId,
+        (app, workflow): (&str, &str),
+        status: Status,
+        labels: &BTreeMap<String, String>,
+    ) -> bool {
         let request = &self.request;
         (request.status.is_empty() || request.status.contains(&convert::status(status).into()))
             && (request.app.is_empty() || request.app == app)
+            && (self.workflow.is_empty() || self.workflow == workflow)
             && request.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
             && (request.search.is_empty() || id.0.to_ascii_lowercase().contains(&request.search))
             && self.access.covers(&id.0)
@@ -110,9 +122,15 @@ impl Search {
                 break;
             }
             if let Some(revision) = self.apps.revision(session.revision)
-                && self.matches(&session.id, &revision.spec.app, Status::of(&session.phase), &session.labels)
+                && self.matches(
+                    &session.id,
+                    (&revision.spec.app, &session.extension.workflow),
+                    Status::of(&session.phase),
+                    &session.labels,
+                )
+                && let Some(revision) = revision.seen_by(session)
             {
-                found.sessions.push(Summary::of(session, revision));
+                found.sessions.push(Summary::of(session, &revision));
             }
         }
         found
@@ -157,7 +175,7 @@ impl Search {
             return false;
         }
         // The disk may be ahead of this copy of the state, or behind it.
-        if self.matches(&summary.id, &summary.app, summary.status, &summary.labels)
+        if self.matches(&summary.id, (&summary.app, &summary.extension.workflow), summary.status, &summary.labels)
             && self.apps.history().get(&summary.id).is_some_and(|known| known.generation == summary.generation)
         {
             found.sessions.push(summary);

@@ -11,7 +11,7 @@ use rekindle_protocol::network::Network;
 use rekindle_protocol::program::{DeclaredFamily, DeclaredSize, Program};
 use rekindle_statemachine::apps::command::{Action, AppCommand, Refusal};
 use rekindle_statemachine::apps::limits;
-use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec, unknown_app};
+use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::roles::ProtocolSource;
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::printable::excerpt;
@@ -47,13 +47,18 @@ pub(super) fn compile(program: &Program, name: Option<&str>, sizes: &Sizes) -> R
     Ok(Compiled { network: Shared::new(program.compile_network(name, &sizes)?), defaulted })
 }
 
-pub(super) async fn compile_in_pool(cluster: &ClusterService, source: ProtocolSource, sizes: Sizes) -> CompiledNetwork {
-    let key = *blake3::hash(&INPUT.encode(&(&source, &sizes))).as_bytes();
+pub(super) async fn compile_in_pool(
+    cluster: &ClusterService,
+    source: ProtocolSource,
+    sizes: Sizes,
+    external: Vec<String>,
+) -> CompiledNetwork {
+    let key = *blake3::hash(&INPUT.encode(&(&source, &sizes, &external))).as_bytes();
     let compiled = cluster.networks.result(key, move |demand| {
         let demand = Arc::clone(demand);
         let program = source.load().map(|program| program.with_continue_check(move || demand.is_wanted()));
         program
-            .and_then(|program| compile(&program, source.global_protocol.as_deref(), &sizes))
+            .and_then(|program| compile(&program.with_external(external), source.global_protocol.as_deref(), &sizes))
             .map_err(|report| RequestError::Invalid { reason: "PROTOCOL", message: report.to_string() })
     });
     compiled.await.ok_or_else(stopping)?
@@ -114,12 +119,12 @@ pub(super) async fn network(
     if sizes == spec.network.sizes() {
         return Ok(spec.network.clone());
     }
-    Ok(compile_in_pool(cluster, spec.source.clone(), sizes).await?.network)
+    Ok(compile_in_pool(cluster, spec.source.clone(), sizes, spec.external_roles()).await?.network)
 }
 
 pub(super) fn latest(cluster: &ClusterService, app: &str) -> Result<(RevisionId, Arc<RevisionSpec>), Refusal> {
     let state = cluster.replica.state();
-    state.apps().latest(app).map(|(id, revision)| (id, Arc::clone(&revision.spec))).ok_or_else(|| unknown_app(app))
+    state.apps().resolve(app).map(|(id, spec)| (id, Arc::clone(spec)))
 }
 
 /// What a start with these sizes carries. `expected` is the number of the revision that it is meant for, or 0.
@@ -159,13 +164,13 @@ pub(super) async fn reshape(
     };
     // A request builds on one that is still pending.
     let pending = session.reshape.as_ref().and_then(|reshape| {
-        let spec = Arc::clone(&cluster.replica.state().apps().revision(reshape.revision)?.spec);
+        let spec = cluster.replica.state().apps().revision(reshape.revision)?.seen_by(&session)?.spec;
         Some((reshape.revision, spec, &reshape.network))
     });
     let (mut target, mut spec, current) =
         pending.unwrap_or_else(|| (session.revision, Arc::clone(&revision.spec), session.network(&revision.spec)));
     if upgrades {
-        (target, spec) = latest(cluster, &spec.app)?;
+        (target, spec) = latest(cluster, &spec.name())?;
     }
     let wanted = [asked_sizes(&spec, asked)?, current.sizes()];
     Ok(AppCommand::Reshape { id, revision: target, network: network(cluster, &spec, &wanted).await? })

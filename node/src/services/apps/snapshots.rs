@@ -90,13 +90,13 @@ pub(super) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
 ) -> Result<T, RequestError> {
     let (id, saved) = (SessionId(request.id), run_blocking(|| decode(&request.state))?);
     let app = saved.app.clone();
-    if app != request.app {
+    if app != request.app && saved.name() != request.app {
         return Err(RequestError::invalid(format!(
             "the snapshot is of app `{app}`\nhint: start it as a session of that app"
         )));
     }
     cluster.consensus.read_barrier().await?;
-    let (revision, spec) = sizes::latest(cluster, &app)?;
+    let (revision, spec) = sizes::latest(cluster, &saved.name())?;
     let network = sizes::network(cluster, &spec, &[saved.network.sizes()]).await?;
     if network.renumbered(&saved.network) != *saved.network {
         return Err(RequestError::invalid(format!(

@@ -128,6 +128,27 @@ impl Ctx {
         self.answer().await;
     }
 
+    /// Waits 200 ms for a signal. With `about`, only an answer to this question counts.
+    pub(super) async fn signal(&self, name: &str, about: Option<u64>, withdraws: bool) -> Option<Value> {
+        let (request, key) = self.request();
+        let listen = FromWorker::Listen {
+            request,
+            key: key.clone(),
+            name: name.to_owned(),
+            callback: false,
+            timeout_ms: Some(200),
+            type_name: String::new(),
+            exclusive: about.is_some(),
+            content_type: content_type(),
+        };
+        self.emit(listen, &json!(about));
+        if withdraws {
+            self.emit(FromWorker::Withdraw { key }, &Value::Null);
+        }
+        let (answer, value) = self.answer().await;
+        matches!(answer, ToWorker::Signal { .. }).then_some(value)
+    }
+
     /// An idempotent step whose result is its key.
     pub(super) async fn step(&self) -> Value {
         self.step_with(|| ()).await

@@ -26,13 +26,15 @@ pub(super) async fn describe(file: &Path, out: &Path) -> Result<()> {
 /// An executable is built far from its sources, so the app's directory is where its protocol is, unless the manifest names one.
 pub(super) fn locate(app: &mut Description) -> Result<()> {
     let home = app.directory.clone();
-    let protocol: PathBuf = app.manifest.get("protocol").context("the manifest names no protocol")?;
-    let directory = match app.manifest.take::<Option<PathBuf>>("directory")? {
-        Some(directory) => directory,
-        None if protocol.is_absolute() || protocol.starts_with("..") => protocol.with_file_name(""),
-        None => PathBuf::new(),
-    };
-    app.manifest.set("protocol", &protocol.strip_prefix(&directory).unwrap_or(&protocol))?;
+    let protocol: Option<PathBuf> = app.manifest.get("protocol");
+    let elsewhere = protocol.as_ref().filter(|it| it.is_absolute() || it.starts_with(".."));
+    let directory = app.manifest.take::<Option<PathBuf>>("directory")?;
+    let directory = directory.or(elsewhere.map(|protocol| protocol.with_file_name(""))).unwrap_or_default();
+    match &protocol {
+        Some(protocol) => app.manifest.set("protocol", &protocol.strip_prefix(&directory).unwrap_or(protocol))?,
+        // The directory is that of the build, and nothing in it belongs to the app.
+        None => app.has_sources = !directory.as_os_str().is_empty(),
+    }
     let directory = home.join(directory);
     app.directory = directory.canonicalize().with_context(|| {
         format!("cannot find the app's directory {}\nhint: build the app on this host", directory.display())

@@ -1,0 +1,34 @@
+//! Sends a [`PROMPT`] for a role with code that begins to wait for an external role which the protocol has not asked.
+
+use rekindle_protocol::image::Direction;
+use rekindle_protocol::network::PROMPT;
+use rekindle_statemachine::apps::journal::Event;
+use rekindle_statemachine::apps::payload::Payload;
+
+use super::context::Context;
+use super::instance::Instance;
+use super::receives::request_for;
+use super::requests;
+use super::track::Track;
+
+/// Queues the prompt as if the instance had sent it, so that it is checked, recorded and replayed like any message.
+pub(super) fn queue(track: &Track, instance: &mut Instance, context: &Context) {
+    if !context.spec.extension.has_prompts || !instance.actions.is_empty() || track.was_ended() {
+        return;
+    }
+    let network = &*context.network;
+    let is_due = |peer| match track.recorded() {
+        Some(event) => matches!(event, Event::Sent { to, .. } if *to == peer),
+        None => context.stop.is_none(),
+    };
+    let mut actions = track.progress.cursor.transitions(track.machine(network)).map(|it| &it.edge.action);
+    let prompt = actions.find(|action| {
+        action.direction == Direction::Send
+            && action.label == PROMPT
+            && is_due(action.peer)
+            && request_for(instance, network, action.peer).is_some()
+    });
+    if let Some(to) = prompt.map(|action| network.role_name(action.peer).to_owned()) {
+        requests::send((track.role, instance), context, to, PROMPT.to_owned(), Payload::default());
+    }
+}

@@ -1,0 +1,125 @@
+//! Gives signals to a role with code, and reports what the role tells clients.
+//!
+//! A wait for a signal is a timer that a signal can end first. The times in the log settle that race.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::inbox::{Listener, Note, callback_name, check_name};
+use rekindle_statemachine::apps::journal::{Event, FiredTimer, Record, Signal};
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::printable::excerpt;
+
+use super::context::Context;
+use super::instance::{Action, Cause, Instance, Listen, Sleep};
+use super::reporter::Ticket;
+use super::track::Track;
+use crate::frames::{FromWorker, ToWorker};
+
+/// Takes in a frame about signals, with its body.
+pub(super) fn accept(
+    instance: &mut Instance,
+    context: &Context,
+    frame: FromWorker,
+    body: Payload,
+) -> Result<(), String> {
+    if !context.has_extensions {
+        return Err("it uses signals, which need feature level 6".to_owned());
+    }
+    if body.size() > limits::INLINE_BYTES {
+        let (size, limit) = (body.size(), limits::INLINE_BYTES);
+        return Err(format!("a published value, reply or question has {size} bytes, and the limit is {limit}"));
+    }
+    let note = match frame {
+        FromWorker::Listen { request, key, name, callback, timeout_ms, type_name, exclusive, .. } => {
+            if !callback {
+                check_name(&name).map_err(|refusal| refusal.to_string())?;
+            }
+            let name = if callback { callback_name(&name) } else { name };
+            let (type_name, about) = (excerpt(&type_name, limits::LABEL_BYTES), exclusive.then_some(body));
+            let listener = Listener { key: key.clone(), name, type_name, about };
+            let cause = Some(Cause::Signal(Box::new(Note::Listen { listener: listener.clone(), timeout_ms })));
+            let listen = Some(Box::new(Listen { listener, is_withdrawn: false }));
+            instance.sleeps.push(Sleep { request, key, cause, is_child: false, listen });
+            return Ok(());
+        }
+        FromWorker::Withdraw { key } => {
+            let listens = instance.sleeps.iter_mut().filter(|sleep| sleep.key == key);
+            listens.filter_map(|sleep| sleep.listen.as_mut()).for_each(|listen| listen.is_withdrawn = true);
+            return Ok(());
+        }
+        FromWorker::Label { key, value } if key.len().max(value.len()) > limits::LABEL_BYTES => {
+            return Err(format!("the key or value of a label exceeds {} bytes", limits::LABEL_BYTES));
+        }
+        FromWorker::Label { key, value } => Note::Label { key, value },
+        FromWorker::Publish { .. } => Note::Publish(body),
+        FromWorker::Reply { signal, error, .. } => {
+            Note::Reply { signal, reply: error.map(truncated).map_or(Ok(body), Err) }
+        }
+        FromWorker::Callback { token, closed: true, .. } => Note::CloseCallback { name: callback_name(&token) },
+        FromWorker::Callback { token, public_url, .. } => {
+            Note::OpenCallback { name: callback_name(&token), public_url: truncated(public_url) }
+        }
+        _ => return Ok(()),
+    };
+    instance.actions.push_back(Action::Note(Box::new(note)));
+    Ok(())
+}
+
+/// A replay repeats only the notes that cannot replace a newer one.
+pub(super) fn report(context: &mut Context, role: RoleId, note: Box<Note>, is_live: bool) {
+    let reporter = &mut context.reporter;
+    match *note {
+        Note::Reply { .. } if is_live => _ = reporter.push_now(Record::Note { role, note }),
+        Note::Reply { .. } => reporter.push_soon(Record::Note { role, note }, context.now),
+        _ if !is_live => {}
+        Note::OpenCallback { .. } | Note::CloseCallback { .. } => {
+            reporter.push_now(Record::Note { role, note });
+            // The next step may hand out the URL.
+            reporter.mark_choice();
+        }
+        _ => reporter.push_soon(Record::Note { role, note }, context.now),
+    }
+}
+
+fn receiver(instance: &Instance, signal: &Signal) -> Option<usize> {
+    instance.sleeps.iter().position(|sleep| sleep.listen.as_ref().is_some_and(|it| it.listener.accepts(signal)))
+}
+
+/// Answers the oldest wait that accepts the signal. Returns whether there is one.
+pub(super) fn hand_over(track: &mut Track, instance: &mut Instance, signal: &Signal) -> bool {
+    let Some(at) = receiver(instance, signal) else { return false };
+    let (request, now) = (instance.sleeps.remove(at).request, track.advance_clock(signal.time));
+    let Payload { content_type, data } = signal.payload.clone();
+    let header = ToWorker::Signal { request, number: signal.number, content_type, now };
+    instance.write_after(Ticket::default(), header, data);
+    true
+}
+
+/// Ends one wait of a live instance, because it is withdrawn or its signal has come in time. Returns whether it did.
+pub(super) fn deliver(track: &mut Track, instance: &mut Instance, context: &mut Context) -> bool {
+    if instance.sleeps.iter().all(|sleep| sleep.listen.is_none()) {
+        return false;
+    }
+    let is_withdrawn = |sleep: &Sleep| sleep.listen.as_ref().is_some_and(|listen| listen.is_withdrawn);
+    let event = if let Some(at) = instance.sleeps.iter().position(is_withdrawn) {
+        let (Sleep { request, key, .. }, time) = (instance.sleeps.remove(at), track.progress.now);
+        instance.write(ToWorker::Fired { request, now: time.0 });
+        Event::Fired(Box::new(FiredTimer { key, time, outcome: None }))
+    } else {
+        let mut own = context.signals.iter().enumerate().filter(|(_, signal)| signal.role == track.role);
+        let Some((at, wait)) = own.find_map(|(at, signal)| Some((at, receiver(instance, signal)?))) else {
+            return false;
+        };
+        let (key, time) = (&instance.sleeps[wait].key, context.signals[at].time);
+        if context.fired.iter().any(|(role, timer)| *role == track.role && timer.key == *key && timer.time < time) {
+            return false;
+        }
+        let signal = context.signals.remove(at);
+        hand_over(track, instance, &signal);
+        Event::Signal(Box::new(signal))
+    };
+    context.record(track, event);
+    context.reporter.mark_choice();
+    context.reporter.flush();
+    true
+}
