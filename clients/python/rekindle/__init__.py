@@ -1,6 +1,6 @@
-"""Durable applications whose roles follow a checked protocol.
+"""Durable workflows, and applications whose roles follow a checked protocol.
 
-Declare roles on an `App`, call the cluster through their `Context`, and start sessions with a `Client`.
+Declare workflows or roles on an `App`, call the cluster through their `Context`, and start sessions with a `Client`.
 """
 
 from __future__ import annotations
@@ -51,14 +51,17 @@ from .errors import (
     Unavailable,
     UnknownApp,
     UnknownSession,
+    UnknownWorkflow,
     UsageError,
 )
 from .hooks import Recovery
 from .message import FailedMessage, Failure, Message
 from .retry import Retry
+from .signals import Callback, Request
 from .steps import step
 from .worker.progress import NO_STATE
 from .worker.steps import idempotency_key, step_attempt
+from .workflows import Protocol
 
 __version__ = "0.2.0"
 
@@ -102,6 +105,7 @@ __all__ = [
     "AppError",
     "AsyncClient",
     "AsyncHandle",
+    "Callback",
     "Child",
     "Client",
     "ClientError",
@@ -121,11 +125,13 @@ __all__ = [
     "OutcomeUnknown",
     "PayloadError",
     "PayloadTooLarge",
+    "Protocol",
     "ProtocolError",
     "Question",
     "QueueFull",
     "Recovery",
     "RekindleError",
+    "Request",
     "Retry",
     "SessionCancelled",
     "SessionEnded",
@@ -148,6 +154,7 @@ __all__ = [
     "Unavailable",
     "UnknownApp",
     "UnknownSession",
+    "UnknownWorkflow",
     "UsageError",
     "idempotency_key",
     "step",

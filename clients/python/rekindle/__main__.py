@@ -5,10 +5,12 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import sys
 from collections.abc import Iterator
 
-from . import codecs
+from . import codecs, workflows
+from .app import App
 from .codecs.plain import JsonText
 from .errors import PayloadError, RekindleError, UsageError
 from .loader import load
@@ -46,6 +48,7 @@ def _dispatch(arguments: list[str]) -> None:
     test.add_argument(
         "--signal", metavar="ROLE:LABEL[:JSON]", action="append", default=[], help="a message of an external role"
     )
+    test.add_argument("--workflow", metavar="NAME", help="the workflow to run, if the app has several")
     test.add_argument("--size", metavar="FAMILY=N", action="append", default=[], help="the size of a role family")
     test.add_argument("--app", metavar="FILE", action="append", default=[], help="the app of a child session")
     test.add_argument("--events", metavar="N", type=int, default=200, help="the most crash points per role or family")
@@ -69,7 +72,8 @@ def _dispatch(arguments: list[str]) -> None:
         machines = project(options.file, options.protocol, options.size)
         _write(generate(machines, os.path.basename(options.file), options.types), options.out)
     elif options.command == "test":
-        _test(options.file, options.input, options.signal, options.crash, options.size, options.app, options.events)
+        app = workflows.choose(load(options.file), options.workflow)
+        _test(app, options.input, options.signal, options.crash, options.size, options.app, options.events)
     else:
         _worker(options.file)
 
@@ -81,19 +85,23 @@ def _worker(file: str) -> None:
 
 
 def _test(
-    file: str, input: str | None, signals: list[str], crash: str, sizes: list[str], apps: list[str], events: int
+    app: App, input: str | None, signals: list[str], crash: str, sizes: list[str], apps: list[str], events: int
 ) -> None:
-    from .testing import Signal, runner
+    from .testing import Send, Signal, runner
     from .testing.progress import ProgressPrinter
 
     if events < 1:
         raise UsageError(f"--events must be at least 1, but is {events}")
-    scripted = []
+    scripted: list[Send | Signal] = []
     for signal in signals:
+        name, payload = [*re.split("[=:]", signal, maxsplit=1), ""][:2]
+        if app.is_plain or signal.startswith(f"{name}="):
+            scripted.append(Send(name, _json("--signal", payload)))
+            continue
         role, label, payload = [*signal.split(":", 2), "", ""][:3]
         scripted.append(Signal(role, label, _json("--signal", payload)))
     plan = runner.prepare(
-        load(file),
+        app,
         _json("--input", input),
         signals=scripted,
         sizes=dict(map(_size, sizes)),

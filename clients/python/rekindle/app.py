@@ -13,11 +13,12 @@ from functools import cached_property
 from types import SimpleNamespace
 from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints, overload
 
-from . import codecs, replication
+from . import codecs, replication, workflows
 from .durations import Duration, milliseconds
 from .errors import AppError
 from .hooks import Hook, Hooks
 from .typed import Done
+from .workflows import Protocol, Workflow
 
 RoleFunction = TypeVar("RoleFunction", bound=Callable[..., Awaitable[Any]])
 HookFunction = TypeVar("HookFunction", bound=Hook)
@@ -78,11 +79,12 @@ class Role:
 
 
 class App:
-    """A protocol and the code of its roles.
+    """Workflows, or a protocol and the code of its roles, or both. They are deployed together and share workers.
 
     Args:
         name: 1 to 64 letters, digits, `-`, `_` or `.`.
-        protocol: The Scribble file, relative to the file that creates the app. Default: the name plus `.scr`.
+        protocol: The Scribble file, relative to the file that creates the app, or a `Protocol`. Default: the name plus
+            `.scr`. An app that has only workflows needs none.
         global_protocol: Which global protocol of that file, if it has several.
         timeout: Cancels a session that has not finished in this time.
         keep: How long finished sessions are kept. Default: 7 days.
@@ -103,7 +105,7 @@ class App:
     def __init__(
         self,
         name: str,
-        protocol: str | os.PathLike[str] | None = None,
+        protocol: Protocol | str | os.PathLike[str] | None = None,
         *,
         global_protocol: str | None = None,
         timeout: Duration | None = None,
@@ -128,7 +130,15 @@ class App:
         self.source: str | None = os.path.abspath(source) if source else None
         """The file that created the app."""
         directory = os.path.dirname(self.source) if self.source else os.getcwd()
-        self.protocol = os.path.normpath(os.path.join(directory, protocol or f"{name}.scr"))
+        self.inline_protocol = protocol if isinstance(protocol, Protocol) else None
+        path = protocol.file if isinstance(protocol, Protocol) else protocol
+        self.protocol = os.path.normpath(os.path.join(directory, path or f"{name}.scr"))
+        self.workflows: dict[str, App] = {}
+        """By their names within the app."""
+        self.parent: App | None = None
+        """The app of which this one is a workflow."""
+        self.is_plain = False
+        """Whether it is a workflow without a protocol."""
         self.cancel_grace_ms = milliseconds(cancel_grace, "cancel_grace")
         self.roles: dict[str, Role] = {}
         self.externals: list[str] = []
@@ -151,6 +161,43 @@ class App:
         self._role_settings: dict[str, dict[str, Any]] = {}
         self._schedules: list[dict[str, Any]] = []
         self._includes: list[dict[str, Any]] = []
+
+    @overload
+    def workflow(self, function: RoleFunction, /) -> RoleFunction: ...
+    @overload
+    def workflow(
+        self, function: str | None = None, /, name: str | None = None, **options: Any
+    ) -> Callable[[RoleFunction], RoleFunction]: ...
+    def workflow(self, function: Any = None, /, name: str | None = None, **options: Any) -> Any:
+        """Declares `async def workflow(ctx, input)`: a session with one role and no protocol.
+
+        Clients and `ctx.call` start it by its function, or as "APP.NAME".
+
+        Args:
+            function: The function, if the decorator is used without parentheses.
+            name: Letters, digits, `-` or `_`. Default: the function's name.
+            options: Those of `App`, such as `timeout` and `keep`, and of `role`, such as `processes`.
+        """
+        if isinstance(function, str):
+            function, name = None, function
+        caller = sys._getframe(1)
+        names = {} if caller.f_locals is caller.f_globals else dict(caller.f_locals)
+
+        def declare(function: RoleFunction) -> RoleFunction:
+            workflows.declare(self, function, name, options, names)
+            return function
+
+        return declare if function is None else declare(function)
+
+    def add_protocol(self, name: str, protocol: Protocol | str | os.PathLike[str] | None = None, **options: Any) -> App:
+        """Adds a workflow with several roles, which is started as "APP.NAME". Declare its roles on the result.
+
+        Args:
+            name: Letters, digits, `-` or `_`.
+            protocol: The Scribble file, or a `Protocol`. Default: the name plus `.scr`.
+            options: Those of `App`, such as `global_protocol` and `timeout`. The others are the app's.
+        """
+        return workflows.add(self, name, protocol or f"{name}.scr", options)
 
     def role(
         self,
@@ -267,6 +314,7 @@ class App:
         input: Any = None,
         overlap: Literal["skip", "allow"] = "skip",
         name: str | None = None,
+        workflow: Workflow | App | str | None = None,
     ) -> None:
         """Starts a session at each tick.
 
@@ -276,7 +324,10 @@ class App:
             input: The sessions' input; it must encode as JSON.
             overlap: Whether to skip a tick while the previous session has not finished.
             name: Identifies the schedule across revisions. Default: its position.
+            workflow: The workflow to start, if the app has several.
         """
+        if self.parent is not None:
+            return self.parent.schedule(cron, timezone=timezone, input=input, overlap=overlap, name=name, workflow=self)
         if overlap not in ("skip", "allow"):
             raise AppError(f'schedule {cron!r}: `overlap` must be "skip" or "allow", but is {overlap!r}')
         content_type, body = codecs.join(codecs.encode(input))
@@ -285,6 +336,16 @@ class App:
         name = name or f"schedule-{len(self._schedules) + 1}"
         value = json.loads(body) if body else None
         self._schedules.append(_present(name=name, cron=cron, timezone=str(timezone), input=value, overlap=overlap))
+        if workflow is not None and workflow is not self:
+            target = getattr(workflows.definition(workflow), "name", workflow)
+            if not isinstance(target, str):
+                raise AppError(f"schedule {cron!r}: {workflow!r} is not a workflow; decorate it with `@app.workflow`")
+            self._schedules[-1]["workflow"] = target.removeprefix(f"{self.name}.")
+
+    @property
+    def has_protocol(self) -> bool:
+        """Whether sessions run the app itself, and not only its workflows."""
+        return bool(self._role_settings or self._includes or not self.workflows)
 
     @property
     def first_role(self) -> Role:
@@ -301,21 +362,33 @@ class App:
     def manifest(self, file: str | os.PathLike[str]) -> dict[str, Any]:
         """Describes the app for the cluster. `file` is the Python file that workers load."""
         directory, filename = os.path.split(os.path.abspath(file))
-        if not os.path.isfile(self.protocol):
-            raise AppError(f"app `{self.name}`: the protocol file {self.protocol} does not exist")
-        self.load_hooks.check(self.roles)
-        self.recovery_hooks.check(self.roles)
-        for role in self.roles.values():
-            role.input_type  # noqa: B018 - An unresolvable annotation must fail the deployment, not each session.
+        own = self._protocol_keys(directory) if self.has_protocol else {}
+        roles = [name for app in (self, *self.workflows.values()) for name in app.roles]
+        self.load_hooks.check(roles)
+        self.recovery_hooks.check(roles)
+        workflows = {name: app._protocol_keys(directory) | app.settings for name, app in self.workflows.items()}
         return {
             "name": self.name,
-            "protocol": os.path.relpath(self.protocol, directory),
             "command": [sys.executable, "-m", "rekindle", "worker", filename],
-            "result_role": self.first_role.name if self.roles or not self._includes else None,
-            **_present(include=self._includes or None),
+            **own,
+            **_present(include=self._includes or None, workflows=workflows or None),
             **self.settings,
-            "roles": self._role_settings,
             "schedules": self._schedules,
+        }
+
+    def _protocol_keys(self, directory: str) -> dict[str, Any]:
+        if self.parent is not None and self._includes:
+            raise AppError(f"workflow `{self.name}` cannot include roles: only the app's own protocol can")
+        if not (self.is_plain or self.inline_protocol or os.path.isfile(self.protocol)):
+            hint = "" if self._role_settings else "\nhint: a function with `@app.workflow` needs no protocol"
+            raise AppError(f"app `{self.name}`: the protocol file {self.protocol} does not exist{hint}")
+        for role in self.roles.values():
+            role.input_type  # noqa: B018 - An unresolvable annotation must fail the deployment, not each session.
+        protocol = None if self.is_plain else os.path.relpath(self.protocol, directory)
+        return {
+            **_present(protocol=protocol, protocol_text=self.inline_protocol and self.inline_protocol.positioned_text()),
+            "result_role": self.first_role.name if self.roles or not self._includes else None,
+            "roles": self._role_settings,
         }
 
     def _declare(self, name: str, settings: dict[str, Any]) -> None:

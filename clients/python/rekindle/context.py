@@ -10,12 +10,13 @@ from datetime import datetime, timedelta, timezone
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from . import children, codecs, pools
+from . import children, codecs, pools, workflows
 from .app import App
 from .durations import Duration, milliseconds, seconds
 from .errors import Aborted, Timeout, UsageError, printable
 from .message import Message, member_index
 from .retry import Retry
+from .signals import Signals
 from .worker import batches, places
 from .worker.compensations import Compensation, needed_keywords
 from .worker.introspection import Answer
@@ -41,7 +42,7 @@ _MAX_SAVING_SHARE = 0.05
 _MAX_SLEEP_MS = 1 << 50
 
 
-class Context:
+class Context(Signals):
     """A role's connection to its session.
 
     After a crash the role's function runs again and gets the recorded answers to these calls. Everything else in it
@@ -257,7 +258,7 @@ class Context:
 
     async def call(
         self,
-        app: App | str,
+        app: App | workflows.Workflow | str,
         input: Any = None,
         *,
         key: object = None,
@@ -265,10 +266,11 @@ class Context:
         timeout: Duration | None = None,
         sizes: Mapping[str, int] | None = None,
     ) -> Any:
-        """Runs a session of a deployed app, once however often this role restarts, and returns its result.
+        """Runs a workflow or a deployed app, once however often this role restarts, and returns its result.
 
         Args:
-            app: The app's name, or the `App`, whose first role's return annotation then decodes the result.
+            app: A name such as "shop.etl", or the workflow's function or the `App`, whose return annotation then decodes
+                the result.
             input: The child's input.
             key: Names the child: its id is `SESSION:ROLE:KEY`. Like a step's key, it may be used repeatedly.
             type: The annotation that decodes the result.
@@ -288,7 +290,7 @@ class Context:
 
     async def start(
         self,
-        app: App | str,
+        app: App | workflows.Workflow | str,
         input: Any = None,
         *,
         key: object = None,
@@ -308,7 +310,7 @@ class Context:
     def _request_child(
         self,
         call: str,
-        app: App | str,
+        app: App | workflows.Workflow | str,
         input: Any,
         key: object,
         type: Any,
@@ -318,13 +320,13 @@ class Context:
     ) -> tuple[Answer | None, Answer | None, Any]:
         instance = self._enter(call)
         if not isinstance(app, str):
-            if not isinstance(app, App):
+            if (target := workflows.definition(app)) is None:
                 raise UsageError(
-                    f"`ctx.{call}` takes an app or an app's name, but got {app!r}; "
+                    f"`ctx.{call}` takes an app or an app's name, or a function with `@app.workflow`, but got {app!r}; "
                     "to run a function, use `ctx.step(name, function)`"
                 )
-            type = app.first_role.result_type if type is None else type
-            app = app.name
+            type = workflows.result_type(target) if type is None else type
+            app = target.name
         timeout_ms = None if timeout is None else max(1, milliseconds(timeout, "timeout"))
         return *children.request(instance, app, input, key, timeout_ms, sizes, *waits), type
 
@@ -493,6 +495,8 @@ class Context:
             PayloadError: The state or a registered compensation cannot be saved.
         """
         instance = self._enter("checkpoint")
+        if instance.inbox.listens:
+            await instance.inbox.settle()
         progress = instance.progress
         if load is None and type(state) in (tuple, list) and len(state) == 2 and all(map(callable, state)):
             state, load = state

@@ -160,6 +160,12 @@ class UnknownApp(ClientError, LookupError):
     code = "UNKNOWN_APP"
 
 
+class UnknownWorkflow(UnknownApp):
+    """The app has no workflow of this name, or has several and none was named. The message lists them."""
+
+    code = "UNKNOWN_WORKFLOW"
+
+
 class UnknownSession(ClientError, LookupError):
     """No session has this id."""
 

@@ -51,9 +51,9 @@ def load(file: str) -> App:
             ) from None
         raise AppError(f"cannot import {file}: {summary(error)}") from error
 
-    apps = {value: variable for variable, value in vars(module).items() if isinstance(value, App)}
+    apps = {value: variable for variable, value in vars(module).items() if isinstance(value, App) and not value.parent}
     if not apps:
-        raise AppError(f'{file} has no app: add `app = rekindle.App("name", protocol="name.scr")` at module level')
+        raise AppError(f'{file} has no app: add `app = rekindle.App("name")` at module level')
     # The file may import other apps, to run them as child sessions.
     apps = {app: variable for app, variable in apps.items() if app.source == path} or apps
     if len(apps) > 1:

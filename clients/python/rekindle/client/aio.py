@@ -7,13 +7,14 @@ import asyncio
 import uuid
 from collections.abc import AsyncGenerator, Generator, Iterable, Mapping, Sequence
 from datetime import datetime
-from typing import Any, Generic, TypeVar, overload
+from typing import Any, Generic, Literal, TypeVar, overload
 
 import grpc
 
 from ..app import App
 from ..durations import Duration, seconds
 from ..errors import ClientError, Timeout
+from ..workflows import Workflow
 from . import inputs
 from . import apps_pb2 as pb
 from . import feeds, messages, rollbacks, settings
@@ -64,7 +65,7 @@ class AsyncClient:
 
     async def start(
         self,
-        app: App | str,
+        app: App | Workflow | str,
         input: Any = None,
         *,
         id: object = None,
@@ -72,24 +73,27 @@ class AsyncClient:
         timeout: Duration | None = None,
         delay: Duration | datetime | None = None,
         labels: Mapping[str, object] | None = None,
+        signal: tuple[str, Any] | str | None = None,
+        reuse: Literal["finished"] | None = None,
     ) -> AsyncHandle:
         """Starts a session, or returns the one that already has this id, running or finished."""
         request = messages.start(app, input, id, sizes, timeout, delay, labels)
+        messages.start_or_signal(request, signal, reuse)
         annotation = messages.result_type(app)
         reply = await _call(Attempts(self._router), "Start", request)
-        if not reply.created and id is not None:
+        if not reply.created and id is not None and signal is None:
             with contextlib.suppress(ClientError):
                 known = await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=request.id))
                 inputs.warn_if_other(request, known)
         return AsyncHandle(self._router, request.id, annotation, reply.created)
 
-    def session(self, id: object, app: App | None = None) -> AsyncHandle:
+    def session(self, id: object, app: App | Workflow | None = None) -> AsyncHandle:
         """Returns the handle of a session without contacting the cluster. `app` decodes the result."""
         return AsyncHandle(self._router, str(id), messages.result_type(app), False)
 
     def list(
         self,
-        app: App | str | None = None,
+        app: App | Workflow | str | None = None,
         *,
         status: str | Iterable[str] | None = None,
         labels: Mapping[str, object] | None = None,
@@ -162,6 +166,43 @@ class AsyncHandle:
             session = await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
             request.request_id = messages.keyed_request_id(request, session, idempotency_key)
         await _call(Attempts(self._router), "Signal", request)
+
+    async def send(
+        self,
+        name: str,
+        payload: Any = None,
+        *,
+        question: Question | int | None = None,
+        role: str | None = None,
+        idempotency_key: object = None,
+    ) -> None:
+        """Sends a signal that a role receives with `ctx.signal`. It is buffered until then."""
+        request = messages.send(self.id, name, payload, question, role, idempotency_key)
+        await _call(Attempts(self._router), "Send", request)
+
+    async def request(
+        self,
+        name: str,
+        payload: Any = None,
+        *,
+        type: Any = None,
+        timeout: Duration | None = None,
+        role: str | None = None,
+        idempotency_key: object = None,
+    ) -> Any:
+        """Sends a request that a role receives with `ctx.request`, and returns the reply, decoded by `type`."""
+        key = uuid.uuid4() if idempotency_key in (None, "") else idempotency_key
+        request = messages.send(self.id, name, payload, None, role, key)
+        attempts = Attempts(self._router, waits=True, timeout=None if timeout is None else seconds(timeout))
+        try:
+            return messages.value(await _call(attempts, "Ask", request), type)
+        except Timeout:
+            raise messages.no_reply(request) from None
+
+    async def query(self, role: str | None = None, *, type: Any = None, wait: Duration = 5) -> Any:
+        """Returns the value that the session has published last, decoded by `type`, or None."""
+        reply = await _call(Attempts(self._router, waits=True), "Query", messages.query(self.id, role, wait))
+        return messages.value(reply.value, type)
 
     def outputs(self, role: str | None = None, *, type: Any = None, follow: bool = True, after: int = 0) -> Items[Any]:
         """Yields a role's outputs, skipping the first `after`, until the session has finished; without `follow`, those

@@ -124,18 +124,20 @@ class AppInfo(_message.Message):
     def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ...) -> None: ...
 
 class AppRevision(_message.Message):
-    __slots__ = ("number", "deployed_ms", "sessions", "protocol", "roles")
+    __slots__ = ("number", "deployed_ms", "sessions", "protocol", "roles", "workflows")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     DEPLOYED_MS_FIELD_NUMBER: _ClassVar[int]
     SESSIONS_FIELD_NUMBER: _ClassVar[int]
     PROTOCOL_FIELD_NUMBER: _ClassVar[int]
     ROLES_FIELD_NUMBER: _ClassVar[int]
+    WORKFLOWS_FIELD_NUMBER: _ClassVar[int]
     number: int
     deployed_ms: int
     sessions: int
     protocol: str
     roles: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, number: _Optional[int] = ..., deployed_ms: _Optional[int] = ..., sessions: _Optional[int] = ..., protocol: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ...) -> None: ...
+    workflows: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, number: _Optional[int] = ..., deployed_ms: _Optional[int] = ..., sessions: _Optional[int] = ..., protocol: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., workflows: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppSchedule(_message.Message):
     __slots__ = ("name", "cron", "timezone", "next_ms")
@@ -160,7 +162,7 @@ class DeleteAppReply(_message.Message):
     def __init__(self) -> None: ...
 
 class AppStartRequest(_message.Message):
-    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes", "revision")
+    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes", "revision", "signal", "signal_payload", "reuse_finished", "request_id")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -183,6 +185,10 @@ class AppStartRequest(_message.Message):
     LABELS_FIELD_NUMBER: _ClassVar[int]
     SIZES_FIELD_NUMBER: _ClassVar[int]
     REVISION_FIELD_NUMBER: _ClassVar[int]
+    SIGNAL_FIELD_NUMBER: _ClassVar[int]
+    SIGNAL_PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    REUSE_FINISHED_FIELD_NUMBER: _ClassVar[int]
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     app: str
     id: str
     input: Payload
@@ -191,7 +197,11 @@ class AppStartRequest(_message.Message):
     labels: _containers.ScalarMap[str, str]
     sizes: _containers.ScalarMap[str, int]
     revision: int
-    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., sizes: _Optional[_Mapping[str, int]] = ..., revision: _Optional[int] = ...) -> None: ...
+    signal: str
+    signal_payload: Payload
+    reuse_finished: bool
+    request_id: bytes
+    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., sizes: _Optional[_Mapping[str, int]] = ..., revision: _Optional[int] = ..., signal: _Optional[str] = ..., signal_payload: _Optional[_Union[Payload, _Mapping]] = ..., reuse_finished: _Optional[bool] = ..., request_id: _Optional[bytes] = ...) -> None: ...
 
 class AppStartReply(_message.Message):
     __slots__ = ("created",)
@@ -254,7 +264,7 @@ class AppWaitRequest(_message.Message):
     def __init__(self, id: _Optional[str] = ..., or_paused: _Optional[bool] = ..., details: _Optional[bool] = ...) -> None: ...
 
 class AppSession(_message.Message):
-    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps")
+    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "workflow")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -279,6 +289,7 @@ class AppSession(_message.Message):
     BRANCHES_FIELD_NUMBER: _ClassVar[int]
     ROLLBACKS_FIELD_NUMBER: _ClassVar[int]
     ORPHANED_STEPS_FIELD_NUMBER: _ClassVar[int]
+    WORKFLOW_FIELD_NUMBER: _ClassVar[int]
     id: str
     app: str
     revision: int
@@ -296,37 +307,46 @@ class AppSession(_message.Message):
     branches: _containers.RepeatedCompositeFieldContainer[AppBranch]
     rollbacks: _containers.RepeatedCompositeFieldContainer[AppRollback]
     orphaned_steps: _containers.RepeatedCompositeFieldContainer[AppAffectedStep]
-    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ...) -> None: ...
+    workflow: str
+    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., workflow: _Optional[str] = ...) -> None: ...
 
 class AppRole(_message.Message):
-    __slots__ = ("name", "external", "outputs", "question", "agents")
+    __slots__ = ("name", "external", "outputs", "question", "agents", "waits", "published")
     NAME_FIELD_NUMBER: _ClassVar[int]
     EXTERNAL_FIELD_NUMBER: _ClassVar[int]
     OUTPUTS_FIELD_NUMBER: _ClassVar[int]
     QUESTION_FIELD_NUMBER: _ClassVar[int]
     AGENTS_FIELD_NUMBER: _ClassVar[int]
+    WAITS_FIELD_NUMBER: _ClassVar[int]
+    PUBLISHED_FIELD_NUMBER: _ClassVar[int]
     name: str
     external: bool
     outputs: int
     question: AppQuestion
     agents: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, name: _Optional[str] = ..., external: _Optional[bool] = ..., outputs: _Optional[int] = ..., question: _Optional[_Union[AppQuestion, _Mapping]] = ..., agents: _Optional[_Iterable[str]] = ...) -> None: ...
+    waits: _containers.RepeatedCompositeFieldContainer[AppQuestion]
+    published: Payload
+    def __init__(self, name: _Optional[str] = ..., external: _Optional[bool] = ..., outputs: _Optional[int] = ..., question: _Optional[_Union[AppQuestion, _Mapping]] = ..., agents: _Optional[_Iterable[str]] = ..., waits: _Optional[_Iterable[_Union[AppQuestion, _Mapping]]] = ..., published: _Optional[_Union[Payload, _Mapping]] = ...) -> None: ...
 
 class AppQuestion(_message.Message):
-    __slots__ = ("number", "sender", "label", "payload", "answers", "expires_ms")
+    __slots__ = ("number", "sender", "label", "payload", "answers", "expires_ms", "type_name", "exclusive")
     NUMBER_FIELD_NUMBER: _ClassVar[int]
     SENDER_FIELD_NUMBER: _ClassVar[int]
     LABEL_FIELD_NUMBER: _ClassVar[int]
     PAYLOAD_FIELD_NUMBER: _ClassVar[int]
     ANSWERS_FIELD_NUMBER: _ClassVar[int]
     EXPIRES_MS_FIELD_NUMBER: _ClassVar[int]
+    TYPE_NAME_FIELD_NUMBER: _ClassVar[int]
+    EXCLUSIVE_FIELD_NUMBER: _ClassVar[int]
     number: int
     sender: str
     label: str
     payload: Payload
     answers: _containers.RepeatedScalarFieldContainer[str]
     expires_ms: int
-    def __init__(self, number: _Optional[int] = ..., sender: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., answers: _Optional[_Iterable[str]] = ..., expires_ms: _Optional[int] = ...) -> None: ...
+    type_name: str
+    exclusive: bool
+    def __init__(self, number: _Optional[int] = ..., sender: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., answers: _Optional[_Iterable[str]] = ..., expires_ms: _Optional[int] = ..., type_name: _Optional[str] = ..., exclusive: _Optional[bool] = ...) -> None: ...
 
 class AppStep(_message.Message):
     __slots__ = ("role", "name", "attempts", "succeeded", "running", "errors", "time_ms", "retrying")
@@ -510,6 +530,54 @@ class AppSignalReply(_message.Message):
     BUFFERED_FIELD_NUMBER: _ClassVar[int]
     buffered: bool
     def __init__(self, buffered: _Optional[bool] = ...) -> None: ...
+
+class AppSendRequest(_message.Message):
+    __slots__ = ("request_id", "id", "name", "payload", "question", "role", "idempotency_key")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    QUESTION_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    IDEMPOTENCY_KEY_FIELD_NUMBER: _ClassVar[int]
+    request_id: bytes
+    id: str
+    name: str
+    payload: Payload
+    question: int
+    role: str
+    idempotency_key: str
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., name: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ..., question: _Optional[int] = ..., role: _Optional[str] = ..., idempotency_key: _Optional[str] = ...) -> None: ...
+
+class AppQueryRequest(_message.Message):
+    __slots__ = ("id", "role", "wait_ms")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    WAIT_MS_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    role: str
+    wait_ms: int
+    def __init__(self, id: _Optional[str] = ..., role: _Optional[str] = ..., wait_ms: _Optional[int] = ...) -> None: ...
+
+class AppQueryReply(_message.Message):
+    __slots__ = ("value", "role")
+    VALUE_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    value: Payload
+    role: str
+    def __init__(self, value: _Optional[_Union[Payload, _Mapping]] = ..., role: _Optional[str] = ...) -> None: ...
+
+class AppCallbackRequest(_message.Message):
+    __slots__ = ("request_id", "id", "token", "payload")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    ID_FIELD_NUMBER: _ClassVar[int]
+    TOKEN_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    request_id: bytes
+    id: str
+    token: str
+    payload: Payload
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., token: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ...) -> None: ...
 
 class AppControlRequest(_message.Message):
     __slots__ = ("request_id", "id", "action", "reason", "sizes", "rollback")

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
-from .. import codecs
+from .. import codecs, workflows
 from ..app import App
 from ..durations import Duration, milliseconds, seconds
 from ..errors import (
@@ -21,9 +21,11 @@ from ..errors import (
     SessionPaused,
     SessionTerminated,
     SessionTimedOut,
+    Timeout,
     Unavailable,
     printable,
 )
+from ..workflows import Workflow
 from . import apps_pb2 as pb
 from . import rollbacks
 from .models import Question, Recovery, SessionInfo, Status, StepInfo
@@ -40,7 +42,7 @@ _ENDINGS: dict[Status, tuple[type[SessionError], str]] = {
 
 
 def start(
-    app: App | str,
+    app: App | Workflow | str,
     input: Any,
     id: object,
     sizes: Mapping[str, int] | None,
@@ -54,7 +56,7 @@ def start(
             raise InvalidRequest(f"`delay` needs a time zone for {delay}: set `tzinfo`")
         delay = delay - datetime.now(timezone.utc)
     return pb.AppStartRequest(
-        app=app.name if isinstance(app, App) else _text(app, "the app"),
+        app=_app_name(app),
         id=_text(str(uuid.uuid4() if id is None else id), "the id"),
         input=_payload(input, "the input"),
         timeout_ms=0 if timeout is None else max(1, milliseconds(timeout, "timeout")),
@@ -64,8 +66,27 @@ def start(
     )
 
 
+def start_or_signal(request: pb.AppStartRequest, signal: tuple[str, Any] | str | None, reuse: str | None) -> None:
+    """Adds `signal` and `reuse` to the request of `start`."""
+    if reuse not in (None, "finished"):
+        raise InvalidRequest(f'`reuse` must be "finished" or None, but is {reuse!r}')
+    if signal is not None:
+        pair = (signal, None) if isinstance(signal, str) else signal
+        if not (isinstance(pair, (tuple, list)) and len(pair) == 2 and pair[0]):
+            raise InvalidRequest(f"`signal` must be a name or a pair `(name, payload)`, but is {signal!r}")
+        request.signal = _text(pair[0], "the signal's name")
+        request.signal_payload.CopyFrom(_payload(pair[1], "the signal"))
+    request.reuse_finished, request.request_id = reuse is not None, os.urandom(16)
+
+
+def _app_name(app: object) -> str:
+    if callable(app) and workflows.definition(app) is None:
+        raise InvalidRequest(f"{app!r} is not a workflow: decorate it with `@app.workflow`")
+    return _text(getattr(workflows.definition(app), "name", app), "the app")
+
+
 def listing(
-    app: App | str | None,
+    app: App | Workflow | str | None,
     status: str | Iterable[str] | None,
     labels: Mapping[str, object] | None,
     since: datetime | Duration | None,
@@ -82,7 +103,7 @@ def listing(
         age = seconds(since)
         since = _EPOCH + timedelta(seconds=age) if age > 1e9 else datetime.now(timezone.utc) - timedelta(seconds=age)
     return pb.AppListRequest(
-        app=app.name if isinstance(app, App) else app,
+        app=None if app is None else _app_name(app),
         status=statuses,
         labels=_labels(labels),
         since_ms=max(0, int(since.timestamp() * 1000)) if since else 0,
@@ -100,6 +121,38 @@ def signal(id: str, role: str, label: str, payload: Any, question: Question | in
         label=_text(label, "the label"),
         payload=_payload(payload, "the signal"),
         question=number,
+    )
+
+
+def send(
+    id: str, name: str, payload: Any, question: Question | int | None, role: str | None, key: object
+) -> pb.AppSendRequest:
+    """Builds the request of `send` and `request`."""
+    if isinstance(question, Question):
+        role, question = role or question.role, question.number
+    if not (question is None or (type(question) is int and 0 < question < 1 << 64)):
+        raise InvalidRequest(f"`question` must be a `Question` or its number, but is {question!r}")
+    return pb.AppSendRequest(
+        request_id=os.urandom(16),
+        id=id,
+        name=_text(name, "the name"),
+        payload=_payload(payload, "the signal"),
+        question=question,
+        role=_text(role or "", "the role"),
+        idempotency_key="" if key is None else _text(str(key), "the idempotency key"),
+    )
+
+
+def query(id: str, role: str | None, wait: Duration) -> pb.AppQueryRequest:
+    """Builds the request of `query`."""
+    return pb.AppQueryRequest(id=id, role=_text(role or "", "the role"), wait_ms=milliseconds(wait, "wait"))
+
+
+def no_reply(request: pb.AppSendRequest) -> Timeout:
+    """The error of a `request` whose timeout has passed."""
+    return Timeout(
+        f"session `{request.id}` did not reply to `{request.name}` in time; "
+        f"a retry with idempotency_key={request.idempotency_key!r} gets the reply"
     )
 
 
@@ -135,9 +188,10 @@ def _sizes(sizes: Mapping[str, int] | None) -> dict[str, int]:
     return dict(sizes or {})
 
 
-def result_type(app: App | str | None) -> Any:
+def result_type(app: App | Workflow | str | None) -> Any:
     """The annotation that decodes a session's result, if it is known."""
-    return app.first_role.result_type if isinstance(app, App) else None
+    target = workflows.definition(app)
+    return target and workflows.result_type(target)
 
 
 def result(session: pb.AppSession, annotation: Any) -> Any:
@@ -152,6 +206,7 @@ def result(session: pb.AppSession, annotation: Any) -> Any:
 def session_info(session: pb.AppSession) -> SessionInfo:
     """Converts a session."""
     questions = [(role.name, role.question) for role in session.roles if role.HasField("question")]
+    questions += [(role.name, wait) for role in session.roles for wait in role.waits]
     return SessionInfo(
         id=session.id,
         app=session.app,
@@ -172,11 +227,13 @@ def session_info(session: pb.AppSession) -> SessionInfo:
             Recovery(moment(r.time_ms), r.cause, list(r.restarted), list(r.unaffected)) for r in session.recoveries
         ],
         questions=[
-            Question(role, q.number, q.sender, q.label, _displayed(q.payload), list(q.answers)) for role, q in questions
+            Question(role, q.number, q.sender, q.label, _displayed(q.payload), list(q.answers), q.exclusive)
+            for role, q in questions
         ],
         agents={role.name: list(role.agents) for role in session.roles},
         rollbacks=list(map(rollbacks.rollback, session.rollbacks)),
         orphaned_steps=list(map(rollbacks.step, session.orphaned_steps)),
+        workflow=session.workflow or None,
     )
 
 

@@ -32,7 +32,7 @@ class Status(str, Enum):
 
 @dataclass(frozen=True)
 class Question:
-    """The last message that an external role received, until it is answered."""
+    """The last message that an external role received, or a role's wait for a signal, until it is answered."""
 
     role: str
     number: int
@@ -41,6 +41,8 @@ class Question:
     payload: Any
     answers: list[str]
     """The labels that may answer it."""
+    exclusive: bool = False
+    """Whether the role passed `about`, which is then the payload, so that only a signal with this question counts."""
 
 
 @dataclass(frozen=True)
@@ -90,6 +92,8 @@ class SessionInfo:
     rollbacks: list[Rollback] = field(default_factory=list)
     orphaned_steps: list[AffectedStep] = field(default_factory=list)
     """Steps that a rollback has displaced, and that no role has requested again."""
+    workflow: str | None = None
+    """None for a session of the app's own protocol."""
 
     @property
     def state(self) -> Status:

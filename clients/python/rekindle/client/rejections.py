@@ -10,11 +10,11 @@ from google.protobuf.empty_pb2 import Empty
 from google.protobuf.unknown_fields import UnknownFieldSet
 from grpc import StatusCode
 
-from ..errors import ClientError
+from ..errors import ClientError, UnknownWorkflow
 
 _THROTTLED = {"OVERLOADED", "RATE_LIMITED", "DISK_FULL"}
 _TRANSIENT = {"NOT_LEADER", "OUTCOME_UNKNOWN", "UNAVAILABLE", *_THROTTLED}
-_ERRORS = {cls.code: cls for cls in ClientError.__subclasses__()}
+_ERRORS = {cls.code: cls for cls in ClientError.__subclasses__()} | {UnknownWorkflow.code: UnknownWorkflow}
 # For failures without a reason, which come from the transport or a proxy.
 _REASONS = {
     StatusCode.UNAUTHENTICATED: "UNAUTHENTICATED",

@@ -189,7 +189,7 @@ class Attempts:
 
 def _may_be_large(method: str, request: Any) -> bool:
     """Whether a call may have to wait for the blob store."""
-    return method == "Get" or (method in ("Start", "Signal") and request.ByteSize() > LOGGED_BYTES)
+    return method == "Get" or (method in ("Start", "Signal", "Send") and request.ByteSize() > LOGGED_BYTES)
 
 
 _jitter = random.Random()

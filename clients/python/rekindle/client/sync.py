@@ -7,13 +7,14 @@ import time
 import uuid
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
-from typing import Any, TypeVar, overload
+from typing import Any, Literal, TypeVar, overload
 
 import grpc
 
 from ..app import App
 from ..durations import Duration, seconds
 from ..errors import ClientError, Timeout
+from ..workflows import Workflow
 from . import inputs
 from . import apps_pb2 as pb
 from . import feeds, messages, rollbacks, settings
@@ -50,7 +51,7 @@ class Client:
 
     def start(
         self,
-        app: App | str,
+        app: App | Workflow | str,
         input: Any = None,
         *,
         id: object = None,
@@ -58,38 +59,45 @@ class Client:
         timeout: Duration | None = None,
         delay: Duration | datetime | None = None,
         labels: Mapping[str, object] | None = None,
+        signal: tuple[str, Any] | str | None = None,
+        reuse: Literal["finished"] | None = None,
     ) -> Handle:
         """Starts a session, or returns the one that already has this id, running or finished.
 
         Args:
-            app: A deployed app's name, or the `App`, whose first role's return annotation then decodes the result.
+            app: A name such as "shop.etl", or the workflow's function or the `App`, whose return annotation then decodes
+                the result.
             input: The session's input.
             id: Up to 256 bytes. Default: a random UUID.
             sizes: The sizes of role families. Default: each role's `count`.
             timeout: Cancels the session if it has not finished in this time after the delay.
             delay: The session starts after this duration, or at this aware `datetime`.
             labels: For filtering in `list`.
+            signal: A pair `(name, payload)` for the new session, or for the unfinished one that has this id.
+            reuse: "finished" deletes a finished session that has this id, and starts a new one.
 
         Raises:
-            UnknownApp: The app is not deployed.
+            UnknownApp: The app is not deployed, or has no such workflow.
+            SessionEnded: There is a `signal`, and the session with this id has finished.
             QueueFull: Too many sessions are queued; see `retry_after`.
         """
         request = messages.start(app, input, id, sizes, timeout, delay, labels)
+        messages.start_or_signal(request, signal, reuse)
         annotation = messages.result_type(app)
         created = _call(Attempts(self._router), "Start", request).created
-        if not created and id is not None:
+        if not created and id is not None and signal is None:
             # The session has started, so a failure to read it must not fail this call.
             with contextlib.suppress(ClientError):
                 inputs.warn_if_other(request, _call(Attempts(self._router), "Get", pb.AppGetRequest(id=request.id)))
         return Handle(self._router, request.id, annotation, created)
 
-    def session(self, id: object, app: App | None = None) -> Handle:
+    def session(self, id: object, app: App | Workflow | None = None) -> Handle:
         """Returns the handle of a session without contacting the cluster. `app` decodes the result."""
         return Handle(self._router, str(id), messages.result_type(app), False)
 
     def list(
         self,
-        app: App | str | None = None,
+        app: App | Workflow | str | None = None,
         *,
         status: str | Iterable[str] | None = None,
         labels: Mapping[str, object] | None = None,
@@ -177,6 +185,67 @@ class Handle:
             session = _call(Attempts(self._router), "Get", pb.AppGetRequest(id=self.id))
             request.request_id = messages.keyed_request_id(request, session, idempotency_key)
         _call(Attempts(self._router), "Signal", request)
+
+    def send(
+        self,
+        name: str,
+        payload: Any = None,
+        *,
+        question: Question | int | None = None,
+        role: str | None = None,
+        idempotency_key: object = None,
+    ) -> None:
+        """Sends a signal that a role receives with `ctx.signal`. It is buffered until then.
+
+        Args:
+            name: The signal's name, or the label of a message that an external role may send.
+            payload: Its payload.
+            question: One of `status().questions`. The signal then counts only as the answer to it.
+            role: The receiver. Default: the role that waits for the name, else the one that returns the result.
+            idempotency_key: For up to ten minutes, further signals with this name and key are ignored.
+
+        Raises:
+            StaleQuestion: `question` is no longer open.
+            InvalidRequest: The role waits with `about`, and `question` is missing.
+            SessionEnded: The session has finished.
+        """
+        request = messages.send(self.id, name, payload, question, role, idempotency_key)
+        _call(Attempts(self._router), "Send", request)
+
+    def request(
+        self,
+        name: str,
+        payload: Any = None,
+        *,
+        type: Any = None,
+        timeout: Duration | None = None,
+        role: str | None = None,
+        idempotency_key: object = None,
+    ) -> Any:
+        """Sends a request that a role receives with `ctx.request`, and returns the reply, decoded by `type`.
+
+        The role receives it once, and each call with the same name and `idempotency_key` returns the same reply.
+
+        Raises:
+            InvalidRequest: The payload has the wrong type, or the role rejected it.
+            SessionEnded: The session finished without a reply.
+            Timeout: No reply arrived within `timeout`. The role may still receive the request.
+        """
+        key = uuid.uuid4() if idempotency_key in (None, "") else idempotency_key
+        request = messages.send(self.id, name, payload, None, role, key)
+        attempts = Attempts(self._router, waits=True, timeout=None if timeout is None else seconds(timeout))
+        try:
+            return messages.value(_call(attempts, "Ask", request), type)
+        except Timeout:
+            raise messages.no_reply(request) from None
+
+    def query(self, role: str | None = None, *, type: Any = None, wait: Duration = 5) -> Any:
+        """Returns the value that the session has published last, decoded by `type`, or None.
+
+        If the session is busy and has published nothing yet, waits up to `wait` for its first value.
+        """
+        reply = _call(Attempts(self._router, waits=True), "Query", messages.query(self.id, role, wait))
+        return messages.value(reply.value, type)
 
     def outputs(
         self, role: str | None = None, *, type: Any = None, follow: bool = True, after: int = 0

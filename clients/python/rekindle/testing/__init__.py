@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from .errors import Deadlock, Nondeterminism, ProtocolViolation
-from .plan import Signal
+from .plan import Send, Signal
 from .runner import Report, run, simulate
 
-__all__ = ["Deadlock", "Nondeterminism", "ProtocolViolation", "Report", "Signal", "run", "simulate"]
+__all__ = ["Deadlock", "Nondeterminism", "ProtocolViolation", "Report", "Send", "Signal", "run", "simulate"]

@@ -19,8 +19,12 @@ def deploy(cluster: Cluster, plan: Plan) -> None:
         AppError: An app or its protocol is invalid.
         UsageError: The cluster rejects a size, the id, the input or a signal.
     """
-    for app in (plan.app, *plan.children):
-        manifest = _manifest(app, plan.sizes if app is plan.app else {})
+    for app in plan.deployed:
+        manifest = _manifest(app)
+        if app is plan.app:
+            _set_sizes(app, manifest, plan.sizes)
+        elif app is plan.app.parent:
+            _set_sizes(plan.app, manifest["workflows"][plan.app.name.rpartition(".")[2]], plan.sizes)
         cluster.request("deploy", json.dumps(manifest).encode(), protocol=app.protocol)
         if refusal := cluster.refusal():
             _check_roles(app)
@@ -33,8 +37,15 @@ def deploy(cluster: Cluster, plan: Plan) -> None:
             raise UsageError(refusal)
 
 
-def _manifest(app: App, sizes: dict[str, int]) -> dict[str, Any]:
+def _manifest(app: App) -> dict[str, Any]:
     manifest = app.manifest(app.protocol)
+    # With durable messages the cluster reports each one. An eviction would be a replay that the test did not ask for.
+    for keys in (manifest, *manifest.get("workflows", {}).values()):
+        keys.update(durable_messages=True, evict_after_ms=0)
+    return manifest | {"schedules": []}
+
+
+def _set_sizes(app: App, manifest: dict[str, Any], sizes: dict[str, int]) -> None:
     roles = {name: dict(settings) for name, settings in manifest["roles"].items()}
     for family, size in sizes.items():
         if family not in roles:
@@ -44,11 +55,12 @@ def _manifest(app: App, sizes: dict[str, int]) -> dict[str, Any]:
         if type(size) is not int or size < 1:
             raise UsageError(f"the size of `{family}` must be an integer of at least 1, but is {size!r}")
         roles[family]["count"] = size
-    # With durable messages the cluster reports each one. An eviction would be a replay that the test did not ask for.
-    return manifest | {"roles": roles, "schedules": [], "durable_messages": True, "evict_after_ms": 0}
+    manifest["roles"] = roles
 
 
 def _check_roles(app: App) -> None:
+    if app.inline_protocol or not app.has_protocol:
+        return
     declared = sorted({*app.roles, *app.externals})
     required = sorted(set(map(family_of, project(app.protocol, app.settings.get("global_protocol")))))
     if declared != required:

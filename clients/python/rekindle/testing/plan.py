@@ -34,6 +34,17 @@ class Signal(NamedTuple):
     after: Duration = 0
 
 
+class Send(NamedTuple):
+    """A signal, request or callback for a role with code, in the session or one of its children.
+
+    It answers the first wait for its name, but not before `after` of simulated time. A callback's name is "callback".
+    """
+
+    name: str
+    payload: Any = None
+    after: Duration = 0
+
+
 class ScriptedSignal(NamedTuple):
     """An encoded `Signal`."""
 
@@ -43,7 +54,9 @@ class ScriptedSignal(NamedTuple):
     after_ms: int
 
     def send(self, cluster: Cluster) -> None:
-        """Hands the signal to the cluster."""
+        """Hands the signal to the cluster. One without a role is for `ctx.signal`."""
+        if not self.role:
+            return cluster.request("send", self.payload[1], name=self.label, content_type=self.payload[0])
         cluster.request("signal", self.payload[1], role=self.role, label=self.label, content_type=self.payload[0])
 
 
@@ -83,6 +96,11 @@ class Plan:
         """Whether runs may differ. They then share no outcomes, and only the way in which they end is compared."""
         return any(app.may_roll_back for app in (self.app, *self.children))
 
+    @property
+    def deployed(self) -> list[App]:
+        """The apps to which `app` and `children` belong."""
+        return list(dict.fromkeys(app.parent or app for app in (self.app, *self.children)))
+
     def start(self, cluster: Cluster) -> None:
         """Starts the session on a cluster that has forgotten all earlier runs."""
         content_type, body = self.input
@@ -100,6 +118,9 @@ class Outcome:
     outputs: dict[str, list[Payload]] = field(default_factory=dict)
     streams: dict[str, list[Payload]] = field(default_factory=dict)
     messages: list[tuple[str, str, str]] = field(default_factory=list)
+    published: list[Payload] = field(default_factory=list)
+    replies: list[Payload] = field(default_factory=list)
+    labels: dict[str, str] = field(default_factory=dict)
     events: dict[str, list[str]] = field(default_factory=dict)
     """A description of each event, by role."""
     families: dict[str, str] = field(default_factory=dict)

@@ -12,6 +12,7 @@ from .cluster import Frame
 # Nothing is recorded for these frames, so a crash after one equals a crash before it.
 _NOT_EVENTS = frozenset(
     "restore adopt start run due credit abort complete stream log idle done failed cancelled aborted".split()
+    + "withdraw publish label reply callback".split()
 )
 _EVENTS = {
     "send": "sent `{label}` to `{to}`",
@@ -21,6 +22,7 @@ _EVENTS = {
     "result": "finished step `{name}`",
     "child": "learned that the child `{id}` is {status}",
     "fired": "woke from a sleep",
+    "signal": "received the signal `{name}`",
     "cancel": "was cancelled",
 }
 
@@ -38,6 +40,8 @@ class Player:
         self.family = family
         """The same for all players that run one function."""
         self.host = host
+        self.app = host.app
+        """The app or workflow that its session runs."""
         self.inbox: deque[Frame] = deque()
         self.outbox: deque[Frame] = deque()
         self.events: list[str] = []
@@ -69,7 +73,7 @@ class Player:
         if header["type"] in _NOT_EVENTS:
             return
         if "request" in header:
-            self.requests[header["request"]] = header
+            self.requests[header["request"]] = header | ({"name": "callback"} if header.get("callback") else {})
         else:
             self._note(header)
 
@@ -99,6 +103,8 @@ class Player:
 def _describe_request(header: Header) -> str:
     if header["type"] == "receive":
         return f"a message from `{header['from']}`" if header.get("from") else "a message"
+    if header["type"] == "listen":
+        return f"the signal `{header['name']}`"
     if header["type"] == "sleep":
         return "a timer"
     return f"{header['type']} `{header['name']}`" if "name" in header else f"the answer to `{header['type']}`"

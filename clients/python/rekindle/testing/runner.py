@@ -13,20 +13,21 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any
 
-from .. import codecs
+from .. import codecs, workflows
 from ..app import App
 from ..codecs.references import local_objects
 from ..durations import Duration, milliseconds
 from ..errors import RekindleError, UsageError
 from ..steps import step_name
+from ..workflows import Workflow
 from .cluster import Cluster
 from .deployment import deploy
 from .errors import Nondeterminism
-from .plan import Crash, Outcome, Payload, Plan, ScriptedSignal, Signal
+from .plan import Crash, Outcome, Payload, Plan, ScriptedSignal, Send, Signal
 from .session import Session
 
 Replacements = Mapping[Any, Callable[..., Any]] | None
-Signals = Iterable[Signal | tuple[Any, ...]] | Mapping[str, Any]
+Signals = Iterable[Send | Signal | tuple[Any, ...]] | Mapping[str, Any]
 CrashPoints = str | tuple[str, int] | None
 Kill = tuple[str | Sequence[str], int] | None
 Progress = Callable[[int, int], None] | None
@@ -54,10 +55,15 @@ class Report:
     """A description of each event, by role. `crash` and `kill` count these."""
     inconclusive: int = 0
     """The number of further runs, which were not compared because the crash left the outcome of a step unknown."""
+    published: list[Any] = field(default_factory=list)
+    """The values of `ctx.publish`, in order."""
+    replies: list[Any] = field(default_factory=list)
+    """The replies to requests, in order."""
+    labels: dict[str, str] = field(default_factory=dict)
 
 
 def run(
-    app: App,
+    app: App | Workflow,
     input: Any = None,
     *,
     crash: CrashPoints = None,
@@ -67,7 +73,7 @@ def run(
     max_crashes: int = _MAX_CRASHES,
     id: str = "test",
     sizes: Mapping[str, int] | None = None,
-    apps: Iterable[App] = (),
+    apps: Iterable[App | Workflow] = (),
     kill: Kill = None,
     steps: Replacements = None,
 ) -> Any:
@@ -77,13 +83,14 @@ def run(
     If a role is not deterministic or has `on_divergence="rollback"`, every run has its own steps, result and outputs.
 
     Args:
-        app: The app.
+        app: The app, or a workflow's function.
         input: The session's input.
         crash: "everywhere" crashes each role after each event and during each step, one crash per run. A role's name
             limits that to the role or family, and `(role, n)` to its n-th event. These crashes do not count as failures,
             so they trigger no `on failure` or `crash` branch.
         signals: The messages of external roles, as `Signal`s or `(role, label, payload)` tuples, or a dict from role to
-            a label, a `(label, payload)` tuple, or a list of these.
+            a label, a `(label, payload)` tuple, or a list of these. For `ctx.signal`, `ctx.request` and callbacks:
+            `Send`s or, if the workflow has no protocol, `(name, payload)` tuples or a dict from name to payload.
         cancel_after: Cancels the session when it waits at this simulated time.
         strict: Also interrupt the steps that have neither `idempotent=True` nor `unknown=`.
         max_crashes: The most crash points per role or family; a longer run is sampled evenly.
@@ -118,7 +125,7 @@ def run(
 
 
 def simulate(
-    app: App,
+    app: App | Workflow,
     input: Any = None,
     *,
     crash: CrashPoints = None,
@@ -128,7 +135,7 @@ def simulate(
     max_crashes: int = _MAX_CRASHES,
     id: str = "test",
     sizes: Mapping[str, int] | None = None,
-    apps: Iterable[App] = (),
+    apps: Iterable[App | Workflow] = (),
     kill: Kill = None,
     steps: Replacements = None,
 ) -> Report:
@@ -140,7 +147,7 @@ def simulate(
 
 
 def prepare(
-    app: App,
+    app: App | Workflow,
     input: Any,
     *,
     signals: Signals,
@@ -148,18 +155,19 @@ def prepare(
     strict: bool = False,
     id: str = "test",
     sizes: Mapping[str, int] | None = None,
-    apps: Iterable[App] = (),
+    apps: Iterable[App | Workflow] = (),
     steps: Replacements = None,
     command_line: bool = False,
 ) -> Plan:
     """Encodes what the session starts with."""
+    app = workflows.choose(_definition(app))
     return Plan(
         app=app,
-        children=tuple(child for child in apps if child is not app),
+        children=tuple(child for child in map(_definition, apps) if child is not app),
         replacements=_replacements(steps or {}),
         sizes=dict(sizes or {}),
         input=codecs.join(codecs.check_size(codecs.encode(input), "the input")),
-        signals=_signals(signals),
+        signals=_signals(signals, app.is_plain),
         cancel_after_ms=None if cancel_after is None else milliseconds(cancel_after, "cancel_after"),
         strict=strict,
         session=id,
@@ -167,6 +175,12 @@ def prepare(
         start_ms=int(time.time() * 1000),
         command_line=command_line,
     )
+
+
+def _definition(target: object) -> App:
+    if (app := workflows.definition(target)) is None:
+        raise UsageError(f"{target!r} is neither an app nor a function with `@app.workflow`")
+    return app
 
 
 def execute(
@@ -179,7 +193,8 @@ def execute(
         raise UsageError("`crash` and `kill` exclude each other: a kill may change the outcome, and a crash may not")
     death = None if kill is None else _death(*kill)
     context = contextvars.copy_context()
-    if any("<locals>" in app.first_role.function.__qualname__ for app in (plan.app, *plan.children)):
+    apps = [each for app in plan.deployed for each in (app, *app.workflows.values()) if each.has_protocol]
+    if any("<locals>" in app.first_role.function.__qualname__ for app in apps):
         context.run(local_objects.set, {})
     try:
         asyncio.get_running_loop()
@@ -240,6 +255,9 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | No
         crashes=crashes,
         events=baseline.events,
         inconclusive=inconclusive,
+        published=[codecs.decode(*value) for value in baseline.published],
+        replies=[codecs.decode(*value) for value in baseline.replies],
+        labels=baseline.labels,
     )
 
 
@@ -321,8 +339,11 @@ def _replacements(steps: Mapping[Any, Callable[..., Any]]) -> tuple[tuple[object
     return (*steps.items(), *((step_name(step), function) for step, function in steps.items() if step_name(step)))
 
 
-def _signals(signals: Signals) -> list[ScriptedSignal]:
-    if isinstance(signals, Mapping):
+def _signals(signals: Signals, is_plain: bool) -> list[ScriptedSignal]:
+    if is_plain:
+        given = signals.items() if isinstance(signals, Mapping) else signals
+        signals = [it if isinstance(it, Signal) else Send(it) if isinstance(it, str) else Send(*it) for it in given]
+    elif isinstance(signals, Mapping):
         entries = [
             (role, entry)
             for role, value in signals.items()
@@ -331,5 +352,5 @@ def _signals(signals: Signals) -> list[ScriptedSignal]:
         signals = [(role, entry) if isinstance(entry, str) else (role, *entry) for role, entry in entries]
     return [
         ScriptedSignal(role, label, codecs.join(codecs.encode(payload)), milliseconds(after, "after"))
-        for role, label, payload, after in (Signal(*signal) for signal in signals)
+        for role, label, payload, after in (Signal("", *it) if isinstance(it, Send) else Signal(*it) for it in signals)
     ]

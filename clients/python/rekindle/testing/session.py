@@ -53,7 +53,7 @@ class Session:
         self._outcome = Outcome(restless=baseline.restless if baseline else set())
         self._attempts = Attempts(baseline.steps if baseline and not plan.may_roll_back else {})
         self._interrupted: tuple[str, str] | None = None
-        self._hosts = {app.name: self._create_host(app) for app in (plan.app, *plan.children)}
+        self._hosts = {app.name: self._create_host(app) for app in plan.deployed}
         self._players: dict[str, Player] = {}
         self._by_instance: dict[int, Player] = {}
         self._unnamed: dict[int, tuple[Host, list[Frame]]] = {}
@@ -196,8 +196,8 @@ class Session:
 
     def _forward(self, player: Player, frame: Frame) -> None:
         kind = frame.header["type"]
-        errors.check_peer(player.name, frame.header, player.host.app)
-        if kind == "call" and (app := frame.header["app"]) not in self._hosts:
+        errors.check_peer(player.name, frame.header, player.app)
+        if kind == "call" and (app := frame.header["app"]) not in self._hosts and app.rpartition(".")[0] not in self._hosts:
             option = "`--app FILE`" if self._plan.command_line else "`apps=[...]`"
             raise UsageError(f"role `{player.name}` calls the app `{app}`, which the test does not have: pass {option}")
         player.note_sent(frame.header)
@@ -271,8 +271,10 @@ class Session:
         session, role = frame.header["session"], frame.header["role"]
         name = self._name(session, role)
         if name not in self._players:
-            family = family_of(role) if name == role else f"{host.app.name}/{family_of(role)}"
+            app = host.app.workflows.get(frame.header.get("workflow", ""), host.app)
+            family = family_of(role) if name == role else f"{app.name}/{family_of(role)}"
             self._players[name] = Player(name, family, host)
+            self._players[name].app = app
             self._outcome.events[name], self._outcome.families[name] = self._players[name].events, family
         player = self._by_instance[frame.instance] = self._players[name]
         player.begin(frame.instance)
@@ -292,6 +294,10 @@ class Session:
         elif kind in ("output", "stream"):
             values = outcome.outputs if kind == "output" else outcome.streams
             values.setdefault(self._name(notice["session"], notice["role"]), []).append(payload)
+        elif kind in ("published", "replied") and is_own:
+            (outcome.published if kind == "published" else outcome.replies).append(payload)
+        elif kind == "labelled" and is_own:
+            outcome.labels[notice["key"]] = notice["value"]
         elif kind == "retracted" and notice["outputs"]:
             del outcome.outputs[self._name(notice["session"], notice["role"])][-notice["outputs"] :]
         elif kind == "recovered" and not self._plan.may_roll_back and (fault := errors.violation(notice["cause"])):
@@ -357,7 +363,8 @@ class Session:
         return True
 
     def _advance(self, to_ms: int) -> None:
-        timeout_ms = self._plan.app.settings.get("timeout_ms")
+        app = self._plan.app
+        timeout_ms = ((app.parent or app).settings | app.settings).get("timeout_ms")
         if timeout_ms and self._now_ms < self._plan.start_ms + timeout_ms <= to_ms:
             self._waits_at_timeout = self._describe_waits()
         self._now_ms = max(self._now_ms, to_ms)
@@ -382,6 +389,11 @@ class Session:
             if family_of(role) in self._plan.app.externals:
                 if labels := re.findall(r"send `(.*?)`", expected):
                     lines.append(f"the external role `{role}` must {expected}: {self._hint(role, labels)}")
+            elif player is not None and player.is_alive() and player.app.is_plain:
+                names = [request["name"] for request in player.requests.values() if request["type"] == "listen"]
+                flags = " or ".join(f"`--signal {name}=JSON`" for name in names)
+                hint = f": pass {flags if self._plan.command_line else '`signals=`'}" if names else ""
+                lines.append(f"workflow `{role}` waits for {player.describe_waits()}{hint}")
             elif player is not None and player.is_alive() and (player.requests or expected != "return"):
                 lines.append(
                     f"role `{role}` waits for {player.describe_waits()}; the protocol expects it to {expected}"

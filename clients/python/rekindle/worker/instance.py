@@ -21,6 +21,7 @@ from . import introspection, mistakes, stragglers, timers
 from .cancellation import Cancellation
 from .compensations import Compensation
 from .connection import Header
+from .inbox import Inbox
 from .introspection import Answer
 from .mailbox import Mailbox
 from .progress import NoState, Progress
@@ -65,7 +66,10 @@ class Instance:
         self.recovery = hooks.Recovery.of(start, checkpoint is not None)
         self.loaded: Any = None
         self.progress = Progress(start)
+        self.app = host.app.workflows.get(start.get("workflow", ""), host.app)
+        """The app or workflow that the session runs."""
         self.mailbox = Mailbox()
+        self.inbox = Inbox(self)
         self.context: Context | None = None
         self.timers: dict[int, Answer] = {}
         self.steps: dict[int, Step] = {}
@@ -239,6 +243,8 @@ class Instance:
         elif kind == "spread" and self._cancellation is not None:
             self._cancellation.spread()
             self.notify()
+        elif header.get("request") in self.inbox.listens:
+            self.inbox.deliver(header, body)
         elif (step := self.steps.get(header.get("request", 0))) is not None:
             step.receive(kind, header, body)
             self.notify()
@@ -272,13 +278,14 @@ class Instance:
 
     def has_requests(self) -> bool:
         """Whether the agent has yet to answer something."""
-        return bool(self.steps or self.timers or self.mailbox.requests or self.mailbox.batches or self._credit_waiters)
+        awaits_message = self.mailbox.requests or self.mailbox.batches or self.inbox.listens
+        return bool(self.steps or self.timers or awaits_message or self._credit_waiters)
 
     def can_checkpoint(self) -> bool:
         """Whether nothing is pending except abandoned timers, which a checkpoint drops."""
         mailbox = self.mailbox
         pending = self.steps or mailbox.requests or mailbox.batches or mailbox.unclaimed or self._credit_waiters
-        if pending or self.cancelled or self.checkpoint_holds:
+        if pending or self.cancelled or self.checkpoint_holds or not self.inbox.is_empty():
             return False
         return all(timer.done() for timer in self.timers.values())
 
@@ -380,7 +387,7 @@ class Instance:
                 step.abandon()
                 # The agent cannot apply the grace period, because it learns of the error only after the steps.
                 if terminal is not None:
-                    step.interrupt_after(self.host.app.cancel_grace_ms / 1000)
+                    step.interrupt_after(self.app.cancel_grace_ms / 1000)
         if self.steps:
             with mistakes.report_slow_steps(self, failure):
                 await self._finish_steps()
@@ -395,9 +402,9 @@ class Instance:
         return result, None if terminal is None else summary(terminal).removeprefix("TerminalError: ")
 
     async def _call_role(self, input: Body, checkpoint: tuple[str, Body] | None) -> Encoded:
-        role = self.host.app.roles.get(self.start["role"].partition("[")[0])
+        role = self.app.roles.get(self.start["role"].partition("[")[0])
         if role is None:
-            raise AppError(f"app `{self.host.app.name}` has no code for the role `{self.start['role']}`")
+            raise AppError(f"app `{self.app.name}` has no code for the role `{self.start['role']}`")
         try:
             arguments = role.arguments(self.start.get("content_type", ""), input)
         except PayloadError as error:
@@ -414,13 +421,13 @@ class Instance:
         self._in_role, self.role_function = True, role.function
         try:
             self.loaded = await self.host.loader.load(role.name)
-            if self.recovery is not None and (hook := self.host.app.recovery_hooks.get(role.name)):
+            if self.recovery is not None and (hook := self.app.recovery_hooks.get(role.name)):
                 await hooks.call(hook, self.recovery)
             self.context = Context(self, role, restored)
             value = await role.function(self.context, *arguments)
         finally:
             self._in_role = False
-        if role is not self.host.app.first_role:
+        if role is not self.app.first_role:
             return _NO_VALUE
         try:
             return codecs.check_size(codecs.encode(value), "it")
@@ -454,7 +461,7 @@ class Instance:
 
     def _forget_requests(self) -> list[Answer]:
         """Returns the futures that still wait."""
-        answers = [*self.mailbox.clear(), *self.timers.values(), *self._credit_waiters]
+        answers = [*self.mailbox.clear(), *self.inbox.clear(), *self.timers.values(), *self._credit_waiters]
         answers += [step.answer for step in self.steps.values()]
         self.timers.clear()
         self.steps.clear()

@@ -96,7 +96,7 @@ def report_slow_steps(instance: Instance, failure: BaseException | None) -> Iter
             )
 
     # The extra second keeps the warning away from steps that are about to be interrupted.
-    timer = instance.loop.call_later(instance.host.app.cancel_grace_ms / 1000 + 1, warn, context=Context())
+    timer = instance.loop.call_later(instance.app.cancel_grace_ms / 1000 + 1, warn, context=Context())
     try:
         yield
     finally:

@@ -127,7 +127,7 @@ class Step:
         if self.compensates is not None:
             fields += f',"compensates":{self.compensates}'
         elif self.on_success is None:
-            fields += f',"grace_ms":{self.instance.host.app.cancel_grace_ms}'
+            fields += f',"grace_ms":{self.instance.app.cancel_grace_ms}'
         start = self.instance.start
         if self.attempt == 1 and "undo" in start and (begin == "true" or "exposed" in start):
             self._call_info = self._describe_call()
@@ -336,7 +336,7 @@ class Step:
 
     def _overdue_limit(self) -> float:
         if self._may_overlap():
-            return self.instance.host.app.cancel_grace_ms / 1000
+            return self.instance.app.cancel_grace_ms / 1000
         return max(_OVERDUE_SECONDS, _OVERDUE_TIMEOUTS * (self.timeout or 0))
 
     def _time_out(self) -> None:

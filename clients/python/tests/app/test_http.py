@@ -185,8 +185,9 @@ def test_the_openapi_document_matches_the_server(api):
     assert document["openapi"].startswith("3.1")
     for path, operations in document["paths"].items():
         for method in operations:
-            response = api.request(method, path.format(app="none", id="none"))
-            assert response.is_success or error(response)[1] in ("UNKNOWN_APP", "UNKNOWN_SESSION", "INVALID"), path
+            response = api.request(method, path.format(app="none", id="none", token="none"))
+            refusals = ("UNKNOWN_APP", "UNKNOWN_SESSION", "UNKNOWN_CALLBACK", "INVALID")
+            assert response.is_success or error(response)[1] in refusals, path
     schemas = document["components"]["schemas"]
     start(api, "documented", {}, WAIT)
     session = api.get("/sessions/documented").json()

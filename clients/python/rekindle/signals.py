@@ -1,0 +1,293 @@
+"""The calls with which a role and clients talk to each other outside the protocol."""
+
+from __future__ import annotations
+
+import json
+import math
+import os
+from collections.abc import Awaitable, Callable, Generator
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+
+from . import codecs
+from .durations import Duration, seconds
+from .errors import PayloadError, PayloadTooLarge, UsageError, printable
+
+if TYPE_CHECKING:
+    from .worker.instance import Instance
+
+T = TypeVar("T")
+D = TypeVar("D")
+
+_VALUE_BYTES = 512 << 10
+_NAME_BYTES = 64
+_LABEL_BYTES = 256
+_MAX_TIMEOUT_MS = 1 << 50
+_URL_VARIABLE = "REKINDLE_PUBLIC_URL"
+_UNSET: Any = object()
+
+
+class Request(Generic[T]):
+    """A request whose client waits for the reply.
+
+    Attributes:
+        name: The request's name.
+        payload: Its payload, decoded by the type that `ctx.request` was given.
+    """
+
+    def __init__(self, context: Signals, number: int, name: str, payload: T) -> None:
+        self.name = name
+        self.payload = payload
+        self._context, self._number, self._is_answered = context, number, False
+
+    async def reply(self, value: Any = None) -> None:
+        """Sends the reply, of at most 512 KiB. The client gets it once no failure can undo it."""
+        self._answer(_encode(value, "the reply"), None)
+
+    async def reject(self, reason: str) -> None:
+        """Makes the client's call raise `InvalidRequest` with this reason."""
+        self._answer(("", ()), printable(str(reason)))
+
+    def _answer(self, value: codecs.Encoded, error: str | None) -> None:
+        instance = self._context._enter_signals("request(...).reply")
+        if self._is_answered:
+            raise UsageError(f"the request `{self.name}` is already answered")
+        self._is_answered = True
+        _reply(instance, self._number, value, error)
+
+    def __repr__(self) -> str:
+        return f"Request({self.name!r}, {self.payload!r})"
+
+
+class Callback(Generic[T]):
+    """A URL to which one HTTP POST can be sent without a token. Awaiting it returns the body of that POST.
+
+    The role saves no checkpoint until the callback has been received, has timed out or is closed.
+
+    Attributes:
+        path: The URL without its scheme and host.
+    """
+
+    def __init__(self, context: Signals, type: Any) -> None:
+        from urllib.parse import quote
+
+        instance = context._enter_signals("callback")
+        progress = instance.progress
+        progress.note_call()
+        self._context, self._instance, self._type = context, instance, type
+        self._token = progress.derive_uuid(progress.key("callback")).hex
+        self._base = (os.environ.get(_URL_VARIABLE) or instance.start.get("public_url", "")).rstrip("/")
+        self._value: Any = _UNSET
+        self._is_open = True
+        self.path = f"/api/v1/callbacks/{quote(instance.start['session'], safe='')}/{self._token}"
+        instance.checkpoint_holds += 1
+        instance.write(json.dumps({"type": "callback", "token": self._token, "public_url": self._base}))
+
+    @property
+    def url(self) -> str:
+        """Treat it as a secret: it is all that its holder needs.
+
+        Raises:
+            UsageError: The address of the HTTP API is not known.
+        """
+        if not self._base:
+            raise UsageError(
+                "a callback has no URL, because the address of the HTTP API is not known\n"
+                f"hint: pass --web to `rekindle run`, start the nodes with --web or --public-url, or set {_URL_VARIABLE}"
+            )
+        return self._base + self.path
+
+    @overload
+    async def wait(self) -> T: ...
+    @overload
+    async def wait(self, timeout: Duration | datetime | None) -> T | None: ...
+    @overload
+    async def wait(self, timeout: Duration | datetime | None, *, default: D) -> T | D: ...
+    async def wait(self, timeout: Duration | datetime | None = None, *, default: Any = None) -> Any:
+        """Returns the body of the POST. After `timeout`, closes the callback and returns `default`.
+
+        A body of the wrong type is logged as a warning, and the URL can be used again.
+        """
+        if self._is_open:
+            received = await self._context._next_signal("callback", self._token, self._type, timeout, _UNSET)
+            if received is not None:
+                self._value = received[1]
+            self.close()
+        return default if self._value is _UNSET else self._value
+
+    def close(self) -> None:
+        """Makes the URL invalid."""
+        if self._is_open:
+            self._is_open = False
+            self._instance.checkpoint_holds -= 1
+            self._instance.inbox.take(self._token)
+            if self._value is _UNSET and not self._instance.closed:
+                self._instance.write(json.dumps({"type": "callback", "token": self._token, "closed": True}))
+
+    def __await__(self) -> Generator[Any, None, T]:
+        return self.wait().__await__()
+
+    def __repr__(self) -> str:
+        return "Callback()"
+
+
+class _Done:
+    """The result of a call that has taken effect, and that may be awaited like its neighbours."""
+
+    def __await__(self) -> Generator[Any, None, None]:
+        yield from ()
+
+
+class Signals:
+    """The part of `Context` that talks to clients."""
+
+    __slots__ = ()
+
+    if TYPE_CHECKING:
+        _enter: Callable[..., Instance]
+
+        def now(self) -> datetime: ...
+
+    @overload
+    async def signal(self, name: str, type: type[T], *, about: Any = ...) -> T: ...
+    @overload
+    async def signal(
+        self, name: str, type: type[T], *, timeout: Duration | datetime | None, about: Any = ...
+    ) -> T | None: ...
+    @overload
+    async def signal(
+        self, name: str, type: type[T], *, timeout: Duration | datetime | None, default: D, about: Any = ...
+    ) -> T | D: ...
+    @overload
+    async def signal(
+        self,
+        name: str,
+        type: Any = None,
+        *,
+        timeout: Duration | datetime | None = None,
+        default: Any = None,
+        about: Any = ...,
+    ) -> Any: ...
+    async def signal(
+        self,
+        name: str,
+        type: Any = None,
+        *,
+        timeout: Duration | datetime | None = None,
+        default: Any = None,
+        about: Any = _UNSET,
+    ) -> Any:
+        """Returns the payload of the next signal of this name, which a client sends with `handle.send`.
+
+        Signals may arrive early, and keep their order. A call that is cancelled or times out loses none. A signal of
+        the wrong type is logged as a warning and skipped.
+
+        Args:
+            name: 1 to 64 bytes.
+            type: The annotation that decodes the payload.
+            timeout: A durable limit on the wait: a duration, or an aware `datetime`.
+            default: The result if no signal arrives within `timeout`.
+            about: What is being asked, such as the refund to approve. Clients see it as the question's payload, and
+                only a signal that names this question counts, so a repeated click cannot answer the next one.
+        """
+        received = await self._next_signal("signal", _checked(name), type, timeout, about)
+        return default if received is None else received[1]
+
+    @overload
+    async def request(self, name: str, type: type[T]) -> Request[T]: ...
+    @overload
+    async def request(self, name: str, type: Any = None) -> Request[Any]: ...
+    @overload
+    async def request(self, name: str, type: type[T], *, timeout: Duration | datetime | None) -> Request[T] | None: ...
+    @overload
+    async def request(
+        self, name: str, type: Any = None, *, timeout: Duration | datetime | None
+    ) -> Request[Any] | None: ...
+    async def request(self, name: str, type: Any = None, *, timeout: Duration | datetime | None = None) -> Any:
+        """Returns the next request of this name, which a client sends with `handle.request`; None after `timeout`.
+
+        A request of the wrong type is rejected, and the wait continues.
+        """
+        received = await self._next_signal("request", _checked(name), type, timeout, _UNSET)
+        return None if received is None else Request(self, received[0], name, received[1])
+
+    @overload
+    def callback(self, type: type[T]) -> Callback[T]: ...
+    @overload
+    def callback(self, type: Any = None) -> Callback[Any]: ...
+    def callback(self, type: Any = None) -> Callback[Any]:
+        """Opens a callback for a webhook or an approval link. Hand out its `url` in a step, and then await it."""
+        return Callback(self, type)
+
+    async def publish(self, value: Any) -> None:
+        """Replaces the value that `handle.query` returns, also while the session waits and after it has finished.
+
+        Raises:
+            PayloadError: The value cannot be encoded or exceeds 512 KiB.
+        """
+        await self._enter_signals("publish").emit('"type":"publish"', _encode(value, "the published value"))
+
+    def label(self, key: str, value: object) -> Awaitable[None]:
+        """Sets a label by which `client.list` and `session list` find the session. Awaiting the call is optional."""
+        instance, text = self._enter_signals("label"), printable(str(value))
+        if not isinstance(key, str) or max(len(printable(key).encode()), len(text.encode())) > _LABEL_BYTES:
+            raise UsageError(f"a label's key must be a string, and it and the value at most {_LABEL_BYTES} bytes each")
+        instance.write(json.dumps({"type": "label", "key": printable(key), "value": text}))
+        return _Done()
+
+    def _enter_signals(self, call: str) -> Instance:
+        instance = self._enter(call)
+        if not instance.start.get("signals"):
+            raise UsageError(f"`ctx.{call}` needs feature level 6\nhint: upgrade all nodes and agents")
+        return instance
+
+    async def _next_signal(
+        self, call: str, name: str, type: Any, timeout: Duration | datetime | None, about: Any
+    ) -> tuple[int, Any] | None:
+        """The number and payload of the next signal that has the type."""
+        instance = self._enter_signals(call)
+        label = call if call == "callback" else name
+        subject = None if about is _UNSET else _encode(about, "`about`")
+        if isinstance(timeout, datetime):
+            if timeout.utcoffset() is None:
+                raise UsageError(f"`ctx.{call}` needs a time zone for {timeout}: set `tzinfo`, or add to `ctx.now()`")
+            timeout = timeout - self.now()
+        limit_ms = None if timeout is None else min(math.ceil(round(seconds(timeout) * 1000, 6)), _MAX_TIMEOUT_MS)
+        began = self.now()
+        while True:
+            passed_ms = (self.now() - began) // timedelta(milliseconds=1)
+            left_ms = None if limit_ms is None else max(0, limit_ms - passed_ms)
+            fields = {"callback": call == "callback", "timeout_ms": left_ms, "type_name": _type_name(type)}
+            if (delivery := await instance.inbox.wait(name, label, fields, subject)) is None:
+                return None
+            header, body = delivery
+            try:
+                return header["number"], codecs.decode(header["content_type"], body, type)
+            except PayloadError as error:
+                problem = printable(f"`{label}` has the wrong type, and is ignored: {error}")
+                instance.log("warning", f"signal {problem}")
+                _reply(instance, header["number"], ("", ()), f"request {problem}")
+
+
+def _checked(name: object) -> str:
+    if not (isinstance(name, str) and name.isprintable() and 0 < len(name.encode()) <= _NAME_BYTES and name[0] != "@"):
+        raise UsageError(f"{name!r} cannot name a signal: use 1 to {_NAME_BYTES} printable bytes, not starting with `@`")
+    return name
+
+
+def _type_name(annotation: Any) -> str:
+    if annotation is None:
+        return ""
+    return annotation.__name__ if isinstance(annotation, type) else str(annotation).removeprefix("typing.")
+
+
+def _encode(value: Any, what: str) -> codecs.Encoded:
+    encoded = codecs.encode(value)
+    if (size := codecs.size(encoded) + len(encoded[0])) > _VALUE_BYTES:
+        raise PayloadTooLarge(f"{what} has {size:,} bytes, but the limit is 512 KiB; use `ctx.output` for large values")
+    return encoded
+
+
+def _reply(instance: Instance, number: int, value: codecs.Encoded, error: str | None) -> None:
+    header = {"type": "reply", "signal": number, "error": error and error[:4000], "content_type": value[0]}
+    instance.write(json.dumps(header), value[1])

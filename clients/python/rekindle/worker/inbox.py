@@ -1,0 +1,109 @@
+"""Matches signals to the calls that wait for them."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from ..codecs.envelope import Body, Encoded
+from .connection import Header
+from .introspection import Answer
+from .mailbox import Delivery
+
+if TYPE_CHECKING:
+    from .instance import Instance
+
+
+@dataclass
+class _Listen:
+    key: str
+    name: str | None
+    """None if only an answer to this very question counts."""
+    answer: Answer
+    withdrawal: Answer | None = None
+    """Is resolved when the agent has ended a withdrawn request."""
+
+
+class Inbox:
+    """A cancelled call withdraws its request. A signal that crosses the withdrawal is left to the next call."""
+
+    __slots__ = ("_instance", "_unclaimed", "listens")
+
+    def __init__(self, instance: Instance) -> None:
+        self._instance = instance
+        self.listens: dict[int, _Listen] = {}
+        self._unclaimed: list[tuple[str, Delivery]] = []
+
+    def is_empty(self) -> bool:
+        """Whether a checkpoint would lose nothing."""
+        return not (self.listens or self._unclaimed)
+
+    async def wait(self, name: str, label: str, fields: dict[str, Any], about: Encoded | None) -> Delivery | None:
+        """Returns the next signal, or None at the timeout. `fields` are further keys of the `listen` frame."""
+        instance = self._instance
+        if about is None and (delivery := self.take(name)):
+            return delivery
+        content_type, parts = about or ("", ())
+        key, request = instance.progress.key(f"signal/{label}"), instance.next_request()
+        listen = self.listens[request] = _Listen(key, name if about is None else None, Answer(loop=instance.loop))
+        header = {"type": "listen", "request": request, "key": key, "name": name, "content_type": content_type}
+        instance.write(json.dumps(header | fields | {"exclusive": about is not None}), parts)
+        try:
+            received: Delivery | None = await listen.answer
+        except asyncio.CancelledError:
+            instance.note_cancelled_call()
+            answer = listen.answer
+            if answer.done() and not answer.cancelled() and answer.exception() is None and answer.result():
+                self._pass_on(listen, answer.result(), at=0)
+            elif request in self.listens:
+                self._withdraw(listen)
+            raise
+        return received
+
+    def take(self, name: str) -> Delivery | None:
+        """Removes the oldest unclaimed signal of this name."""
+        at = next((at for at, (its, _) in enumerate(self._unclaimed) if its == name), None)
+        return None if at is None else self._unclaimed.pop(at)[1]
+
+    def deliver(self, header: Header, body: Body) -> None:
+        """Handles the `signal` or `fired` frame that answers one of `listens`."""
+        listen = self.listens.pop(header["request"])
+        delivery = (header, body) if header["type"] == "signal" else None
+        if not listen.answer.done():
+            listen.answer.set_result(delivery)
+        elif delivery is not None:
+            self._pass_on(listen, delivery, at=len(self._unclaimed))
+        if listen.withdrawal is not None and not listen.withdrawal.done():
+            listen.withdrawal.set_result(None)
+
+    async def settle(self) -> None:
+        """Waits until the agent has ended the requests of cancelled calls, so that they prevent no checkpoint."""
+        while listen := next((it for it in self.listens.values() if it.answer.done()), None):
+            self._withdraw(listen)
+            assert listen.withdrawal is not None
+            if listen.withdrawal.done():
+                listen.withdrawal = Answer(loop=self._instance.loop)
+            await listen.withdrawal
+
+    def clear(self) -> list[Answer]:
+        """Forgets the requests, and returns the futures of the calls."""
+        answers = [future for it in self.listens.values() for future in (it.answer, it.withdrawal) if future is not None]
+        self.listens.clear()
+        return answers
+
+    def _withdraw(self, listen: _Listen) -> None:
+        if listen.withdrawal is None:
+            listen.withdrawal = Answer(loop=self._instance.loop)
+            self._instance.write(json.dumps({"type": "withdraw", "key": listen.key}))
+
+    def _pass_on(self, abandoned: _Listen, delivery: Delivery, at: int) -> None:
+        if abandoned.name is None:
+            return
+        for listen in self.listens.values():
+            if listen.name == abandoned.name and not listen.answer.done():
+                listen.answer.set_result(delivery)
+                self._withdraw(listen)
+                return
+        self._unclaimed.insert(at, (abandoned.name, delivery))
