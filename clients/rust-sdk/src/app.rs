@@ -19,13 +19,14 @@ use crate::role::{Role, RoleFn, RoleSettings};
 use crate::schedule::Schedule;
 use crate::{host, panics};
 
-/// A protocol and the code of its roles.
+/// Workflows, or a protocol and the code of its roles, or both.
 ///
 /// The cluster validates the settings when the app is deployed.
 #[must_use]
 pub struct App {
     name: String,
-    protocol: PathBuf,
+    protocol: Option<PathBuf>,
+    workflows: Vec<App>,
     /// Keys of the manifest.
     settings: Map<String, Value>,
     environment: Map<String, Value>,
@@ -44,9 +45,15 @@ impl App {
     /// executable and then in those above it, so a file beside `Cargo.toml` is found from `target/debug`. Workers run in
     /// the protocol's directory.
     pub fn new(name: &str, protocol: impl Into<PathBuf>) -> Self {
+        App { protocol: Some(protocol.into()), ..App::without_protocol(name) }
+    }
+
+    /// Declares an app that has only [workflows](Self::workflow).
+    pub fn without_protocol(name: &str) -> Self {
         App {
             name: name.to_owned(),
-            protocol: protocol.into(),
+            protocol: None,
+            workflows: Vec::new(),
             settings: Map::new(),
             environment: Map::new(),
             role_settings: Map::new(),
@@ -55,6 +62,27 @@ impl App {
             compensations: Registry::default(),
             mistake: None,
         }
+    }
+
+    /// Declares a session with one role and no protocol, which is started as `APP.NAME`.
+    pub fn workflow<Arguments>(self, name: &str, function: impl RoleFn<Arguments>) -> Self {
+        self.add_workflow(App::without_protocol(name).role(name, function))
+    }
+
+    /// Adds another app as the workflow `APP.NAME`, which shares this app's revision and workers, and inherits the settings that it
+    /// lacks. It has a protocol, or one role with its own name. Schedules, variables and compensations belong on this app.
+    pub fn add_workflow(mut self, mut workflow: App) -> Self {
+        let name = &workflow.name;
+        let is_nested =
+            !(workflow.workflows.is_empty() && workflow.schedules.is_empty() && workflow.environment.is_empty());
+        let mistake = if self.workflows.iter().any(|other| other.name == *name) {
+            Some(format!("the workflow `{name}` is declared twice"))
+        } else {
+            is_nested.then(|| format!("the workflow `{name}` has workflows, schedules or variables of its own"))
+        };
+        self.mistake = self.mistake.or(mistake).or(workflow.mistake.take());
+        self.workflows.push(workflow);
+        self
     }
 
     /// Declares the code of a role or a family. The first declared role returns the session's result.
@@ -214,30 +242,43 @@ impl App {
         Ok(std::fs::write(out, text).map_err(|error| format!("cannot write {}: {error}", out.display()))?)
     }
 
-    fn manifest(self, executable: &Path) -> Result<Value, Error> {
-        let App { name, protocol, mut settings, .. } = self;
+    /// The settings, protocol and roles of an app or a workflow.
+    fn own_keys(&self, executable: &Path) -> Result<Map<String, Value>, Error> {
+        let (name, mut keys) = (&self.name, self.settings.clone());
         let invalid = |problem: String| Error::new(ErrorKind::InvalidApp, format!("app `{name}`: {problem}"));
-        if self.roles.is_empty() {
-            return Err(invalid("it has no role\nhint: declare one with `App::role`".to_owned()));
+        if self.role_settings.is_empty() && self.protocol.is_none() && !self.workflows.is_empty() {
+            return Ok(keys);
         }
-        let mut candidates = executable.ancestors().skip(1).map(|directory| directory.join(&protocol));
+        if self.roles.is_empty() {
+            return Err(invalid("it has no role\nhint: declare one with `App::role` or `App::workflow`".to_owned()));
+        }
+        keys.insert("roles".to_owned(), self.role_settings.clone().into());
+        let Some(protocol) = &self.protocol else { return Ok(keys) };
+        let mut candidates = executable.ancestors().skip(1).map(|directory| directory.join(protocol));
         let Some(protocol) = candidates.find_map(|path| path.canonicalize().ok()) else {
             let (protocol, hint) = (protocol.display(), r#"pass `concat!(env!("CARGO_MANIFEST_DIR"), "/NAME.scr")`"#);
             return Err(invalid(format!("{protocol} is not beside or above {}\nhint: {hint}", executable.display())));
         };
+        keys.insert("protocol".to_owned(), json!(protocol.to_string_lossy()));
+        Ok(keys)
+    }
+
+    fn manifest(self, executable: &Path) -> Result<Value, Error> {
+        let (name, mut settings) = (&self.name, self.own_keys(executable)?);
+        for workflow in &self.workflows {
+            settings.entry("workflows").or_insert(Value::Null)[&workflow.name] = workflow.own_keys(executable)?.into();
+        }
         let program = Path::new(".").join(executable.file_name().unwrap_or_default());
         settings.extend([
             ("name".to_owned(), json!(name)),
-            ("protocol".to_owned(), json!(protocol.to_string_lossy())),
             ("command".to_owned(), json!([program.to_string_lossy(), "worker"])),
             ("environment".to_owned(), self.environment.into()),
-            ("roles".to_owned(), self.role_settings.into()),
             ("schedules".to_owned(), self.schedules.into()),
         ]);
         Ok(settings.into())
     }
 
-    async fn serve(self) -> Result {
+    async fn serve(mut self) -> Result {
         if std::env::var_os("REKINDLE_WORKER_FD").is_none_or(|descriptor| descriptor != "0") {
             return Err(
                 "only an agent can start a worker\nhint: use `rekindle run FILE` or `rekindle deploy FILE`".into()
@@ -249,6 +290,9 @@ impl App {
         socket.set_nonblocking(true)?;
         let (reader, writer) = tokio::net::UnixStream::from_std(socket)?.into_split();
         panics::record_locations();
+        for App { name, roles, .. } in self.workflows {
+            self.roles.extend(roles.into_iter().map(|(role, code)| (host::role_key(&name, &role), code)));
+        }
         match host::serve(self.roles, self.compensations, reader, writer).await {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(format!("malformed frame: {error}").into()),
             // Dropping the runtime would wait for steps that block a thread.

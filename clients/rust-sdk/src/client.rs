@@ -9,6 +9,7 @@ mod models;
 mod rollback;
 mod routing;
 mod settings;
+mod signals;
 mod tls;
 
 #[allow(clippy::pedantic, unreachable_pub, dead_code, reason = "generated")]
@@ -62,6 +63,21 @@ impl StartOptions {
     /// Starts the session later.
     pub fn delay(mut self, delay: Duration) -> Self {
         self.0.delay_ms = milliseconds(delay);
+        self
+    }
+
+    /// Sends a signal to the new session, or to the unfinished one that has the id.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Payload`](crate::ErrorKind::Payload) if the value cannot be encoded.
+    pub fn signal<T: Encode + ?Sized>(mut self, name: &str, value: &T) -> Result<Self, Error> {
+        (self.0.signal, self.0.signal_payload) = (name.to_owned(), Some(value.encode()?.into()));
+        Ok(self)
+    }
+
+    /// Deletes a finished session that has the id, and starts a new one.
+    pub fn reuse_finished(mut self) -> Self {
+        self.0.reuse_finished = true;
         self
     }
 
@@ -155,6 +171,7 @@ impl Client {
         let input = input.encode()?.within(VALUE_BYTES, "the input")?;
         request.input = Some(input.clone().into());
         app.clone_into(&mut request.app);
+        request.request_id = handle::request_id();
         if request.id.is_empty() {
             request.id = uuid(rand::random());
         }

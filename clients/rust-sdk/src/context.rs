@@ -1,14 +1,17 @@
 //! The calls that a role makes.
 
 mod family;
+mod signals;
 mod source;
 #[cfg(test)]
 mod tests;
 
 use std::fmt;
+use std::future::poll_fn;
 use std::panic::Location;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
 use futures::channel::oneshot;
@@ -16,6 +19,7 @@ use futures::future::{Either, select};
 use rand::RngCore;
 
 pub use self::family::Family;
+pub use self::signals::{Callback, Request, Signal};
 use crate::child::ChildCall;
 use crate::error::{Error, ErrorKind, Result};
 use crate::frames::{Restart, Take, ToAgent};
@@ -301,6 +305,9 @@ impl Context {
     }
 
     async fn save<T: Encode + ?Sized>(&self, state: &T, dispatching: Option<&Dispatching>) -> Result<(), Error> {
+        // The requests of dropped waits would prevent the checkpoint. The driver polls after every frame.
+        drop(self.instance.state_for("checkpoint")?);
+        poll_fn(|_| if self.instance.state().inbox.is_withdrawing() { Poll::Pending } else { Poll::Ready(()) }).await;
         let is_catching_up = self.instance.state_for("checkpoint")?.requests.progress.is_catching_up();
         let has_saved_state =
             is_catching_up && self.restored.as_ref().is_none_or(|saved| state.encode().as_ref() == Ok(saved));

@@ -80,6 +80,8 @@ kinds! {
     DiskFull = "DISK_FULL",
     /// No app of this name is deployed.
     UnknownApp = "UNKNOWN_APP",
+    /// The app has no workflow of this name, or has several and none was named.
+    UnknownWorkflow = "UNKNOWN_WORKFLOW",
     /// No session has this id.
     UnknownSession = "UNKNOWN_SESSION",
     /// The id belongs to a session of another app or of a deployment file.

@@ -28,6 +28,13 @@ pub(crate) struct Start {
     pub(crate) recovery: Option<Restart>,
     pub(crate) replica: Option<usize>,
     #[serde(default)]
+    pub(crate) workflow: String,
+    /// Whether the agent accepts the frames about signals.
+    #[serde(default)]
+    pub(crate) signals: bool,
+    #[serde(default)]
+    pub(crate) public_url: String,
+    #[serde(default)]
     pub(crate) stable_keys: bool,
     pub(crate) undo: Option<UndoMode>,
 }
@@ -150,6 +157,10 @@ pub(crate) enum FromAgent {
     Fired {
         request: u64,
     },
+    Signal {
+        request: u64,
+        number: u64,
+    },
     Due {
         #[serde(default)]
         stop: bool,
@@ -210,6 +221,32 @@ pub(crate) enum ToAgent {
         key: String,
         ms: u64,
     },
+    Listen {
+        request: u64,
+        key: String,
+        name: String,
+        callback: bool,
+        timeout_ms: Option<u64>,
+        type_name: String,
+        exclusive: bool,
+    },
+    Withdraw {
+        key: String,
+    },
+    Reply {
+        signal: u64,
+        error: Option<String>,
+    },
+    Callback {
+        token: String,
+        closed: bool,
+        public_url: String,
+    },
+    Label {
+        key: String,
+        value: String,
+    },
+    Publish,
     Output,
     Stream {
         step: Option<u64>,

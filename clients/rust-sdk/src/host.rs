@@ -40,6 +40,11 @@ struct Routes {
     failures: BTreeMap<u64, String>,
 }
 
+/// Workflows may have roles of the same name.
+pub(crate) fn role_key(workflow: &str, role: &str) -> String {
+    if workflow.is_empty() { role.to_owned() } else { format!("{workflow}/{role}") }
+}
+
 /// Hosts instances until the agent closes the socket.
 pub(crate) async fn serve(
     roles: HashMap<String, Arc<Role>>,
@@ -98,8 +103,12 @@ impl Host {
         mut inbox: mpsc::UnboundedReceiver<Frame>,
     ) {
         let (id, seen) = (instance.port.instance, 1 + u64::from(past.checkpoint.is_some()) + past.adopted.len() as u64);
-        let life =
-            life::live(Arc::clone(&instance), self.roles.get(family_of(&instance.start.role)).cloned(), input, past);
+        let life = life::live(
+            Arc::clone(&instance),
+            self.roles.get(&role_key(&instance.start.workflow, family_of(&instance.start.role))).cloned(),
+            input,
+            past,
+        );
         let mut attempts = JoinSet::new();
         // Only a destructor of the role can panic here, when `abort` drops it.
         let drive = async { Ok(driver::drive(&instance, life, &mut inbox, seen, &mut attempts).await) };

@@ -6,6 +6,7 @@ pub(crate) mod attempt;
 pub(crate) mod checkpoint;
 pub(crate) mod compensations;
 mod credit;
+pub(crate) mod inbox;
 pub(crate) mod mailbox;
 pub(crate) mod progress;
 pub(crate) mod prologue;
@@ -20,6 +21,7 @@ use futures::channel::oneshot;
 use self::attempt::Attempt;
 use self::compensations::{Compensation, Registry};
 use self::credit::Credit;
+use self::inbox::Inbox;
 use self::mailbox::Mailbox;
 use self::requests::Requests;
 use self::steps::Steps;
@@ -44,6 +46,9 @@ pub(crate) struct Instance {
 pub(crate) struct State {
     pub(crate) requests: Requests,
     pub(crate) mailbox: Mailbox,
+    pub(crate) inbox: Inbox,
+    /// The tokens of dropped callbacks. The agent is told once the role has blocked, which shows that it is still alive.
+    pub(crate) closed_callbacks: Vec<String>,
     pub(crate) timers: BTreeMap<u64, oneshot::Sender<()>>,
     pub(crate) children: BTreeMap<u64, oneshot::Sender<(ChildStatus, Payload)>>,
     pub(crate) steps: Steps,
@@ -71,6 +76,8 @@ impl Instance {
         let state = State {
             requests: Requests::new(port.clone(), start.stable_keys),
             mailbox: Mailbox::default(),
+            inbox: Inbox::default(),
+            closed_callbacks: Vec::new(),
             timers: BTreeMap::new(),
             children: BTreeMap::new(),
             steps: Steps::default(),
@@ -129,6 +136,12 @@ impl Instance {
         self.port.write(ToAgent::Log { level, text });
     }
 
+    pub(crate) fn close_callbacks(&self) {
+        for token in std::mem::take(&mut self.state().closed_callbacks) {
+            self.port.write(ToAgent::Callback { token, closed: true, public_url: String::new() });
+        }
+    }
+
     /// Handles a frame other than `abort`. Returns an attempt that must now run.
     pub(crate) fn handle(&self, Frame { kind, now_ms, payload, .. }: Frame) -> Option<Attempt> {
         let state = &mut *self.state();
@@ -154,6 +167,8 @@ impl Instance {
                     payload,
                 ));
             }
+            FromAgent::Signal { request, number } => state.inbox.deliver(&self.port, request, Some((number, payload))),
+            FromAgent::Fired { request } if state.inbox.has(request) => state.inbox.deliver(&self.port, request, None),
             FromAgent::Fired { request } => match state.timers.remove(&request) {
                 Some(timer) => _ = timer.send(()),
                 None => state.steps.fire(&mut state.requests, request),
@@ -181,6 +196,7 @@ impl State {
     /// Whether a call waits for an answer.
     pub(crate) fn waits_for_agent(&self) -> bool {
         self.mailbox.is_awaited()
+            || self.inbox.is_awaited()
             || self.steps.is_pending()
             || self.credit.is_awaited()
             || self.timers.values().any(|timer| !timer.is_canceled())
@@ -189,12 +205,17 @@ impl State {
 
     /// Whether nothing is pending except abandoned timers and children, which a checkpoint drops.
     pub(crate) fn can_checkpoint(&self) -> bool {
-        self.cancelled.is_none() && self.checkpoint_holds == 0 && self.mailbox.is_empty() && !self.waits_for_agent()
+        self.cancelled.is_none()
+            && self.checkpoint_holds == 0
+            && self.mailbox.is_empty()
+            && !self.inbox.has_unclaimed()
+            && !self.waits_for_agent()
     }
 
     pub(crate) fn forget_requests(&mut self) {
         self.mailbox = Mailbox::default();
         self.steps = Steps::default();
+        self.inbox.forget_requests();
         self.timers.clear();
         self.children.clear();
         self.stopped = None;

@@ -23,7 +23,7 @@ mod step;
 pub use app::App;
 pub use child::{Child, ChildCall};
 pub use client::Client;
-pub use context::{Context, Family};
+pub use context::{Callback, Context, Family, Request, Signal};
 pub use error::{BoxError, Error, ErrorKind, Result};
 pub use frames::Restart;
 pub use instance::mailbox::Message;

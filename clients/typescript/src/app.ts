@@ -6,11 +6,21 @@ import { encode } from "./codecs/plain.js";
 import type { Compensate, Context, Parser } from "./context.js";
 import { type Duration, milliseconds } from "./durations.js";
 import { AppError } from "./errors.js";
+import { Protocol } from "./protocol.js";
 import { type Hooks, type ReplicationOptions, splitReplication } from "./replication.js";
 import { type ErrorClass, isErrorClass } from "./retry.js";
 
 /** The code of a role. Any role may take the session's input. */
 export type RoleFunction<Input = unknown, Result = unknown> = (ctx: Context, input: Input) => Promise<Result>;
+
+/** A workflow of an app, for `client.start` and `ctx.call`. */
+export interface Workflow<Input = unknown, Result = unknown> extends App {
+  /** Carries the types, and has no value. */
+  readonly signature?: (input: Input) => Result;
+}
+
+/** The options that a workflow does not inherit from its app. */
+export type WorkflowOptions = Omit<AppOptions, "errors" | "environment" | "maxQueued">;
 
 /** Where the instances of a role run. */
 export interface HostingOptions {
@@ -22,8 +32,8 @@ export interface HostingOptions {
 
 /** `hosting` and `processes` are the defaults for the app's roles. */
 export interface AppOptions extends HostingOptions {
-  /** The Scribble file, relative to the app's file. Default: the name plus `.scr`. */
-  protocol?: string;
+  /** The Scribble file, relative to the app's file. Default: the name plus `.scr`. An app that has only workflows needs none. */
+  protocol?: string | Protocol;
   /** Which global protocol of that file, if it has several. */
   globalProtocol?: string;
   /** The error classes that steps throw and roles catch. An error of another class comes back as `StepError`. */
@@ -87,7 +97,12 @@ export interface ScheduleOptions {
   overlap?: "skip" | "allow";
   /** Identifies the schedule across revisions. Default: its position. */
   name?: string;
+  /** The workflow to start, if the app has several. */
+  workflow?: App;
 }
+
+/** The options of a workflow that are its role's. */
+const ROLE_OPTIONS = /^(input|resources|labels|standby|replicas|deterministic|(checkpoint|restart|on)[A-Z]\w*)$/;
 
 /** @internal */
 export interface Role extends Hooks {
@@ -99,7 +114,7 @@ export interface Role extends Hooks {
 }
 
 /**
- * A protocol and the code of its roles. An app's file exports one.
+ * Workflows, or a protocol and the code of its roles, or both. An app's file exports one.
  *
  * ```ts
  * export const app = new App("greet", { protocol: "greet.scr" });
@@ -110,11 +125,15 @@ export class App {
   /** @internal The roles that have code here. */
   readonly roles = new Map<string, Role>();
   /** @internal */
-  readonly errors = new Map<string, ErrorClass>();
+  readonly errors: Map<string, ErrorClass>;
   /** @internal */
-  readonly compensations = new Map<string, Compensate<never>>();
+  readonly compensations: Map<string, Compensate<never>>;
   /** @internal */
   readonly cancelGraceMs: number;
+  /** @internal By their names within the app. */
+  readonly workflows = new Map<string, App>();
+  /** `undefined` for a workflow without a protocol. */
+  #protocol: string | Protocol | undefined;
   readonly #settings: object;
   readonly #hosting: HostingOptions;
   readonly #roleSettings = new Map<string, object>();
@@ -125,6 +144,8 @@ export class App {
   constructor(
     readonly name: string,
     options: AppOptions = {},
+    /** @internal The app of which this one is a workflow. */
+    readonly parent?: App,
   ) {
     if (typeof name !== "string" || !/^[\w.-]{1,64}$/.test(name)) {
       throw new AppError(
@@ -133,12 +154,16 @@ export class App {
     }
     const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
-    const { cancelGrace = 5000, stallTimeout, ...rest } = others;
+    const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, ...rest } = others;
     rejectUnknown(`app \`${name}\``, rest);
     this.cancelGraceMs = milliseconds(cancelGrace);
-    this.#hosting = { hosting, processes };
+    const inherited = parent ? parent.#hosting : {};
+    this.#hosting = { hosting: hosting ?? inherited.hosting, processes: processes ?? inherited.processes };
+    this.#protocol = protocol ?? `${name}.scr`;
+    if (parent) this.name = `${parent.name}.${name}`;
+    this.errors = parent?.errors ?? new Map();
+    this.compensations = parent?.compensations ?? new Map();
     this.#settings = {
-      protocol: protocol ?? `${name}.scr`,
       global_protocol: globalProtocol,
       timeout_ms: optionalMs(timeout),
       keep_ms: optionalMs(keep),
@@ -158,6 +183,35 @@ export class App {
       }
       this.errors.set(type.name, type);
     }
+  }
+
+  /**
+   * Declares a session with one role and no protocol. Clients and `ctx.call` start it by the result, or as "APP.NAME".
+   *
+   * @param name Letters, digits, `-` or `_`.
+   */
+  workflow<Input = unknown, Result = unknown>(
+    name: string,
+    run: RoleFunction<Input, Result>,
+    options: Omit<WorkflowOptions, "protocol" | "globalProtocol"> & Omit<RoleOptions<Input>, "count"> = {},
+  ): Workflow<Input, Result> {
+    const entries = Object.entries(options);
+    const ofRole = Object.fromEntries(entries.filter(([key]) => ROLE_OPTIONS.test(key)));
+    const workflow = this.addProtocol(name, Object.fromEntries(entries.filter(([key]) => !ROLE_OPTIONS.test(key))));
+    workflow.#protocol = undefined;
+    return workflow.role(name, run, ofRole);
+  }
+
+  /** Adds a workflow with several roles, which is started as "APP.NAME". Declare its roles on the result. */
+  addProtocol(name: string, options: WorkflowOptions = {}): App {
+    if (this.parent) throw new AppError(`\`${this.name}\` is a workflow itself: declare \`${name}\` on its app`);
+    if (typeof name !== "string" || !/^[\w-]{1,64}$/.test(name)) {
+      throw new AppError(`${JSON.stringify(name)} is not a workflow name: use 1 to 64 letters, digits, \`-\` or \`_\``);
+    }
+    if (this.workflows.has(name)) throw new AppError(`app \`${this.name}\` declares the workflow \`${name}\` twice`);
+    const workflow = new App(name, options, this);
+    this.workflows.set(name, workflow);
+    return workflow;
   }
 
   /**
@@ -218,7 +272,11 @@ export class App {
    * @param cron Five fields, or six with seconds first.
    */
   schedule(cron: string, options: ScheduleOptions = {}): this {
-    const { name = `schedule-${this.#schedules.length + 1}`, timezone, input, overlap, ...rest } = options;
+    if (this.parent) {
+      this.parent.schedule(cron, { ...options, workflow: this });
+      return this;
+    }
+    const { name = `schedule-${this.#schedules.length + 1}`, timezone, input, overlap, workflow, ...rest } = options;
     rejectUnknown(`schedule "${cron}"`, rest);
     const { contentType, body } = encode(input ?? null);
     if (contentType !== JSON_TYPE) {
@@ -229,6 +287,7 @@ export class App {
       cron,
       timezone,
       overlap,
+      workflow: workflow?.parent && workflow.name.slice(this.name.length + 1),
       input: (JSON.parse(body.toString()) as unknown) ?? undefined,
     });
     return this;
@@ -249,17 +308,30 @@ export class App {
 
   /** @internal Describes the app for the cluster. */
   manifest(command: readonly string[]): object {
+    const workflows = [...this.workflows].map(([name, it]) => [name, { ...it.#protocolKeys(), ...it.#settings }]);
+    const hasProtocol = workflows.length === 0 || this.#roleSettings.size > 0 || this.#includes.length > 0;
+    return {
+      name: this.name,
+      command,
+      ...(hasProtocol && this.#protocolKeys()),
+      ...this.#settings,
+      include: this.#includes,
+      schedules: this.#schedules,
+      workflows: workflows.length > 0 ? Object.fromEntries(workflows) : undefined,
+    };
+  }
+
+  #protocolKeys(): object {
+    if (this.parent && this.#includes.length > 0) {
+      throw new AppError(`workflow \`${this.name}\` cannot include roles: only the app's own protocol can`);
+    }
     if (this.roles.size === 0 && this.#includes.length === 0) {
       throw new AppError(`app \`${this.name}\` has no role: declare one with \`app.role("name", async (ctx) => …)\``);
     }
     return {
-      name: this.name,
-      command,
+      ...(this.#protocol instanceof Protocol ? this.#protocol.manifest() : { protocol: this.#protocol }),
       result_role: this.resultRole,
-      ...this.#settings,
       roles: Object.fromEntries(this.#roleSettings),
-      include: this.#includes,
-      schedules: this.#schedules,
     };
   }
 

@@ -1,8 +1,9 @@
 /** The calls that a role makes. */
 
-import type { App } from "./app.js";
+import type { App, Workflow } from "./app.js";
 import type { Duration } from "./durations.js";
 import type { Retry } from "./retry.js";
+import type { Signals } from "./signals.js";
 
 /** Checks a decoded value and gives it a type: a function that throws, or a schema with `parse`, such as Zod's. */
 export type Parser<T> = ((value: unknown) => T) | { parse(value: unknown): T };
@@ -131,7 +132,7 @@ export interface StepOptions<T> {
  * When the session is cancelled, pending calls reject with `CancelledError`. When the role is evicted, paused or
  * terminated, they never settle, so no `catch` or `finally` runs.
  */
-export interface Context {
+export interface Context extends Signals {
   /** The session's id. */
   readonly session: string;
   /** The role's name, such as `shop` or `trainer[3]`. */
@@ -195,18 +196,18 @@ export interface Context {
   collect<T = unknown>(family: string, options?: ParseOptions<T>): AsyncGenerator<Message<T>, void, undefined>;
 
   /**
-   * Runs a session of a deployed app, once however often this role restarts, and returns its result.
+   * Runs a workflow or a deployed app, once however often this role restarts, and returns its result.
    *
    * @throws SessionError if the child could not start, failed, timed out, or was cancelled or terminated.
    */
-  call<T = unknown>(app: App | string, input?: unknown, options?: ChildOptions<T>): Promise<T>;
+  call<T = unknown>(app: Workflow<never, T> | App | string, input?: unknown, options?: ChildOptions<T>): Promise<T>;
 
   /**
    * Like `call`, but returns once the child has started. The role saves no checkpoint until it has finished. With
    * `detach`, the child is not cancelled with its parent, returns no result, and delays no checkpoint.
    */
   start<T = unknown>(
-    app: App | string,
+    app: Workflow<never, T> | App | string,
     input?: unknown,
     options?: ChildOptions<T> & { detach?: boolean },
   ): Promise<Child<T>>;

@@ -2,16 +2,20 @@
 
 export { App } from "./app.js";
 export type { AppOptions, HostingOptions, RoleFunction, RoleOptions, ScheduleOptions } from "./app.js";
+export type { Workflow, WorkflowOptions } from "./app.js";
 export { Client } from "./client/client.js";
 export type { ClientOptions, ListOptions, StartOptions } from "./client/client.js";
 export { Handle } from "./client/handle.js";
-export type { FollowOptions, OutputOptions, ResultOptions } from "./client/handle.js";
+export type { FollowOptions, OutputOptions, ResultOptions, SendOptions } from "./client/handle.js";
 export type { LogLine, Question, Recovery, SessionInfo, Status, StepInfo, StreamEvent } from "./client/models.js";
 export { NdArray } from "./codecs/arrays.js";
 export * from "./context.js";
 export type { Duration } from "./durations.js";
 export * from "./errors.js";
+export { Protocol } from "./protocol.js";
 export type { ReplicationOptions } from "./replication.js";
 export type { ErrorClass, Retry } from "./retry.js";
+export * from "./signals.js";
+export { idempotencyKey, step } from "./step.js";
 export * as typed from "./typed.js";
 export type { RewindOptions, Rollback } from "./client/rollbacks.js";

@@ -13,7 +13,7 @@ async function load(file: string): Promise<App> {
   const module = (await import(pathToFileURL(resolve(file)).href)) as { default?: object };
   // The exports of a CommonJS module are its default export.
   const exported: unknown[] = [...Object.values(module), ...Object.values(module.default ?? {})];
-  const [app, other] = new Set(exported.filter((value): value is App => value instanceof App));
+  const [app, other] = new Set(exported.filter((value): value is App => value instanceof App).map((it) => it.parent ?? it));
   if (app === undefined) throw new AppError('the file exports no app: add `export const app = new App("name")`');
   if (other !== undefined)
     throw new AppError(`the file exports the apps ${app.name} and ${other.name}: give each its own file`);

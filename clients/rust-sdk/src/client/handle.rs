@@ -58,7 +58,7 @@ impl Handle {
 
     /// Sends a message as an external role. It is buffered until the protocol allows it.
     pub async fn signal<T: Encode + ?Sized>(&self, role: &str, label: &str, payload: &T) -> Result<(), Error> {
-        self.send(role, label, payload, 0).await
+        self.send_as(role, label, payload, 0).await
     }
 
     /// Sends a message as the answer to a question.
@@ -66,7 +66,7 @@ impl Handle {
     /// # Errors
     /// [`ErrorKind::StaleQuestion`] if the question is no longer open.
     pub async fn answer<T: Encode + ?Sized>(&self, question: &Question, label: &str, payload: &T) -> Result<(), Error> {
-        self.send(&question.role, label, payload, question.number).await
+        self.send_as(&question.role, label, payload, question.number).await
     }
 
     /// A role's outputs, until the session has finished. `None` is the role that returns the result.
@@ -145,7 +145,7 @@ impl Handle {
     /// Changes the size of a family at the head of the session's next loop.
     pub async fn resize(&self, family: &str, members: u32) -> Result<(), Error> {
         let sizes = [(family.to_owned(), members)].into();
-        self.request(AppAction::Resize, v1::AppControlRequest { sizes, ..Default::default() }).await
+        self.act(AppAction::Resize, v1::AppControlRequest { sizes, ..Default::default() }).await
     }
 
     /// Moves the session to the latest revision: at once if it is not running and the protocol is the same, and otherwise at
@@ -180,7 +180,13 @@ impl Handle {
         Err(Error::new(kind, format!("session `{id}` {ending}{separator}{reason}")))
     }
 
-    async fn send<T: Encode + ?Sized>(&self, role: &str, label: &str, payload: &T, question: u64) -> Result<(), Error> {
+    async fn send_as<T: Encode + ?Sized>(
+        &self,
+        role: &str,
+        label: &str,
+        payload: &T,
+        question: u64,
+    ) -> Result<(), Error> {
         let request = v1::AppSignalRequest {
             request_id: request_id(),
             id: self.id.clone(),
@@ -193,10 +199,10 @@ impl Handle {
     }
 
     async fn control(&self, action: AppAction, reason: &str) -> Result<(), Error> {
-        self.request(action, v1::AppControlRequest { reason: reason.to_owned(), ..Default::default() }).await
+        self.act(action, v1::AppControlRequest { reason: reason.to_owned(), ..Default::default() }).await
     }
 
-    async fn request(&self, action: AppAction, details: v1::AppControlRequest) -> Result<(), Error> {
+    async fn act(&self, action: AppAction, details: v1::AppControlRequest) -> Result<(), Error> {
         let request =
             v1::AppControlRequest { request_id: request_id(), id: self.id.clone(), action: action.into(), ..details };
         Attempts::new(&self.router).call(&request, |mut api, it| async move { api.control(it).await }).await.map(drop)
@@ -210,6 +216,6 @@ impl fmt::Debug for Handle {
 }
 
 /// Every attempt of a call has the same id, so that a retry has no second effect.
-fn request_id() -> Vec<u8> {
+pub(super) fn request_id() -> Vec<u8> {
     rand::random::<[u8; 16]>().into()
 }

@@ -41,6 +41,8 @@ pub struct SessionInfo {
     pub id: String,
     /// Its app.
     pub app: String,
+    /// `None` for a session of the app's own protocol.
+    pub workflow: Option<String>,
     /// The revision that it runs on.
     pub revision: u64,
     /// Its state.
@@ -101,7 +103,7 @@ pub struct Recovery {
     pub unaffected: Vec<String>,
 }
 
-/// The last message that an external role received, until it is answered.
+/// The last message that an external role received, or a role's wait for a signal, until it is answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Question {
@@ -183,13 +185,16 @@ impl TryFrom<v1::AppSession> for SessionInfo {
             restarted: it.restarted,
             unaffected: it.unaffected,
         });
-        let questions = session.roles.into_iter().filter_map(|role| {
-            let v1::AppQuestion { number, sender, label, payload: value, answers, .. } = role.question?;
-            Some(Question { role: role.name, number, sender, label, payload: payload(value), answers })
+        let questions = session.roles.into_iter().flat_map(|role| {
+            role.question.into_iter().chain(role.waits).map(move |question| {
+                let v1::AppQuestion { number, sender, label, payload: value, answers, .. } = question;
+                Question { role: role.name.clone(), number, sender, label, payload: payload(value), answers }
+            })
         });
         Ok(SessionInfo {
             id: session.id,
             app: session.app,
+            workflow: Some(session.workflow).filter(|name| !name.is_empty()),
             revision: session.revision,
             status,
             reason: session.reason,

@@ -60,6 +60,7 @@ pub(super) async fn drive(
                 break;
             }
         }
+        instance.close_callbacks();
         let mut may_report_idle = attempts.is_empty() && instance.state().waits_for_agent();
         let frame = loop {
             tokio::select! {

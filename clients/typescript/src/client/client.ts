@@ -1,9 +1,10 @@
-import { randomUUID } from "node:crypto";
+import { randomBytes, randomUUID } from "node:crypto";
 import { isDeepStrictEqual } from "node:util";
 
-import type { App } from "../app.js";
+import type { App, Workflow } from "../app.js";
 import { decode, encode } from "../codecs/plain.js";
 import { type Duration, milliseconds } from "../durations.js";
+import { InvalidRequest } from "../errors.js";
 import { Handle } from "./handle.js";
 import { sessionInfo, sizeEntries, statusNumber, toPayload } from "./messages.js";
 import type { SessionInfo, Status } from "./models.js";
@@ -36,6 +37,10 @@ export interface StartOptions {
   sizes?: Readonly<Record<string, number>>;
   /** For `list`. */
   labels?: Readonly<Record<string, string>>;
+  /** A signal for the new session, or for the unfinished one that has the id. */
+  signal?: { name: string; payload?: unknown };
+  /** "finished" deletes a finished session that has the id, and starts a new one. */
+  reuse?: "finished";
 }
 
 export interface ListOptions {
@@ -70,11 +75,14 @@ export class Client {
    * handle has `inputDiffers`, and the process emits an `InputMismatchWarning`.
    */
   async start<Result = unknown>(
-    app: App | string,
+    app: Workflow<never, Result> | App | string,
     input?: unknown,
     options: StartOptions = {},
   ): Promise<Handle<Result>> {
     const id = String(options.id ?? randomUUID());
+    const { signal, reuse } = options;
+    if (signal !== undefined && !signal.name) throw new InvalidRequest("`signal` must be `{ name, payload }`");
+    if (reuse !== undefined && reuse !== "finished") throw new InvalidRequest('`reuse` must be "finished"');
     const reply = await this.#router.unary("Start", {
       1: appName(app),
       2: id,
@@ -83,8 +91,12 @@ export class Client {
       5: milliseconds(options.delay ?? 0),
       6: labelEntries(options.labels),
       15: sizeEntries(options.sizes),
+      120: signal?.name,
+      121: signal && toPayload(signal.payload, "the signal"),
+      122: reuse !== undefined,
+      123: randomBytes(16),
     });
-    const differs = !reply.boolean(1) && (await this.#hasOtherInput(id, input));
+    const differs = !reply.boolean(1) && signal === undefined && (await this.#hasOtherInput(id, input));
     if (differs) {
       const problem = `session \`${id}\` exists with another input, so this input was ignored; use a new id`;
       process.emitWarning(problem, "InputMismatchWarning");

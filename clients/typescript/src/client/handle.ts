@@ -1,10 +1,11 @@
-import { randomBytes } from "node:crypto";
+import { randomBytes, randomUUID } from "node:crypto";
 
 import type { Parser } from "../context.js";
 import { type Duration, after, milliseconds } from "../durations.js";
 import { InvalidRequest, Timeout } from "../errors.js";
 import { fromPayload, sessionInfo, sessionResult, sizeEntries, toPayload } from "./messages.js";
 import type { LogLine, Question, SessionInfo, StreamEvent } from "./models.js";
+import type { Fields, Reply } from "./protobuf.js";
 import { type RewindOptions, type Rollback, rollback } from "./rollbacks.js";
 import type { Router } from "./router.js";
 
@@ -30,6 +31,15 @@ export interface OutputOptions<T> extends FollowOptions<T> {
   follow?: boolean;
   /** How many outputs to skip. */
   after?: number;
+}
+
+export interface SendOptions {
+  /** One of `status().questions`. The signal then counts only as the answer to it. */
+  question?: Question | number;
+  /** Default: the role that waits for the name, else the one that returns the result. */
+  role?: string;
+  /** Signals with the same name and key count once for ten minutes. Requests with the same name and key get one reply. */
+  idempotencyKey?: string;
 }
 
 /** One session. `Client` creates handles. */
@@ -58,17 +68,18 @@ export class Handle<Result = unknown> {
   async result<T = Result>({ timeout, orPaused, parse, signal }: ResultOptions<T> = {}): Promise<T> {
     const ms = timeout === undefined ? undefined : milliseconds(timeout);
     if (ms === 0) return sessionResult(await this.#router.unary("Get", { 1: this.id }, { signal }), parse);
+    return sessionResult(await this.#wait("Wait", { 1: this.id, 2: orPaused }, "finish", ms, signal), parse);
+  }
+
+  async #wait(method: string, request: Fields, verb: string, ms?: number, signal?: AbortSignal): Promise<Reply> {
     if (signal?.aborted) throw signal.reason;
     const wait = new AbortController();
     const forward = (): void => wait.abort(signal?.reason);
-    const expire = (): void => wait.abort(new Timeout(`session \`${this.id}\` did not finish within ${String(ms)} ms`));
+    const expire = (): void => wait.abort(new Timeout(`session \`${this.id}\` did not ${verb} within ${String(ms)} ms`));
     const clearTimer = ms === undefined ? undefined : after(ms, expire);
     signal?.addEventListener("abort", forward);
     try {
-      return sessionResult(
-        await this.#router.unary("Wait", { 1: this.id, 2: orPaused }, { waits: true, signal: wait.signal }),
-        parse,
-      );
+      return await this.#router.unary(method, request, { waits: true, signal: wait.signal });
     } finally {
       clearTimer?.();
       signal?.removeEventListener("abort", forward);
@@ -96,6 +107,45 @@ export class Handle<Result = unknown> {
       5: toPayload(payload, "the signal"),
       6: number,
     });
+  }
+
+  /** Sends a signal that a role receives with `ctx.signal`. Without `question`, it is buffered until then. */
+  async send(name: string, payload?: unknown, options: SendOptions = {}): Promise<void> {
+    await this.#router.unary("Send", this.#sendRequest(name, payload, options));
+  }
+
+  /**
+   * Sends a request that a role receives with `ctx.request`, and returns the reply.
+   *
+   * @throws InvalidRequest if the payload has the wrong type, or the role rejects it.
+   * @throws Timeout if `timeout` passes. The role may still receive the request.
+   */
+  async request<T = unknown>(
+    name: string,
+    payload?: unknown,
+    { timeout, parse, signal, ...options }: SendOptions & FollowOptions<T> & { timeout?: Duration } = {},
+  ): Promise<T> {
+    const request = this.#sendRequest(name, payload, { ...options, idempotencyKey: options.idempotencyKey || randomUUID() });
+    const ms = timeout === undefined ? undefined : milliseconds(timeout);
+    return fromPayload(await this.#wait("Ask", request, "reply", ms, signal), parse);
+  }
+
+  /** Returns the value that the session has published last. If it is busy and has none yet, waits up to `wait` for one. */
+  async query<T = unknown>({
+    role,
+    wait = "5s",
+    parse,
+    signal,
+  }: FollowOptions<T> & { role?: string; wait?: Duration } = {}): Promise<T | undefined> {
+    const request = { 1: this.id, 2: role, 3: milliseconds(wait) };
+    const reply = await this.#router.unary("Query", request, { waits: true, signal });
+    return reply.has(1) ? fromPayload(reply.message(1), parse) : undefined;
+  }
+
+  #sendRequest(name: string, payload: unknown, { question, role, idempotencyKey }: SendOptions): Fields {
+    const asked = typeof question === "object" ? question : { number: question, role };
+    const value = toPayload(payload, "the signal");
+    return { 1: randomBytes(16), 2: this.id, 3: name, 4: value, 5: asked.number, 6: role ?? asked.role, 7: idempotencyKey };
   }
 
   /**

@@ -66,6 +66,7 @@ export function sessionInfo(session: Reply): SessionInfo {
   return {
     id: session.string(1),
     app: session.string(2),
+    workflow: session.string(120) || undefined,
     revision: session.number(3),
     status: STATUSES[session.number(4) - 1] ?? "running",
     reason: session.string(5),
@@ -97,8 +98,7 @@ export function sessionInfo(session: Reply): SessionInfo {
     questions: session
       .messages(12)
       .flatMap((role) =>
-        role
-          .messages(4)
+        [...role.messages(4), ...role.messages(120)]
           .map((question) => ({
             role: role.string(1),
             number: question.number(1),

@@ -13,7 +13,7 @@ export type Status =
   | "timed_out"
   | "terminated";
 
-/** The last message that an external role received, until it is answered. */
+/** The last message that an external role received, or a role's wait for a signal, until it is answered. */
 export interface Question {
   readonly role: string;
   readonly number: number;
@@ -47,6 +47,8 @@ export interface Recovery {
 export interface SessionInfo {
   readonly id: string;
   readonly app: string;
+  /** `undefined` for a session of the app's own protocol. */
+  readonly workflow: string | undefined;
   readonly revision: number;
   readonly status: Status;
   /** Why it is queued, paused or stopping, or did not complete. */

@@ -20,6 +20,7 @@ import { declaredName, memberIndex } from "./names.js";
 import { type Dispatching, type Feeder, dispatch } from "./pools.js";
 import type { Position } from "./progress.js";
 import { scope } from "./scope.js";
+import { RoleSignals } from "./signals.js";
 
 /** A nondeterministic role saves a larger state only when the agent asks. */
 const SMALL_CHECKPOINT_BYTES = 64 << 10;
@@ -31,7 +32,7 @@ interface Checkpoint {
   compensations: Compensation<string>[];
 }
 
-export class RoleContext implements Context {
+export class RoleContext extends RoleSignals implements Context {
   readonly session: string;
   readonly role: string;
   readonly incarnation: number;
@@ -45,6 +46,7 @@ export class RoleContext implements Context {
   #readsRestored = false;
 
   constructor(instance: Instance, role: Role, checkpoint: Payload | undefined) {
+    super();
     this.#instance = instance;
     this.#checkpointEvery = role.checkpointEvery;
     this.#savesEveryRound = role.savesEveryRound;
@@ -249,6 +251,7 @@ export class RoleContext implements Context {
   #checkpoint(state: unknown, dispatching: Dispatching | undefined): Promise<void> {
     return this.#call("checkpoint", async (instance) => {
       const { progress, app } = instance;
+      if (instance.inbox.hasRequests) await instance.inbox.settle();
       const maySave = progress.passCheckpoint(dispatching !== undefined);
       if (maySave === undefined) return;
       if (this.#checkpointEvery && progress.passes % this.#checkpointEvery === 0) instance.checkpointDue = true;
@@ -268,6 +271,15 @@ export class RoleContext implements Context {
       instance.children.clear();
       if (stopped) await instance.stop();
     });
+  }
+
+  protected perform<T>(name: string, call: (instance: Instance) => Promise<T>): Promise<T> {
+    return this.#call(name, call);
+  }
+
+  protected enter(name: string): Instance {
+    rejectInStep(name);
+    return this.#instance;
   }
 
   #sendEncoded(to: string, label: string, payload: Payload): Promise<void> {

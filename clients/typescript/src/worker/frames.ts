@@ -26,6 +26,10 @@ export interface Start {
   replica?: number;
   stable_keys?: boolean;
   undo?: "describe" | "only";
+  workflow?: string;
+  /** Whether the agent accepts the frames of `Signals`. */
+  signals?: boolean;
+  public_url?: string;
   /** `pools` replaces `pool` if the role has several over the family. */
   families?: Record<string, { size: number; pool?: Pool; pools?: Pool[] }>;
 }
@@ -59,6 +63,13 @@ export interface ChildFrame {
   now: number;
 }
 
+/** With `callback`, the name is a token. */
+export interface Listen {
+  name: string;
+  callback: boolean;
+  timeout_ms: number | undefined;
+}
+
 export type Take = "each" | "available";
 
 export type StepFrame =
@@ -72,6 +83,7 @@ export type ToWorker =
   | StepFrame
   | MessageFrame
   | ChildFrame
+  | { type: "signal"; request: number; number: number; now: number }
   | { type: "credit"; bytes: number }
   | { type: "cancel"; reason?: string }
   | { type: "due"; stop?: boolean }
@@ -110,6 +122,12 @@ export type FromWorker =
     }
   | { type: "complete"; request: number; outcome: Outcome; error: string | undefined }
   | { type: "stream"; step: number | undefined }
+  | (Listen & { type: "listen"; request: number; key: string; exclusive: boolean })
+  | { type: "withdraw"; key: string }
+  | { type: "reply"; signal: number; error: string | undefined }
+  | { type: "callback"; token: string; closed?: boolean; public_url?: string }
+  | { type: "label"; key: string; value: string }
+  | { type: "publish" }
   | { type: "log"; level: string; text: string }
   | { type: "idle"; seen: number }
   | { type: "done"; compensations: boolean; error?: string }

@@ -13,6 +13,7 @@ import type { ChildNews } from "./children.js";
 import { type Adopted, type Compensation, adoptCompensation, undoingStep } from "./compensations.js";
 import type { FromWorker, Request, Start, Take, ToWorker } from "./frames.js";
 import type { Host } from "./host.js";
+import { Inbox } from "./inbox.js";
 import { type Delivery, Mailbox } from "./mailbox.js";
 import { declaredName } from "./names.js";
 import { Outbox } from "./outbox.js";
@@ -28,6 +29,7 @@ export class Instance {
   readonly app: App;
   readonly progress: Progress;
   readonly mailbox = new Mailbox();
+  readonly inbox: Inbox = new Inbox(this);
   readonly outbox = new Outbox((header, payload) => this.write(header, payload));
   readonly timers = new Map<number, Answer<void>>();
   /** The requests that the start or the end of a child session answers. */
@@ -36,6 +38,7 @@ export class Instance {
   readonly steps = new Map<number, Step>();
   readonly running = new Set<RunningAttempt>();
   compensations: Compensation[] = [];
+  context: RoleContext | undefined;
   nowMs: number;
   checkpointDue = false;
   /** While positive, the role is at a place to which it could not return from a checkpoint. */
@@ -70,7 +73,7 @@ export class Instance {
     readonly id: bigint,
     readonly start: Start,
   ) {
-    this.app = host.app;
+    this.app = host.app.workflows.get(start.workflow ?? "") ?? host.app;
     this.progress = new Progress(start);
     this.nowMs = start.now;
   }
@@ -185,14 +188,14 @@ export class Instance {
 
   /** Whether nothing is pending except abandoned timers, which a checkpoint drops. */
   get canCheckpoint(): boolean {
-    const isQuiet = this.steps.size === 0 && this.mailbox.isEmpty && this.#answers().length === 0;
+    const isQuiet = this.steps.size === 0 && this.mailbox.isEmpty && this.inbox.isEmpty && this.#answers().length === 0;
     return isQuiet && this.cancellation === undefined && this.checkpointHolds === 0;
   }
 
   /** Tells the agent if the instance can do nothing until a request is answered. */
   reportIfIdle(): void {
     const requests = this.steps.size + this.timers.size + this.children.size;
-    const waits = requests > 0 || this.mailbox.hasRequests || !this.outbox.isEmpty;
+    const waits = requests > 0 || this.mailbox.hasRequests || this.inbox.hasRequests || !this.outbox.isEmpty;
     const isBusy = this.running.size > 0 || this.#holds > 0 || this.#inbox.length > 0;
     if (waits && !isBusy) this.write({ type: "idle", seen: this.#seen });
   }
@@ -220,12 +223,16 @@ export class Instance {
         this.children.get(header.request)?.resolve({ ...header, payload });
         this.children.delete(header.request);
         break;
+      case "signal":
+        this.inbox.deliver(header.request, { number: header.number, payload });
+        break;
       case "run":
       case "result":
       case "fired":
         this.steps.get(header.request)?.receive(header, payload);
         this.timers.get(header.request)?.resolve();
         this.timers.delete(header.request);
+        this.inbox.deliver(header.request, undefined);
         break;
       case "credit":
         this.outbox.grant(header.bytes);
@@ -319,6 +326,7 @@ export class Instance {
     // What the load starts belongs to the process, not to this instance.
     if (role.load !== undefined) await scope.exit(role.load);
     if (context.recovery !== undefined && role.onRecovery !== undefined) await role.onRecovery(context.recovery);
+    this.context = context;
     const result = await role.run(context, value);
     if (name !== this.app.resultRole) return NO_VALUE;
     return terminal(`the result of role \`${name}\` cannot be saved`, () => checkSize(plain.encode(result), "it"));
@@ -342,13 +350,15 @@ export class Instance {
   /** The answers that the role still waits for. */
   #answers(): Pending[] {
     const steps = [...this.steps.values()].map((step) => step.answer);
-    const waits = [...this.timers.values(), ...this.children.values(), ...(this.#stopped ? [this.#stopped] : [])];
+    const waits: Pending[] = [...this.timers.values(), ...this.children.values(), ...this.inbox.answers()];
+    if (this.#stopped) waits.push(this.#stopped);
     return [...this.mailbox.answers(), ...waits, ...this.outbox.answers(), ...steps].filter((answer) => !answer.done);
   }
 
   #forgetRequests(): Pending[] {
     const answers = this.#answers();
     for (const requests of [this.mailbox, this.timers, this.children, this.outbox, this.steps]) requests.clear();
+    this.inbox.clear();
     return answers;
   }
 

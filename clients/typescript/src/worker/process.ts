@@ -24,7 +24,8 @@ export async function serve(app: App): Promise<void> {
   const fd = process.env["REKINDLE_WORKER_FD"];
   if (!fd) throw new UsageError("only an agent can start a worker: use `rekindle run FILE` or `rekindle deploy FILE`");
   delete process.env["REKINDLE_WORKER_FD"];
-  await app.roles.get(process.env["REKINDLE_WORKER_ROLE"] ?? "")?.load?.();
+  const role = process.env["REKINDLE_WORKER_ROLE"] ?? "";
+  for (const each of [app, ...app.workflows.values()]) await each.roles.get(role)?.load?.();
   const socket = new Socket({ fd: Number(fd), readable: true, writable: true });
   // A step's timers and connections must not keep the process alive.
   socket.on("error", () => process.exit(0)).on("end", () => process.exit(0));

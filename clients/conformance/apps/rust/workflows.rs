@@ -1,0 +1,52 @@
+//! Workflows without a protocol. ../../README.md describes each.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use rekindle_sdk::{App, Context, Result, RoleSettings};
+
+#[tokio::main]
+async fn main() -> ExitCode {
+    let app = App::without_protocol("workflows-rust")
+        .evict_after(Duration::from_millis(100))
+        .workflow("double", |_: Context, number: i64| async move { Ok(2 * number) })
+        .workflow("refund", refund)
+        .add_workflow(App::without_protocol("counter").role_with(
+            "counter",
+            counter,
+            RoleSettings::default().checkpoint_every(1),
+        ));
+    app.run().await
+}
+
+async fn crash_once(marker: PathBuf) -> Result {
+    if tokio::fs::File::create_new(marker).await.is_ok() {
+        std::process::exit(1);
+    }
+    Ok(())
+}
+
+async fn refund(ctx: Context, directory: PathBuf) -> Result<(i64, bool, Option<i64>)> {
+    ctx.label("kind", "refund")?;
+    let callback = ctx.callback::<i64>()?;
+    ctx.publish(&callback.url()?).await?;
+    let amount: i64 = ctx.child("workflows-rust.double", &callback.receive().await?).call().await?;
+    let approved = ctx.signal("approve").about(&amount).receive().await?;
+    ctx.step("crash_once", move || crash_once(directory.join("crashed"))).idempotent().await?;
+    Ok((amount, approved, ctx.signal("late").receive_within(Duration::from_millis(10)).await?))
+}
+
+async fn counter(ctx: Context) -> Result<i64> {
+    let mut total: i64 = ctx.restored()?.unwrap_or_default();
+    loop {
+        ctx.checkpoint(&total).await?;
+        let add = tokio::select! {
+            biased;
+            add = ctx.signal("add").request::<i64>() => add?,
+            stop = ctx.signal("stop").receive::<()>() => return Ok(stop.map(|()| total)?),
+        };
+        total += add.payload;
+        add.reply(&total)?;
+    }
+}

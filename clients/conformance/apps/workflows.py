@@ -1,0 +1,47 @@
+"""Workflows without a protocol. ../README.md describes each."""
+
+import asyncio
+import os
+from pathlib import Path
+
+import rekindle
+
+app = rekindle.App("workflows-python", evict_after=0.1)
+
+
+@rekindle.step(idempotent=True)
+def crash_once(directory: str) -> None:
+    marker = Path(directory, "crashed")
+    if not marker.exists():
+        marker.touch()
+        os._exit(1)
+
+
+@app.workflow
+async def double(ctx: rekindle.Context, number: int) -> int:
+    return 2 * number
+
+
+@app.workflow
+async def refund(ctx: rekindle.Context, directory: str) -> list[object]:
+    ctx.label("kind", "refund")
+    callback = ctx.callback(int)
+    await ctx.publish(callback.url)
+    amount = await ctx.call(double, await callback)
+    approved = await ctx.signal("approve", bool, about=amount)
+    await crash_once(directory)
+    return [amount, approved, await ctx.signal("late", int, timeout=0.01)]
+
+
+@app.workflow(checkpoint_every=1)
+async def counter(ctx: rekindle.Context) -> int:
+    total: int = ctx.restored or 0
+    while True:
+        await ctx.checkpoint(total)
+        add, stop = asyncio.create_task(ctx.request("add", int)), asyncio.create_task(ctx.signal("stop"))
+        await asyncio.wait([add, stop], return_when=asyncio.FIRST_COMPLETED)
+        if stop.done():
+            return total
+        stop.cancel()
+        total += add.result().payload
+        await add.result().reply(total)

@@ -1,0 +1,55 @@
+/** Workflows without a protocol. ../README.md describes each. */
+
+import { existsSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+
+import { App, step } from "rekindle";
+
+export const app = new App("workflows-typescript", { evictAfter: 100 });
+
+function integer(value: unknown): number {
+  if (Number.isInteger(value)) return value as number;
+  throw new TypeError("expected an integer");
+}
+
+const crashOnce = step(
+  "crash_once",
+  (directory: string) => {
+    const marker = join(directory, "crashed");
+    if (existsSync(marker)) return;
+    writeFileSync(marker, "");
+    process.exit(1);
+  },
+  { idempotent: true },
+);
+
+export const double = app.workflow("double", async (_ctx, number: number) => 2 * number);
+
+app.workflow("refund", async (ctx, directory: string) => {
+  ctx.label("kind", "refund");
+  const callback = ctx.callback({ parse: integer });
+  await ctx.publish(callback.url);
+  const amount: number = await ctx.call(double, await callback.wait());
+  const approved = await ctx.signal<boolean>("approve", { about: amount });
+  await crashOnce(directory);
+  return [amount, approved, (await ctx.signal("late", { timeout: 10 })) ?? null];
+});
+
+app.workflow(
+  "counter",
+  async (ctx) => {
+    let total = (ctx.restored as number | undefined) ?? 0;
+    for (;;) {
+      await ctx.checkpoint(total);
+      const race = new AbortController();
+      const { signal } = race;
+      const stop = ctx.signal("stop", { signal }).then(() => undefined);
+      const add = await Promise.race([ctx.request("add", { parse: integer, signal }), stop]);
+      race.abort();
+      if (add === undefined) return total;
+      total += add.payload;
+      await add.reply(total);
+    }
+  },
+  { checkpointEvery: 1 },
+);

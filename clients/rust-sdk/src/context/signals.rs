@@ -1,0 +1,301 @@
+//! The calls with which a role and clients talk to each other outside the protocol.
+
+use std::fmt::Write;
+use std::marker::PhantomData;
+use std::sync::MutexGuard;
+use std::time::Duration;
+
+use futures::channel::oneshot;
+
+use super::Context;
+use crate::error::{Error, ErrorKind, shortened};
+use crate::frames::ToAgent;
+use crate::instance::inbox::Received;
+use crate::instance::{Instance, State, progress};
+use crate::payload::{Decode, Encode, Payload, milliseconds};
+
+const VALUE_BYTES: usize = 512 << 10;
+const NAME_BYTES: usize = 64;
+const LABEL_BYTES: usize = 256;
+const REASON_BYTES: usize = 4_000;
+const URL_VARIABLE: &str = "REKINDLE_PUBLIC_URL";
+
+/// A wait for a signal, which [`Context::signal`] prepares.
+///
+/// Signals may arrive early, and keep their order. Dropping a wait's future loses none. A payload that does not decode is
+/// logged as a warning, and the wait continues.
+#[must_use]
+pub struct Signal<'a> {
+    context: &'a Context,
+    name: String,
+    is_callback: bool,
+    timeout: Option<Duration>,
+    about: Option<Result<Payload, Error>>,
+}
+
+/// A request whose client waits for the reply.
+#[derive(Debug)]
+pub struct Request<T> {
+    /// The decoded payload.
+    pub payload: T,
+    context: Context,
+    number: u64,
+}
+
+/// A URL to which one HTTP POST can be sent without a token. Dropping it makes the URL invalid.
+///
+/// The role saves no checkpoint while it has one.
+pub struct Callback<T> {
+    context: Context,
+    token: String,
+    base: String,
+    is_used: bool,
+    value: PhantomData<fn() -> T>,
+}
+
+impl Context {
+    /// Prepares a wait for the signal or request of this name, which has 1 to 64 bytes.
+    ///
+    /// ```
+    /// # async fn role(ctx: rekindle_sdk::Context, amount: u64) -> rekindle_sdk::Result {
+    /// let day = std::time::Duration::from_secs(86_400);
+    /// let approved = ctx.signal("approve").about(&amount).receive_within(day).await? == Some(true);
+    /// let request = ctx.signal("add").request::<String>().await?;
+    /// request.reply(&1)?;
+    /// # Ok(()) }
+    /// ```
+    pub fn signal(&self, name: &str) -> Signal<'_> {
+        Signal { context: self, name: name.to_owned(), is_callback: false, timeout: None, about: None }
+    }
+
+    /// Opens a callback for a webhook or an approval link. Hand out its URL in a step, and then wait for it.
+    pub fn callback<T: Decode>(&self) -> Result<Callback<T>, Error> {
+        let (mut state, start) = (self.enter_signals("callback")?, &self.instance.start);
+        state.requests.progress.note_call();
+        state.checkpoint_holds += 1;
+        let token = format!("{:032x}", progress::derive(start, &state.requests.progress.key("callback".to_owned())));
+        let base = std::env::var(URL_VARIABLE).ok().filter(|url| !url.is_empty());
+        let base = base.as_ref().unwrap_or(&start.public_url).trim_end_matches('/').to_owned();
+        self.instance.port.write(ToAgent::Callback { token: token.clone(), closed: false, public_url: base.clone() });
+        Ok(Callback { context: self.clone(), token, base, is_used: false, value: PhantomData })
+    }
+
+    /// Replaces the value that [`Handle::query`](crate::client::Handle::query) returns, also after the session has finished.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Payload`] if the value cannot be encoded, and [`ErrorKind::Limit`] above 512 KiB.
+    pub async fn publish<T: Encode + ?Sized>(&self, value: &T) -> Result<(), Error> {
+        let payload = small(value, "the published value")?;
+        drop(self.enter_signals("publish")?);
+        self.emit(ToAgent::Publish, payload).await
+    }
+
+    /// Sets a label by which [`Client::list`](crate::Client::list) finds the session.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Limit`] if the key or the value exceeds 256 bytes.
+    pub fn label(&self, key: &str, value: &str) -> Result<(), Error> {
+        drop(self.enter_signals("label")?);
+        if key.len().max(value.len()) > LABEL_BYTES {
+            return Err(Error::new(
+                ErrorKind::Limit,
+                format!("a label's key and value have at most {LABEL_BYTES} bytes"),
+            ));
+        }
+        self.instance.port.write(ToAgent::Label { key: key.to_owned(), value: value.to_owned() });
+        Ok(())
+    }
+
+    fn enter_signals(&self, call: &str) -> Result<MutexGuard<'_, State>, Error> {
+        if !self.instance.start.signals {
+            let problem = format!("`Context::{call}` needs feature level 6\nhint: upgrade all nodes and agents");
+            return Err(Error::new(ErrorKind::Usage, problem));
+        }
+        self.instance.enter(call)
+    }
+}
+
+impl Signal<'_> {
+    /// Shows clients what is being asked, such as the refund to approve. Only a signal that names this question then counts,
+    /// so a repeated click cannot answer the next one.
+    pub fn about<T: Encode + ?Sized>(self, subject: &T) -> Self {
+        Signal { about: Some(small(subject, "the subject of a question")), ..self }
+    }
+
+    /// Returns the payload of the next signal.
+    pub async fn receive<T: Decode>(self) -> Result<T, Error> {
+        Ok(self.request().await?.payload)
+    }
+
+    /// Returns the payload of the next signal, or `None` after a durable timeout.
+    pub async fn receive_within<T: Decode>(self, timeout: Duration) -> Result<Option<T>, Error> {
+        Ok(self.request_within(timeout).await?.map(|request| request.payload))
+    }
+
+    /// Returns the next request, which a client sends with [`Handle::request`](crate::client::Handle::request).
+    pub async fn request<T: Decode>(self) -> Result<Request<T>, Error> {
+        self.next().await?.ok_or_else(|| Error::new(ErrorKind::Timeout, "the wait for a signal has ended"))
+    }
+
+    /// Returns the next request, or `None` after a durable timeout.
+    pub async fn request_within<T: Decode>(self, timeout: Duration) -> Result<Option<Request<T>>, Error> {
+        Signal { timeout: Some(timeout), ..self }.next().await
+    }
+
+    async fn next<T: Decode>(mut self) -> Result<Option<Request<T>>, Error> {
+        let (instance, about) = (&*self.context.instance, self.about.take().transpose()?);
+        let name = &self.name;
+        if !(1..=NAME_BYTES).contains(&name.len()) || name.starts_with('@') || name.chars().any(char::is_control) {
+            let problem =
+                format!("{name:?} cannot name a signal: use 1 to {NAME_BYTES} printable bytes, without a leading `@`");
+            return Err(Error::new(ErrorKind::Usage, problem));
+        }
+        let deadline_ms = self.timeout.map(|timeout| instance.state().now_ms + milliseconds(timeout));
+        let type_name = std::any::type_name::<T>().rsplit("::").next().unwrap_or_default().trim_end_matches('>');
+        while let Some((number, payload)) = self.listen(deadline_ms, type_name, about.clone()).await? {
+            match payload.decode() {
+                Ok(payload) => return Ok(Some(Request { payload, context: self.context.clone(), number })),
+                Err(error) => {
+                    let problem = format!("`{}` has the wrong type, and is ignored: {error}", self.label());
+                    instance.log("warning", &format!("signal {problem}"));
+                    reject(instance, number, &format!("request {problem}"));
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    fn label(&self) -> &str {
+        if self.is_callback { "callback" } else { &self.name }
+    }
+
+    async fn listen(
+        &self,
+        deadline_ms: Option<u64>,
+        type_name: &str,
+        about: Option<Payload>,
+    ) -> Result<Option<Received>, Error> {
+        let (instance, exclusive) = (&*self.context.instance, about.is_some());
+        let mut listening = {
+            let state = &mut *self.context.enter_signals("signal")?;
+            let shared_name = (!exclusive).then(|| self.name.clone());
+            if let Some(received) = shared_name.as_ref().and_then(|name| state.inbox.take(name)) {
+                return Ok(Some(received));
+            }
+            let key = state.requests.progress.key(format!("signal/{}", self.label()));
+            let request = state.requests.next_number();
+            let answer = state.inbox.wait(request, key.clone(), shared_name.clone());
+            let timeout_ms = deadline_ms.map(|deadline| deadline.saturating_sub(state.now_ms));
+            let (name, callback, type_name) = (self.name.clone(), self.is_callback, type_name.to_owned());
+            let frame = ToAgent::Listen { request, key, name, callback, timeout_ms, type_name, exclusive };
+            instance.port.write_with(frame, about.unwrap_or_default());
+            Listening { instance, request, name: shared_name, answer }
+        };
+        instance.answer(&mut listening.answer).await
+    }
+}
+
+/// Withdraws the request of a dropped call, or returns its signal to the inbox.
+struct Listening<'a> {
+    instance: &'a Instance,
+    request: u64,
+    name: Option<String>,
+    answer: oneshot::Receiver<Option<Received>>,
+}
+
+impl Drop for Listening<'_> {
+    fn drop(&mut self) {
+        let (port, mut state) = (&self.instance.port, self.instance.state());
+        match (self.answer.try_recv(), self.name.take()) {
+            (Ok(Some(Some(received))), Some(name)) => state.inbox.pass_on(port, name, received),
+            _ => state.inbox.withdraw(port, self.request),
+        }
+    }
+}
+
+impl<T> Request<T> {
+    /// Sends the reply. The client gets it once no failure can undo it. Only the first answer counts.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Payload`] if the value cannot be encoded, and [`ErrorKind::Limit`] above 512 KiB.
+    pub fn reply<R: Encode + ?Sized>(&self, value: &R) -> Result<(), Error> {
+        let payload = small(value, "the reply")?;
+        drop(self.context.enter_signals("signal")?);
+        self.context.instance.port.write_with(ToAgent::Reply { signal: self.number, error: None }, payload);
+        Ok(())
+    }
+
+    /// Makes the client's call fail with [`ErrorKind::Invalid`] and this reason.
+    pub fn reject(&self, reason: &str) -> Result<(), Error> {
+        drop(self.context.enter_signals("signal")?);
+        reject(&self.context.instance, self.number, reason);
+        Ok(())
+    }
+}
+
+impl<T: Decode> Callback<T> {
+    /// Treat it as a secret: it is all that its holder needs.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Usage`] if the address of the HTTP API is not known.
+    pub fn url(&self) -> Result<String, Error> {
+        if self.base.is_empty() {
+            let hint = "pass --web to `rekindle run`, start the nodes with --web or --public-url, or set";
+            let problem = "a callback has no URL, because the address of the HTTP API is not known";
+            return Err(Error::new(ErrorKind::Usage, format!("{problem}\nhint: {hint} {URL_VARIABLE}")));
+        }
+        let mut url = format!("{}/api/v1/callbacks/", self.base);
+        for byte in self.context.session().bytes() {
+            if byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
+                url.push(byte.into());
+            } else {
+                let _ = write!(url, "%{byte:02X}");
+            }
+        }
+        Ok(format!("{url}/{}", self.token))
+    }
+
+    /// Returns the body of the POST.
+    pub async fn receive(mut self) -> Result<T, Error> {
+        let value = self.signal().receive().await?;
+        self.is_used = true;
+        Ok(value)
+    }
+
+    /// Returns the body of the POST, or `None` after a durable timeout.
+    pub async fn receive_within(mut self, timeout: Duration) -> Result<Option<T>, Error> {
+        let value = self.signal().receive_within(timeout).await?;
+        self.is_used = value.is_some();
+        Ok(value)
+    }
+
+    fn signal(&self) -> Signal<'_> {
+        Signal { is_callback: true, ..self.context.signal(&self.token) }
+    }
+}
+
+impl<T> Drop for Callback<T> {
+    fn drop(&mut self) {
+        let instance = &self.context.instance;
+        let mut state = instance.state();
+        state.checkpoint_holds -= 1;
+        state.inbox.take(&self.token);
+        // An aborted or failed role is dropped too, and its next incarnation still needs the callback.
+        if !self.is_used {
+            state.closed_callbacks.push(std::mem::take(&mut self.token));
+        }
+    }
+}
+
+fn reject(instance: &Instance, signal: u64, reason: &str) {
+    instance.port.write(ToAgent::Reply { signal, error: Some(shortened(reason, REASON_BYTES).to_owned()) });
+}
+
+fn small<T: Encode + ?Sized>(value: &T, what: &str) -> Result<Payload, Error> {
+    let payload = value.encode()?;
+    let size = payload.data.len() + payload.content_type.len();
+    if size > VALUE_BYTES {
+        return Err(Error::new(ErrorKind::Limit, format!("{what} has {size} bytes, but the limit is 512 KiB")));
+    }
+    Ok(payload)
+}

@@ -1,0 +1,66 @@
+/** The calls with which a role and clients talk to each other outside the protocol. */
+
+import type { ParseOptions, WaitOptions } from "./context.js";
+import type { Duration } from "./durations.js";
+
+export interface SignalOptions<T> extends ParseOptions<T>, WaitOptions {
+  /**
+   * What is being asked, such as the refund to approve. Clients see it as the question's payload, and only a signal that
+   * names this question counts, so a repeated click cannot answer the next one.
+   */
+  about?: unknown;
+}
+
+/** A durable limit on a wait, after which the call returns `undefined`. */
+export interface Timed {
+  timeout: Duration;
+}
+
+/** A request whose client waits for the reply. */
+export interface Request<T = unknown> {
+  readonly name: string;
+  readonly payload: T;
+  /** Sends the reply, of at most 512 KiB. The client gets it once no failure can undo it. */
+  reply(value?: unknown): Promise<void>;
+  /** Makes the client's call throw `InvalidRequest` with this reason. */
+  reject(reason: string): Promise<void>;
+}
+
+/**
+ * A URL to which one HTTP POST can be sent without a token. The role saves no checkpoint until the callback has been
+ * received, has timed out or is closed.
+ */
+export interface Callback<T = unknown> {
+  /** Treat it as a secret. Reading it throws `UsageError` if the address of the HTTP API is not known. */
+  readonly url: string;
+  /** The URL without its scheme and host. */
+  readonly path: string;
+  /** Returns the body of the POST. A timeout closes the callback. */
+  wait(options: WaitOptions & Timed): Promise<T | undefined>;
+  wait(options?: WaitOptions): Promise<T>;
+  /** Makes the URL invalid. */
+  close(): void;
+}
+
+/** The part of `Context` that talks to clients. A payload that `parse` rejects is logged, and the wait continues. */
+export interface Signals {
+  /**
+   * Returns the payload of the next signal of this name, which a client sends with `handle.send`. Signals may arrive
+   * early, and keep their order. A call that is aborted or times out loses none.
+   */
+  signal<T = unknown>(name: string, options: SignalOptions<T> & Timed): Promise<T | undefined>;
+  signal<T = unknown>(name: string, options?: SignalOptions<T>): Promise<T>;
+
+  /** Returns the next request of this name, which a client sends with `handle.request`. */
+  request<T = unknown>(name: string, options: ParseOptions<T> & WaitOptions & Timed): Promise<Request<T> | undefined>;
+  request<T = unknown>(name: string, options?: ParseOptions<T> & WaitOptions): Promise<Request<T>>;
+
+  /** Opens a callback for a webhook or an approval link. Hand out its `url` in a step, and then `wait` for it. */
+  callback<T = unknown>(options?: ParseOptions<T>): Callback<T>;
+
+  /** Replaces the value that `handle.query` returns, also while the session waits and after it has finished. */
+  publish(value: unknown): Promise<void>;
+
+  /** Sets a label by which `client.list` and `session list` find the session. */
+  label(key: string, value: string): void;
+}

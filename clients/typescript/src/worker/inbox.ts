@@ -1,0 +1,90 @@
+/** Matches signals to the calls that wait for them. */
+
+import type { Payload } from "../codecs/envelope.js";
+import { Answer, type Pending } from "./answer.js";
+import type { Listen } from "./frames.js";
+import type { Instance } from "./instance.js";
+
+export interface Received {
+  number: number;
+  payload: Payload;
+}
+
+interface Wait {
+  key: string;
+  /** Absent if only an answer to this very question counts. */
+  name: string | undefined;
+  answer: Answer<Received | undefined>;
+  /** Resolves when the agent has ended a withdrawn request. */
+  withdrawal?: Answer<void>;
+}
+
+/** An aborted call withdraws its request. A signal that crosses the withdrawal is left to the next call. */
+export class Inbox {
+  readonly #waits = new Map<number, Wait>();
+  readonly #unclaimed: [string, Received][] = [];
+
+  constructor(private readonly instance: Instance) {}
+
+  get hasRequests(): boolean {
+    return this.#waits.size > 0;
+  }
+
+  /** Whether a checkpoint would lose nothing. */
+  get isEmpty(): boolean {
+    return !this.hasRequests && this.#unclaimed.length === 0;
+  }
+
+  /** Returns the next signal, or `undefined` at the timeout. */
+  wait(listen: Listen, about: Payload | undefined, signal: AbortSignal | undefined): Promise<Received | undefined> {
+    const { instance } = this;
+    const waiting = about === undefined ? this.take(listen.name) : undefined;
+    if (waiting !== undefined) return Promise.resolve(waiting);
+    const key = instance.progress.key(`signal/${listen.callback ? "callback" : listen.name}`);
+    const wait: Wait = { key, name: about === undefined ? listen.name : undefined, answer: new Answer() };
+    const request = instance.nextRequest();
+    this.#waits.set(request, wait);
+    instance.write({ type: "listen", request, key, exclusive: about !== undefined, ...listen }, about);
+    instance.rejectOn(signal, wait.answer);
+    wait.answer.promise.catch(() => this.#waits.has(request) && void this.#withdraw(wait));
+    return wait.answer.promise;
+  }
+
+  /** Removes the oldest unclaimed signal of this name. */
+  take(name: string): Received | undefined {
+    const at = this.#unclaimed.findIndex(([its]) => its === name);
+    return at < 0 ? undefined : this.#unclaimed.splice(at, 1)[0]?.[1];
+  }
+
+  /** Handles a `signal` frame, or with `undefined` a `fired` frame. */
+  deliver(request: number, received: Received | undefined): void {
+    const wait = this.#waits.get(request);
+    if (wait === undefined) return;
+    this.#waits.delete(request);
+    wait.withdrawal?.resolve();
+    if (!wait.answer.done) return wait.answer.resolve(received);
+    if (received === undefined || wait.name === undefined) return;
+    const next = [...this.#waits.values()].find(({ name, answer }) => name === wait.name && !answer.done);
+    if (next === undefined) return void this.#unclaimed.push([wait.name, received]);
+    next.answer.resolve(received);
+    void this.#withdraw(next);
+  }
+
+  /** Waits until the agent has ended the requests of aborted calls, so that they prevent no checkpoint. */
+  async settle(): Promise<void> {
+    for (const wait of this.#waits.values()) if (wait.answer.done) await this.#withdraw(wait);
+  }
+
+  answers(): Pending[] {
+    return [...this.#waits.values()].flatMap(({ answer, withdrawal }) => (withdrawal ? [answer, withdrawal] : [answer]));
+  }
+
+  clear(): void {
+    this.#waits.clear();
+  }
+
+  #withdraw(wait: Wait): Promise<void> {
+    if (wait.withdrawal === undefined) this.instance.write({ type: "withdraw", key: wait.key });
+    return (wait.withdrawal ??= new Answer()).promise;
+  }
+}
