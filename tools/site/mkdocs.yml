@@ -105,6 +105,7 @@ nav:
       - File format: reference/deployment.md
       - reference/worker-api.md
   - Reference:
+      - reference/workflows.md
       - reference/python-sdk.md
       - api/python.md
       - reference/typescript-sdk.md
