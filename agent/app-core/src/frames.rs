@@ -3,12 +3,15 @@
 use std::collections::BTreeMap;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use rekindle_protocol::image::StateId;
 use rekindle_protocol::network::Pool;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::truncated;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+
+use crate::machine::Machine;
 
 pub const VERSION: u32 = 2;
 /// What an instance starts with.
@@ -64,6 +67,11 @@ pub enum ToWorker {
         /// Which copy of a replicated role.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         replica: Option<usize>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        machine: Option<Box<Machine>>,
+        /// The role's state in `machine`, unless it is inside lanes.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        state: Option<StateId>,
         #[serde(default, skip_serializing_if = "is_default")]
         stable_keys: bool,
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -103,6 +111,9 @@ pub enum ToWorker {
         last: bool,
         #[serde(default, skip_serializing_if = "is_default")]
         ended: bool,
+        /// As in `Start`, after this message.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        state: Option<StateId>,
     },
     Run {
         request: u64,

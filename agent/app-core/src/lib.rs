@@ -13,6 +13,7 @@
 
 mod engine;
 pub mod frames;
+pub mod machine;
 mod pools;
 mod session;
 mod voting;

@@ -60,6 +60,7 @@ use self::rollback::Scope;
 use self::slot::Slot;
 use self::track::Track;
 use crate::frames::{FamilyInfo, FromWorker, Restart, RestartKind, ToWorker, Undo};
+use crate::machine::Machine;
 
 /// An external role checkpoints after so many events.
 const EXTERNAL_CHECKPOINT_EVENTS: usize = 128;
@@ -510,6 +511,8 @@ impl Session {
                 workflow: context.spec.extension.workflow.clone(),
                 signals: context.has_extensions,
                 public_url: identity.public_url.clone(),
+                machine: Machine::of(network, machine),
+                state: track.progress.cursor.node(),
             };
             match compensation {
                 Some(step) => role.start_compensation(step, start, identity.input.data.clone()),

@@ -14,6 +14,7 @@ if _sys.hexversion < 0x030A0000:
     raise ImportError("the `rekindle` package needs Python 3.10 or later")
 
 from . import typed as typed
+from .allowed import AllowedMessage
 from .app import App
 from .children import Child
 from .context import Context
@@ -101,6 +102,7 @@ else:
 
 
 __all__ = [
+    "AllowedMessage",
     "App",
     "AppError",
     "AsyncClient",

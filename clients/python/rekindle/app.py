@@ -7,6 +7,7 @@ import json
 import os
 import re
 import sys
+from collections import ChainMap
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import timedelta
 from functools import cached_property
@@ -59,6 +60,16 @@ class Role:
         """The return annotation; None without one."""
         annotation = self._resolve(inspect.signature(self.function).return_annotation)
         return get_args(annotation)[0] if get_origin(annotation) is Done else annotation
+
+    @property
+    def input_parameter(self) -> inspect.Parameter | None:
+        """The parameter that receives the session's input, if there is one."""
+        return self._input
+
+    @property
+    def scope(self) -> Mapping[str, Any]:
+        """The names that the role's function can see, among which the protocol's payload types are looked up."""
+        return ChainMap(self._names, inspect.unwrap(self.function).__globals__)
 
     def arguments(self, content_type: str, body: codecs.Body) -> tuple[Any, ...]:
         """Decodes the session's input to the arguments that follow the context."""

@@ -11,6 +11,7 @@ from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from . import children, codecs, pools, workflows
+from .allowed import AllowedMessages, describe
 from .app import App
 from .durations import Duration, milliseconds, seconds
 from .errors import Aborted, Timeout, UsageError, printable
@@ -144,7 +145,17 @@ class Context(Signals):
                 f"but have the types `{type(to).__name__}` and `{type(label).__name__}`"
             ) from None
         instance.progress.note_call()
+        instance.position.note_send(to, label)
         return instance.emit(fields, encoded)
+
+    def allowed(self) -> AllowedMessages:
+        """Returns the messages that the protocol lets the role send now, with the JSON schemas of their payloads.
+
+        Raises:
+            UsageError: The role is in the lanes of a `par` or of a family.
+        """
+        instance = self._enter("allowed")
+        return AllowedMessages(describe(instance, edge) for edge in instance.position.sends())
 
     @overload
     async def receive(

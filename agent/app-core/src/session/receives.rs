@@ -201,6 +201,7 @@ impl Receiver<'_> {
             ended: receive.take == Take::Available
                 && (last || has_crashed || cursor.transitions_with(machine, from).next().is_none()),
             last: last && receive.take == Take::Available,
+            state: cursor.node(),
         };
         if !more {
             self.instance.receives.remove(at);

@@ -24,6 +24,7 @@ from .connection import Header
 from .inbox import Inbox
 from .introspection import Answer
 from .mailbox import Mailbox
+from .position import Position
 from .progress import NoState, Progress
 from .scope import current_instance
 from .steps import Step
@@ -68,6 +69,7 @@ class Instance:
         self.progress = Progress(start)
         self.app = host.app.workflows.get(start.get("workflow", ""), host.app)
         """The app or workflow that the session runs."""
+        self.position = Position(start)
         self.mailbox = Mailbox()
         self.inbox = Inbox(self)
         self.context: Context | None = None
@@ -91,6 +93,8 @@ class Instance:
         """The role continues in another process after its next checkpoint."""
         self.awaits_foreign_futures = False
         """It has passed `asyncio.as_completed` a future that is not a task, and that a thread may resolve."""
+        self.framework_waits = 0
+        """Requests that an agent framework waits for. Its other tasks then wait for those, in ways that are opaque."""
         self.cancelled = False
         self.closed = False
         """The role's code may no longer call the agent, because the instance has failed or ended."""
@@ -237,6 +241,7 @@ class Instance:
         if kind == "message":
             if "taken" in header:
                 self.progress.taken = header["taken"]
+            self.position.state = header.get("state")
             self.mailbox.deliver(header, body)
         elif kind == "cancel":
             self._cancel(header.get("reason") or "the session was cancelled")
@@ -294,6 +299,8 @@ class Instance:
         tasks = self._tasks
         if self._answers:
             return False
+        if self.framework_waits:
+            return all(map(introspection.is_suspended, (self._main, *tasks)))
         return all(introspection.waits_for_agent(task, self, tasks) for task in (self._main, *tasks))
 
     def notify(self) -> None:

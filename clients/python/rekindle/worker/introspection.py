@@ -65,6 +65,11 @@ def awaited_by(task: Any) -> object:
     return task._fut_waiter
 
 
+def is_suspended(task: Any) -> bool:
+    """Whether `task` waits for a future that is not yet resolved."""
+    return task._fut_waiter is not None and not task._fut_waiter.done()
+
+
 def waits_for_primitive(task: Any) -> bool:
     """Whether `task` waits for one of asyncio's locks, events or queues."""
     return any(frame.f_globals.get("__name__") in _PRIMITIVE_MODULES for frame in _frames(task))

@@ -1,0 +1,75 @@
+"""Where a role is in its protocol, for `ctx.allowed`. The agent's monitor enforces the protocol; this only mirrors it."""
+
+from __future__ import annotations
+
+from functools import cached_property
+from typing import NamedTuple
+
+from ..errors import UsageError
+from .connection import Header
+
+
+class Edge(NamedTuple):
+    """A message of the role. The peer `W[*]` stands for a multicast."""
+
+    source: int
+    sends: bool
+    peer: str
+    label: str
+    payload: list[str]
+    target: int
+
+
+class Position:
+    """The agent gives the state at the start and with each message. The worker follows the sends in between."""
+
+    def __init__(self, start: Header) -> None:
+        self._role: str = start["role"]
+        self._machine: Header | None = start.get("machine")
+        self.state: int | None = start.get("state")
+        """None inside the lanes of a `par` or of a family."""
+
+    def note_send(self, to: str, label: str) -> None:
+        """Follows a message that the role sends."""
+        if self.state is not None:
+            self.state = self._targets.get((self.state, to.removesuffix("[*]"), label))
+
+    def sends(self) -> list[Edge]:
+        """The messages that the role may send now.
+
+        Raises:
+            UsageError: The state is not known.
+        """
+        if self._machine is None:
+            raise UsageError(
+                f"the agent did not describe the protocol of role `{self._role}`: the agent is of an earlier release, "
+                "or the role has more than 512 transitions"
+            )
+        if self.state is None or self.state in self._machine.get("forks", ()):
+            raise UsageError(
+                f"role `{self._role}` is in the lanes of a `par` or of a family, where `ctx.allowed` is not available"
+            )
+        return [edge for edge in self.edges if edge.source == self.state and edge.sends]
+
+    def senders(self, state: int | None) -> set[str]:
+        """The roles of which one sends the next message in a state. Empty if it is this role's turn, or the end."""
+        edges = [edge for edge in self.edges if edge.source == state]
+        return set() if any(edge.sends for edge in edges) else {edge.peer for edge in edges}
+
+    def peers(self) -> set[str]:
+        """The roles with which this one exchanges messages."""
+        return {edge.peer for edge in self.edges}
+
+    def labels_from(self, peer: str) -> set[str]:
+        """The labels that the role ever receives from a peer."""
+        return {edge.label for edge in self.edges if edge.peer == peer and not edge.sends}
+
+    @cached_property
+    def edges(self) -> list[Edge]:
+        """All messages of the role outside lanes."""
+        return [Edge(*edge) for edge in (self._machine or {}).get("edges", ())]
+
+    @cached_property
+    def _targets(self) -> dict[tuple[int, str, str], int]:
+        edges = (self._machine or {}).get("edges", ())
+        return {(at, peer.removesuffix("[*]"), label): to for at, sends, peer, label, _, to in edges if sends}
