@@ -7,7 +7,7 @@ set -eu
 venv=$1
 cd "$(dirname "$0")/../.."
 
-if ! python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 10))' 2>/dev/null; then
+if ! python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; then
     tools/scripts/install-packages.sh python3 python3-venv
 fi
 

@@ -62,5 +62,9 @@ class Retry:
         except OverflowError:
             return self.max
 
+    def delay_after(self, error: BaseException, attempt: int) -> float:
+        """Like `delay`. A subclass can take the wait from the recorded exception."""
+        return self.delay(attempt)
+
     def __repr__(self) -> str:
         return f"Retry({', '.join(f'{name}={getattr(self, name)!r}' for name in self.__slots__)})"

@@ -203,7 +203,7 @@ class Step:
         if not retry or self.answer.done() or self.retry is None:
             self._raise(error)
             return
-        delay_ms = round(self.retry.delay(self.attempt) * 1000)
+        delay_ms = round(self.retry.delay_after(error, self.attempt) * 1000)
         if not delay_ms:
             self.begin_attempt()
             return

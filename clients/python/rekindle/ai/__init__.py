@@ -1,0 +1,1 @@
+"""The parts that the integrations with agent frameworks share. Importing this package loads no framework."""

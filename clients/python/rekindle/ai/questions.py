@@ -1,0 +1,88 @@
+"""Asks a person for a decision. The session holds no process while it waits."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, NamedTuple
+from weakref import WeakKeyDictionary
+
+from ..context import Context
+from ..errors import PayloadError, UsageError
+from ..worker.instance import Instance
+from ..worker.scope import current_instance
+from . import steps
+
+_locks: WeakKeyDictionary[Instance, asyncio.Lock] = WeakKeyDictionary()
+
+
+class Answer(NamedTuple):
+    """The label is the signal's name in a workflow."""
+
+    label: str
+    payload: Any
+
+
+def conversation() -> asyncio.Lock:
+    """Keeps the role's parallel tools and nodes from interleaving their messages."""
+    instance = current_instance.get()
+    assert instance is not None
+    return _locks.setdefault(instance, asyncio.Lock())
+
+
+async def ask(name: str, about: Any) -> Answer:
+    """Shows `about` as a question and returns the answer.
+
+    Args:
+        name: A role of the protocol, which gets `about` in the message that it has to answer, or else a signal.
+        about: Any payload.
+
+    Raises:
+        UsageError: The protocol does not let the role ask now.
+    """
+    instance = current_instance.get()
+    assert instance is not None and instance.context is not None
+    ctx = instance.context
+    async with conversation():
+        with steps.waiting():
+            if name not in instance.position.peers():
+                return Answer(name, await ctx.signal(name, about=about))
+            await ctx.send(name, _question_label(ctx, instance, name), about)
+            reply = await ctx.receive(name)
+            return Answer(reply.label, reply.payload)
+
+
+async def approve(approver: str, tool: str, arguments: Any, call_id: str | None) -> str | None:
+    """Asks whether a tool call may run. Returns None if it may, and otherwise the reason for the model.
+
+    Only the payload `true`, or a role's message with the label `approve` or `approved`, is an approval.
+    """
+    instance = current_instance.get()
+    assert instance is not None
+    try:
+        label, payload = await ask(approver, {"tool": tool, "arguments": arguments, "call_id": call_id})
+    except PayloadError as error:
+        return f"The call was not approved: {error}"
+    is_role = approver in instance.position.peers()
+    if label in ("approve", "approved") and is_role:
+        is_approved = payload is not False
+    else:
+        is_approved = payload is True and (not is_role or len(instance.position.labels_from(approver)) == 1)
+    if is_approved:
+        return None
+    return (
+        f"The call was not approved: {payload}"
+        if isinstance(payload, str) and payload
+        else "The call was not approved."
+    )
+
+
+def _question_label(ctx: Context, instance: Instance, role: str) -> str:
+    position = instance.position
+    labels = [edge.label for edge in position.sends() if edge.peer == role and role in position.senders(edge.target)]
+    if len(labels) != 1:
+        found = f"allows {', '.join(f'`{label}`' for label in labels)}" if labels else "allows none"
+        raise UsageError(
+            f"role `{ctx.role}` has a question for `{role}`, which needs exactly one message that `{role}` answers, "
+            f"but the protocol {found} now"
+        )
+    return labels[0]

@@ -1,0 +1,138 @@
+"""Runs the model calls, tool calls and nodes of a framework as steps of the current role."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any
+
+from ..errors import UsageError
+from ..retry import Retry
+from ..worker.scope import current_instance, current_step
+from ..worker.steps import step_attempt
+from . import state as states
+from .failures import AttemptFailed, RecordedRetry, is_transient
+
+if TYPE_CHECKING:
+    from ..context import Context
+
+Options = Mapping[str, Any]
+"""Keyword arguments of `Context.step`."""
+
+REPEATABLE: Options = {"idempotent": True, "retry": Retry(on=is_transient, attempts=10, initial=1, max=60)}
+"""The defaults for model calls and other reads."""
+
+INTERRUPTED = (
+    "A crash interrupted this call, so it is unknown whether it took effect. "
+    "Do not repeat it before you have checked that it did not."
+)
+"""The result of a tool call whose outcome is unknown."""
+
+_OPTIONS = ("idempotent", "retry", "timeout", "limit")
+
+
+def check_options(options: object, owner: str) -> Options:
+    """Returns the step options that a user gave to `owner`.
+
+    Raises:
+        UsageError: They are not a mapping of supported options.
+    """
+    if options is None:
+        return {}
+    if not isinstance(options, Mapping):
+        raise UsageError(f'the step options of {owner} must be a dict, such as {{"idempotent": True}}, not {options!r}')
+    if unknown := [name for name in options if name not in _OPTIONS]:
+        raise UsageError(f"{owner} has the unknown step option {unknown[0]!r}; the options are {', '.join(_OPTIONS)}")
+    if not isinstance(options.get("retry"), Retry | int | None):
+        raise UsageError(f"{owner}: `retry` must be a `rekindle.Retry(...)` or a number, but is {options['retry']!r}")
+    return dict(options)
+
+
+def role_context() -> Context | None:
+    """The context of the running role. None outside a session and inside a step."""
+    instance = current_instance.get()
+    return None if instance is None else instance.context
+
+
+@contextlib.contextmanager
+def waiting() -> Iterator[None]:
+    """Lets the session be evicted while the block waits, although the framework's tasks wait on its own queues."""
+    instance = current_instance.get()
+    assert instance is not None
+    instance.framework_waits += 1
+    try:
+        yield
+    finally:
+        instance.framework_waits -= 1
+
+
+async def stream(text: str) -> None:
+    """Emits text from the running step. Readers get a retraction if the attempt does not finish."""
+    scope = current_step.get()
+    if text and scope is not None and (ctx := scope[0].instance.context) is not None:
+        await ctx.stream(text)
+
+
+def digest(*values: Any) -> str:
+    """Identifies a request. After a rollback, a step gets its recorded outcome only for the same arguments."""
+    from pydantic_core import to_json
+
+    try:
+        encoded = to_json(values, fallback=lambda value: type(value).__name__, bytes_mode="base64")
+    except ValueError:
+        encoded = repr(values).encode(errors="backslashreplace")
+    return blake2b(encoded, digest_size=8).hexdigest()
+
+
+async def run(
+    name: str, body: Callable[[], Awaitable[Any]], options: Options, argument: Any = None, state: object = None
+) -> Any:
+    """Runs `body` as a step, and returns its recorded result.
+
+    Args:
+        name: Includes the id of a tool call, so that parallel calls cannot get each other's results.
+        body: Makes the call.
+        options: For `Context.step`.
+        argument: Describes the call in the timeline. It must not hold credentials.
+        state: An object whose changes by `body` a replay repeats.
+    """
+    ctx = role_context()
+    assert ctx is not None
+    policy = options.get("retry") or None
+    if isinstance(policy, int):
+        policy = Retry(attempts=policy)
+    call = _Call(body, policy, state)
+    options = {**options, "retry": policy and RecordedRetry(policy)}
+    try:
+        with waiting():
+            result, changes = await ctx.step(name, call.attempt, argument, **options)
+    except AttemptFailed as failure:
+        error = failure.original()
+    else:
+        if not call.has_run:
+            states.apply(state, changes)
+        return result
+    raise error
+
+
+class _Call:
+    """As an object of this package, it keeps the engine from searching the framework's objects for changes."""
+
+    def __init__(self, body: Callable[[], Awaitable[Any]], policy: Retry | None, state: object) -> None:
+        self._body = body
+        self._policy = policy
+        self._state = state
+        self._before: states.Fields | None = None
+        self.has_run = False
+
+    async def attempt(self, _argument: Any) -> tuple[Any, Any]:
+        self.has_run = True
+        if self._before is None:
+            self._before = states.snapshot(self._state)
+        try:
+            return await self._body(), states.changes(self._state, self._before)
+        except Exception as error:
+            failure = AttemptFailed.of(error, self._policy is not None and self._policy.allows(error, step_attempt()))
+        # Outside the handler, so that the recorded traceback does not include the unmasked exception.
+        raise failure

@@ -1,0 +1,206 @@
+"""Rebuilds a compiled graph so that its nodes run as steps. LangGraph's own loop still schedules them."""
+
+from __future__ import annotations
+
+import copy
+import dataclasses
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping
+from functools import partial
+from typing import Any, TypeVar, cast
+
+from langchain_core.messages import AIMessage, ToolMessage
+from langchain_core.runnables import Runnable, RunnableConfig
+from langgraph._internal._config import patch_configurable
+from langgraph._internal._constants import CONF, CONFIG_KEY_READ, CONFIG_KEY_SEND, RESUME
+from langgraph._internal._runnable import RunnableSeq
+from langgraph.constants import START
+from langgraph.graph.state import CompiledStateGraph
+from langgraph.prebuilt import ToolNode
+from langgraph.pregel._messages import ensure_message_ids
+from langgraph.pregel._read import DEFAULT_BOUND, PregelNode
+from langgraph.pregel._write import ChannelWrite
+
+from ..ai import steps
+from ..ai.steps import Options
+from ..errors import OutcomeUnknown, UsageError
+from . import tasks, threads, values
+from .tasks import Settings
+from .values import Writes
+
+Graph = TypeVar("Graph", bound=CompiledStateGraph[Any, Any, Any, Any])
+
+
+def durable(
+    graph: Graph,
+    *,
+    stream: bool | None = None,
+    question: str = "resume",
+    nodes: Mapping[str, Options] | None = None,
+    tool_step: Options | None = None,
+    tools: Mapping[str, Options] | None = None,
+) -> Graph:
+    """Returns a copy of a compiled `StateGraph` whose nodes run as steps inside a session. Outside, it is unchanged.
+
+    Args:
+        graph: It needs no checkpointer. Use its asynchronous methods in a role.
+        stream: Whether the text of its models goes to the session's stream. By default it does if a model streams.
+            True makes the models stream.
+        question: The signal, or the external role, that answers `interrupt`.
+        nodes: Step options by a node's name. A node is idempotent by default, unless its input ends with tool calls.
+        tool_step: Step options for the calls of a `ToolNode`. By default a tool runs at most once.
+        tools: Step options by a tool's name, such as `{"search": {"idempotent": True}}`.
+
+    Raises:
+        UsageError: `graph` is not a compiled `StateGraph`, or a step option is invalid.
+    """
+    if not isinstance(graph, CompiledStateGraph):
+        raise UsageError(f"`durable` takes the result of `StateGraph.compile()`, not a `{type(graph).__name__}`")
+    settings = Settings(
+        stream,
+        question,
+        {name: steps.check_options(own, f"node `{name}`") for name, own in (nodes or {}).items()},
+        steps.check_options(tool_step, "`tool_step`"),
+        {name: steps.check_options(own, f"tool `{name}`") for name, own in (tools or {}).items()},
+    )
+    if unknown := settings.nodes.keys() - _node_names(graph):
+        raise UsageError(f"`durable`: the graph has no node `{min(unknown)}`")
+    return cast(Graph, _rebuild(graph, settings))
+
+
+def _node_names(graph: CompiledStateGraph[Any, Any, Any, Any]) -> set[str]:
+    inner = (node.bound for node in graph.nodes.values() if isinstance(node.bound, CompiledStateGraph))
+    return set(graph.nodes).union(*map(_node_names, inner))
+
+
+class _DurableGraph(CompiledStateGraph[Any, Any, Any, Any]):
+    @property
+    def checkpointer(self) -> Any:
+        return threads.in_session(vars(self)["checkpointer"])
+
+    @checkpointer.setter
+    def checkpointer(self, saver: Any) -> None:
+        vars(self)["checkpointer"] = saver
+
+    def stream(self, *args: Any, **kwargs: Any) -> Iterator[Any]:
+        if steps.role_context() is not None:
+            raise UsageError("a role is a coroutine: use the graph's `ainvoke` or `astream`")
+        return super().stream(*args, **kwargs)
+
+    async def astream(self, input: Any, config: RunnableConfig | None = None, **kwargs: Any) -> AsyncIterator[Any]:
+        async with threads.loaded(vars(self)["checkpointer"], self.config, config):
+            async for item in super().astream(input, config, **kwargs):
+                yield item
+
+
+def _rebuild(graph: CompiledStateGraph[Any, Any, Any, Any], settings: Settings) -> _DurableGraph:
+    rebuilt = copy.copy(graph)
+    rebuilt.__class__ = _DurableGraph
+    rebuilt.nodes = {name: _Node(name, node, settings, graph.channels).build() for name, node in graph.nodes.items()}
+    return cast(_DurableGraph, rebuilt)
+
+
+class _InRole(Runnable[Any, Any]):
+    """Runs `durable` in a role, and the original anywhere else."""
+
+    def __init__(self, original: Runnable[Any, Any], durable: Callable[[Any, RunnableConfig], Awaitable[Any]]) -> None:
+        self._original = original
+        self._durable = durable
+
+    def invoke(self, input: Any, config: RunnableConfig | None = None, **kwargs: Any) -> Any:
+        return self._original.invoke(input, config, **kwargs)
+
+    async def ainvoke(self, input: Any, config: RunnableConfig | None = None, **kwargs: Any) -> Any:
+        if steps.role_context() is None or config is None:
+            return await self._original.ainvoke(input, config, **kwargs)
+        return await self._durable(input, config)
+
+
+class _Node:
+    """A node's step records its writes, which include the decisions of its conditional edges."""
+
+    def __init__(self, name: str, node: PregelNode, settings: Settings, channels: Mapping[str, object]) -> None:
+        self._name = name
+        self._node = node
+        self._settings = settings
+        self._channels = channels
+
+    def build(self) -> PregelNode:
+        node, original = self._node.copy({}), self._node.node
+        if original is None:
+            return node
+        inner = self._inner()
+        writers = self._node.flat_writers
+        if inner is None and node.bound is not DEFAULT_BOUND:
+            durable: Runnable[Any, Any] = self._writing(original, is_step=True)
+        else:
+            has_routers = not all(isinstance(writer, ChannelWrite) for writer in writers)
+            durable = self._writing(writers[0] if len(writers) == 1 else RunnableSeq(*writers), is_step=has_routers)
+            durable = durable if inner is None else RunnableSeq(inner, durable)
+        vars(node)["node"] = _InRole(original, durable.ainvoke)
+        return node
+
+    def _inner(self) -> Runnable[Any, Any] | None:
+        """A subgraph or a `ToolNode` runs in the role, and has a step for each of its nodes or calls."""
+        bound = self._node.bound
+        if isinstance(bound, CompiledStateGraph):
+            return _rebuild(bound, self._settings)
+        if not isinstance(bound, ToolNode):
+            return None
+        tools = copy.copy(bound)
+        vars(tools).update(afunc=tools._afunc, _arun_one=partial(self._call_tool, bound))
+        return tools
+
+    def _writing(self, runnable: Runnable[Any, Any], is_step: bool) -> Runnable[Any, Any]:
+        async def write(input: Any, config: RunnableConfig) -> None:
+            collect = partial(_collect_writes, runnable, input, self._channels)
+            if is_step:
+                options = self._options(input, is_router=runnable is not self._node.node)
+                writes = await tasks.run(self._name, collect, config, self._settings, options, steps.digest(input))
+            else:
+                writes = await collect(config)
+                writes = await values.with_recorded_ids(writes) if self._name == START else writes
+            config[CONF][CONFIG_KEY_SEND](writes)
+
+        return _InRole(runnable, write)
+
+    def _options(self, input: Any, is_router: bool) -> Options:
+        if is_router:
+            return {"idempotent": True}
+        return {"idempotent": not _ends_with_tool_calls(input), **self._settings.nodes.get(self._name, {})}
+
+    async def _call_tool(self, tools: ToolNode, call: Any, input_type: Any, runtime: Any) -> Any:
+        async def invoke(config: RunnableConfig) -> Any:
+            # The step records the answers to `interrupt` by itself.
+            config = patch_configurable(config, {CONFIG_KEY_SEND: lambda _writes: None})
+            return await tools._arun_one(call, input_type, dataclasses.replace(runtime, config=config))
+
+        name, settings = call["name"], self._settings
+        options = {**settings.tool_step, **settings.nodes.get(self._name, {}), **settings.tools.get(name, {})}
+        try:
+            return await tasks.run(f"tool.{name}:{call['id']}", invoke, runtime.config, settings, options, call["args"])
+        except OutcomeUnknown:
+            ctx = steps.role_context()
+            assert ctx is not None
+            return ToolMessage(
+                steps.INTERRUPTED, id=str(ctx.uuid()), name=name, tool_call_id=call["id"], status="error"
+            )
+
+
+async def _collect_writes(
+    runnable: Runnable[Any, Any], input: Any, channels: Mapping[str, object], config: RunnableConfig
+) -> Writes:
+    """Keeps the writes from the graph until they are recorded. Conditional edges read them meanwhile."""
+    writes: Writes = []
+    read = config[CONF][CONFIG_KEY_READ]
+    *scope, task = read.args
+    own = {CONFIG_KEY_SEND: writes.extend, CONFIG_KEY_READ: partial(read.func, *scope, task._replace(writes=writes))}
+    await runnable.ainvoke(input, patch_configurable(config, own))
+    ensure_message_ids(channels, writes)
+    return [write for write in writes if write[0] != RESUME]
+
+
+def _ends_with_tool_calls(state: Any) -> bool:
+    """A node that gets such a state probably runs the tools."""
+    messages = state.get("messages") if isinstance(state, dict) else getattr(state, "messages", state)
+    last = messages[-1] if isinstance(messages, list) and messages else None
+    return isinstance(last, AIMessage) and bool(last.tool_calls)

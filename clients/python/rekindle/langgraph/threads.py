@@ -1,0 +1,67 @@
+"""The checkpointer of a graph inside a session.
+
+A replay runs the graph's loop again, and would add every message to a shared checkpointer a second time. So the loop
+works on a private one in memory. A step loads a stored thread into it before a run, and another saves it afterwards.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import AsyncIterator
+from typing import Any
+from weakref import WeakKeyDictionary
+
+from langchain_core.runnables import RunnableConfig
+from langgraph._internal._config import ensure_config
+from langgraph._internal._constants import CONF, CONFIG_KEY_TASK_ID
+from langgraph.checkpoint.base import BaseCheckpointSaver
+from langgraph.checkpoint.memory import InMemorySaver
+
+from ..ai import steps
+from ..worker.instance import Instance
+from ..worker.scope import current_instance
+from . import values
+
+_savers: WeakKeyDictionary[Instance, dict[int, tuple[object, InMemorySaver]]] = WeakKeyDictionary()
+
+
+def in_session(saver: Any) -> Any:
+    """The checkpointer that stands for `saver` in the running role."""
+    instance = current_instance.get()
+    if instance is None or not isinstance(saver, BaseCheckpointSaver):
+        return saver
+    own = _savers.setdefault(instance, {})
+    if id(saver) not in own:
+        private = InMemorySaver(serde=saver.serde)
+        vars(private)["get_next_version"] = saver.get_next_version
+        own[id(saver)] = saver, private
+        if isinstance(saver, InMemorySaver):
+            # Only a replay from the start rebuilds its threads.
+            instance.checkpoint_holds += 1
+    return own[id(saver)][1]
+
+
+@contextlib.asynccontextmanager
+async def loaded(saver: Any, *configs: RunnableConfig | None) -> AsyncIterator[None]:
+    """Surrounds a run of a graph."""
+    private, keys = in_session(saver), ensure_config(*configs).get(CONF, {})
+    if private is saver or isinstance(saver, InMemorySaver) or "thread_id" not in keys or CONFIG_KEY_TASK_ID in keys:
+        yield
+        return
+    thread: RunnableConfig = {"configurable": {"thread_id": keys["thread_id"], "checkpoint_ns": ""}}
+
+    async def load() -> values.Record:
+        stored = await saver.aget_tuple({CONF: thread[CONF] | {"checkpoint_id": keys.get("checkpoint_id")}})
+        return values.encode(stored and (stored.checkpoint, stored.metadata))
+
+    async def save() -> None:
+        if (last := await private.aget_tuple(thread)) is not None:
+            await saver.aput(parent, last.checkpoint, last.metadata, last.checkpoint["channel_versions"])
+
+    await private.adelete_thread(keys["thread_id"])
+    parent = thread
+    if stored := values.decode(await steps.run("thread.load", load, steps.REPEATABLE, str(keys["thread_id"]))):
+        checkpoint, metadata = stored
+        parent = await private.aput(thread, checkpoint, metadata, checkpoint["channel_versions"])
+    yield
+    await steps.run("thread.save", save, steps.REPEATABLE, str(keys["thread_id"]))

@@ -1,0 +1,65 @@
+"""Encodes what nodes write, and keeps the ids of messages the same on replay."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from langchain_core.messages import BaseMessage
+from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
+
+from .. import codecs
+from ..ai import steps
+from ..codecs import exact
+from ..errors import PayloadError
+
+_SERIALIZER = JsonPlusSerializer(allowed_msgpack_modules=True)
+
+Record = tuple[bool, str, bytes]
+Writes = list[tuple[str, Any]]
+
+
+def encode(value: Any) -> Record:
+    """Prefers the exact encoding, because LangGraph's own turns tuples into lists. That one covers `Send`."""
+    try:
+        content_type, body = codecs.join(exact.encode(value))
+        return True, content_type, bytes(body)
+    except PayloadError as refusal:
+        try:
+            return False, *_SERIALIZER.dumps_typed(value)
+        except TypeError:
+            raise refusal from None
+
+
+def decode(record: Record) -> Any:
+    """The inverse of `encode`."""
+    is_exact, kind, body = record
+    return exact.decode(kind, body) if is_exact else _SERIALIZER.loads_typed((kind, body))
+
+
+async def with_recorded_ids(writes: Writes) -> Writes:
+    """A message that the role builds has a random id, so a recorded `RemoveMessage` would not find it on replay."""
+
+    def items(value: Any) -> list[Any]:
+        return value if isinstance(value, list) else [value]
+
+    own = [id for _, value in writes for item in items(value) if (id := _message_id(item)) is not None]
+    if not own:
+        return writes
+
+    async def record() -> list[str]:
+        return own
+
+    ids = iter(await steps.run("message_ids", record, {"idempotent": True}, len(own)))
+
+    def rename(item: Any) -> Any:
+        if _message_id(item) is None:
+            return item
+        return item | {"id": next(ids)} if isinstance(item, dict) else item.model_copy(update={"id": next(ids)})
+
+    return [(to, list(map(rename, value)) if isinstance(value, list) else rename(value)) for to, value in writes]
+
+
+def _message_id(item: Any) -> str | None:
+    if isinstance(item, dict) and "content" in item and isinstance(item.get("id"), str):
+        return str(item["id"])
+    return item.id if isinstance(item, BaseMessage) else None

@@ -1,0 +1,247 @@
+"""Wraps the I/O of agents, models, tools and hand-offs in steps.
+
+The SDK compares agents by identity and inspects the classes of models and tools, so copies or proxies would change
+its behaviour. The objects are therefore wrapped in place, once. A wrapper does nothing outside a durable run.
+"""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import json
+from collections.abc import AsyncIterator, Awaitable, Callable
+from typing import Any
+
+import agents
+from agents import Agent, FunctionTool, Handoff, Model, ModelProvider, RunConfig
+from openai.types.responses import ResponseTextDeltaEvent
+
+from ..ai import steps
+from ..errors import OutcomeUnknown, UsageError
+from . import settings
+from .protocol_tools import MessageTool, ProtocolTools
+from .settings import Settings
+
+_MARK = "_rekindle_original"
+_MODEL_PARAMETERS = ("system_instructions", "input", "model_settings", "tools", "output_schema", "handoffs", "tracing")
+_UNSUPPORTED_TOOLS = (agents.ComputerTool, agents.ApplyPatchTool, agents.LocalShellTool, agents.CustomTool)
+
+Function = Callable[..., Any]
+
+
+def _wrap(owner: object, attribute: str, durable: Function) -> None:
+    """In a durable run, calls `durable(settings, original, ...)` in place of a function of `owner`."""
+    original = getattr(owner, attribute)
+    if hasattr(original, _MARK):
+        return
+
+    @functools.wraps(original)
+    def wrapper(*args: Any, **kwargs: Any) -> Any:
+        run = settings.active()
+        return original(*args, **kwargs) if run is None else durable(run, original, *args, **kwargs)
+
+    setattr(wrapper, _MARK, original)
+    setattr(owner, attribute, wrapper)
+
+
+def _call(function: Function, *args: Any, **kwargs: Any) -> Callable[[], Awaitable[Any]]:
+    async def body() -> Any:
+        result = function(*args, **kwargs)
+        return await result if inspect.isawaitable(result) else result
+
+    return body
+
+
+def instrument_config(config: RunConfig) -> None:
+    """Covers the models and guardrails that a run's configuration supplies."""
+    if config.sandbox is not None:
+        raise UsageError("`rekindle.openai_agents.Runner` cannot record the commands of a sandbox")
+    _instrument_provider(config.model_provider)
+    _instrument_model(config.model)
+    _instrument_guardrails(config.input_guardrails, config.output_guardrails)
+
+
+def instrument_agent(agent: Agent[Any], seen: set[int] | None = None) -> None:
+    """Covers an agent and those that it can hand off to or call."""
+    seen = set() if seen is None else seen
+    if id(agent) in seen:
+        return
+    seen.add(id(agent))
+    _instrument_model(agent.model)
+    _instrument_guardrails(agent.input_guardrails, agent.output_guardrails)
+    _wrap(agent, "get_all_tools", _list_tools)
+    for server in agent.mcp_servers:
+        _wrap(server, "list_tools", functools.partial(_list_mcp_tools, server))
+    for tool in agent.tools:
+        _instrument_tool(tool, seen)
+    for target in agent.handoffs:
+        if (other := _target(target) if isinstance(target, Handoff) else target) is not None:
+            instrument_agent(other, seen)
+
+
+# Models
+
+
+def _instrument_provider(provider: ModelProvider) -> None:
+    def get_model(_run: Settings, original: Function, *args: Any, **kwargs: Any) -> Any:
+        model = original(*args, **kwargs)
+        _instrument_model(model)
+        return model
+
+    _wrap(provider, "get_model", get_model)
+
+
+def _instrument_model(model: object) -> None:
+    if isinstance(model, Model):
+        _wrap(model, "get_response", _get_response)
+        _wrap(model, "stream_response", _stream_response)
+
+
+def _prepare(args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[dict[str, Any], str]:
+    """Returns the arguments of a model call and their digest."""
+    request = dict(zip(_MODEL_PARAMETERS, args)) | kwargs
+    request["tools"] = [tool for tool in request["tools"] if not isinstance(tool, MessageTool) or tool.is_offered]
+    # The SDK builds these for each turn, and invokes the one that the model picks.
+    for handoff in request["handoffs"]:
+        _wrap(handoff, "on_invoke_handoff", functools.partial(_hand_off, handoff))
+    return request, steps.digest(request["system_instructions"], request["input"])
+
+
+async def _get_response(run: Settings, original: Function, *args: Any, **kwargs: Any) -> Any:
+    request, digest = _prepare(args, kwargs)
+    return await steps.run("model", _call(original, **request), run.model_step, digest)
+
+
+async def _stream_response(run: Settings, original: Function, *args: Any, **kwargs: Any) -> AsyncIterator[Any]:
+    """Clients get the tokens at once. The role gets the events when the response is recorded, with the text joined."""
+    request, digest = _prepare(args, kwargs)
+
+    async def consume() -> list[Any]:
+        events: list[Any] = []
+        async for event in original(**request):
+            if isinstance(event, ResponseTextDeltaEvent):
+                if run.stream:
+                    await steps.stream(event.delta)
+                last = events[-1] if events else None
+                if isinstance(last, ResponseTextDeltaEvent) and _part(last) == _part(event) and not event.logprobs:
+                    last.delta += event.delta
+                    continue
+            events.append(event)
+        return events
+
+    for event in await steps.run("model", consume, run.model_step, digest):
+        yield event
+
+
+def _part(event: ResponseTextDeltaEvent) -> tuple[object, ...]:
+    return event.item_id, event.output_index, event.content_index
+
+
+# Tools
+
+
+async def _list_tools(_run: Settings, original: Function, *args: Any, **kwargs: Any) -> list[Any]:
+    tools: list[Any] = []
+    for tool in await original(*args, **kwargs):
+        _instrument_tool(tool, set())
+        tools += tool.expand() if isinstance(tool, ProtocolTools) else [tool]
+    return tools
+
+
+async def _list_mcp_tools(server: Any, _run: Settings, original: Function, *args: Any, **kwargs: Any) -> Any:
+    return await steps.run(f"mcp.{server.name}.list_tools", _call(original, *args, **kwargs), steps.REPEATABLE)
+
+
+def _instrument_tool(tool: object, seen: set[int]) -> None:
+    if isinstance(tool, _UNSUPPORTED_TOOLS) or (isinstance(tool, agents.ShellTool) and tool.executor is not None):
+        raise UsageError(
+            f"`rekindle.openai_agents.Runner` cannot record the calls of a `{type(tool).__name__}`; use a function tool"
+        )
+    if not isinstance(tool, FunctionTool) or isinstance(tool, ProtocolTools):
+        return
+    _instrument_guardrails(tool.tool_input_guardrails, tool.tool_output_guardrails)
+    if tool._agent_instance is not None:
+        # An agent that is used as a tool runs in the role, so each of its own calls is a step.
+        instrument_agent(tool._agent_instance, seen)
+        if tool._resolve_agent_tool_run_config and (config := tool._resolve_agent_tool_run_config(None)):
+            instrument_config(config)
+    elif hasattr(tool.on_invoke_tool, "_invoke_tool_impl"):
+        # Inside the handler that turns exceptions into results, so that a retry policy sees them.
+        _wrap(tool.on_invoke_tool, "_invoke_tool_impl", functools.partial(_invoke_tool, tool.name))
+    else:
+        _wrap(tool, "on_invoke_tool", functools.partial(_invoke_tool, tool.name))
+
+
+async def _invoke_tool(name: str, run: Settings, original: Function, context: Any, arguments: str) -> Any:
+    # A copy of a tool shares its function, but may have another name.
+    name = getattr(context, "tool_name", name)
+    key = f"tool.{name}:{getattr(context, 'tool_call_id', '')}"
+    options = {**run.tool_step, **run.tools.get(name, {})}
+    try:
+        return await steps.run(key, _call(original, context, arguments), options, parse(arguments), context.context)
+    except OutcomeUnknown:
+        return steps.INTERRUPTED
+
+
+def parse(arguments: str | None) -> Any:
+    """The arguments of a tool call, for people to read. Malformed ones stay text."""
+    try:
+        return json.loads(arguments or "{}")
+    except ValueError:
+        return arguments
+
+
+# Hand-offs, guardrails and memory
+
+
+def _target(handoff: Handoff[Any, Any]) -> Any:
+    return handoff._agent_ref and handoff._agent_ref()
+
+
+async def _hand_off(handoff: Handoff[Any, Any], run: Settings, original: Function, context: Any, arguments: str) -> Any:
+    if (target := _target(handoff)) is None:
+        # A custom `on_invoke_handoff` picks an agent, which cannot be recorded.
+        target = await original(context, arguments)
+        instrument_agent(target)
+        return target
+
+    async def invoke() -> None:
+        await original(context, arguments)
+
+    options = {"idempotent": True, **run.tools.get(handoff.tool_name, {})}
+    await steps.run(f"handoff.{handoff.agent_name}", invoke, options, parse(arguments), context.context)
+    return target
+
+
+def _instrument_guardrails(*groups: list[Any] | None) -> None:
+    async def check(name: str, _run: Settings, original: Function, *args: Any) -> Any:
+        call_id = getattr(getattr(args[0], "context", None), "tool_call_id", None)
+        key = f"guardrail.{name}:{call_id}" if call_id else f"guardrail.{name}"
+        return await steps.run(key, _call(original, *args), steps.REPEATABLE, steps.digest(args[2:]))
+
+    for guardrail in (guardrail for group in groups for guardrail in group or ()):
+        _wrap(guardrail, "guardrail_function", functools.partial(check, guardrail.get_name()))
+
+
+def instrument_session(session: Any) -> None:
+    """Covers a store of conversation history. A replay must see the history that the first run saw."""
+
+    async def access(name: str, _run: Settings, original: Function, *args: Any, **kwargs: Any) -> Any:
+        options = {} if name == "pop_item" else steps.REPEATABLE
+        return await steps.run(f"session.{name}", _call(original, *args, **kwargs), options)
+
+    async def add(_run: Settings, original: Function, items: list[Any], *args: Any, **kwargs: Any) -> None:
+        write = _call(original, items, *args, **kwargs)
+
+        async def write_unless_stored() -> None:
+            if await session.get_items(len(items)) != items:
+                await write()
+
+        try:
+            await steps.run("session.add_items", write, {}, steps.digest(items))
+        except OutcomeUnknown:
+            await steps.run("session.add_items", write_unless_stored, steps.REPEATABLE, steps.digest(items))
+
+    for name in ("get_items", "pop_item", "clear_session"):
+        _wrap(session, name, functools.partial(access, name))
+    _wrap(session, "add_items", add)

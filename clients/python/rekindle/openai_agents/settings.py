@@ -1,0 +1,28 @@
+"""The settings of the durable run that the current task belongs to."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextvars import ContextVar
+from dataclasses import dataclass
+
+from ..ai import steps
+from ..ai.steps import Options
+
+
+@dataclass(frozen=True)
+class Settings:
+    """See `Runner.run`."""
+
+    stream: bool
+    model_step: Options
+    tool_step: Options
+    tools: Mapping[str, Options]
+
+
+current: ContextVar[Settings | None] = ContextVar("rekindle_openai_agents", default=None)
+
+
+def active() -> Settings | None:
+    """None outside a durable run and inside a step, where instrumented objects behave as they did before."""
+    return None if steps.role_context() is None else current.get()

@@ -1,0 +1,103 @@
+"""Runs the operations of Pydantic AI's engine API as steps."""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Awaitable, Callable
+from typing import Any, Literal
+
+from pydantic_ai.durable_exec import (
+    BoundDurableOperation,
+    DurableOperation,
+    DurableOperationId,
+    JournalCallableOperationBackend,
+    ModelRequestParams,
+    RoleBasedOperationConfig,
+    ToolsetCallToolId,
+    record_durable_unit,
+)
+from pydantic_ai.exceptions import ToolFailed
+from pydantic_core import to_jsonable_python
+
+from ..ai import steps
+from ..ai.steps import Options
+from ..errors import OutcomeUnknown
+from ..worker.steps import step_attempt
+
+METADATA_KEY = "rekindle"
+
+
+class _Parameters:
+    """Hands an operation's parameters to `execute`, in place of a cache key."""
+
+    def project(self, params: object) -> tuple[object, ...]:
+        return (params,)
+
+
+class Backend(JournalCallableOperationBackend[Options]):
+    """Tool calls run at most once by default. All other operations run again after a crash."""
+
+    def __init__(self, agent_name: str, default_model_id: str | None, model: Options, tool: Options) -> None:
+        self._tool = tool
+        reads = steps.REPEATABLE
+        config = RoleBasedOperationConfig(
+            model={**reads, **model}, event=reads, capability=reads, tool=tool, resolve_tool=self._tool_options
+        )
+        super().__init__(agent_name=agent_name, default_model_id=default_model_id, config=config)
+
+    def bind(self, operation: DurableOperation[Any, Any, Any]) -> BoundDurableOperation[Any, Any, Any]:
+        return super().bind(dataclasses.replace(operation, cache_identity=_Parameters()))
+
+    def execution_attempt(self) -> int:
+        return step_attempt()
+
+    async def execute(
+        self,
+        *,
+        operation_id: DurableOperationId,
+        name: str,
+        body: Callable[[], Awaitable[object]],
+        cache_key: tuple[Any, ...],
+        config: Options,
+    ) -> object:
+        [params] = cache_key
+        run = getattr(params, "ctx", None) or getattr(params, "run_context", None)
+        is_tool = isinstance(operation_id, ToolsetCallToolId)
+        argument = None
+        if is_tool:
+            name = f"{name.partition('__')[0]}__tool.{params.name}"
+            argument = to_jsonable_python(params.tool_args, serialize_unknown=True, bytes_mode="base64")
+        elif isinstance(params, ModelRequestParams):
+            argument = _digest(params)
+        if run is not None and run.tool_call_id:
+            name = f"{name}:{run.tool_call_id}"
+        has_run = False
+
+        async def attempt() -> object:
+            nonlocal has_run
+            has_run = True
+            return await body()
+
+        try:
+            return await steps.run(name, attempt, config, argument, state=run.deps if is_tool and run else None)
+        except OutcomeUnknown:
+            if is_tool:
+                raise ToolFailed(steps.INTERRUPTED) from None
+            raise
+        finally:
+            record_durable_unit(executed=has_run)
+
+    def _tool_options(self, operation: DurableOperationId, tool: Any, name: str) -> Options | Literal[False]:
+        own = ((tool and tool.tool_def.metadata) or {}).get(METADATA_KEY)
+        if own is False:
+            return False
+        if not isinstance(operation, ToolsetCallToolId):
+            return steps.REPEATABLE
+        return {**self._tool, **steps.check_options(own, f"tool `{name}`")}
+
+
+def _digest(request: ModelRequestParams) -> str:
+    """Leaves out the timestamps, which differ on replay."""
+    parts = (part for message in request.messages for part in message.parts)
+    contents = [getattr(part, "content", None) or getattr(part, "args", None) for part in parts]
+    return steps.digest(contents, getattr(request.messages[-1], "instructions", None) if request.messages else None)

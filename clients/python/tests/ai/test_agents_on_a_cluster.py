@@ -1,0 +1,103 @@
+"""The agents in real workers, which are killed.
+
+With KILL_EVERYWHERE=1, a worker also dies at each event of a run. Each death costs an import of the framework.
+"""
+
+import itertools
+import os
+import signal
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+import pytest
+from dev_cluster import DEADLINE, dev, eventually
+from mock_model import API_KEY, assistant
+
+import rekindle
+from rekindle.ai.steps import INTERRUPTED
+
+ANSWER = "Oslo has 12 degrees; Lisbon has 18 degrees; booked Lisbon"
+PREAMBLE = "Let me look. Booking now. "
+
+
+@pytest.fixture(params=["pydantic_ai", "openai_agents", "langgraph"])
+def cluster(request, model):
+    name = f"with_{request.param}"
+    with dev(Path(__file__).parent / f"apps/{name}.py") as running, rekindle.Client(running.endpoints) as client:
+        running.begin = lambda id: client.start(name, "plan a trip", id=id)
+        yield running
+
+
+def read(handle, events):
+    """Returns the text that a client shows after all retractions."""
+    shown = []
+    for event in handle.stream():
+        events.append(event)
+        if event.retracted:
+            shown = [it for it in shown if it.scope != event.scope or it.index < event.index]
+        else:
+            shown.append(event)
+    return "".join(event.value for event in shown)
+
+
+def approve(handle):
+    question = eventually(lambda: handle.status().questions)[0]
+    assert (question.payload["tool"], question.payload["arguments"]) == ("book", {"city": "Lisbon"})
+    handle.send("approve", True, question=question)
+
+
+def test_a_death_in_mid_stream_retracts_tokens_and_an_approval_waits_without_a_worker(cluster, model, tmp_path):
+    hold, events = threading.Event(), []
+
+    def script(request):
+        reply = assistant(request)
+        reply.hold = hold if len(request.results) == 2 and not hold.is_set() else None
+        return reply
+
+    model.script = script
+    handle = cluster.begin("trip")
+    with ThreadPoolExecutor(1) as reader:
+        try:
+            text = reader.submit(read, handle, events)
+            eventually(lambda: any(event.value == "Booking " for event in events))
+            os.kill(int((tmp_path / "effects.pid").read_text()), signal.SIGKILL)
+            hold.set()
+            eventually(lambda: handle.status() == "waiting")
+            approve(handle)
+            assert handle.result(DEADLINE) == ANSWER
+        except BaseException:
+            handle.terminate()
+            raise
+    assert text.result() == PREAMBLE + ANSWER and any(event.retracted for event in events)
+    assert [len(request.results) for request in model.finished] == [0, 2, 3]
+    assert model.effects == ["book Lisbon"]
+    assert API_KEY not in cluster.cli("session", "show", "trip", "-o", "json").stdout + "".join(cluster.errors)
+
+
+@pytest.mark.skipif(not os.environ.get("KILL_EVERYWHERE"), reason="takes minutes; set KILL_EVERYWHERE=1")
+def test_a_worker_dies_at_every_event(cluster, model, tmp_path):
+    marker = tmp_path / "effects.killed"
+    for number in itertools.count(1):
+        model.reset(tmp_path / "effects")
+        for file in (marker, tmp_path / "effects"):
+            file.unlink(missing_ok=True)
+        handle = cluster.begin(f"trip@{number}")
+        with ThreadPoolExecutor(1) as reader:
+            text = reader.submit(read, handle, [])
+            if (
+                eventually(lambda it=handle: (info := it.status()).questions or info.finished)
+                and not handle.status().finished
+            ):
+                approve(handle)
+            answer = handle.result(DEADLINE)
+        if not marker.exists():
+            assert number > 12
+            return
+        print(number, event := marker.read_text())
+        # The cluster has recorded the beginning of a tool that runs at most once, and cannot know more.
+        is_interrupted = event.startswith("run") and "tool.book" in event
+        assert answer == (ANSWER.replace("booked Lisbon", INTERRUPTED) if is_interrupted else ANSWER), event
+        assert text.result() == PREAMBLE + answer, event
+        assert [len(request.results) for request in model.finished] == [0, 2, 3], event
+        assert model.effects == ([] if is_interrupted else ["book Lisbon"]), event

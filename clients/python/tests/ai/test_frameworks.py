@@ -1,0 +1,75 @@
+"""What all three integrations promise, on one agent with parallel tools, streaming and an approval."""
+
+import importlib
+import subprocess
+import sys
+
+import pytest
+from mock_model import API_KEY, Reply, assistant
+
+import rekindle
+import rekindle.testing
+from rekindle.ai.steps import INTERRUPTED
+from rekindle.testing.plan import Crash
+
+ANSWER = "Oslo has 12 degrees; Lisbon has 18 degrees; booked Lisbon"
+
+
+@pytest.fixture(params=["pydantic_ai", "openai_agents", "langgraph"])
+def assist(request, model):
+    return importlib.import_module(f"with_{request.param}").assist
+
+
+def test_a_run_streams_and_calls_everything_once(assist, model):
+    report = rekindle.testing.simulate(assist, "plan a trip", signals={"approve": True})
+    assert report.result == ANSWER
+    assert "".join(report.streams["assist"]) == "Let me look. Booking now. " + ANSWER
+    assert len(report.streams["assist"]) == len(ANSWER.split()) + 5
+    assert (len(model.requests), model.effects) == (3, ["book Lisbon"])
+    assert len({event for event in report.events["assist"] if "tool.weather:call_" in event}) == 2
+
+
+def test_a_replay_from_any_event_ends_the_same_way(assist, model):
+    report = rekindle.testing.simulate(assist, "plan a trip", signals={"approve": True}, crash="everywhere")
+    assert report.result == ANSWER and report.crashes > 10
+    assert model.effects == ["book Lisbon"]
+
+
+@pytest.mark.parametrize("answer", [False, "yes", 1])
+def test_only_true_approves(assist, model, answer):
+    assert "not approved" in rekindle.testing.run(assist, "plan a trip", signals={"approve": answer})
+    assert model.effects == []
+
+
+def test_an_interrupted_tool_is_not_repeated_and_the_model_learns_that(assist, model, sessions):
+    first = sessions.run(assist, "plan a trip", signals={"approve": True})
+    key = [key for _, key in first.steps if "tool.book" in key][-1]
+    first.steps.popitem()  # The model answers again.
+    assert sessions.result(sessions.again(first, Crash("assist", step=key))).count(INTERRUPTED) == 1
+    assert model.effects == ["book Lisbon"]
+
+
+def test_a_rate_limit_is_retried_after_its_retry_after(assist, model):
+    replies = [Reply("slow down", status=429, headers={"retry-after": "900"}), Reply("overloaded", status=503)]
+    model.script = lambda request: replies.pop(0) if replies else assistant(request)
+    report = rekindle.testing.simulate(assist, "plan a trip", signals={"approve": True})
+    assert report.result == ANSWER
+    # The time is simulated. The second wait is the policy's own.
+    assert report.elapsed.total_seconds() == 900 + 2
+
+
+def test_a_rejected_key_is_not_retried_and_is_recorded_nowhere(assist, model, sessions):
+    model.script = lambda request: Reply(f"Incorrect API key provided: {API_KEY}", status=401)
+    with pytest.raises(rekindle.SessionPaused) as paused:
+        sessions.run(assist, "plan a trip")
+    assert "Authentication" in type(paused.value.__cause__).__name__
+    assert paused.value.__cause__.status_code == 401
+    assert "Incorrect API key provided: ****" in str(paused.value)
+    assert not any(frame.header.get("attempt", 1) > 1 for frame in sessions.frames)
+    assert sessions.frames and API_KEY not in repr(sessions.frames)
+
+
+def test_importing_rekindle_loads_no_framework():
+    script = "import sys, rekindle, rekindle.testing, rekindle.ai.steps; print(*sys.modules)"
+    loaded = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stdout.split()
+    assert not {"pydantic", "pydantic_ai", "agents", "langgraph", "mcp"} & set(loaded)
