@@ -7,6 +7,7 @@ mod cluster;
 mod debug;
 mod limits;
 mod log_filter;
+pub(crate) mod mcp;
 mod node;
 mod protocol;
 mod recovery;
@@ -140,6 +141,10 @@ pub(crate) enum Command {
     /// The test compares the role's messages, and its outputs if the session ends. The real code runs once for each event, so
     /// replace external systems with test doubles. No crash is injected inside a step.
     Test(test::Test),
+    /// Serve an external role of a session, or the workflows of an app, to an MCP client
+    ///
+    /// It needs Python with `rekindle[mcp]`: the active virtual environment, or the interpreter in REKINDLE_PYTHON.
+    Mcp(mcp::Mcp),
     /// Helper processes of `test`
     #[command(subcommand, hide = true)]
     StandIn(test::StandIn),

@@ -74,6 +74,7 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Deploy(deploy) => commands::apps::deploy::run(&deploy, &global, output),
         Command::App(app) => commands::apps::manage(&app, &global, output),
         Command::Test(test) => commands::test::run(&test, &global, output),
+        Command::Mcp(mcp) => commands::mcp::run(&mcp, &global),
         Command::Outside { part } => rekindle_client::external_role::worker::run(&part),
         Command::JsonLines { spec } => rekindle_client::runtime::block_on_one_thread(async {
             let serve = async { rekindle_agent::json_lines::serve(serde_json::from_str(&spec)?).await };

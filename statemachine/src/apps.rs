@@ -13,6 +13,7 @@ pub mod blobs;
 mod children;
 pub mod command;
 mod control;
+mod cursors;
 pub mod directive;
 pub mod extensions;
 pub mod history;

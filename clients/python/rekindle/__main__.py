@@ -59,11 +59,19 @@ def _dispatch(arguments: list[str]) -> None:
     codegen.add_argument("--types", metavar="MODULE", help="the module that defines the payload types")
     codegen.add_argument("--size", metavar="FAMILY=N", action="append", default=[], help="the size of a role family")
     codegen.add_argument("--out", metavar="PATH", help="write to this file instead of standard output")
+    mcp = commands.add_parser("mcp", help="serve an external role or an app to an MCP client; see `rekindle mcp --help`")
+    for flag in ("--session", "--role", "--app", "--http"):
+        mcp.add_argument(flag)
     options = parser.parse_args(arguments)
 
     if options.command == "describe":
+        from . import interface
+
         with _stdout_to_stderr():
-            manifest = load(options.file).manifest(options.file)
+            app = load(options.file)
+            manifest = app.manifest(options.file)
+            if os.environ.get("REKINDLE_DESCRIBE_SCHEMAS"):
+                manifest["schemas"] = interface.describe(app)
         _write(json.dumps(manifest, indent=2) + "\n", options.out)
     elif options.command == "codegen":
         from .codegen import generate
@@ -71,6 +79,12 @@ def _dispatch(arguments: list[str]) -> None:
 
         machines = project(options.file, options.protocol, options.size)
         _write(generate(machines, os.path.basename(options.file), options.types), options.out)
+    elif options.command == "mcp":
+        try:
+            from .mcp.server import serve
+        except ImportError as error:
+            raise UsageError(f"`rekindle mcp` needs `rekindle[mcp]` installed for {sys.executable}: {error}") from None
+        serve(options.session, options.role, options.app, options.http)
     elif options.command == "test":
         app = workflows.choose(load(options.file), options.workflow)
         _test(app, options.input, options.signal, options.crash, options.size, options.app, options.events)

@@ -102,6 +102,7 @@ asked! {
     Operate SayRequest Some("send a signal"), |asked| Resource::Session(&asked.session);
     Read ListAppsRequest None, |_asked| named("apps");
     Read AppListRequest None, |_asked| named("sessions");
+    Read AppInterfaceRequest None, |asked| Resource::Session(&asked.app);
     Read AppGetRequest None, |asked| Resource::Session(&asked.id);
     Read AppWaitRequest None, |asked| Resource::Session(&asked.id);
     Read AppOutputsRequest None, |asked| Resource::Session(&asked.id);

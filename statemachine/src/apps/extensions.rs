@@ -35,6 +35,9 @@ extensible!(Details, input: Payload);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RevisionExtension {
+    /// JSON schemas of the payloads and inputs, for clients. The state machine does not read them.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub schemas: String,
     /// A worker whose event loop is blocked for this long is killed.
     pub stall_timeout_ms: Option<u64>,
     /// By role or family, unless it has the default.

@@ -246,6 +246,11 @@ impl AppSession {
         self.network.as_ref().unwrap_or(&spec.network)
     }
 
+    /// Whether a signal with this label waits for the role to send it.
+    pub fn has_buffered(&self, role: RoleId, label: &str) -> bool {
+        self.signals.iter().any(|signal| signal.role == role && signal.label == label)
+    }
+
     /// The revision that it runs, and the one to which it is about to move.
     pub(super) fn revisions(&self) -> [Option<RevisionId>; 2] {
         [Some(self.revision), self.reshape.as_ref().map(|reshape| reshape.revision).filter(|id| *id != self.revision)]

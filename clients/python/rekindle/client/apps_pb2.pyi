@@ -63,7 +63,7 @@ class Payload(_message.Message):
     def __init__(self, content_type: _Optional[str] = ..., data: _Optional[bytes] = ...) -> None: ...
 
 class DeployRequest(_message.Message):
-    __slots__ = ("manifest", "sources", "bundle", "directory", "include")
+    __slots__ = ("manifest", "sources", "bundle", "directory", "include", "schemas")
     class SourcesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -76,12 +76,14 @@ class DeployRequest(_message.Message):
     BUNDLE_FIELD_NUMBER: _ClassVar[int]
     DIRECTORY_FIELD_NUMBER: _ClassVar[int]
     INCLUDE_FIELD_NUMBER: _ClassVar[int]
+    SCHEMAS_FIELD_NUMBER: _ClassVar[int]
     manifest: str
     sources: _containers.ScalarMap[str, str]
     bundle: bytes
     directory: str
     include: _containers.RepeatedScalarFieldContainer[str]
-    def __init__(self, manifest: _Optional[str] = ..., sources: _Optional[_Mapping[str, str]] = ..., bundle: _Optional[bytes] = ..., directory: _Optional[str] = ..., include: _Optional[_Iterable[str]] = ...) -> None: ...
+    schemas: str
+    def __init__(self, manifest: _Optional[str] = ..., sources: _Optional[_Mapping[str, str]] = ..., bundle: _Optional[bytes] = ..., directory: _Optional[str] = ..., include: _Optional[_Iterable[str]] = ..., schemas: _Optional[str] = ...) -> None: ...
 
 class DeployReply(_message.Message):
     __slots__ = ("app", "revision", "created")
@@ -160,6 +162,40 @@ class DeleteAppRequest(_message.Message):
 class DeleteAppReply(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
+
+class AppInterfaceRequest(_message.Message):
+    __slots__ = ("app",)
+    APP_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    def __init__(self, app: _Optional[str] = ...) -> None: ...
+
+class AppInterface(_message.Message):
+    __slots__ = ("schemas",)
+    SCHEMAS_FIELD_NUMBER: _ClassVar[int]
+    schemas: str
+    def __init__(self, schemas: _Optional[str] = ...) -> None: ...
+
+class AppAllowed(_message.Message):
+    __slots__ = ("session", "messages", "schemas")
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    SCHEMAS_FIELD_NUMBER: _ClassVar[int]
+    session: AppSession
+    messages: _containers.RepeatedCompositeFieldContainer[AppAllowedMessage]
+    schemas: str
+    def __init__(self, session: _Optional[_Union[AppSession, _Mapping]] = ..., messages: _Optional[_Iterable[_Union[AppAllowedMessage, _Mapping]]] = ..., schemas: _Optional[str] = ...) -> None: ...
+
+class AppAllowedMessage(_message.Message):
+    __slots__ = ("role", "to", "label", "payload")
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    TO_FIELD_NUMBER: _ClassVar[int]
+    LABEL_FIELD_NUMBER: _ClassVar[int]
+    PAYLOAD_FIELD_NUMBER: _ClassVar[int]
+    role: str
+    to: str
+    label: str
+    payload: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, role: _Optional[str] = ..., to: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppStartRequest(_message.Message):
     __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes", "revision", "signal", "signal_payload", "reuse_finished", "request_id")

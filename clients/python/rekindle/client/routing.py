@@ -18,7 +18,7 @@ from . import apps_pb2, rejections
 from .settings import Settings
 
 _SERVICE = apps_pb2.DESCRIPTOR.services_by_name["Applications"]
-_STREAMING = ("Outputs", "Stream", "Logs")
+_STREAMING = ("Outputs", "Stream", "Logs", "Watch")
 # A node allows 1,024 streams per connection, and each wait holds one.
 _CALLS_PER_CHANNEL = 900
 _ATTEMPT_TIMEOUT = 10.0

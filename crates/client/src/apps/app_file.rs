@@ -155,7 +155,9 @@ impl AppFile {
 
     fn without_code(&self, manifest: &Manifest) -> Result<v1::DeployRequest> {
         let sources = self.sources.clone().into_iter().collect();
-        Ok(v1::DeployRequest { manifest: serde_json::to_string(manifest)?, sources, ..Default::default() })
+        let mut manifest = manifest.clone();
+        let schemas = manifest.take("schemas")?;
+        Ok(v1::DeployRequest { manifest: serde_json::to_string(&manifest)?, sources, schemas, ..Default::default() })
     }
 }
 

@@ -58,7 +58,7 @@ impl Manifest {
     }
 
     /// Removes a key that only the CLI reads.
-    fn take<T: DeserializeOwned + Default>(&mut self, key: &str) -> Result<T> {
+    pub(super) fn take<T: DeserializeOwned + Default>(&mut self, key: &str) -> Result<T> {
         let value = self.0.remove(key).map(|value| serde_json::from_str(value.get())).transpose();
         Ok(value.with_context(|| format!("the manifest's `{key}` is not valid"))?.unwrap_or_default())
     }
@@ -155,6 +155,8 @@ async fn describe_python(file: &Path, out: &Path) -> Result<()> {
     let mut command =
         python.command(&[OsStr::new("describe"), file.as_os_str(), OsStr::new("--out"), out.as_os_str()])?;
     command.current_dir(file.parent().unwrap_or(file));
+    // A variable, unlike a flag, does no harm to an earlier release of the package.
+    command.env("REKINDLE_DESCRIBE_SCHEMAS", "1");
     python.output(command).await.map(drop)
 }
 

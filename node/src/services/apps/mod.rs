@@ -4,6 +4,7 @@ pub(crate) mod children;
 pub(crate) mod directives;
 mod follow;
 pub(crate) mod hosts;
+mod interface;
 mod listing;
 mod lookup;
 pub(crate) mod manifest;
@@ -84,7 +85,9 @@ impl v1::applications_server::Applications for AppsService {
     async fn deploy(&self, request: Request<v1::DeployRequest>) -> Answer<v1::DeployReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.leading()?;
-        let spec = manifest::revision(&self.cluster, &caller, request).await?;
+        let schemas = request.schemas.clone();
+        let mut spec = manifest::revision(&self.cluster, &caller, request).await?;
+        interface::attach(&self.cluster, &mut spec, schemas)?;
         let app = spec.app.clone();
         let commit = |spec| self.commit(&caller, None, AppCommand::Deploy(Arc::new(spec)));
         match values::commit_revision(&self.cluster, spec, commit).await? {
@@ -97,6 +100,19 @@ impl v1::applications_server::Applications for AppsService {
         let (caller, _) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
         Ok(Response::new(listing::apps(&self.cluster.replica, &caller.access()?)))
+    }
+
+    async fn interface(&self, request: Request<v1::AppInterfaceRequest>) -> Answer<v1::AppInterface> {
+        let (_, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.read_barrier().await?;
+        Ok(Response::new(interface::of_app(&self.cluster, &request.app)?))
+    }
+
+    async fn allowed(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppAllowed> {
+        let (_, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.read_barrier().await?;
+        let found = lookup::find(&self.cluster, &SessionId(request.id), None)?;
+        Ok(Response::new(crate::runtime::threads::run_blocking(|| interface::allowed(&self.cluster, &found))))
     }
 
     async fn delete_app(&self, request: Request<v1::DeleteAppRequest>) -> Answer<v1::DeleteAppReply> {

@@ -1,0 +1,50 @@
+"""The schemas that `rekindle deploy` stores with a revision, from which `rekindle mcp` builds its tools."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import re
+from pathlib import Path
+from typing import Any
+
+from .app import App
+from .schemas import json_schema, payload_type
+
+_MAX_BYTES = 1 << 20
+
+
+def describe(app: App) -> str:
+    """Returns the JSON of `AppInterface.schemas`, or nothing if that would be too large."""
+    types: dict[str, Any] = {}
+    workflows: dict[str, Any] = {}
+    for workflow in (app, *app.workflows.values()):
+        if not workflow.roles:
+            continue
+        names = _type_names(workflow) if workflow.externals else ()
+        for name in names:
+            found = (payload_type([name], role.scope) for role in workflow.roles.values())
+            if (annotation := next((it for it in found if it is not Any), None)) is not None:
+                types[name] = json_schema(annotation)
+        workflows[workflow.name] = _describe_workflow(workflow)
+    text = json.dumps({"types": types, "workflows": workflows}, default=str)
+    # `json.dumps` writes an infinite bound or default as a word that is not JSON.
+    text = json.dumps(json.loads(text, parse_constant=lambda _: None))
+    return text if len(text) <= _MAX_BYTES else ""
+
+
+def _describe_workflow(workflow: App) -> dict[str, Any]:
+    description = inspect.getdoc(workflow.first_role.function) or ""
+    for role in workflow.roles.values():
+        if role.input_parameter is not None:
+            has_default = role.input_parameter.default is not inspect.Parameter.empty
+            schema = json_schema(Any if role.input_type is None else role.input_type)
+            return {"description": description, "input": schema, "has_default": has_default}
+    return {"description": description, "input": None}
+
+
+def _type_names(workflow: App) -> list[str]:
+    """Every name between parentheses in the protocol's main file. Those that name no type are dropped later."""
+    inline = workflow.inline_protocol
+    text = inline.text if inline else Path(workflow.protocol).read_text(encoding="utf-8", errors="replace")
+    return sorted(set(re.findall(r"\w+", " ".join(re.findall(r"\(([^()]*)\)", text)))))

@@ -1,0 +1,152 @@
+"""`rekindle mcp` with the official client."""
+
+import asyncio
+import contextlib
+import json
+import subprocess
+from pathlib import Path
+
+import httpx2
+import pytest
+from cluster import Cluster
+from dev_cluster import DEADLINE, PACKAGE, binary, eventually
+from mcp import Client, StdioServerParameters, types
+from mcp.client.streamable_http import streamable_http_client
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    running = Cluster(tmp_path_factory.mktemp("mcp"), nodes=1, secure=True)
+    running.environment["PYTHONPATH"] = str(PACKAGE)
+    with running:
+        running.deploy(Path(__file__).parent / "apps/desk.py")
+        files = {"secret_file": running.directory / "tls/secret", "tls_dir": running.directory / "tls/client"}
+        with running.client(**files) as running.admin:
+            yield running
+
+
+def stdio(cluster, *arguments, **options):
+    return Client(StdioServerParameters(command=binary(), args=["mcp", *arguments], env=cluster.environment), **options)
+
+
+async def names(client):
+    return {tool.name for tool in (await client.list_tools()).tools}
+
+
+async def call(client, name, arguments=None):
+    result = await client.call_tool(name, arguments)
+    assert not result.is_error, result.content
+    return json.loads(result.content[0].text)
+
+
+async def refusal(client, name, arguments=None):
+    result = await client.call_tool(name, arguments)
+    assert result.is_error
+    return result.content[0].text
+
+
+def test_the_tools_of_a_role_change_with_the_state(cluster):
+    handle = cluster.admin.start("desk.refunds", id="desk-1")
+
+    async def play():
+        async with stdio(cluster, "--session", "desk-1", "--role", "clerk") as client:
+            tools = {tool.name: tool for tool in (await client.list_tools()).tools}
+            assert tools.keys() == {"check", "close"}
+            assert tools["check"].input_schema["properties"] == {"id": {"type": "integer"}}
+            assert '"allowed": ["check", "close"]' in await refusal(client, "refund", {"payload": 1})
+            assert "$.id: 'x' is not of type 'integer'" in await refusal(client, "check", {"id": "x"})
+            async with client.listen(tools_list_changed=True) as changes:
+                reply = await call(client, "check", {"id": 4})
+                await anext(aiter(changes))
+            assert reply["received"] == {"from": "desk", "label": "price", "payload": 40}
+            assert await names(client) == {"refund", "drop"}
+            outcomes = await asyncio.gather(*(client.call_tool("refund", {"payload": 40}) for _ in range(2)))
+            assert sorted(outcome.is_error for outcome in outcomes) == [False, True]
+            assert await names(client) == {"check", "close"}
+            await call(client, "close")
+            assert await names(client) == set()
+
+    asyncio.run(asyncio.wait_for(play(), DEADLINE))
+    assert handle.result(DEADLINE) == [40]
+
+
+def test_an_older_client_is_notified_and_cannot_answer_a_question_that_it_has_not_seen(cluster):
+    handle = cluster.admin.start("desk.refunds", id="desk-2")
+
+    async def play():
+        changed = asyncio.Event()
+
+        async def notice(message):
+            if isinstance(message, types.ToolListChangedNotification):
+                changed.set()
+
+        async with stdio(cluster, "--session=desk-2", "--role=clerk", mode="legacy", message_handler=notice) as client:
+            await client.list_tools()
+            handle.signal("clerk", "check", {"id": 7})
+            await changed.wait()
+            eventually(lambda: handle.status().questions)
+            assert "you have not seen" in (text := await refusal(client, "refund", {"payload": 1})) and "70" in text
+            await call(client, "refund", {"payload": 70})
+            await call(client, "close")
+
+    asyncio.run(asyncio.wait_for(play(), DEADLINE))
+    assert handle.result(DEADLINE) == [70]
+
+
+@contextlib.contextmanager
+def http_server(cluster, *arguments):
+    command = [binary(), "mcp", *arguments, "--http", "127.0.0.1:0"]
+    with subprocess.Popen(command, env=cluster.environment, stderr=subprocess.PIPE, text=True) as process:
+        try:
+            yield next(line for line in process.stderr if line.startswith("serving MCP at ")).split()[-1]
+        finally:
+            process.kill()
+
+
+@contextlib.asynccontextmanager
+async def over_http(url, token):
+    async with httpx2.AsyncClient(headers={"authorization": f"Bearer {token}"}, timeout=DEADLINE) as http:
+        async with Client(streamable_http_client(url, http_client=http)) as client:
+            yield client
+
+
+def test_workflows_are_tools_over_http_and_each_request_acts_with_its_own_token(cluster):
+    def token(name, *flags):
+        cluster.cli("cluster", "token", "create", name, f"{name}.token", *flags)
+        return (cluster.directory / f"{name}.token").read_text().strip()
+
+    operator = token("operator", "--permission", "operate", "--sessions", "desk")
+    reader = token("reader", "--permission", "read")
+
+    async def play(url):
+        async with over_http(url, operator) as client:
+            tools = {tool.name: tool for tool in (await client.list_tools()).tools}
+            assert tools.keys() == {"double", "refunds", "wait_for_session"}
+            assert tools["double"].description == "Doubles a number."
+            reply = await call(client, "double", {"payload": 21})
+            assert (
+                reply["result"] == 42 and await call(client, "wait_for_session", {"session": reply["session"]}) == reply
+            )
+            assert "is not of type 'integer'" in await refusal(client, "double", {"payload": "x"})
+            assert "the number is negative" in await refusal(client, "double", {"payload": -1})
+        async with over_http(url, reader) as client:
+            assert "reader" in await refusal(client, "double", {"payload": 1})
+
+    with http_server(cluster, "--app", "desk") as url:
+        # The server's own environment has the cluster's secret.
+        assert httpx2.post(url, json={}).status_code == 401
+        assert httpx2.post(url, json={}, headers={"authorization": "Bearer wrong"}).status_code == 401
+        asyncio.run(asyncio.wait_for(play(url), DEADLINE))
+
+
+@pytest.mark.parametrize(
+    "arguments, message",
+    [
+        (["--session", "desk-3", "--role", "desk"], "no external role `desk`; it has: `clerk`"),
+        (["--app", "desk", "--http", "0.0.0.0:0"], "would send tokens without TLS"),
+    ],
+)
+def test_a_server_that_cannot_work_does_not_start(cluster, arguments, message):
+    cluster.admin.start("desk.refunds", id="desk-3")
+    process = subprocess.run([binary(), "mcp", *arguments], env=cluster.environment, capture_output=True, text=True)
+    assert process.returncode == 1 and message in process.stderr
