@@ -7,6 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::{env, fs};
 
+/// The examples that `rekindle init` also offers.
+const EXAMPLE_TEMPLATES: [&str; 2] = ["../examples/agent-team", "../examples/support-chat"];
+
 fn main() {
     println!("cargo::rerun-if-env-changed=REKINDLE_COMMIT");
     let release = env!("CARGO_PKG_VERSION");
@@ -17,7 +20,8 @@ fn main() {
 
     println!("cargo::rerun-if-changed=templates");
     let template = |path: &PathBuf| format!("({:?}, {}),", name(path), embed(path, path));
-    let templates: String = children(Path::new("templates")).iter().filter(|it| it.is_dir()).map(template).collect();
+    let directories = [children(Path::new("templates")), EXAMPLE_TEMPLATES.map(PathBuf::from).into()].concat();
+    let templates: String = directories.iter().filter(|it| it.is_dir()).map(template).collect();
     write("templates.rs", &format!("&[{templates}]"));
     write("python_package.rs", &embed(Path::new("../clients/python"), Path::new("../clients/python/rekindle")));
 }

@@ -26,9 +26,12 @@ pub(crate) fn run(Init { directory, template }: &Init, output: &Output) -> Resul
     }
     fs::create_dir_all(directory).with_context(|| format!("cannot create the directory {}", directory.display()))?;
     let app = app_name(&directory.canonicalize()?);
+    // A template that is also an example has its own name instead.
+    let has_placeholder = files.iter().any(|(_, content)| String::from_utf8_lossy(content).contains(PLACEHOLDER));
+    let placeholder = if has_placeholder { PLACEHOLDER } else { template };
     let mut written: Vec<PathBuf> = Vec::new();
     for (name, content) in files {
-        let (path, text) = (directory.join(name), String::from_utf8_lossy(content).replace(PLACEHOLDER, &app));
+        let (path, text) = (directory.join(name), String::from_utf8_lossy(content).replace(placeholder, &app));
         fs::create_dir_all(path.parent().unwrap_or(directory))
             .and_then(|()| File::create_new(&path)?.write_all(text.as_bytes()))
             .with_context(|| format!("cannot write {}", path.display()))?;
