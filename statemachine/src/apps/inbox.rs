@@ -29,7 +29,7 @@ pub(super) const NEVER: EntryTime = EntryTime(u64::MAX);
 const CALLBACK_PREFIX: &str = "@callback/";
 /// What clients see in place of a callback's name.
 const CALLBACK_LABEL: &str = "callback";
-/// In the label of a signal that answers a question, it separates the name from the key of that wait.
+/// In the label of a signal that answers a question, it separates the name, the key of that wait and a digest of its subject.
 const ADDRESS_SEPARATOR: char = '\n';
 /// An estimate of an entry without its strings and values.
 const ENTRY_BYTES: usize = 128;
@@ -134,10 +134,21 @@ impl Listener {
         shown_name(&self.name)
     }
 
+    /// The label of an answer. After a rollback, a wait with the same key may ask about something else.
+    fn address(&self) -> String {
+        let subject = self.about.as_ref().map(|about| format!("{:.32}", blake3::hash(&about.data).to_hex()));
+        format!("{}{ADDRESS_SEPARATOR}{}{ADDRESS_SEPARATOR}{}", self.name, self.key, subject.unwrap_or_default())
+    }
+
     /// Whether it may receive this signal of its role.
     pub fn accepts(&self, signal: &Signal) -> bool {
+        self.has_received(signal) && (!signal.label.contains(ADDRESS_SEPARATOR) || signal.label == self.address())
+    }
+
+    /// Whether a replay gives it this signal of the journal. A new revision may word the subject differently.
+    pub fn has_received(&self, signal: &Signal) -> bool {
         match signal.label.split_once(ADDRESS_SEPARATOR) {
-            Some((_, key)) => key == self.key,
+            Some((_, address)) => address.rsplit_once(ADDRESS_SEPARATOR).is_some_and(|(key, _)| key == self.key),
             None => self.about.is_none() && signal.label == self.name,
         }
     }
@@ -252,6 +263,14 @@ impl AppSession {
         if let Some(key) = wait.map(|wait| wait.listener.key.clone()) {
             self.timers.retain(|timer| timer.role != signal.role || timer.key != key);
         }
+    }
+
+    /// Closes the questions of a role that is rolled back, because it may not ask them again.
+    pub(super) fn withdraw_waits(&mut self, role: RoleId) {
+        let waits = self.inbox().into_iter().flat_map(|inbox| &inbox.waits).filter(|wait| wait.role == role);
+        let keys: Vec<String> = waits.map(|wait| wait.listener.key.clone()).collect();
+        self.timers.retain(|timer| timer.role != role || timer.fired || !keys.contains(&timer.key));
+        self.prune_waits();
     }
 
     /// Deletes the waits whose timers are gone, and the answers that they did not receive.
@@ -413,8 +432,8 @@ pub(super) fn send(context: &mut ApplyContext<'_>, id: &SessionId, delivery: &De
     let is_awaited = !waits.is_empty();
     let label = if let Some(number) = *question {
         let wait = waits.iter().find(|wait| wait.number == number).ok_or(Refusal::StaleQuestion(number))?;
-        let Listener { name, key, .. } = &wait.listener;
-        if name.starts_with(CALLBACK_PREFIX) { name.clone() } else { format!("{name}{ADDRESS_SEPARATOR}{key}") }
+        let listener = &wait.listener;
+        if listener.name.starts_with(CALLBACK_PREFIX) { listener.name.clone() } else { listener.address() }
     } else if let Some(wait) = waits.first()
         && waits.iter().all(|wait| wait.listener.about.is_some() || wait.listener.name != *name)
     {

@@ -21,8 +21,8 @@ use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
-pub use self::changes::signals_to_repeat;
 pub(super) use self::changes::{apply, follow_report};
+pub use self::changes::{repeat_signals, withdraw_answers};
 use self::effects::{Call, Consent, Effects, Fate};
 use self::rewind::Rewind;
 pub use self::trace::{Exchange, Points, Timeline, Trace};
@@ -104,6 +104,8 @@ pub struct Cut {
     /// Its messages to each peer up to there.
     pub sent: Counts,
     pub reason: Reason,
+    /// Its signals are messages of the protocol.
+    pub is_external: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

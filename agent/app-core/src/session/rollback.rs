@@ -14,7 +14,7 @@ use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::rollback::plan::Bound;
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
 use rekindle_statemachine::apps::rollback::{
-    Change, Cut, Origin, Policy, Reason, Rollback, Rollbacks, Timeline, Trace, signals_to_repeat,
+    Change, Cut, Origin, Policy, Reason, Rollback, Rollbacks, Timeline, Trace, repeat_signals, withdraw_answers,
 };
 use rekindle_statemachine::ids::Generation;
 
@@ -248,9 +248,8 @@ fn cut_role(
         context.channels.take_back(cut.role, &cut.sent);
     }
     context.rollback.schedule.cut(cut);
-    context.signals.retain(|signal| signal.role != cut.role || signal.question.is_none());
-    context.signals.extend(signals_to_repeat(cut.role, &removed, rollback.origin));
-    context.signals.sort_by_key(|signal| signal.number);
+    withdraw_answers(&mut context.signals, cut);
+    repeat_signals(&mut context.signals, cut, &removed, rollback.origin);
     context.requested.retain(|(its, _)| *its != cut.role);
     if rollback.origin.is_manual() {
         removed.iter().filter_map(Event::outcome).for_each(|it| context.stream(cut.role, &it.attempt.key, 0, None));

@@ -81,13 +81,13 @@ pub(super) fn report(context: &mut Context, role: RoleId, note: Box<Note>, is_li
     }
 }
 
-fn receiver(instance: &Instance, signal: &Signal) -> Option<usize> {
-    instance.sleeps.iter().position(|sleep| sleep.listen.as_ref().is_some_and(|it| it.listener.accepts(signal)))
+fn oldest_wait(instance: &Instance, matches: impl Fn(&Listener) -> bool) -> Option<usize> {
+    instance.sleeps.iter().position(|sleep| sleep.listen.as_ref().is_some_and(|it| matches(&it.listener)))
 }
 
-/// Answers the oldest wait that accepts the signal. Returns whether there is one.
+/// Answers the wait that receives a signal of the journal. Returns whether there is one.
 pub(super) fn hand_over(track: &mut Track, instance: &mut Instance, signal: &Signal) -> bool {
-    let Some(at) = receiver(instance, signal) else { return false };
+    let Some(at) = oldest_wait(instance, |it| it.has_received(signal)) else { return false };
     let (request, now) = (instance.sleeps.remove(at).request, track.advance_clock(signal.time));
     let Payload { content_type, data } = signal.payload.clone();
     let header = ToWorker::Signal { request, number: signal.number, content_type, now };
@@ -107,7 +107,8 @@ pub(super) fn deliver(track: &mut Track, instance: &mut Instance, context: &mut 
         Event::Fired(Box::new(FiredTimer { key, time, outcome: None }))
     } else {
         let mut own = context.signals.iter().enumerate().filter(|(_, signal)| signal.role == track.role);
-        let Some((at, wait)) = own.find_map(|(at, signal)| Some((at, receiver(instance, signal)?))) else {
+        let Some((at, wait)) = own.find_map(|(at, signal)| Some((at, oldest_wait(instance, |it| it.accepts(signal))?)))
+        else {
             return false;
         };
         let (key, time) = (&instance.sleeps[wait].key, context.signals[at].time);

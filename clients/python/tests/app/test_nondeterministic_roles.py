@@ -250,3 +250,32 @@ def test_an_answer_does_not_count_for_the_question_that_replaces_its_own(make_ap
     assert testing.run(app, signals=later) == "reject"
     effects.clear()
     assert testing.run(app, signals=[("b", "approve")]) == "approve"
+
+
+def test_an_approval_counts_after_a_rollback_only_for_the_same_subject():
+    app = rekindle.App("refunds")
+    amounts = iter([10, 10, 99])
+
+    @app.workflow(deterministic=False)
+    async def refund(ctx):
+        amount = next(amounts)
+        approval = await ctx.signal("approve", about=amount, timeout=60)
+        effects.append((amount, approval))
+        crash_once("first")
+        crash_once("second")
+        return approval
+
+    assert testing.run(refund, signals=[("approve", True), ("approve", False)]) is False
+    assert [effect for effect in effects if isinstance(effect, tuple)] == [(10, True), (10, True), (99, False)]
+
+
+def test_a_rolled_back_role_receives_its_signals_again_in_order():
+    app = rekindle.App("cart")
+
+    @app.workflow(deterministic=False)
+    async def cart(ctx):
+        items = [await ctx.signal("add"), await ctx.signal("add")]
+        crash_once()
+        return [*items, await ctx.signal("add")]
+
+    assert testing.run(cart, signals=[("add", it) for it in "abc"]) == ["a", "b", "c"]

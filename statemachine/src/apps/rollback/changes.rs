@@ -95,10 +95,10 @@ fn cut_journal(session: &mut AppSession, cut: &Cut, origin: Origin) -> (Vec<Even
     let removed = role.journal.events.split_off(role.journal.index_of(cut.to));
     let open = std::mem::take(&mut role.journal.begun);
     if role.question.take().is_some() || !removed.is_empty() {
-        session.signals.retain(|signal| signal.role != cut.role || signal.question.is_none());
+        withdraw_answers(&mut session.signals, cut);
+        session.withdraw_waits(cut.role);
     }
-    session.signals.extend(signals_to_repeat(cut.role, &removed, origin));
-    session.signals.sort_by_key(|signal| signal.number);
+    repeat_signals(&mut session.signals, cut, &removed, origin);
     for event in &removed {
         if let Event::Fired(timer) = event
             && !(origin.is_manual() && timer.key.ends_with(BACKOFF_KEY))
@@ -110,12 +110,18 @@ fn cut_journal(session: &mut AppSession, cut: &Cut, origin: Origin) -> (Vec<Even
     (removed, open)
 }
 
-/// The signals among a role's removed events that are delivered again. An answer counts only for the question that was shown.
-pub fn signals_to_repeat(role: RoleId, removed: &[Event], origin: Origin) -> impl Iterator<Item = Signal> {
+/// Deletes the buffered answers to the question of an external role. One for a role with code names what was asked, so it stays.
+pub fn withdraw_answers(signals: &mut Vec<Signal>, cut: &Cut) {
+    signals.retain_mut(|signal| signal.role != cut.role || signal.question.take().is_none() || !cut.is_external);
+}
+
+/// Buffers the signals among a role's removed events again. An answer counts only for the question that was shown.
+pub fn repeat_signals(signals: &mut Vec<Signal>, cut: &Cut, removed: &[Event], origin: Origin) {
     let mut follows_message = false;
-    removed.iter().filter_map(move |event| {
+    signals.extend(removed.iter().filter_map(|event| {
         follows_message |= matches!(event, Event::Received { .. });
         match event {
+            Event::Signal(signal) if !cut.is_external => Some(Signal { question: None, ..(**signal).clone() }),
             // Only a session that expects rollbacks binds each answer to the question that is open when it arrives.
             Event::Signal(signal) if signal.question.is_some() || (follows_message && origin.is_manual()) => None,
             // Number 0 stands for the answer of a member that a quorum has outvoted.
@@ -123,9 +129,10 @@ pub fn signals_to_repeat(role: RoleId, removed: &[Event], origin: Origin) -> imp
             Event::Taken(taken) => {
                 let Trigger::Signal { name } = &taken.trigger else { return None };
                 let (label, payload, time) = (name.clone(), taken.payload.clone(), taken.progress.now);
-                Some(Signal { number: taken.signal?, role, label, payload, time, question: None })
+                Some(Signal { number: taken.signal?, role: cut.role, label, payload, time, question: None })
             }
             _ => None,
         }
-    })
+    }));
+    signals.sort_by_key(|signal| signal.number);
 }

@@ -38,11 +38,17 @@ impl Trace<'_> {
         let mut cuts = Vec::new();
         for ((role, timeline), sent) in self.network.role_ids().zip(&self.timelines).zip(self.sent_at(&line)) {
             let own = bound_of(role);
+            // An orphan message is the reason only if it takes the role further back than its own bound does.
+            let reach = |own: &Bound| match checkpoints(role) {
+                Some(all) => all.into_iter().filter(|it| *it <= own.position).max().unwrap_or(timeline.base.position),
+                None => own.position,
+            };
             let orphan =
-                self.first_orphan(role, &line).filter(|it| own.is_none_or(|own| it.received < Some(own.position)));
+                self.first_orphan(role, &line).filter(|it| own.is_none_or(|own| it.received < Some(reach(own))));
             let orphan = orphan.map(|it| Reason::Orphan { from: it.from, label: it.label.to_owned() });
             if let Some(reason) = orphan.or_else(|| own.map(|it| it.reason.clone())) {
-                cuts.push(Cut { role, from: timeline.end(), to: line[role.index()], sent, reason });
+                let (from, to, is_external) = (timeline.end(), line[role.index()], timeline.is_external);
+                cuts.push(Cut { role, from, to, sent, reason, is_external });
             }
         }
         // A failure never goes back past the stable line, although a message that a quorum has discarded may look like it.
