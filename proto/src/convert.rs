@@ -9,5 +9,6 @@ pub mod outputs;
 pub mod request;
 pub mod rollbacks;
 pub mod saved;
+pub mod timeline;
 pub mod token;
 pub mod view;

@@ -21,6 +21,7 @@ pub mod inbox;
 mod index;
 pub mod journal;
 pub mod limits;
+pub mod measurements;
 pub mod payload;
 mod replication;
 mod reports;
@@ -35,6 +36,8 @@ mod scheduling;
 pub mod session;
 pub mod spread;
 pub mod summary;
+pub mod timeline;
+pub mod trace;
 pub mod workflows;
 
 use std::cmp::Reverse;
@@ -230,7 +233,9 @@ impl ApplyContext<'_> {
         let spec = &revisions.get(&session.revision).ok_or(Refusal::Stale)?.spec;
         let spec = spec.workflow(&session.extension.workflow).ok_or(Refusal::Stale)?;
         self.index.remove(session, &spec.app);
+        let before = measurements::Before::of(session);
         let result = rule(session, spec, self.effects);
+        before.compare(session, &spec.app, self.now, self.effects);
         self.index.add(session, &spec.app);
         self.effects.push(AppEffect::Changed(generation));
         Ok(result)

@@ -8,6 +8,7 @@ use rekindle_protocol::network::Pool;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::truncated;
+use rekindle_statemachine::apps::trace::TraceContext;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -79,6 +80,8 @@ pub enum ToWorker {
         /// The failure of some role can roll it back.
         #[serde(default, skip_serializing_if = "is_default")]
         exposed: bool,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        trace: Option<Box<Trace>>,
         /// Empty for the app's own protocol.
         #[serde(default, skip_serializing_if = "is_default")]
         workflow: String,
@@ -208,12 +211,18 @@ pub enum FromWorker {
         timeout_ms: Option<u64>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         call: Option<Box<CallInfo>>,
+        /// Describes the arguments, for the timeline.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        preview: Option<String>,
     },
     Complete {
         request: u64,
         outcome: Verdict,
         error: Option<String>,
         content_type: Option<String>,
+        /// Describes a result that is not JSON, for the timeline.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        preview: Option<String>,
     },
     Sleep {
         request: u64,
@@ -230,6 +239,9 @@ pub enum FromWorker {
         timeout_ms: Option<u64>,
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         sizes: BTreeMap<String, u32>,
+        /// Of the span that makes the call.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        trace: Option<Box<TraceContext>>,
         content_type: Option<String>,
     },
     Listen {
@@ -359,6 +371,17 @@ pub enum Take {
     Each,
     /// At least one from a family, and those that have arrived with it.
     Available,
+}
+
+/// What an instance needs to continue its session's trace.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Trace {
+    /// Of the span that started the session.
+    #[serde(flatten)]
+    pub parent: Option<TraceContext>,
+    pub started: u64,
+    /// The number of answers that come from the journal.
+    pub replayed: usize,
 }
 
 /// Why an instance replaces an earlier one.

@@ -29,6 +29,7 @@ mod signals;
 mod slot;
 mod stability;
 mod steps;
+mod timeline;
 mod track;
 
 use std::collections::BTreeMap;
@@ -44,6 +45,7 @@ use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::reshaping::borders;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
+use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{EntryTime, Generation};
 
@@ -58,8 +60,9 @@ use self::reporter::Reporter;
 use self::role::{Lifecycle, NEVER, Role};
 use self::rollback::Scope;
 use self::slot::Slot;
+use self::timeline::Recorder;
 use self::track::Track;
-use crate::frames::{FamilyInfo, FromWorker, Restart, RestartKind, ToWorker, Undo};
+use crate::frames::{FamilyInfo, FromWorker, Restart, RestartKind, ToWorker, Trace, Undo};
 use crate::machine::Machine;
 
 /// An external role checkpoints after so many events.
@@ -105,6 +108,8 @@ struct Identity {
     input: Payload,
     stable_keys: bool,
     public_url: String,
+    started: EntryTime,
+    trace: Option<TraceContext>,
 }
 
 #[derive(Debug)]
@@ -153,13 +158,14 @@ impl Session {
         // The last checkpoint of a nondeterministic role that has returned holds its result.
         let result = slots.get(spec.result_role_in(&network).index()).map(|slot| &slot.track);
         let result = result.filter(|track| track.is_nondeterministic() && track.base().down && !track.describes_undo());
+        let timeline = Recorder::new(assignment.extension.level, &spec);
         let context = Context {
             spec,
             id,
             network,
             now,
             channels,
-            reporter: Reporter::new(generation, epoch, sequence),
+            reporter: Reporter::new(generation, epoch, sequence, timeline),
             streams: Vec::new(),
             stop: None,
             cuts_replay: false,
@@ -179,7 +185,8 @@ impl Session {
         };
         let seed = format!("{:032x}", u128::from_be_bytes(seed));
         let (stable_keys, public_url) = (assignment.extension.stable_keys, assignment.extension.public_url);
-        let identity = Identity { generation, seed, input, stable_keys, public_url };
+        let identity =
+            Identity { generation, seed, input, started, trace: assignment.extension.trace, stable_keys, public_url };
         let mut session = Session {
             identity,
             slots,
@@ -434,6 +441,9 @@ impl Session {
                 continue;
             };
             while let Some((header, body)) = role.instance.next_frame(&self.context.reporter) {
+                if let ToWorker::Run { request, .. } = header {
+                    role.instance.note_start(request, now);
+                }
                 out.push(Output::Write(track.role, header, body));
             }
         }
@@ -513,6 +523,11 @@ impl Session {
                 public_url: identity.public_url.clone(),
                 machine: Machine::of(network, machine),
                 state: track.progress.cursor.node(),
+                trace: Some(Box::new(Trace {
+                    parent: identity.trace.clone(),
+                    started: identity.started.0,
+                    replayed: track.recorded_answers(),
+                })),
             };
             match compensation {
                 Some(step) => role.start_compensation(step, start, identity.input.data.clone()),

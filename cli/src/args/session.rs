@@ -67,6 +67,10 @@ pub(crate) enum Session {
         /// Accept a possibly stale answer from any node
         #[arg(long)]
         stale: bool,
+        /// Show the timeline of an app session: steps with their arguments, results, attempts and durations, messages, signals,
+        /// timers, children and recoveries
+        #[arg(long, conflicts_with = "stale")]
+        steps: bool,
     },
     /// Show one session's events from its start until it ends or pauses, or follow new events of many sessions
     Watch {

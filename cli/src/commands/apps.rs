@@ -15,6 +15,7 @@ pub(super) mod session;
 mod signals;
 pub(super) mod start;
 mod text;
+mod timeline;
 pub(super) mod typescript;
 mod watch;
 

@@ -98,7 +98,7 @@ impl Contents {
         let well = [SessionPhase::Running, SessionPhase::Completed, SessionPhase::Cancelled];
         sessions.sort_by_key(|session| (well.contains(&session.phase()), Reverse(session.generation)));
         for v1::SessionSummary { session, .. } in sessions.into_iter().take(bundle.sessions) {
-            let show = Session::Show { session: session.clone(), stale };
+            let show = Session::Show { session: session.clone(), stale, steps: false };
             self.command(&format!("sessions/{session}.json"), |output| session::run(&show, global, output));
             // Only a leader can ask for them.
             if bundle.logs.is_some() && !stale {

@@ -75,7 +75,7 @@ fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCo
             start(&prepared, session, watch.then_some(plain), global, output)
         }
         Session::List { stale, filter } => apps::list::run(stale, &filter, global, output),
-        Session::Show { session, stale } => show(&session, stale, global, output),
+        Session::Show { session, stale, steps } => show(&session, stale, steps, global, output),
         Session::Watch { session: None, many, .. } => changes::watch(&many, |_| true, global, output),
         Session::Watch { session: Some(session), plain, .. } => block_on(follow(&session, plain, global, output)),
         Session::Logs(asked) => logs::logs(asked, global, output),
@@ -305,8 +305,13 @@ fn delete(session: &str, generation: Option<u64>, global: &Global, output: &Outp
     })
 }
 
-fn show(session: &str, stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
+fn show(session: &str, stale: bool, steps: bool, global: &Global, output: &Output) -> Result<ExitCode> {
     let session = block_on(async { Ok(client(global)?.get_session(session, stale).await?) })?;
+    if steps {
+        return Err(exit::usage(
+            "--steps applies only to apps\nhint: `rekindle session watch` prints this session's events",
+        ));
+    }
     output.value(&SessionView::try_from(session)?, |shown| text(shown, output))?;
     Ok(ExitCode::SUCCESS)
 }

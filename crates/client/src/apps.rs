@@ -1,7 +1,7 @@
 //! Applications, as the CLI and the HTTP API share them.
 //!
 //! * [`describe`], [`python`], [`app_file`], [`bundle`]: from an app file to a revision.
-//! * [`payload`], [`views`]: values and sessions as JSON.
+//! * [`payload`], [`views`], [`timeline`]: values and sessions as JSON.
 //! * [`snapshot`]: a session as a file.
 
 pub mod app_file;
@@ -12,6 +12,7 @@ pub mod payload;
 pub mod python;
 pub mod rollbacks;
 pub mod snapshot;
+pub mod timeline;
 pub mod views;
 
 use std::time::Duration;

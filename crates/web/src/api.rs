@@ -32,6 +32,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/sessions", get(sessions::list))
         .route("/sessions/{id}", get(sessions::show).delete(sessions::delete))
         .route("/sessions/{id}/result", get(sessions::result))
+        .route("/sessions/{id}/timeline", get(sessions::timeline))
         .route("/sessions/{id}/signal", post(sessions::signal))
         .route("/sessions/{id}/rewind", post(rewinds::rewind))
         .route("/sessions/{id}/fork", post(rewinds::fork))

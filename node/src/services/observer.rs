@@ -85,6 +85,7 @@ impl Observer {
         let (now, of_sessions) = (replica.now(), replica.metrics().sessions());
         let (applied, view, apps) = replica.with_state(|state, applied| {
             of_sessions.observe(state, now);
+            replica.metrics().apps().observe(state);
             (applied, state.view(), AppFigures::of(state))
         });
         of_sessions.set_paused_deployments(view.sessions().filter(|session| session.paused.is_some()).count());

@@ -113,6 +113,7 @@ impl AppHub {
                     self.stores.deletions.send_replace(());
                 }
                 AppEffect::Changed(session) => self.touch(session),
+                AppEffect::Measured { .. } => {}
                 AppEffect::History(write) => {
                     if matches!(write, HistoryWrite::Delete { .. }) {
                         self.stores.deletions.send_replace(());

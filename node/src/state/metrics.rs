@@ -18,12 +18,14 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::{Registry, Unit};
 use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::command::AppEffect;
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::events::EmittedEvent;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::recovery::{Record, Stage};
 use tokio::sync::watch;
 
+use crate::state::app_metrics::AppMetrics;
 use crate::state::leadership::{Leadership, Progress};
 use crate::state::session_metrics::SessionMetrics;
 use crate::storage::{Disk, Durability, Op, Table, Visit};
@@ -62,6 +64,7 @@ struct Inner {
     redone: Counter,
     gauges: Gauges,
     sessions: SessionMetrics,
+    apps: AppMetrics,
 }
 
 /// Set at each scrape.
@@ -163,6 +166,7 @@ impl Metrics {
         r.register_with_unit("lease_age", help, seconds(), gauges.lease_age.clone());
         let (leads, sessions) = (AtomicBool::new(false), SessionMetrics::default());
         sessions.register(r);
+        let apps = AppMetrics::new(r);
         Metrics(Arc::new(Inner {
             registry,
             leads,
@@ -176,6 +180,7 @@ impl Metrics {
             redone,
             gauges,
             sessions,
+            apps,
         }))
     }
 
@@ -209,6 +214,18 @@ impl Metrics {
 
     pub(crate) fn sessions(&self) -> &SessionMetrics {
         &self.0.sessions
+    }
+
+    pub(crate) fn apps(&self) -> &AppMetrics {
+        &self.0.apps
+    }
+
+    pub(super) fn measured(&self, effects: &[AppEffect]) {
+        for effect in effects.iter().filter(|_| self.0.leads.load(Ordering::Relaxed)) {
+            if let AppEffect::Measured { app, measurement } = effect {
+                self.0.apps.count(app, measurement);
+            }
+        }
     }
 
     pub(super) fn app_finished(&self, summary: &Summary) {

@@ -144,6 +144,7 @@ impl Replica {
         self.hub.deliver(applied.effects);
         // Entries about agents concern application sessions too.
         if !applied.app_effects.is_empty() || state.apps().unfinished() > 0 {
+            self.metrics.measured(&applied.app_effects);
             self.apps.deliver(applied.app_effects, |summary| self.metrics.app_finished(summary));
             self.apps.work.notify_one();
         }

@@ -102,6 +102,12 @@ impl Client {
             .await
     }
 
+    pub async fn app_session_timeline(&self, id: &str) -> Result<v1::AppTimeline, ClientError> {
+        let request = v1::AppGetRequest { id: id.to_owned() };
+        let attempt = |mut it: Service, request| async move { it.timeline(request).await };
+        self.call_apps_within(TRANSFER_TIMEOUT, None, request, attempt).await
+    }
+
     /// A copy of an unfinished session's durable progress.
     pub async fn snapshot_app_session(&self, id: &str) -> Result<v1::AppSnapshot, ClientError> {
         let request = v1::AppGetRequest { id: id.to_owned() };

@@ -45,6 +45,11 @@ impl Cursor {
         self.open.is_none().then_some(self.node)
     }
 
+    /// The node, or the one whose fork the role is in.
+    pub fn state(&self) -> StateId {
+        self.node
+    }
+
     /// The node, also if the role is inside a fork and can do the same as before it, because every lane is back at its start.
     pub fn head(&self, role: &Participant) -> Option<StateId> {
         let node = role.node(self.node);

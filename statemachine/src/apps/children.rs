@@ -60,6 +60,10 @@ pub(super) struct Parent {
 }
 
 impl AppSession {
+    pub(super) fn has_unstarted_child(&self, id: &SessionId) -> bool {
+        self.children.iter().any(|child| child.request.id == *id && child.generation.is_none())
+    }
+
     fn is_refused(&self, child: &Child) -> bool {
         let refused = self.extension.refused_children.as_ref();
         child.generation.is_none() && refused.is_some_and(|it| it.apps.contains(&child.request.app))
@@ -105,10 +109,13 @@ impl AppSession {
     }
 
     /// A replaying role repeats the requests that are still unanswered.
+    pub(super) fn knows_child(&self, role: RoleId, request: &ChildRequest) -> bool {
+        self.children.iter().any(|child| child.role == role && child.request.id == request.id)
+            || self.timers.iter().any(|timer| timer.role == role && request.keys().any(|key| *key == timer.key))
+    }
+
     pub(super) fn request_child(&mut self, role: RoleId, request: &ChildRequest) {
-        let is_known = self.children.iter().any(|child| child.role == role && child.request.id == request.id)
-            || self.timers.iter().any(|timer| timer.role == role && request.keys().any(|key| *key == timer.key));
-        if !is_known {
+        if !self.knows_child(role, request) {
             self.bytes += request.input.size() as u64;
             self.children.push(Child { role, request: request.clone(), generation: None });
         }
@@ -189,7 +196,7 @@ fn start(
         seed: seed.as_bytes().first_chunk().copied().unwrap_or_default(),
         host: None,
         network: network.clone().unwrap_or_default(),
-        extension: StartExtension::default(),
+        extension: StartExtension { trace: parent.trace_of_child(&request.id), ..StartExtension::default() },
     };
     let depth = parent.parent.map_or(1, |parent| parent.depth + 1);
     let started = if depth > limits::CHILD_DEPTH {
@@ -209,6 +216,7 @@ fn start(
     }
     context.change(generation, |parent, _, effects| {
         parent.extension.refused_children.take_if(|refused| refused.apps.is_empty());
+        parent.forget_trace_of_child(&parent.children[at].request.id.clone());
         let child = &mut parent.children[at];
         (child.generation, child.request.input) = (started.as_ref().ok().copied(), Payload::default());
         let (role, on_start, detached) = (child.role, child.request.on_start.take(), child.request.detached);

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::extensions::{RevisionExtension, SavedExtension, StartExtension};
 use super::inbox::Delivery;
 use super::journal::{Record, Report};
+use super::measurements::Measurement;
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
 use super::rollback::rewind::RewindRequest;
@@ -218,6 +219,10 @@ pub enum AppEffect {
     Changed(Generation),
     RevisionsChanged,
     History(HistoryWrite),
+    Measured {
+        app: String,
+        measurement: Measurement,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

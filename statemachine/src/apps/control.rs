@@ -12,6 +12,7 @@ use super::scheduling::{cancel, finish};
 use super::session::{AppSession, Pause, Phase, Timer};
 use super::summary::Status;
 use super::{ApplyContext, limits, reshaping};
+use crate::features::Feature;
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::printable::excerpt;
 
@@ -42,7 +43,11 @@ pub(super) fn signal_in_protocol(context: &mut ApplyContext<'_>, request: &Signa
     let open =
         session.roles[role.index()].question.as_ref().filter(|it| may_change && it.answers.contains(&request.label));
     let (question, time) = (request.question.or(open.map(|it| it.number)), context.now);
+    let has_timeline = context.level.has(Feature::Extensions);
     context.change(session.generation, |session, _, effects| {
+        if has_timeline {
+            session.note_signal(time, role, &request.label, &request.payload);
+        }
         session.signalled += 1;
         session.bytes += request.payload.size() as u64;
         let (number, label, payload) = (session.signalled, request.label.clone(), request.payload.clone());

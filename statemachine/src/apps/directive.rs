@@ -170,6 +170,7 @@ impl From<&AppSession> for Assignment {
                 follows_eviction: session.extension.evicted.is_some_and(|epoch| epoch.0 + 1 == session.epoch.0),
                 workflow: session.extension.workflow.clone(),
                 public_url: session.inbox().map(|inbox| inbox.public_url.clone()).unwrap_or_default(),
+                trace: session.extension.traces.as_ref().and_then(|traces| traces.parent.clone()),
             },
         }
     }

@@ -19,6 +19,8 @@ use super::rollback::{AffectedStep, Policy, Rollback, Rollbacks};
 use super::saved::Saved;
 use super::session::AppSession;
 use super::summary::{Details, Summary};
+use super::timeline::Timeline;
+use super::trace::{TraceContext, Traces};
 use super::workflows::Workflow;
 use crate::features::Level;
 use crate::ids::{Epoch, Generation, SessionId};
@@ -54,6 +56,8 @@ pub struct RevisionExtension {
     pub is_plain: bool,
     /// Of a workflow: for each role, its pool among the revision's roles.
     pub pools: Vec<usize>,
+    /// The timeline has no step arguments, message payloads or inputs of children.
+    pub omits_arguments: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,6 +67,7 @@ pub struct StartExtension {
     pub signal: Option<Box<Delivery>>,
     /// Whether the start deletes a finished session that has the id.
     pub reuses_finished: bool,
+    pub trace: Option<TraceContext>,
 }
 
 /// Aligned so that it adds exactly its own size to a session's; see [`AppSession::bytes`].
@@ -85,6 +90,8 @@ pub struct SessionExtension {
     /// Empty for the app's own protocol.
     pub workflow: String,
     pub inbox: Option<Box<Inbox>>,
+    pub timeline: Timeline,
+    pub traces: Option<Box<Traces>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,6 +107,7 @@ pub struct AssignmentExtension {
     pub workflow: String,
     /// Where callbacks reach the HTTP API; empty if the cluster does not know.
     pub public_url: String,
+    pub trace: Option<TraceContext>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -130,4 +138,6 @@ pub struct DetailsExtension {
     pub waits: Vec<Wait>,
     /// The last replies of a finished session.
     pub exchanges: Vec<Exchange>,
+    /// Only in the history; an unfinished session has its own.
+    pub timeline: Timeline,
 }

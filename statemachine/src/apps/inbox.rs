@@ -19,6 +19,7 @@ use super::payload::Payload;
 use super::revision::{RevisionSpec, unknown_role};
 use super::session::{AppSession, Timer};
 use super::summary::Details;
+use super::timeline::Kind;
 use super::{ApplyContext, control, limits};
 use crate::ids::{EntryTime, SessionId};
 use crate::printable::excerpt;
@@ -262,6 +263,7 @@ impl AppSession {
             waits.find(|it| it.role == signal.role && it.listener.accepts(signal) && self.timer_of(it).is_some());
         if let Some(key) = wait.map(|wait| wait.listener.key.clone()) {
             self.timers.retain(|timer| timer.role != signal.role || timer.key != key);
+            self.note(signal.time, signal.role, Kind::WaitAnswered { key });
         }
     }
 
@@ -357,6 +359,7 @@ impl AppSession {
             inbox.exchanges.extend(request.map(|key| Exchange { key, signal: signal.number, reply: None }));
             inbox.trim_exchanges();
         });
+        self.note_signal(signal.time, signal.role, signal.name(), &signal.payload);
         self.signals.push(signal);
         self.notify(effects);
     }

@@ -6,7 +6,10 @@ use super::Apps;
 use super::command::Host;
 use super::revision::RevisionId;
 use super::session::{AppSession, Phase};
+use super::summary::Status;
 use crate::ids::{EntryTime, Generation};
+
+const UNFINISHED: [Status; 5] = [Status::Delayed, Status::Queued, Status::Running, Status::Waiting, Status::Paused];
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct AppIndex {
@@ -19,6 +22,8 @@ pub struct AppIndex {
     queues: BTreeMap<String, BTreeSet<Generation>>,
     active: BTreeMap<String, u64>,
     revisions: BTreeMap<RevisionId, u64>,
+    /// By app, in the order of [`UNFINISHED`].
+    statuses: BTreeMap<String, [u64; UNFINISHED.len()]>,
     paused: u64,
     bytes: u64,
 }
@@ -53,6 +58,7 @@ impl AppIndex {
         for revision in session.revisions().into_iter().flatten() {
             *self.revisions.entry(revision).or_default() += 1;
         }
+        self.count_status(session, app, 1);
         self.bytes += session.bytes;
     }
 
@@ -75,7 +81,23 @@ impl AppIndex {
             decrement(&mut self.active, app);
         }
         session.revisions().iter().flatten().for_each(|revision| decrement(&mut self.revisions, revision));
+        self.count_status(session, app, -1);
         self.bytes -= session.bytes;
+    }
+
+    fn count_status(&mut self, session: &AppSession, app: &str, change: i64) {
+        let counts = self.statuses.entry(app.to_owned()).or_default();
+        for (_, count) in UNFINISHED.iter().zip(&mut *counts).filter(|(it, _)| **it == Status::of(&session.phase)) {
+            *count = count.saturating_add_signed(change);
+        }
+        if counts.iter().all(|count| *count == 0) {
+            self.statuses.remove(app);
+        }
+    }
+
+    /// The number of an app's sessions with each unfinished status.
+    pub fn statuses(&self, app: &str) -> impl Iterator<Item = (Status, u64)> + use<> {
+        UNFINISHED.into_iter().zip(self.statuses.get(app).copied().unwrap_or_default())
     }
 
     /// Delays, timers and timeouts, earliest first.

@@ -17,6 +17,8 @@ use super::inbox::Note;
 use super::payload::Payload;
 use super::rollback::Change;
 use super::summary::Status;
+use super::timeline::Entry;
+use super::trace::TraceContext;
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 
 /// One role's durable progress.
@@ -236,7 +238,7 @@ pub struct FiredTimer {
 /// The key of the timer behind an `after` branch starts with this.
 pub const DEADLINE_KEY: &str = "@after/";
 /// Follows the key of a failed attempt in the key of the timer that delays the next attempt.
-pub(super) const BACKOFF_KEY: &str = "/wait";
+pub const BACKOFF_KEY: &str = "/wait";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChildRequest {
@@ -412,6 +414,16 @@ pub enum Record {
         role: RoleId,
         note: Box<Note>,
     },
+    /// Steps and messages for display. The agent has dropped `omitted` messages before them.
+    Timeline {
+        entries: Vec<Entry>,
+        omitted: u64,
+    },
+    /// Follows the request of a child, with the span that made it.
+    ChildTrace {
+        id: SessionId,
+        context: TraceContext,
+    },
 }
 
 impl Record {
@@ -431,6 +443,7 @@ impl Record {
             },
             Record::Log(line) => line.bytes(),
             Record::Note { note, .. } => note.bytes(),
+            Record::Timeline { entries, .. } => entries.iter().map(Entry::bytes).sum(),
             _ => 256,
         }
     }

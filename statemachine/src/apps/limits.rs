@@ -58,3 +58,9 @@ pub const ROLLBACKS: usize = 16;
 pub const DISPLACED_CALLS: usize = 1_024;
 /// The journals that a finished session keeps for forks, and that a fork or a snapshot starts with.
 pub const SAVED_BYTES: usize = 7 << 20;
+/// Entries of a session's timeline. A step has one for the start and one for the end of each attempt.
+pub const TIMELINE_ENTRIES: usize = 2_048;
+pub const TIMELINE_BYTES: usize = 256 << 10;
+/// The arguments, result or error of a step in the timeline, or the value of a signal or child.
+pub const PREVIEW_BYTES: usize = 1_024;
+pub const MESSAGE_PREVIEW_BYTES: usize = 256;

@@ -11,7 +11,7 @@ use super::revision::{self, RevisionSpec};
 use super::scheduling::finish;
 use super::session::{AppSession, Pause, Phase, Stop, Timer};
 use super::summary::{BranchSummary, Status};
-use super::{ApplyContext, children, reshaping, rollback};
+use super::{ApplyContext, children, measurements, reshaping, rollback};
 use crate::features::Feature;
 use crate::ids::EntryTime;
 
@@ -38,7 +38,13 @@ pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
     let (now, revision) = (context.now, session.revision);
     let stop = context.change(report.session, |session, spec, effects| {
         session.sequence = report.sequence;
-        report.records.iter().for_each(|record| apply_record(session, spec, record, now, effects));
+        for record in &report.records {
+            if session.extension.level.has(Feature::Extensions) {
+                session.note_record(record, now, !spec.extension.omits_arguments);
+            }
+            measurements::of_record(record, &spec.app, effects);
+            apply_record(session, spec, record, now, effects);
+        }
         session.prune_waits();
         if report.records.iter().any(|record| matches!(record, Record::Checkpoint { .. })) {
             session.measure();
@@ -75,6 +81,8 @@ fn role_of(record: &Record) -> Option<RoleId> {
         | Record::Note { role, .. }
         | Record::Question { role, .. } => Some(*role),
         Record::Rollback(_)
+        | Record::Timeline { .. }
+        | Record::ChildTrace { .. }
         | Record::Recovery(_)
         | Record::Log(_)
         | Record::Fail { .. }
@@ -155,6 +163,8 @@ fn apply_record(
             session.extension.rollbacks.iter_mut().for_each(|rollbacks| rollbacks.accepts_divergence = false);
             session.phase = phase_after(session, release);
         }
+        Record::ChildTrace { id, context } => session.trace_child(id, context),
+        Record::Timeline { .. } => {}
         Record::Finish { .. } => session.release_outputs(|_, _| true, effects),
     }
 }

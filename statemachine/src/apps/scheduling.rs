@@ -267,6 +267,7 @@ pub(super) fn finish(
     let finished = Some(context.now);
     let summary = Summary { status, reason, finished, agent: None, ..Summary::of(&session, &revision) };
     let mut details = Details { result, ..Details::of(&session, &revision) };
+    details.extension.timeline = session.extension.timeline.clone();
     details.roles.iter_mut().for_each(|role| (role.question, role.agents) = (None, Vec::new()));
     details.steps.iter_mut().for_each(|step| step.verdict = step.verdict.or(Some(Verdict::Unknown)));
     details.close_inbox(&session, context.now);

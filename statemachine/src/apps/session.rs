@@ -237,6 +237,7 @@ impl AppSession {
             spilled_bytes: 0,
             extension: SessionExtension { workflow: spec.extension.workflow.clone(), ..SessionExtension::default() },
         };
+        session.join_trace(start.extension.trace.as_ref());
         session.measure();
         session
     }
@@ -353,6 +354,7 @@ impl AppSession {
         let own = size_of::<Self>() - size_of::<SessionExtension>() + self.input.size() + network;
         let own = own + self.extension.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
         let own = own + self.inbox().map_or(0, Inbox::bytes);
+        let own = own + self.extension.timeline.bytes();
         self.bytes = (own + roles.chain(outputs).chain(signals).sum::<usize>()) as u64 + self.log.bytes;
     }
 }

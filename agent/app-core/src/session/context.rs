@@ -108,6 +108,9 @@ impl Context {
         track.follow(network, transition);
         let (to, index) = (action.peer, track.progress.sent.add(action.peer));
         let message = Message { label: action.label.clone(), payload, now: track.progress.now };
+        if track.recorded().is_none() {
+            self.reporter.timeline.message(track, to, &message, copies, self.now);
+        }
         if let Some(channel) = self.channels.append((from, to), index, message, copies)
             && self.spec.durable_messages
         {

@@ -6,6 +6,7 @@ use bytes::Bytes;
 use rekindle_statemachine::apps::inbox::{Listener, Note};
 use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::EntryTime;
 
 use super::compensation::Compensation;
@@ -130,7 +131,7 @@ pub(super) struct Listen {
 #[derive(Debug)]
 pub(super) enum Cause {
     Timer { duration_ms: u64 },
-    Child(Box<ChildRequest>),
+    Child(Box<ChildRequest>, Option<TraceContext>),
     Signal(Box<Note>),
 }
 
@@ -148,6 +149,8 @@ pub(super) struct Step {
     /// Set once it may run.
     pub(super) granted: Option<Grant>,
     pub(super) streamed: u64,
+    /// When its `run` frame left the agent.
+    pub(super) started: Option<EntryTime>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -241,6 +244,12 @@ impl Instance {
         let (_, header, body) = self.outbox.pop_front_if(|(ticket, ..)| reporter.is_durable(*ticket))?;
         self.written += 1;
         Some((header, body))
+    }
+
+    pub(super) fn note_start(&mut self, request: u64, now: EntryTime) {
+        if let Some(step) = self.steps.iter_mut().find(|step| step.request == request) {
+            step.started = Some(now);
+        }
     }
 
     /// Whether the `run` frame of a step has not left the agent.

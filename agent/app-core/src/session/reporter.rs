@@ -3,8 +3,10 @@
 
 use std::collections::VecDeque;
 
-use rekindle_statemachine::apps::journal::{Record, Report};
+use rekindle_statemachine::apps::journal::{Event, Record, Report};
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
+
+use super::timeline::Recorder;
 
 /// Records are reported once they have this size, and a report is cut at about this size.
 const REPORT_BYTES: usize = 256 << 10;
@@ -32,18 +34,45 @@ pub(super) struct Reporter {
     /// The last record that replay could not reproduce.
     choice: Ticket,
     flush_at: Option<EntryTime>,
+    pub(super) timeline: Recorder,
 }
 
 impl Reporter {
-    pub(super) fn new(session: Generation, epoch: Epoch, sequence: u64) -> Self {
+    pub(super) fn new(session: Generation, epoch: Epoch, sequence: u64, timeline: Recorder) -> Self {
         let none = Ticket::default();
         let (queue, queued_bytes, in_flight, flush_at) = (VecDeque::new(), 0, None, None);
         let (pushed, durable, needed, choice) = (none, none, none, none);
-        Reporter { session, epoch, sequence, queue, queued_bytes, in_flight, pushed, durable, needed, choice, flush_at }
+        Reporter {
+            session,
+            epoch,
+            sequence,
+            queue,
+            queued_bytes,
+            in_flight,
+            pushed,
+            durable,
+            needed,
+            choice,
+            flush_at,
+            timeline,
+        }
     }
 
     /// Adds a record that goes with the next report.
     pub(super) fn push(&mut self, record: Record) {
+        if !matches!(record, Record::Event { event: Event::Sent { .. } | Event::Received { .. }, .. }) {
+            self.enqueue_timeline();
+        }
+        self.enqueue(record);
+    }
+
+    fn enqueue_timeline(&mut self) {
+        if let Some(record) = self.timeline.take() {
+            self.enqueue(record);
+        }
+    }
+
+    fn enqueue(&mut self, record: Record) {
         self.queued_bytes += record.bytes();
         self.queue.push_back(record);
         self.pushed.0 += 1;
@@ -109,11 +138,16 @@ impl Reporter {
         if self.in_flight.is_some() || (self.needed <= self.durable && self.queued_bytes < REPORT_BYTES) {
             return None;
         }
+        // Nothing may follow the last record.
+        if !matches!(self.queue.back(), Some(Record::Release(_) | Record::Finish { .. })) {
+            self.enqueue_timeline();
+        }
         // Checkpoints that rely on each other, and a question with its receive, are applied together or not at all.
         let continues = |last: Option<&Record>, next: &Record| {
             matches!(
                 (last, next),
-                (Some(Record::Checkpoint { .. }), Record::Checkpoint { .. }) | (_, Record::Question { .. })
+                (Some(Record::Checkpoint { .. }), Record::Checkpoint { .. })
+                    | (_, Record::Question { .. } | Record::Timeline { .. })
             )
         };
         let (mut records, mut bytes) = (Vec::new(), 0);

@@ -5,6 +5,7 @@ use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::printable::excerpt;
 
@@ -91,7 +92,7 @@ pub(super) fn accept(
                 listen: None,
             });
         }
-        FromWorker::Step { request, key, name, attempt, begin, compensates, grace_ms, timeout_ms, call } => {
+        FromWorker::Step { request, key, name, attempt, begin, compensates, grace_ms, timeout_ms, call, preview } => {
             let attempt = Attempt { key, name, number: attempt };
             instance.steps.push(Step {
                 request,
@@ -101,19 +102,22 @@ pub(super) fn accept(
                 grace_ms,
                 timeout_ms,
                 call,
-                shown: String::new(),
+                shown: context.reporter.timeline.arguments(preview.as_deref()),
                 granted: None,
                 streamed: 0,
+                started: None,
             });
         }
-        FromWorker::Call { started, request, key, name, app, timeout_ms, sizes, .. } => {
+        FromWorker::Call { started, request, key, name, app, timeout_ms, sizes, trace, .. } => {
+            let span = trace.and_then(|it| TraceContext::parse(&it.traceparent, &it.tracestate));
+            let span = span.filter(|_| context.reporter.timeline.is_enabled());
             let waits = [started.map(|it| (it, format!("{key}/started"))), request.map(|it| (it, key))];
             let [on_start, on_finish] = waits.clone().map(|wait| wait.map(|(_, key)| key));
             let (id, app) = (child_id(track, context, &name), excerpt(&app, limits::LABEL_BYTES));
             let detached = on_finish.is_none();
             let child = ChildRequest { app, id, input, timeout_ms, on_start, on_finish, detached, sizes };
             // The request that is answered last registers the child, so that a replay does so for as long as it waits.
-            let mut cause = Some(Cause::Child(Box::new(child)));
+            let mut cause = Some(Cause::Child(Box::new(child), span));
             let waits = waits.into_iter().flatten().rev();
             instance.sleeps.extend(waits.map(|(request, key)| Sleep {
                 request,

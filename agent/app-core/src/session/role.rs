@@ -198,8 +198,8 @@ impl Role {
         let logged = |payload: Payload, what| payload.check(what).map(|()| payload).map_err(|it| it.to_string());
         let streamed = |item: Payload| item.check_inline("a stream item").map(|()| item).map_err(|it| it.to_string());
         let action = match header {
-            FromWorker::Complete { request, outcome, error, content_type } => {
-                let outcome = (outcome, payload(content_type), error.unwrap_or_default());
+            FromWorker::Complete { request, outcome, error, content_type, preview } => {
+                let outcome = (outcome, payload(content_type), error.unwrap_or_default(), preview);
                 return self.steps.complete((track, instance), context, request, outcome);
             }
             FromWorker::Stream { step: Some(request), content_type } => {

@@ -119,7 +119,7 @@ impl Runner<'_> {
     fn admit_children(&mut self) {
         let is_recorded = self.context.has_extensions;
         for Sleep { key, cause, .. } in self.instance.sleeps.iter_mut().filter(|_| is_recorded) {
-            if let Some(Cause::Child(request)) = cause {
+            if let Some(Cause::Child(request, _)) = cause {
                 let key = if request.detached { key.strip_suffix("/started").unwrap_or(key) } else { key };
                 calls::admit_child(self.track, key, request, self.context);
             }
@@ -441,11 +441,17 @@ impl Runner<'_> {
             if sleep.is_child && self.context.requested.contains(&(role, sleep.key.clone())) {
                 continue;
             }
-            self.context.reporter.push_now(match cause {
+            let record = match cause {
                 Cause::Timer { duration_ms } => Record::SetTimer { role, key: sleep.key.clone(), duration_ms },
                 Cause::Signal(note) => Record::Note { role, note },
-                Cause::Child(request) => Record::Child { role, request },
-            });
+                Cause::Child(request, None) => Record::Child { role, request },
+                Cause::Child(request, Some(context)) => {
+                    let id = request.id.clone();
+                    self.context.reporter.push(Record::Child { role, request });
+                    Record::ChildTrace { id, context }
+                }
+            };
+            self.context.reporter.push_now(record);
         }
     }
 

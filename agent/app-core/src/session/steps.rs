@@ -120,6 +120,7 @@ impl StepLog {
                     continue;
                 }
             };
+            context.reporter.timeline.step_started(track, step, context.now);
             let (unknown, ticket) = match begun {
                 Some(begun) => (std::mem::replace(&mut self.begun[begun].may_have_run, true), context.reporter.flush()),
                 // A rollback has to know of every step that may have run.
@@ -158,7 +159,7 @@ impl StepLog {
         (track, instance): (&mut Track, &mut Instance),
         context: &mut Context,
         request: u64,
-        (verdict, value, error): (Verdict, Payload, String),
+        (verdict, value, error, preview): (Verdict, Payload, String, Option<String>),
     ) -> Result<(), String> {
         let running = instance.steps.iter().position(|step| step.request == request && step.granted.is_some());
         let step = instance.steps.remove(running.ok_or("it completed a step that it was not told to run")?);
@@ -183,6 +184,7 @@ impl StepLog {
             context.log(track.role, "info", format!("step `{name}` succeeded in attempt {number}"));
         }
         let outcome = StepOutcome { attempt: step.attempt.clone(), verdict, value, error, order, time };
+        context.reporter.timeline.step_ended(track, &step, &outcome, preview.as_deref());
         if instance.is_rolled_back {
             context.change(Change::Late { role: track.role, outcome });
             if Mutant::CompensationLost.is_injected() {

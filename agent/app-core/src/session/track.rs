@@ -213,6 +213,14 @@ impl Track {
         self.events.len() - self.passed().len()
     }
 
+    /// The number of answers that the instance has yet to get from the journal.
+    pub(super) fn recorded_answers(&self) -> usize {
+        let is_answer = |event: &&Event| {
+            matches!(event, Event::Received { .. } | Event::Step(_) | Event::Fired(_) | Event::Signal(_))
+        };
+        self.visible_from(self.progress.position).filter(is_answer).count()
+    }
+
     /// Events since the checkpoint.
     pub(super) fn len(&self) -> usize {
         self.events.len()

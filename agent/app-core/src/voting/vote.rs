@@ -50,7 +50,7 @@ impl Vote {
         match (&self.header, &other.header) {
             // The text of an exception may contain addresses and process ids.
             (FromWorker::Failed { .. }, FromWorker::Failed { .. }) => true,
-            (own, others) => own == others && self.content == other.content,
+            (own, others) => self.content == other.content && (own == others || compared(own) == compared(others)),
         }
     }
 
@@ -97,6 +97,17 @@ impl Content {
             Content::Large { length, digest } => summary(*length, *digest),
         }
     }
+}
+
+/// The header without what is only for display, which may differ between processes.
+fn compared(header: &FromWorker) -> FromWorker {
+    let mut header = header.clone();
+    match &mut header {
+        FromWorker::Step { preview, .. } => *preview = None,
+        FromWorker::Call { trace, .. } => *trace = None,
+        _ => {}
+    }
+    header
 }
 
 /// The number by which the session knows a request: it follows from the position of its frame in the transcript.

@@ -1,6 +1,10 @@
 //! What has to hold once every session has finished.
 
+use std::collections::BTreeSet;
+
+use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::summary::Status;
+use rekindle_statemachine::apps::timeline::Kind;
 
 use crate::worker::{GLITCH, Outside, ROUNDS, number};
 use crate::world::Cluster;
@@ -30,5 +34,19 @@ pub(crate) fn check(cluster: &Cluster, outside: &Outside, name: &str) -> Result<
     for recovery in &details.recoveries {
         require(!recovery.cause.contains("was stopped") || recovery.cause.contains(GLITCH), &recovery.cause)?;
     }
+    let (mut messages, mut steps) = (BTreeSet::new(), BTreeSet::new());
+    for entry in details.extension.timeline.entries() {
+        let is_new = match entry.kind {
+            Kind::Message { .. } => messages.insert((entry.role, entry.position)),
+            Kind::StepEnded { attempt, verdict: Verdict::Ok, .. } => steps.insert((entry.role, attempt.key)),
+            Kind::RolledBack => {
+                messages.retain(|(role, position)| *role != entry.role || *position < entry.position);
+                true
+            }
+            _ => true,
+        };
+        require(is_new, "the timeline has a message or a step twice")?;
+    }
+    require(steps.len() >= charges.len(), "a charge is missing from the timeline")?;
     Ok(summary.status)
 }

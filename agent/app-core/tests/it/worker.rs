@@ -210,6 +210,7 @@ impl Instance {
                 grace_ms,
                 timeout_ms: None,
                 call: None,
+                preview: None,
             },
             0,
         );
@@ -269,7 +270,10 @@ impl Instance {
             }
             _ => return outside.complaints.push(format!("{}: told to run request {request}", self.session)),
         }
-        self.emit(FromWorker::Complete { request, outcome: Verdict::Ok, error: None, content_type: None }, value);
+        self.emit(
+            FromWorker::Complete { request, outcome: Verdict::Ok, error: None, content_type: None, preview: None },
+            value,
+        );
     }
 
     fn compensate(&mut self) {

@@ -113,7 +113,7 @@ impl Cluster {
             match effect {
                 AppEffect::Direct { host, session } => self.directives.push((host, session)),
                 AppEffect::History(write) => self.write(write),
-                AppEffect::Changed(_) | AppEffect::RevisionsChanged => {}
+                AppEffect::Changed(_) | AppEffect::RevisionsChanged | AppEffect::Measured { .. } => {}
             }
         }
         applied.reply

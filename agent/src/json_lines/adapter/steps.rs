@@ -120,6 +120,7 @@ impl Steps {
                 timeout_ms: None,
                 // A worker's key names the whole call.
                 call: Some(Box::new(CallInfo { digest: Some(String::new()), idempotent, compensable: false })),
+                preview: None,
             },
             None,
         );
@@ -151,7 +152,7 @@ impl Steps {
         }
         open.stage = Stage::Recording;
         let (request, content_type) = (open.request, Some(JSON.to_owned()));
-        let header = FromWorker::Complete { request, outcome: Verdict::Ok, error: None, content_type };
+        let header = FromWorker::Complete { request, outcome: Verdict::Ok, error: None, content_type, preview: None };
         out.frame(header, to_raw_value(&std::mem::take(&mut open.inner)).ok().as_deref());
         Ok(true)
     }

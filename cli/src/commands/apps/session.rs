@@ -14,7 +14,7 @@ use rekindle_proto::v1::{self, AppAction};
 use serde::Serialize;
 use serde_json::json;
 
-use super::{feeds, read_payload, refuse_flags, rewind, signals, text, watch};
+use super::{feeds, read_payload, refuse_flags, rewind, signals, text, timeline, watch};
 use crate::args::apps::{AppSession, Stop};
 use crate::args::{Global, ResumeFrom, Session};
 use crate::commands::{Interrupts, block_on, client};
@@ -173,6 +173,7 @@ async fn shared(command: &Session, session: &v1::AppSession, client: &Client, ou
     let id = session.id.as_str();
     let refuse = |flags: &[(&str, bool)]| refuse_flags(flags, &format!("{id} is a session of app {}", session.app));
     match command {
+        Session::Show { steps: true, .. } => timeline::show(client, session, output).await?,
         Session::Show { .. } => print(session, output, || text::session(session, output))?,
         Session::Watch { .. } => return await_result(client, id, true, output).await,
         Session::Output(args) => feeds::outputs(client, session, args, output).await?,

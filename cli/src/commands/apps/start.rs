@@ -35,7 +35,10 @@ impl Launch {
                 "--from takes the input and the sizes from the snapshot\nhint: `rekindle session resize` changes sizes later",
             ));
         }
-        let request = v1::AppStartRequest { id, input, sizes, ..Default::default() };
+        // OpenTelemetry's convention for passing trace context to a process.
+        let [traceparent, tracestate] =
+            ["TRACEPARENT", "TRACESTATE"].map(|name| std::env::var(name).unwrap_or_default());
+        let request = v1::AppStartRequest { id, input, sizes, traceparent, tracestate, ..Default::default() };
         Ok(Launch { request, snapshot: from.map(snapshot::read).transpose()? })
     }
 

@@ -24,6 +24,31 @@ class AppStatus(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     APP_STATUS_TIMED_OUT: _ClassVar[AppStatus]
     APP_STATUS_TERMINATED: _ClassVar[AppStatus]
 
+class AppTimelineKind(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    APP_TIMELINE_KIND_UNSPECIFIED: _ClassVar[AppTimelineKind]
+    APP_TIMELINE_KIND_STEP: _ClassVar[AppTimelineKind]
+    APP_TIMELINE_KIND_MESSAGE: _ClassVar[AppTimelineKind]
+    APP_TIMELINE_KIND_SIGNAL: _ClassVar[AppTimelineKind]
+    APP_TIMELINE_KIND_TIMER: _ClassVar[AppTimelineKind]
+    APP_TIMELINE_KIND_CHILD: _ClassVar[AppTimelineKind]
+    APP_TIMELINE_KIND_BRANCH: _ClassVar[AppTimelineKind]
+    APP_TIMELINE_KIND_RECOVERY: _ClassVar[AppTimelineKind]
+
+class AppOutcome(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    APP_OUTCOME_UNSPECIFIED: _ClassVar[AppOutcome]
+    APP_OUTCOME_RUNNING: _ClassVar[AppOutcome]
+    APP_OUTCOME_SUCCEEDED: _ClassVar[AppOutcome]
+    APP_OUTCOME_FAILED: _ClassVar[AppOutcome]
+    APP_OUTCOME_RETRYING: _ClassVar[AppOutcome]
+    APP_OUTCOME_INTERRUPTED: _ClassVar[AppOutcome]
+    APP_OUTCOME_UNKNOWN: _ClassVar[AppOutcome]
+    APP_OUTCOME_WAITING: _ClassVar[AppOutcome]
+    APP_OUTCOME_FIRED: _ClassVar[AppOutcome]
+    APP_OUTCOME_CANCELLED: _ClassVar[AppOutcome]
+    APP_OUTCOME_STARTED: _ClassVar[AppOutcome]
+
 class AppAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     APP_ACTION_UNSPECIFIED: _ClassVar[AppAction]
@@ -45,6 +70,25 @@ APP_STATUS_FAILED: AppStatus
 APP_STATUS_CANCELLED: AppStatus
 APP_STATUS_TIMED_OUT: AppStatus
 APP_STATUS_TERMINATED: AppStatus
+APP_TIMELINE_KIND_UNSPECIFIED: AppTimelineKind
+APP_TIMELINE_KIND_STEP: AppTimelineKind
+APP_TIMELINE_KIND_MESSAGE: AppTimelineKind
+APP_TIMELINE_KIND_SIGNAL: AppTimelineKind
+APP_TIMELINE_KIND_TIMER: AppTimelineKind
+APP_TIMELINE_KIND_CHILD: AppTimelineKind
+APP_TIMELINE_KIND_BRANCH: AppTimelineKind
+APP_TIMELINE_KIND_RECOVERY: AppTimelineKind
+APP_OUTCOME_UNSPECIFIED: AppOutcome
+APP_OUTCOME_RUNNING: AppOutcome
+APP_OUTCOME_SUCCEEDED: AppOutcome
+APP_OUTCOME_FAILED: AppOutcome
+APP_OUTCOME_RETRYING: AppOutcome
+APP_OUTCOME_INTERRUPTED: AppOutcome
+APP_OUTCOME_UNKNOWN: AppOutcome
+APP_OUTCOME_WAITING: AppOutcome
+APP_OUTCOME_FIRED: AppOutcome
+APP_OUTCOME_CANCELLED: AppOutcome
+APP_OUTCOME_STARTED: AppOutcome
 APP_ACTION_UNSPECIFIED: AppAction
 APP_ACTION_CANCEL: AppAction
 APP_ACTION_TERMINATE: AppAction
@@ -106,7 +150,14 @@ class ListAppsReply(_message.Message):
     def __init__(self, apps: _Optional[_Iterable[_Union[AppInfo, _Mapping]]] = ...) -> None: ...
 
 class AppInfo(_message.Message):
-    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted", "max_concurrent", "queued_since_ms")
+    __slots__ = ("name", "revisions", "active", "queued", "schedules", "deleted", "max_concurrent", "queued_since_ms", "sessions")
+    class SessionsEntry(_message.Message):
+        __slots__ = ("key", "value")
+        KEY_FIELD_NUMBER: _ClassVar[int]
+        VALUE_FIELD_NUMBER: _ClassVar[int]
+        key: str
+        value: int
+        def __init__(self, key: _Optional[str] = ..., value: _Optional[int] = ...) -> None: ...
     NAME_FIELD_NUMBER: _ClassVar[int]
     REVISIONS_FIELD_NUMBER: _ClassVar[int]
     ACTIVE_FIELD_NUMBER: _ClassVar[int]
@@ -115,6 +166,7 @@ class AppInfo(_message.Message):
     DELETED_FIELD_NUMBER: _ClassVar[int]
     MAX_CONCURRENT_FIELD_NUMBER: _ClassVar[int]
     QUEUED_SINCE_MS_FIELD_NUMBER: _ClassVar[int]
+    SESSIONS_FIELD_NUMBER: _ClassVar[int]
     name: str
     revisions: _containers.RepeatedCompositeFieldContainer[AppRevision]
     active: int
@@ -123,7 +175,8 @@ class AppInfo(_message.Message):
     deleted: bool
     max_concurrent: int
     queued_since_ms: int
-    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ...) -> None: ...
+    sessions: _containers.ScalarMap[str, int]
+    def __init__(self, name: _Optional[str] = ..., revisions: _Optional[_Iterable[_Union[AppRevision, _Mapping]]] = ..., active: _Optional[int] = ..., queued: _Optional[int] = ..., schedules: _Optional[_Iterable[_Union[AppSchedule, _Mapping]]] = ..., deleted: _Optional[bool] = ..., max_concurrent: _Optional[int] = ..., queued_since_ms: _Optional[int] = ..., sessions: _Optional[_Mapping[str, int]] = ...) -> None: ...
 
 class AppRevision(_message.Message):
     __slots__ = ("number", "deployed_ms", "sessions", "protocol", "roles", "workflows")
@@ -198,7 +251,7 @@ class AppAllowedMessage(_message.Message):
     def __init__(self, role: _Optional[str] = ..., to: _Optional[str] = ..., label: _Optional[str] = ..., payload: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppStartRequest(_message.Message):
-    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes", "revision", "signal", "signal_payload", "reuse_finished", "request_id")
+    __slots__ = ("app", "id", "input", "timeout_ms", "delay_ms", "labels", "sizes", "revision", "signal", "signal_payload", "reuse_finished", "request_id", "traceparent", "tracestate")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -225,6 +278,8 @@ class AppStartRequest(_message.Message):
     SIGNAL_PAYLOAD_FIELD_NUMBER: _ClassVar[int]
     REUSE_FINISHED_FIELD_NUMBER: _ClassVar[int]
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    TRACEPARENT_FIELD_NUMBER: _ClassVar[int]
+    TRACESTATE_FIELD_NUMBER: _ClassVar[int]
     app: str
     id: str
     input: Payload
@@ -237,7 +292,9 @@ class AppStartRequest(_message.Message):
     signal_payload: Payload
     reuse_finished: bool
     request_id: bytes
-    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., sizes: _Optional[_Mapping[str, int]] = ..., revision: _Optional[int] = ..., signal: _Optional[str] = ..., signal_payload: _Optional[_Union[Payload, _Mapping]] = ..., reuse_finished: _Optional[bool] = ..., request_id: _Optional[bytes] = ...) -> None: ...
+    traceparent: str
+    tracestate: str
+    def __init__(self, app: _Optional[str] = ..., id: _Optional[str] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., timeout_ms: _Optional[int] = ..., delay_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., sizes: _Optional[_Mapping[str, int]] = ..., revision: _Optional[int] = ..., signal: _Optional[str] = ..., signal_payload: _Optional[_Union[Payload, _Mapping]] = ..., reuse_finished: _Optional[bool] = ..., request_id: _Optional[bytes] = ..., traceparent: _Optional[str] = ..., tracestate: _Optional[str] = ...) -> None: ...
 
 class AppStartReply(_message.Message):
     __slots__ = ("created",)
@@ -511,6 +568,97 @@ class AppRewindReply(_message.Message):
     plan: AppRollback
     created: bool
     def __init__(self, plan: _Optional[_Union[AppRollback, _Mapping]] = ..., created: _Optional[bool] = ...) -> None: ...
+
+class AppTimeline(_message.Message):
+    __slots__ = ("entries", "omitted", "graphs")
+    ENTRIES_FIELD_NUMBER: _ClassVar[int]
+    OMITTED_FIELD_NUMBER: _ClassVar[int]
+    GRAPHS_FIELD_NUMBER: _ClassVar[int]
+    entries: _containers.RepeatedCompositeFieldContainer[AppTimelineEntry]
+    omitted: int
+    graphs: _containers.RepeatedCompositeFieldContainer[AppRoleGraph]
+    def __init__(self, entries: _Optional[_Iterable[_Union[AppTimelineEntry, _Mapping]]] = ..., omitted: _Optional[int] = ..., graphs: _Optional[_Iterable[_Union[AppRoleGraph, _Mapping]]] = ...) -> None: ...
+
+class AppTimelineEntry(_message.Message):
+    __slots__ = ("kind", "time_ms", "role", "name", "outcome", "duration_ms", "input", "result", "error", "roles", "attempts", "session", "due_ms", "position", "key", "undone_ms")
+    KIND_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    NAME_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    DURATION_MS_FIELD_NUMBER: _ClassVar[int]
+    INPUT_FIELD_NUMBER: _ClassVar[int]
+    RESULT_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    ATTEMPTS_FIELD_NUMBER: _ClassVar[int]
+    SESSION_FIELD_NUMBER: _ClassVar[int]
+    DUE_MS_FIELD_NUMBER: _ClassVar[int]
+    POSITION_FIELD_NUMBER: _ClassVar[int]
+    KEY_FIELD_NUMBER: _ClassVar[int]
+    UNDONE_MS_FIELD_NUMBER: _ClassVar[int]
+    kind: AppTimelineKind
+    time_ms: int
+    role: str
+    name: str
+    outcome: AppOutcome
+    duration_ms: int
+    input: str
+    result: str
+    error: str
+    roles: _containers.RepeatedScalarFieldContainer[str]
+    attempts: _containers.RepeatedCompositeFieldContainer[AppAttempt]
+    session: str
+    due_ms: int
+    position: int
+    key: str
+    undone_ms: int
+    def __init__(self, kind: _Optional[_Union[AppTimelineKind, str]] = ..., time_ms: _Optional[int] = ..., role: _Optional[str] = ..., name: _Optional[str] = ..., outcome: _Optional[_Union[AppOutcome, str]] = ..., duration_ms: _Optional[int] = ..., input: _Optional[str] = ..., result: _Optional[str] = ..., error: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., attempts: _Optional[_Iterable[_Union[AppAttempt, _Mapping]]] = ..., session: _Optional[str] = ..., due_ms: _Optional[int] = ..., position: _Optional[int] = ..., key: _Optional[str] = ..., undone_ms: _Optional[int] = ...) -> None: ...
+
+class AppAttempt(_message.Message):
+    __slots__ = ("number", "time_ms", "duration_ms", "outcome", "error")
+    NUMBER_FIELD_NUMBER: _ClassVar[int]
+    TIME_MS_FIELD_NUMBER: _ClassVar[int]
+    DURATION_MS_FIELD_NUMBER: _ClassVar[int]
+    OUTCOME_FIELD_NUMBER: _ClassVar[int]
+    ERROR_FIELD_NUMBER: _ClassVar[int]
+    number: int
+    time_ms: int
+    duration_ms: int
+    outcome: AppOutcome
+    error: str
+    def __init__(self, number: _Optional[int] = ..., time_ms: _Optional[int] = ..., duration_ms: _Optional[int] = ..., outcome: _Optional[_Union[AppOutcome, str]] = ..., error: _Optional[str] = ...) -> None: ...
+
+class AppRoleGraph(_message.Message):
+    __slots__ = ("role", "edges", "places")
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    EDGES_FIELD_NUMBER: _ClassVar[int]
+    PLACES_FIELD_NUMBER: _ClassVar[int]
+    role: str
+    edges: _containers.RepeatedCompositeFieldContainer[AppGraphEdge]
+    places: _containers.RepeatedCompositeFieldContainer[AppRolePlace]
+    def __init__(self, role: _Optional[str] = ..., edges: _Optional[_Iterable[_Union[AppGraphEdge, _Mapping]]] = ..., places: _Optional[_Iterable[_Union[AppRolePlace, _Mapping]]] = ...) -> None: ...
+
+class AppGraphEdge(_message.Message):
+    __slots__ = ("to", "text")
+    FROM_FIELD_NUMBER: _ClassVar[int]
+    TO_FIELD_NUMBER: _ClassVar[int]
+    TEXT_FIELD_NUMBER: _ClassVar[int]
+    to: int
+    text: str
+    def __init__(self, to: _Optional[int] = ..., text: _Optional[str] = ..., **kwargs) -> None: ...
+
+class AppRolePlace(_message.Message):
+    __slots__ = ("state", "roles", "next", "sends")
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    ROLES_FIELD_NUMBER: _ClassVar[int]
+    NEXT_FIELD_NUMBER: _ClassVar[int]
+    SENDS_FIELD_NUMBER: _ClassVar[int]
+    state: int
+    roles: _containers.RepeatedScalarFieldContainer[str]
+    next: _containers.RepeatedScalarFieldContainer[str]
+    sends: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, state: _Optional[int] = ..., roles: _Optional[_Iterable[str]] = ..., next: _Optional[_Iterable[str]] = ..., sends: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppListRequest(_message.Message):
     __slots__ = ("app", "status", "labels", "since_ms", "limit", "page_token", "search")

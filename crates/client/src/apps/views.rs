@@ -45,6 +45,7 @@ pub fn app(app: &v1::AppInfo) -> Json {
     json!({
         "name": app.name, "active": app.active, "queued": app.queued, "deleted": app.deleted,
         "max_concurrent": app.max_concurrent, "queued_since_ms": app.queued_since_ms,
+        "sessions": app.sessions.iter().collect::<BTreeMap<_, _>>(),
         "revisions": revisions.collect::<Vec<_>>(), "schedules": schedules.collect::<Vec<_>>(),
     })
 }

@@ -7,7 +7,7 @@ use axum::Json;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::TryStreamExt;
-use rekindle_client::apps::{payload, random_id, views};
+use rekindle_client::apps::{payload, random_id, timeline, views};
 use rekindle_proto::client::Client;
 use rekindle_proto::v1::{self, AppAction};
 use serde::{Deserialize, Serialize};
@@ -113,6 +113,8 @@ pub(super) async fn start(
         delay_ms: start.delay_ms.unwrap_or(0),
         sizes: start.sizes.into_iter().flatten().collect(),
         revision: 0,
+        traceparent: header_text(&headers, "traceparent"),
+        tracestate: header_text(&headers, "tracestate"),
         labels: start.labels.into_iter().flatten().collect(),
     };
     let created = client.start_app_session(request).await?;
@@ -128,6 +130,10 @@ pub(super) async fn start(
 pub(super) async fn show(Caller(client): Caller, Segments(id): Segments<String>) -> Reply {
     let session = client.get_app_session(&id).await?;
     Ok(Json(views::Session::of(&session)).into_response())
+}
+
+pub(super) async fn timeline(Caller(client): Caller, Segments(id): Segments<String>) -> Reply {
+    Ok(Json(timeline::view(&client.app_session_timeline(&id).await?)).into_response())
 }
 
 pub(super) async fn result(
@@ -245,6 +251,11 @@ pub(super) async fn delete(Caller(client): Caller, Segments(id): Segments<String
     let (request_id, action) = (request_id(&headers, "delete", &id), AppAction::Delete.into());
     client.control_app_session(v1::AppControlRequest { request_id, id, action, ..Default::default() }).await?;
     Ok(no_content())
+}
+
+/// The values of a header as one list.
+fn header_text(headers: &HeaderMap, name: &str) -> String {
+    headers.get_all(name).iter().filter_map(|value| value.to_str().ok()).collect::<Vec<_>>().join(",")
 }
 
 fn no_content() -> Response {

@@ -32,6 +32,7 @@ pub(super) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             active: index.active(name),
             queued: index.queue(name).map_or(0, |queue| queue.len() as u64),
             schedules: apps.latest(name).iter().flat_map(|(_, latest)| &latest.spec.schedules).map(schedule).collect(),
+            sessions: index.statuses(name).map(|(status, count)| (status.name().to_owned(), count)).collect(),
             deleted: app.latest.is_none(),
             max_concurrent: app.max_concurrent.unwrap_or(0),
             queued_since_ms: next.map_or(0, |session| session.not_before.0),

@@ -1,6 +1,8 @@
 //! Finds an application session by its id, in the state or in the history.
 
+use rekindle_proto::convert::{apps as convert, timeline};
 use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::command::Refusal;
 use rekindle_statemachine::apps::history::{self, Kind};
@@ -13,6 +15,7 @@ use rekindle_statemachine::ids::{Generation, SessionId};
 use rekindle_statemachine::printable::excerpt;
 use serde::de::DeserializeOwned;
 
+use super::graph;
 use crate::services::archived::unreadable;
 use crate::services::cluster::ClusterService;
 
@@ -79,6 +82,18 @@ impl Found {
         match self {
             Found::Unfinished(session, revision) => Details::of(&session, &revision),
             Found::Finished(record) => record.1,
+        }
+    }
+
+    pub(super) fn timeline(&self) -> v1::AppTimeline {
+        let shown = convert::session(self.summary(), self.details());
+        match self {
+            Found::Unfinished(session, revision) => {
+                let network = session.network(&revision.spec);
+                let graphs = graph::graphs(network, &session.cursors(network));
+                v1::AppTimeline { graphs, ..timeline::timeline(&session.extension.timeline, &shown) }
+            }
+            Found::Finished(record) => timeline::timeline(&record.1.extension.timeline, &shown),
         }
     }
 

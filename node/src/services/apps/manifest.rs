@@ -52,6 +52,7 @@ struct Manifest {
     #[serde(default)]
     durable_messages: bool,
     spread: Option<String>,
+    record_arguments: Option<bool>,
     #[serde(default)]
     schedules: Vec<ScheduleManifest>,
 }
@@ -323,6 +324,7 @@ impl Manifest {
             extension: RevisionExtension {
                 policies,
                 stall_timeout_ms: self.stall_timeout_ms.filter(|ms| *ms > 0),
+                omits_arguments: self.record_arguments == Some(false),
                 ..RevisionExtension::default()
             },
         })

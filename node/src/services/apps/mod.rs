@@ -3,6 +3,7 @@
 pub(crate) mod children;
 pub(crate) mod directives;
 mod follow;
+mod graph;
 pub(crate) mod hosts;
 mod interface;
 mod listing;
@@ -29,14 +30,18 @@ use rekindle_proto::convert::{apps as convert, request};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, SignalRequest, Start};
+use rekindle_statemachine::apps::extensions::StartExtension;
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::command::{Command, Reply};
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{RequestId, SessionId};
 use tonic::{Request, Response, Status};
 
 use self::placement::Placement;
 use super::authorization::Caller;
 use super::cluster::ClusterService;
+use crate::runtime::threads::run_blocking;
 
 #[derive(Clone)]
 pub(crate) struct AppsService {
@@ -131,6 +136,9 @@ impl v1::applications_server::Applications for AppsService {
             let (hosts, state) = (self.cluster.replica.apps().hosts(), self.cluster.replica.state());
             Placement::new(&state, hosts).choose(&id)
         };
+        // A trace is no reason to reject a start during a rolling upgrade.
+        let trace = TraceContext::parse(&request.traceparent, &request.tracestate)
+            .filter(|_| self.cluster.replica.state().level().has(Feature::Extensions));
         let start = Start {
             app: request.app,
             id: id.clone(),
@@ -141,7 +149,7 @@ impl v1::applications_server::Applications for AppsService {
             seed: rand::random(),
             host,
             network,
-            extension,
+            extension: StartExtension { trace, ..extension },
         };
         let commit = |input| self.commit(&caller, request_id, AppCommand::Start(Box::new(Start { input, ..start })));
         let reply = values::commit_with(&self.cluster, (&id, "the input"), input, commit).await?;
@@ -170,6 +178,13 @@ impl v1::applications_server::Applications for AppsService {
     async fn watch(&self, request: Request<v1::AppGetRequest>) -> Answer<Self::WatchStream> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         Ok(Response::new(follow::changes(Arc::clone(&self.cluster), caller, request).await?))
+    }
+
+    async fn timeline(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppTimeline> {
+        let (_, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.read_barrier().await?;
+        let found = lookup::find(&self.cluster, &SessionId(request.id), None)?;
+        Ok(Response::new(run_blocking(|| found.timeline())))
     }
 
     async fn list(&self, request: Request<v1::AppListRequest>) -> Answer<v1::AppListReply> {

@@ -62,6 +62,7 @@ fn cut(session: &mut AppSession, mut rollback: Rollback, execution: &str, effect
     rollbacks.cut(&mut rollback, execution, |cut| cut_journal(session, cut, origin));
     rollback.steps.drain(..rollback.steps.len().saturating_sub(limits::SUMMARY_ENTRIES));
     note_recovery(session, &mut rollback, rollbacks.history.last());
+    session.note_rollback(&rollback);
     if rollbacks.history.len() >= limits::ROLLBACKS {
         rollbacks.history.remove(0);
     }

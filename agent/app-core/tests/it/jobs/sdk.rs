@@ -169,6 +169,7 @@ impl Ctx {
                 grace_ms: None,
                 timeout_ms: None,
                 call: None,
+                preview: None,
             },
             &Value::Null,
         );
@@ -177,7 +178,13 @@ impl Ctx {
         }
         effect();
         self.emit(
-            FromWorker::Complete { request, outcome: Verdict::Ok, error: None, content_type: content_type() },
+            FromWorker::Complete {
+                request,
+                outcome: Verdict::Ok,
+                error: None,
+                content_type: content_type(),
+                preview: None,
+            },
             &result,
         );
         self.answer().await.1
@@ -204,6 +211,7 @@ impl Ctx {
                     grace_ms: None,
                     timeout_ms: None,
                     call: None,
+                    preview: None,
                 },
                 &Value::Null,
             );
@@ -214,7 +222,10 @@ impl Ctx {
                 ToWorker::Run { request, unknown, .. } => {
                     let outcome =
                         if request == first && (unknown || !succeeds()) { Verdict::Error } else { Verdict::Ok };
-                    self.emit(FromWorker::Complete { request, outcome, error: None, content_type: None }, &Value::Null);
+                    self.emit(
+                        FromWorker::Complete { request, outcome, error: None, content_type: None, preview: None },
+                        &Value::Null,
+                    );
                 }
                 ToWorker::Result { outcome, .. } => verdicts.push(outcome),
                 other => panic!("a step was answered by {other:?}"),
@@ -231,6 +242,7 @@ impl Ctx {
             let content_type = content_type();
             self.emit(
                 FromWorker::Call {
+                    trace: None,
                     started: None,
                     request,
                     key,

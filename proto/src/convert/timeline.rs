@@ -1,0 +1,219 @@
+//! A session's timeline as clients see it: one row for each step with its attempts, message, signal, timer, child, branch and recovery.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::journal::{Attempt, BACKOFF_KEY, DEADLINE_KEY, Verdict};
+use rekindle_statemachine::apps::summary::Status;
+use rekindle_statemachine::apps::timeline::{Entry, Kind, Timeline};
+
+use crate::v1::{self, AppOutcome as Outcome, AppTimelineEntry as Row, AppTimelineKind as RowKind};
+
+/// `session` has the roles, recoveries and branches.
+pub fn timeline(recorded: &Timeline, session: &v1::AppSession) -> v1::AppTimeline {
+    let mut rows = Rows { roles: &session.roles, rows: Vec::new(), steps: BTreeMap::new(), waits: BTreeMap::new() };
+    recorded.entries().for_each(|entry| rows.add(entry));
+    let mut entries = rows.rows;
+    if entries.is_empty() {
+        // It ran before the cluster recorded timelines.
+        entries = session.steps.iter().map(summarised_step).collect();
+    }
+    for row in &mut entries {
+        settle(row, session);
+    }
+    let recoveries = session.recoveries.iter().map(|it| Row {
+        error: it.cause.clone(),
+        roles: it.restarted.clone(),
+        ..row(RowKind::Recovery, it.time_ms, String::new(), String::new())
+    });
+    let branches =
+        session.branches.iter().map(|it| row(RowKind::Branch, it.time_ms, it.role.clone(), it.trigger.clone()));
+    for other in branches.chain(recoveries) {
+        // A branch precedes the messages that it sends, and a recovery follows what the failed role did last.
+        let precedes = |row: &Row| row.time_ms + u64::from(other.kind() == RowKind::Branch) <= other.time_ms;
+        let at = entries.iter().rposition(precedes).map_or(0, |at| at + 1);
+        entries.insert(at, other);
+    }
+    v1::AppTimeline { entries, omitted: recorded.omitted(), ..v1::AppTimeline::default() }
+}
+
+fn row(kind: RowKind, time_ms: u64, role: String, name: String) -> Row {
+    Row { kind: kind.into(), time_ms, role, name, ..Row::default() }
+}
+
+fn summarised_step(step: &v1::AppStep) -> Row {
+    let outcome = match (step.running, step.succeeded) {
+        (true, _) => Outcome::Running,
+        (false, true) => Outcome::Succeeded,
+        (false, false) if step.retrying => Outcome::Retrying,
+        (false, false) => Outcome::Failed,
+    };
+    let error = step.errors.last().filter(|_| !step.succeeded).cloned().unwrap_or_default();
+    Row { outcome: outcome.into(), error, ..row(RowKind::Step, step.time_ms, step.role.clone(), step.name.clone()) }
+}
+
+/// Closes what has no recorded end, and cannot still be in progress.
+fn settle(row: &mut Row, session: &v1::AppSession) {
+    let has_finished = session.finished_ms > 0;
+    match (row.kind(), row.outcome()) {
+        (RowKind::Step, Outcome::Running) if session.status() != v1::AppStatus::Running || row.undone_ms > 0 => {
+            interrupt(row)
+        }
+        (RowKind::Step, Outcome::Retrying) if has_finished => row.set_outcome(Outcome::Failed),
+        (_, Outcome::Running | Outcome::Waiting) if has_finished => row.set_outcome(Outcome::Cancelled),
+        _ => {}
+    }
+}
+
+fn interrupt(step: &mut Row) {
+    step.set_outcome(Outcome::Interrupted);
+    step.attempts.last_mut().into_iter().for_each(|attempt| attempt.set_outcome(Outcome::Interrupted));
+}
+
+struct Rows<'a> {
+    roles: &'a [v1::AppRole],
+    rows: Vec<Row>,
+    /// The latest row of each step, by its key.
+    steps: BTreeMap<(RoleId, String), usize>,
+    /// The rows of the timers and children that have not ended.
+    waits: BTreeMap<(RoleId, String), usize>,
+}
+
+impl Rows<'_> {
+    fn name(&self, role: RoleId) -> String {
+        self.roles.get(role.index()).map(|role| role.name.clone()).unwrap_or_default()
+    }
+
+    fn add(&mut self, Entry { time, role, position, kind }: Entry) {
+        let new = Row { position, ..row(RowKind::Step, time.0, self.name(role), String::new()) };
+        match kind {
+            Kind::StepStarted { attempt, arguments } => {
+                let step = self.begin_attempt(role, &attempt, new);
+                if step.input.is_empty() {
+                    step.input = arguments;
+                }
+            }
+            Kind::StepEnded { attempt, verdict, duration_ms, value } => {
+                self.end_attempt(role, &attempt, (verdict, duration_ms, value), new);
+            }
+            Kind::Message { to, label, payload } => {
+                let roles = to.into_iter().map(|to| self.name(to)).collect();
+                self.rows.push(Row { kind: RowKind::Message.into(), name: label, input: payload, roles, ..new });
+            }
+            Kind::Signal { label, payload } => {
+                self.rows.push(Row { kind: RowKind::Signal.into(), name: label, input: payload, ..new });
+            }
+            Kind::TimerSet { key, duration_ms } => self.set_timer(role, key, duration_ms, new),
+            Kind::RolledBack => self.roll_back(role, &new),
+            Kind::WaitBegun { key, name, timeout_ms } => {
+                self.waits.insert((role, key), self.rows.len());
+                let (kind, outcome) = (RowKind::Timer.into(), Outcome::Waiting.into());
+                let due_ms = timeout_ms.map_or(0, |ms| time.0.saturating_add(ms));
+                self.rows.push(Row { kind, outcome, name: format!("wait for {name}"), due_ms, ..new });
+            }
+            Kind::WaitAnswered { key } => _ = self.end_wait(&(role, key), Outcome::Succeeded, &new),
+            Kind::TimerFired { key } => _ = self.end_wait(&(role, key), Outcome::Fired, &new),
+            Kind::Dropped { key } => _ = self.end_wait(&(role, key), Outcome::Cancelled, &new),
+            Kind::ChildRequested { key, app, id, input } => {
+                self.waits.insert((role, key), self.rows.len());
+                let (kind, outcome) = (RowKind::Child.into(), Outcome::Running.into());
+                self.rows.push(Row { kind, outcome, name: app, session: id.0, input, ..new });
+            }
+            Kind::ChildAnswered { key, id, status, value } => {
+                let outcome = match status {
+                    Status::Queued => Outcome::Started,
+                    Status::Completed => Outcome::Succeeded,
+                    Status::Cancelled => Outcome::Cancelled,
+                    _ => Outcome::Failed,
+                };
+                if let Some(child) = self.end_wait(&(role, key), outcome, &new) {
+                    child.session = id.0;
+                    *(if outcome == Outcome::Succeeded { &mut child.result } else { &mut child.error }) = value;
+                }
+            }
+        }
+    }
+
+    /// Signals outlive a rollback.
+    fn roll_back(&mut self, role: RoleId, line: &Row) {
+        let own = self.rows.iter_mut().filter(|row| row.role == line.role && row.kind() != RowKind::Signal);
+        for row in own.filter(|row| row.undone_ms == 0) {
+            let is_open_step = row.kind() == RowKind::Step && row.outcome() == Outcome::Running;
+            if row.position >= line.position || is_open_step {
+                row.undone_ms = line.time_ms;
+            }
+        }
+        let rows = &mut self.rows;
+        self.waits.retain(|(its, _), at| {
+            let is_over = *its == role && rows[*at].undone_ms > 0 && rows[*at].kind() == RowKind::Timer;
+            if is_over {
+                rows[*at].set_outcome(Outcome::Cancelled);
+            }
+            !is_over
+        });
+    }
+
+    fn set_timer(&mut self, role: RoleId, key: String, duration_ms: u64, new: Row) {
+        if let Some((step, _attempt)) = key.strip_suffix(BACKOFF_KEY).and_then(|failed| failed.rsplit_once('/'))
+            && let Some(at) = self.steps.get(&(role, step.to_owned()))
+        {
+            self.rows[*at].set_outcome(Outcome::Retrying);
+            return;
+        }
+        let name = if key.starts_with(DEADLINE_KEY) { "deadline" } else { "sleep" }.to_owned();
+        self.waits.insert((role, key), self.rows.len());
+        let (kind, outcome) = (RowKind::Timer.into(), Outcome::Waiting.into());
+        let due_ms = new.time_ms.saturating_add(duration_ms);
+        self.rows.push(Row { kind, outcome, name, due_ms, ..new });
+    }
+
+    fn end_wait(&mut self, key: &(RoleId, String), outcome: Outcome, end: &Row) -> Option<&mut Row> {
+        let row = &mut self.rows[self.waits.remove(key)?];
+        row.set_outcome(outcome);
+        row.duration_ms = Some(end.time_ms.saturating_sub(row.time_ms));
+        Some(row)
+    }
+
+    /// An attempt continues the row of its step, unless the step had ended and now runs from its first attempt again.
+    fn begin_attempt(&mut self, role: RoleId, attempt: &Attempt, new: Row) -> &mut Row {
+        let (key, time_ms) = ((role, attempt.step().to_owned()), new.time_ms);
+        let continues = |at: &usize| {
+            let step = &self.rows[*at];
+            step.undone_ms == 0 && (attempt.number > 1 || step.outcome() == Outcome::Running)
+        };
+        let at = self.steps.get(&key).copied().filter(continues).unwrap_or_else(|| {
+            self.rows.push(Row { name: attempt.name.clone(), key: key.1.clone(), ..new });
+            self.rows.len() - 1
+        });
+        self.steps.insert(key, at);
+        let step = &mut self.rows[at];
+        if step.outcome() == Outcome::Running {
+            interrupt(step);
+        }
+        let outcome = Outcome::Running.into();
+        (step.outcome, step.duration_ms, step.error) = (outcome, None, String::new());
+        step.attempts.push(v1::AppAttempt { number: attempt.number, time_ms, outcome, ..v1::AppAttempt::default() });
+        step
+    }
+
+    fn end_attempt(&mut self, role: RoleId, attempt: &Attempt, ending: (Verdict, u64, String), end: Row) {
+        let ((verdict, duration_ms, value), ended_ms, position) = (ending, end.time_ms, end.position);
+        let open = self.steps.get(&(role, attempt.step().to_owned())).copied();
+        let step = match open.filter(|at| self.rows[*at].outcome() == Outcome::Running) {
+            Some(at) => &mut self.rows[at],
+            // Its start is among the omitted entries.
+            None => self.begin_attempt(role, attempt, Row { time_ms: ended_ms.saturating_sub(duration_ms), ..end }),
+        };
+        let (outcome, result, error) = match verdict {
+            Verdict::Ok => (Outcome::Succeeded, value, String::new()),
+            Verdict::Error => (Outcome::Failed, String::new(), value),
+            Verdict::Unknown => (Outcome::Unknown, String::new(), value),
+        };
+        if let Some(last) = step.attempts.last_mut() {
+            (last.outcome, last.duration_ms, last.error) = (outcome.into(), Some(duration_ms), error.clone());
+        }
+        let total_ms = if step.attempts.len() > 1 { ended_ms.saturating_sub(step.time_ms) } else { duration_ms };
+        (step.outcome, step.duration_ms, step.position) = (outcome.into(), Some(total_ms), position);
+        (step.result, step.error) = (result, error);
+    }
+}

@@ -1,0 +1,75 @@
+//! What entries contribute to the metrics of an app. They are effects, so a repeated report is counted once.
+
+use rekindle_protocol::network::Trigger;
+
+use super::command::AppEffect;
+use super::journal::{Event, Record, Verdict};
+use super::session::AppSession;
+use super::timeline::Kind;
+use crate::ids::{EntryTime, Epoch};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Measurement {
+    /// A session got its first agent so long after it could have started.
+    Dequeued {
+        wait_ms: u64,
+    },
+    Attempt {
+        step: String,
+        verdict: Verdict,
+        duration_ms: u64,
+    },
+    Recoveries(u64),
+    /// A role gave up a message by its `on failure` branch.
+    DeadLetter,
+}
+
+fn emit(effects: &mut Vec<AppEffect>, app: &str, measurement: Measurement) {
+    effects.push(AppEffect::Measured { app: app.to_owned(), measurement });
+}
+
+pub(super) fn of_record(record: &Record, app: &str, effects: &mut Vec<AppEffect>) {
+    match record {
+        Record::Timeline { entries, .. } => {
+            for entry in entries {
+                if let Kind::StepEnded { ref attempt, verdict, duration_ms, .. } = entry.kind {
+                    emit(effects, app, Measurement::Attempt { step: attempt.name.clone(), verdict, duration_ms });
+                }
+            }
+        }
+        Record::Event { event: Event::Taken(taken), .. } if matches!(taken.trigger, Trigger::Failure { .. }) => {
+            emit(effects, app, Measurement::DeadLetter);
+        }
+        _ => {}
+    }
+}
+
+/// A session's counters before a rule changes it.
+#[derive(Clone, Copy)]
+pub(super) struct Before {
+    epoch: Epoch,
+    recoveries: usize,
+    last_recovery: Option<EntryTime>,
+}
+
+impl Before {
+    pub(super) fn of(session: &AppSession) -> Self {
+        Before {
+            epoch: session.epoch,
+            recoveries: session.recoveries.len(),
+            last_recovery: session.recoveries.last().map(|it| it.time),
+        }
+    }
+
+    pub(super) fn compare(self, session: &AppSession, app: &str, now: EntryTime, effects: &mut Vec<AppEffect>) {
+        if self.epoch.0 == 0 && session.epoch.0 > 0 {
+            emit(effects, app, Measurement::Dequeued { wait_ms: now.0.saturating_sub(session.not_before.0) });
+        }
+        // The session's counter also counts the rollback within a recovery. Its list is bounded, and then only the times show growth.
+        let later = session.recoveries.iter().rev().take_while(|it| Some(it.time) > self.last_recovery).count();
+        let new = later.max(session.recoveries.len().saturating_sub(self.recoveries));
+        if new > 0 {
+            emit(effects, app, Measurement::Recoveries(new as u64));
+        }
+    }
+}
