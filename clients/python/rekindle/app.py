@@ -107,6 +107,7 @@ class App:
         stall_timeout: A worker whose event loop is blocked for this long is killed. Default: no limit.
         cancel_grace: How long a stopping session waits for a running step that has no compensation.
         durable_messages: Store each message in the Raft log before it is delivered.
+        record_arguments: False keeps step arguments, message payloads and inputs of children out of the timeline.
         spread: Run a session's roles on several agents: True, or the label to spread over, such as "zone".
         environment: Variables for the workers.
         hosting: The default for `role`.
@@ -129,6 +130,7 @@ class App:
         stall_timeout: Duration | None = None,
         cancel_grace: Duration = 5,
         durable_messages: bool | None = None,
+        record_arguments: bool = True,
         spread: bool | str = False,
         environment: Mapping[str, str] | None = None,
         hosting: Hosting | None = None,
@@ -163,6 +165,7 @@ class App:
             max_queued=_count("max_queued", max_queued, least=0),
             max_restarts=_count("max_restarts", max_restarts, least=0),
             durable_messages=durable_messages,
+            record_arguments=None if record_arguments else False,
             spread=_spread(spread),
             # A fixed hash seed makes a set of strings iterate in the same order when another process replays the role.
             environment={"PYTHONHASHSEED": "0", **(environment or {})},

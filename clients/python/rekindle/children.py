@@ -90,6 +90,8 @@ def request(
     header: dict[str, Any] = {"type": "call", "key": unique, "name": name, "app": app, "timeout_ms": timeout_ms}
     if sizes:
         header["sizes"] = {str(family): size for family, size in sizes.items()}
+    if instance.span is not None and (trace := instance.span.for_child()):
+        header["trace"] = trace
     answers: list[Answer | None] = []
     for field, wanted in (("started", started), ("request", finished)):
         answers.append(Answer(loop=instance.loop) if wanted else None)

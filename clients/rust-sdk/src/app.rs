@@ -189,6 +189,11 @@ impl App {
         self.set("durable_messages", true)
     }
 
+    /// With `false`, step arguments, message payloads and inputs of children stay out of the timeline.
+    pub fn record_arguments(self, record: bool) -> Self {
+        self.set("record_arguments", record)
+    }
+
     /// Runs a session's roles on several agents: over `"host"`, or over the values of a label such as `"zone"`.
     pub fn spread(self, over: &str) -> Self {
         self.set("spread", over)

@@ -60,6 +60,12 @@ impl StartOptions {
         self
     }
 
+    /// Makes the session part of a trace, given the values of the W3C headers. A malformed `traceparent` is ignored.
+    pub fn trace_context(mut self, traceparent: &str, tracestate: &str) -> Self {
+        (self.0.traceparent, self.0.tracestate) = (traceparent.to_owned(), tracestate.to_owned());
+        self
+    }
+
     /// Starts the session later.
     pub fn delay(mut self, delay: Duration) -> Self {
         self.0.delay_ms = milliseconds(delay);

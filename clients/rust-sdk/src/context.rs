@@ -75,6 +75,12 @@ impl Context {
         self.instance.start.incarnation
     }
 
+    /// The W3C `traceparent` and `tracestate` with which the session was started, as the parent of spans inside steps.
+    pub fn trace_context(&self) -> Option<(&str, &str)> {
+        let trace = &self.instance.start.trace;
+        (!trace.traceparent.is_empty()).then_some((&trace.traceparent, &trace.tracestate))
+    }
+
     /// Why this incarnation was started, if it is a restart. It differs on replay, so it must not influence messages or steps.
     pub fn recovery(&self) -> Option<&Restart> {
         self.instance.start.recovery.as_ref()

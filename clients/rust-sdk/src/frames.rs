@@ -37,6 +37,8 @@ pub(crate) struct Start {
     #[serde(default)]
     pub(crate) stable_keys: bool,
     pub(crate) undo: Option<UndoMode>,
+    #[serde(default)]
+    pub(crate) trace: Box<Trace>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -62,6 +64,13 @@ pub(crate) struct Adopt {
     pub(crate) key: String,
     pub(crate) name: String,
     pub(crate) order: u64,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Trace {
+    pub(crate) traceparent: String,
+    pub(crate) tracestate: String,
 }
 
 /// Why a role was restarted.
@@ -210,6 +219,8 @@ pub(crate) enum ToAgent {
         grace_ms: Option<u64>,
         timeout_ms: Option<u64>,
         call: CallInfo,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        preview: Option<String>,
     },
     Complete {
         request: u64,

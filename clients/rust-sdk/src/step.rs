@@ -14,6 +14,9 @@ use crate::instance::compensations::Undo;
 use crate::payload::{Decode, Encode, VALUE_BYTES};
 use crate::retry::Retry;
 
+/// More than the agent keeps, so that it marks the cut.
+const PREVIEW_BYTES: usize = 1_100;
+
 /// A side effect, made by [`Context::step`](crate::Context::step). Awaiting it runs it.
 ///
 /// If the future is dropped, the current attempt still finishes and registers its compensation.
@@ -58,10 +61,11 @@ impl<T: Encode + Decode + 'static> Step<T> {
     }
 
     /// Declares the values that the step's closure captures. After a rollback, a call with the same values gets the recorded outcome.
-    /// Without them, an idempotent step runs again, and any other pauses the session.
+    /// Without them, an idempotent step runs again, and any other pauses the session. The timeline shows their start.
     pub fn arguments(mut self, values: &impl serde::Serialize) -> Self {
-        let digest = |json: serde_json::Value| blake3::hash(json.to_string().as_bytes()).to_hex()[..24].to_owned();
-        self.plan.options.arguments = serde_json::to_value(values).ok().map(digest);
+        let json = serde_json::to_value(values).ok().map(|json| json.to_string());
+        self.plan.options.arguments = json.as_ref().map(|json| blake3::hash(json.as_bytes()).to_hex()[..24].to_owned());
+        self.plan.options.preview = json.map(|json| shortened(&json, PREVIEW_BYTES).to_owned());
         self
     }
 

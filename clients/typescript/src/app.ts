@@ -58,6 +58,8 @@ export interface AppOptions extends HostingOptions {
   cancelGrace?: Duration;
   /** Store each message in the Raft log before it is delivered. */
   durableMessages?: boolean;
+  /** `false` keeps step arguments, message payloads and inputs of children out of the timeline. */
+  recordArguments?: boolean;
   /** Run a session's roles on several agents: `true`, or the label to spread over, such as "zone". */
   spread?: boolean | string;
   /** Variables for the workers. */
@@ -130,6 +132,8 @@ export class App {
   readonly compensations: Map<string, Compensate<never>>;
   /** @internal */
   readonly cancelGraceMs: number;
+  /** @internal */
+  readonly recordsArguments: boolean;
   /** @internal By their names within the app. */
   readonly workflows = new Map<string, App>();
   /** `undefined` for a workflow without a protocol. */
@@ -154,7 +158,7 @@ export class App {
     }
     const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
-    const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, ...rest } = others;
+    const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, recordArguments, ...rest } = others;
     rejectUnknown(`app \`${name}\``, rest);
     this.cancelGraceMs = milliseconds(cancelGrace);
     const inherited = parent ? parent.#hosting : {};
@@ -163,6 +167,7 @@ export class App {
     if (parent) this.name = `${parent.name}.${name}`;
     this.errors = parent?.errors ?? new Map();
     this.compensations = parent?.compensations ?? new Map();
+    this.recordsArguments = recordArguments ?? parent?.recordsArguments ?? true;
     this.#settings = {
       global_protocol: globalProtocol,
       timeout_ms: optionalMs(timeout),
@@ -174,6 +179,7 @@ export class App {
       max_queued: integer("maxQueued", maxQueued, 0),
       max_restarts: integer("maxRestarts", maxRestarts, 0),
       durable_messages: durableMessages,
+      record_arguments: recordArguments,
       spread: spread === true ? "host" : spread === false ? undefined : spread,
       environment,
     };

@@ -108,7 +108,7 @@ export interface StepOptions<T> {
   timeout?: Duration;
   /**
    * The values that the function uses. After a rollback, a call with the same values gets the recorded outcome. Without
-   * them, an idempotent step runs again, and any other pauses the session.
+   * them, an idempotent step runs again, and any other pauses the session. The timeline shows them.
    */
   args?: unknown;
   /** If a crash interrupts the step, run it again. */

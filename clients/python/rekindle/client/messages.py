@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
-from .. import codecs, workflows
+from .. import codecs, tracing, workflows
 from ..app import App
 from ..durations import Duration, milliseconds, seconds
 from ..errors import (
@@ -55,6 +55,7 @@ def start(
         if delay.utcoffset() is None:
             raise InvalidRequest(f"`delay` needs a time zone for {delay}: set `tzinfo`")
         delay = delay - datetime.now(timezone.utc)
+    trace = tracing.carrier()
     return pb.AppStartRequest(
         app=_app_name(app),
         id=_text(str(uuid.uuid4() if id is None else id), "the id"),
@@ -63,6 +64,8 @@ def start(
         delay_ms=0 if delay is None else milliseconds(max(0, seconds(delay)), "delay"),
         labels=_labels(labels),
         sizes=_sizes(sizes),
+        traceparent=trace.get("traceparent"),
+        tracestate=trace.get("tracestate"),
     )
 
 

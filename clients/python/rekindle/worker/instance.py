@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any
 
-from .. import codecs, hooks
+from .. import codecs, hooks, tracing
 from ..codecs import failures
 from ..codecs.envelope import Body, Encoded, Part
 from ..context import Context
@@ -32,6 +32,7 @@ from .tasks import RoleTask
 
 if TYPE_CHECKING:
     from .host import Host
+    from .spans import RoleSpan
 
 _INITIAL_CREDIT_BYTES = 8 << 20
 _FRAME_COST_BYTES = 64
@@ -66,6 +67,7 @@ class Instance:
         self._adopted = adopted
         self.recovery = hooks.Recovery.of(start, checkpoint is not None)
         self.loaded: Any = None
+        self.span: RoleSpan | None = None
         self.progress = Progress(start)
         self.app = host.app.workflows.get(start.get("workflow", ""), host.app)
         """The app or workflow that the session runs."""
@@ -236,6 +238,8 @@ class Instance:
 
     def _deliver(self, kind: str, header: Header, body: Body) -> None:
         self.now_ms = max(self.now_ms, header.get("now") or 0)
+        if self.span is not None:
+            self.span.note_frame(kind)
         if kind != "run":
             self.woken_by_timer = None
         if kind == "message":
@@ -428,6 +432,10 @@ class Instance:
         self._in_role, self.role_function = True, role.function
         try:
             self.loaded = await self.host.loader.load(role.name)
+            if tracing.has_provider():
+                from .spans import RoleSpan
+
+                self.span = RoleSpan(self)
             if self.recovery is not None and (hook := self.app.recovery_hooks.get(role.name)):
                 await hooks.call(hook, self.recovery)
             self.context = Context(self, role, restored)
@@ -452,6 +460,8 @@ class Instance:
         )
 
     def _report(self, error: BaseException) -> None:
+        if self.span is not None:
+            self.span.note_failure(error)
         if self.host.on_exception is not None:
             self.host.on_exception(self, error)
 

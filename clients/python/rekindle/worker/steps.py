@@ -16,7 +16,7 @@ from ..codecs import exact, failures
 from ..codecs.envelope import Body, Encoded
 from ..errors import NotExecuted, OutcomeUnknown, PayloadError, StepTimeout, UsageError, summary, terminal_error
 from ..retry import Retry
-from . import mutations, undo
+from . import mutations, previews, undo
 from .connection import Header
 from .fingerprint import captured, fingerprint
 from .introspection import Answer
@@ -24,6 +24,8 @@ from .scope import current_instance, current_step
 from .stragglers import Straggler
 
 if TYPE_CHECKING:
+    from opentelemetry.trace import Span
+
     from .instance import Instance
 
 # The code of an attempt that has timed out is waited for so many seconds, or so many times its timeout if that is more.
@@ -85,6 +87,7 @@ class Step:
     """Tells this call from one with the same key that a rollback has displaced."""
     _call_info = ""
     task: asyncio.Task[Any] | None = None
+    _span: Span | None = None
 
     def __init__(
         self, instance: Instance, key: str, name: str, function: Callable[..., Any], arguments: tuple[Any, ...]
@@ -132,6 +135,8 @@ class Step:
         if self.attempt == 1 and "undo" in start and (begin == "true" or "exposed" in start):
             self._call_info = self._describe_call()
         fields += self._call_info
+        if self.attempt == 1 and self.instance.host.app.settings.get("record_arguments", True):
+            fields += f',"preview":{quote(previews.arguments(self.function, self.arguments, self.keywords))}'
         # Only the copy that ran an attempt may have changed the arguments, so later attempts are not compared.
         is_compared = self.attempt == 1 and "replica" in self.instance.start
         arguments = (fingerprint(self.function, self.arguments, self.keywords),) if is_compared else ()
@@ -248,6 +253,8 @@ class Step:
 
     def _run(self, interrupted: bool, timed_out: bool) -> None:
         """With `timed_out`, the attempt blocked the event loop of an earlier process beyond its timeout."""
+        if self.instance.span is not None:
+            self._span = self.instance.span.start_attempt(self.name, self.attempt, self._context)
         self._in_doubt = (self._in_doubt or interrupted) and not self.idempotent
         if self._in_doubt and self.unknown is None and not timed_out:
             self._complete(self._request, "unknown", ("", ()), self._unknown_error())
@@ -276,6 +283,8 @@ class Step:
         current_instance.set(None)
         current_step.set((self, request))
         _attempt.set(self.attempt)
+        if self.instance.span is not None and self._span is not None:
+            self.instance.span.enter_attempt(self._span)
         if self.timeout is not None:
             self._deadline = self.instance.loop.time() + self.timeout
             self._set_timer(self.timeout, self._time_out)
@@ -402,7 +411,7 @@ class Step:
             outcome = "unknown" if self._looks_up else "error"
             self._complete(self._request, outcome, failures.encode(error, False), error)
         else:
-            self._complete(self._request, "ok", encoded, None)
+            self._complete(self._request, "ok", encoded, None, value)
 
     def _fail(self, error: BaseException, is_cut_short: bool, may_retry: bool = True) -> None:
         """`is_cut_short` means that the function did not get to report whether it took effect."""
@@ -431,7 +440,11 @@ class Step:
         while self._timers:
             self._timers.pop().cancel()
 
-    def _complete(self, request: int, outcome: str, encoded: Encoded, error: BaseException | None) -> None:
+    def _complete(
+        self, request: int, outcome: str, encoded: Encoded, error: BaseException | None, value: Any = None
+    ) -> None:
+        if self.instance.span is not None and self._span is not None:
+            self.instance.span.end_attempt(self._span, outcome, error)
         self.instance.running_steps.discard(self)
         self._stop_timers()
         watch, self._watch = self._watch, None
@@ -451,5 +464,7 @@ class Step:
                     f"because its compensation cannot be saved: {refusal}"
                 )
         line = "" if error is None else f',"error":{quote(summary(error))}'
+        if error is None and encoded[0] not in ("", codecs.JSON):
+            line = f',"preview":{quote(previews.value(value))}'
         header = f'{{"type":"complete","request":{request},"outcome":"{outcome}","content_type":"{encoded[0]}"{line}}}'
         self.instance.write(header, encoded[1])

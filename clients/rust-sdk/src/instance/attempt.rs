@@ -37,6 +37,8 @@ pub(crate) struct Options {
     pub(crate) timeout: Option<Duration>,
     pub(crate) cancel_grace: Option<Duration>,
     pub(crate) idempotent: bool,
+    /// Describes the arguments, for the timeline.
+    pub(crate) preview: Option<String>,
     /// A digest.
     pub(crate) arguments: Option<String>,
     pub(crate) unknown: Option<Action>,

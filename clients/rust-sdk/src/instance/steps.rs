@@ -166,6 +166,7 @@ impl Steps {
                 idempotent: options.idempotent,
                 compensable: options.undo.is_some(),
             },
+            preview: options.preview.clone().filter(|_| attempt == 1),
         });
         self.0.insert(request, Pending { attempt, backing_off: false, ..step });
     }

@@ -5,6 +5,7 @@ import type { App, Workflow } from "../app.js";
 import { decode, encode } from "../codecs/plain.js";
 import { type Duration, milliseconds } from "../durations.js";
 import { InvalidRequest } from "../errors.js";
+import { traceHeaders } from "../tracing.js";
 import { Handle } from "./handle.js";
 import { sessionInfo, sizeEntries, statusNumber, toPayload } from "./messages.js";
 import type { SessionInfo, Status } from "./models.js";
@@ -83,6 +84,7 @@ export class Client {
     const { signal, reuse } = options;
     if (signal !== undefined && !signal.name) throw new InvalidRequest("`signal` must be `{ name, payload }`");
     if (reuse !== undefined && reuse !== "finished") throw new InvalidRequest('`reuse` must be "finished"');
+    const trace = traceHeaders();
     const reply = await this.#router.unary("Start", {
       1: appName(app),
       2: id,
@@ -95,6 +97,8 @@ export class Client {
       121: signal && toPayload(signal.payload, "the signal"),
       122: reuse !== undefined,
       123: randomBytes(16),
+      150: trace?.traceparent,
+      151: trace?.tracestate,
     });
     const differs = !reply.boolean(1) && signal === undefined && (await this.#hasOtherInput(id, input));
     if (differs) {

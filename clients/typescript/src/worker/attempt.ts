@@ -2,7 +2,7 @@
 
 import type { AsyncResource } from "node:async_hooks";
 
-import { NO_VALUE, type Payload, checkSize } from "../codecs/envelope.js";
+import { JSON_TYPE, NO_VALUE, type Payload, checkSize } from "../codecs/envelope.js";
 import * as exact from "../codecs/exact.js";
 import * as failures from "../codecs/failures.js";
 import type { Attempt, StepFunction } from "../context.js";
@@ -13,8 +13,10 @@ import { watchCaptures } from "./captures.js";
 import { CHANGED, describeUndo } from "./compensations.js";
 import type { Outcome } from "./frames.js";
 import type { Instance } from "./instance.js";
+import { preview } from "./previews.js";
 import { scope } from "./scope.js";
 import { lineOf } from "./sites.js";
+import type { AttemptSpan } from "./spans.js";
 import type { StepPlan } from "./steps.js";
 import { onBehalfOf } from "./watchdog.js";
 
@@ -29,6 +31,7 @@ export class RunningAttempt {
   #timeout: StepTimeout | undefined;
   /** The runtime has ended the role's round, so no outcome is recorded. */
   isAbandoned = false;
+  #span: AttemptSpan | undefined;
   /** Lets the instance end, which waits for the compensation of a late success. */
   #release: (() => void) | undefined;
   #changedVariable: (() => string | undefined) | undefined;
@@ -50,6 +53,7 @@ export class RunningAttempt {
     const { instance, plan } = this;
     this.#isLookingUp = isInDoubt && !plan.idempotent;
     instance.running.add(this);
+    this.#span = instance.spans && caller.runInAsyncScope(() => instance.spans?.startAttempt(plan.name, this.number));
     if (this.#isLookingUp && plan.unknown === undefined) {
       return this.#finish(() => this.#complete("unknown", NO_VALUE, summary(unknownError(plan))));
     }
@@ -103,7 +107,8 @@ export class RunningAttempt {
   }
 
   #call(run: StepFunction<unknown>): unknown {
-    return onBehalfOf(this.instance.id, () => run(this.#argument()));
+    const call = (): unknown => onBehalfOf(this.instance.id, () => run(this.#argument()));
+    return this.#span ? this.#span.run(call) : call();
   }
 
   #argument(): Attempt {
@@ -170,7 +175,7 @@ export class RunningAttempt {
 
   #returned(value: unknown): void {
     try {
-      this.#complete("ok", checkSize(exact.encode(value), "it"), undefined);
+      this.#complete("ok", checkSize(exact.encode(value), "it"), undefined, value);
     } catch (error) {
       const type = error instanceof PayloadTooLarge ? PayloadTooLarge : PayloadError;
       const problem = `the result of step \`${this.plan.name}\` cannot be saved: ${(error as Error).message}`;
@@ -199,12 +204,14 @@ export class RunningAttempt {
     this.#complete(outcome, failures.encode(error, retry, this.instance.app.errors), summary(error));
   }
 
-  #complete(outcome: Outcome, { contentType, body }: Payload, error: string | undefined): void {
+  #complete(outcome: Outcome, { contentType, body }: Payload, error: string | undefined, value?: unknown): void {
+    this.#span?.end(outcome, error);
     const variable = outcome === "ok" ? this.#changedVariable?.() : undefined;
     if (variable !== undefined) this.instance.log("warning", describeChange(this.plan, variable));
     const payload = { contentType: contentType + (variable ? CHANGED + variable.slice(0, 64) : ""), body };
     if (outcome === "ok") payload.contentType += this.#describeUndo();
-    this.instance.write({ type: "complete", request: this.request, outcome, error }, payload);
+    const shown = value === undefined || payload.contentType === JSON_TYPE ? undefined : preview([value]);
+    this.instance.write({ type: "complete", request: this.request, outcome, error, preview: shown }, payload);
   }
 
   #describeUndo(): string {

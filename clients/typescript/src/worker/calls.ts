@@ -15,6 +15,7 @@ import { Answer } from "./answer.js";
 import { callChild, startChild } from "./children.js";
 import { type Compensation, UNDO, loadCompensation, saveCompensation, splitUndo } from "./compensations.js";
 import type { Instance } from "./instance.js";
+import { preview } from "./previews.js";
 import type { Delivery } from "./mailbox.js";
 import { declaredName, memberIndex } from "./names.js";
 import { type Dispatching, type Feeder, dispatch } from "./pools.js";
@@ -193,6 +194,7 @@ export class RoleContext extends RoleSignals implements Context {
         unknown,
         compensate,
         digest: args === undefined ? undefined : digest(args),
+        arguments: args !== undefined && instance.app.recordsArguments ? preview([args].flat()) : undefined,
         origin: new Error(),
       }) as Promise<T>;
     });

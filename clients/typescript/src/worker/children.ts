@@ -74,7 +74,7 @@ function request(
     instance.children.set(number, answer);
     return number;
   });
-  const child = { key, name, app: appName, timeout_ms: timeoutMs, sizes };
+  const child = { key, name, app: appName, timeout_ms: timeoutMs, sizes, trace: instance.spans?.forChild() };
   instance.write({ type: "call", started, request: ended, ...child }, payload);
 }
 

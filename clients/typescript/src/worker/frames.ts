@@ -2,6 +2,7 @@
 
 import type { Payload } from "../codecs/envelope.js";
 import type { Restart } from "../context.js";
+import type { TraceHeaders } from "../tracing.js";
 
 export type Outcome = "ok" | "error" | "unknown";
 
@@ -30,6 +31,7 @@ export interface Start {
   /** Whether the agent accepts the frames of `Signals`. */
   signals?: boolean;
   public_url?: string;
+  trace?: TraceHeaders & { started: number; replayed: number };
   /** `pools` replaces `pool` if the role has several over the family. */
   families?: Record<string, { size: number; pool?: Pool; pools?: Pool[] }>;
 }
@@ -103,6 +105,7 @@ export type Request =
       grace_ms: number | undefined;
       timeout_ms: number | undefined;
       call: { digest: string | undefined; idempotent: boolean; compensable: boolean };
+      preview?: string;
     }
   | { type: "sleep"; key: string; ms: number };
 
@@ -119,8 +122,9 @@ export type FromWorker =
       app: string;
       timeout_ms?: number;
       sizes?: Readonly<Record<string, number>>;
+      trace?: TraceHeaders;
     }
-  | { type: "complete"; request: number; outcome: Outcome; error: string | undefined }
+  | { type: "complete"; request: number; outcome: Outcome; error: string | undefined; preview?: string }
   | { type: "stream"; step: number | undefined }
   | (Listen & { type: "listen"; request: number; key: string; exclusive: boolean })
   | { type: "withdraw"; key: string }

@@ -6,6 +6,7 @@ import * as plain from "../codecs/plain.js";
 import { summary, traceback } from "../describe.js";
 import { after } from "../durations.js";
 import { AppError, CancelledError, ReplayDiffers, StepError, TerminalError } from "../errors.js";
+import { openTelemetry } from "../tracing.js";
 import { Answer, type Pending, whenBlocked } from "./answer.js";
 import type { RunningAttempt } from "./attempt.js";
 import { RoleContext } from "./calls.js";
@@ -20,6 +21,7 @@ import { Outbox } from "./outbox.js";
 import { Progress } from "./progress.js";
 import { scope } from "./scope.js";
 import { lineOf } from "./sites.js";
+import { RoleSpans } from "./spans.js";
 import { Step, type StepPlan } from "./steps.js";
 
 const LOG_CHARACTERS = 16_000;
@@ -39,6 +41,7 @@ export class Instance {
   readonly running = new Set<RunningAttempt>();
   compensations: Compensation[] = [];
   context: RoleContext | undefined;
+  spans: RoleSpans | undefined;
   nowMs: number;
   checkpointDue = false;
   /** While positive, the role is at a place to which it could not return from a checkpoint. */
@@ -213,6 +216,7 @@ export class Instance {
     if (next === undefined) return false;
     const [header, payload] = next;
     if (header.type !== "run" && header.type !== "due") this.#beginTurn();
+    this.spans?.noteFrame(header.type);
     if ("now" in header) this.nowMs = Math.max(this.nowMs, header.now);
     switch (header.type) {
       case "message":
@@ -306,6 +310,7 @@ export class Instance {
     if (ending.status === "fulfilled") return { result: ending.value };
     const error: unknown = ending.reason;
     if (error === this.cancellation && error !== undefined) return {};
+    this.spans?.noteFailure(summary(error));
     if (!(error instanceof TerminalError) && this.cancellation === undefined && !this.start.stopping) throw error;
     this.log("error", traceback(error));
     return error instanceof TerminalError ? { error: summary(error).replace(/^TerminalError: /, "") } : {};
@@ -325,9 +330,11 @@ export class Instance {
     if (this.start.undo === "only") return NO_VALUE;
     // What the load starts belongs to the process, not to this instance.
     if (role.load !== undefined) await scope.exit(role.load);
+    const api = openTelemetry();
+    this.spans = api && new RoleSpans(api, this.app.name, this.start);
     if (context.recovery !== undefined && role.onRecovery !== undefined) await role.onRecovery(context.recovery);
     this.context = context;
-    const result = await role.run(context, value);
+    const result = await (this.spans ? this.spans.run(() => role.run(context, value)) : role.run(context, value));
     if (name !== this.app.resultRole) return NO_VALUE;
     return terminal(`the result of role \`${name}\` cannot be saved`, () => checkSize(plain.encode(result), "it"));
   }

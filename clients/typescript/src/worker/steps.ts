@@ -23,6 +23,8 @@ export interface StepPlan {
   readonly idempotent?: boolean;
   readonly unknown?: StepFunction<unknown>;
   readonly compensate?: Compensate<never>;
+  /** Describes what the function works on, for the timeline. */
+  readonly arguments?: string;
   /** Its stack leads to the call of `ctx.step`. */
   readonly origin?: Error;
   /** The order of the step that this one undoes. */
@@ -69,6 +71,7 @@ export class Step {
       grace_ms: compensate === undefined && compensates === undefined ? app.cancelGraceMs : undefined,
       timeout_ms: timeoutMs === undefined ? undefined : Math.min(Math.ceil(timeoutMs), 2 ** 50),
       call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined },
+      preview: attempt === 1 ? this.plan.arguments : undefined,
     });
     this.instance.steps.set(this.#request, this);
   }

@@ -1,0 +1,94 @@
+"""Short descriptions of a step's arguments and result, for the session's timeline.
+
+The time taken is bounded by the length of the text. No `__repr__` of the app or its libraries is called: one may be
+slow, run a query, or print a credential.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import sys
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
+from datetime import date, time, timedelta
+from enum import Enum
+from functools import partial
+from json.encoder import encode_basestring as quote
+from typing import Any
+
+_CHARACTERS = 600
+_TEXT_CHARACTERS = 200
+_DEPTH = 6
+_BRACKETS = ((list, "[]"), (deque, "[]"), (tuple, "()"), (set, "{}"), (frozenset, "{}"))
+_PRINTED_MODULES = frozenset(("uuid", "decimal", "fractions", "pathlib", "ipaddress"))
+
+
+def arguments(function: Callable[..., Any], positional: tuple[Any, ...], keywords: Mapping[str, Any]) -> str:
+    """Describes the arguments of a call, such as `"ada", amount=5`."""
+    if isinstance(function, partial):
+        positional, keywords = (*function.args, *positional), {**function.keywords, **keywords}
+    return _render([*(("", it) for it in positional), *((f"{name}=", it) for name, it in keywords.items())])
+
+
+def value(result: Any) -> str:
+    """Describes one value."""
+    return _render([("", result)])
+
+
+def _render(items: Iterable[tuple[str, Any]]) -> str:
+    try:
+        text = _join(items, _CHARACTERS, 0)
+    except Exception as error:
+        # For example, a thread has changed a container meanwhile.
+        text = f"<no preview: {type(error).__name__}>"
+    text = text if len(text) <= _CHARACTERS else text[: _CHARACTERS - 1] + "…"
+    # The agent rejects a frame with a lone surrogate.
+    return text.encode(errors="backslashreplace").decode()
+
+
+def _join(items: Iterable[tuple[str, Any]], room: int, depth: int) -> str:
+    parts: list[str] = []
+    for prefix, item in items:
+        if room <= 0 or depth > _DEPTH:
+            parts.append("…")
+            break
+        parts.append(prefix + _describe(item, room, depth + 1))
+        room -= len(parts[-1]) + 2
+    return ", ".join(parts)
+
+
+def _describe(item: Any, room: int, depth: int) -> str:
+    cls = type(item)
+    if cls is str:
+        return quote(item) if len(item) <= _TEXT_CHARACTERS else quote(item[:_TEXT_CHARACTERS] + "…")
+    if item is None or cls is bool or cls is float or (cls is int and item.bit_length() <= 256):
+        return repr(item)
+    if cls in (bytes, bytearray):
+        return repr(bytes(item)) if len(item) <= 32 else f"<{len(item)} bytes>"
+    if issubclass(cls, dict):
+        pairs = ((f"{_join([('', key)], room, depth)}: ", member) for key, member in dict.items(item))
+        return f"{{{_join(pairs, room, depth)}}}"
+    if (names := _fields(cls)) is not None:
+        return f"{cls.__name__}({_join(((f'{name}=', getattr(item, name)) for name in names), room, depth)})"
+    for base, brackets in _BRACKETS:
+        if cls is base:
+            return brackets[0] + _join((("", member) for member in item), room, depth) + brackets[1]
+    if issubclass(cls, Enum):
+        return f"{cls.__name__}.{item.name}"
+    module = cls.__module__.partition(".")[0]
+    if module in _PRINTED_MODULES or issubclass(cls, date | time | timedelta):
+        return str(item)
+    if module == "numpy" and issubclass(cls, sys.modules["numpy"].number | sys.modules["numpy"].bool_):
+        return str(item)
+    if module in ("numpy", "torch", "pandas") and hasattr(cls, "shape"):
+        return f"<{cls.__name__} of shape {tuple(item.shape)}>"
+    return f"<{cls.__name__}>"
+
+
+def _fields(cls: Any) -> Iterable[str] | None:
+    """The fields that the generated `__repr__` of a record would show. A class with its own may be hiding some."""
+    if (fields := getattr(cls, "__pydantic_fields__", None)) and cls.__repr__.__module__.startswith("pydantic"):
+        return [name for name, field in fields.items() if field.repr]
+    if dataclasses.is_dataclass(cls) and hasattr(cls.__repr__, "__wrapped__"):
+        return [field.name for field in dataclasses.fields(cls) if field.repr]
+    return getattr(cls, "_fields", None) if issubclass(cls, tuple) else None

@@ -1,0 +1,49 @@
+"""What the timeline shows of Python values."""
+
+from dataclasses import dataclass, field
+from datetime import date
+from decimal import Decimal
+from functools import partial
+
+import numpy
+import pydantic
+
+from rekindle.worker import previews
+
+
+@dataclass
+class Card:
+    owner: str
+    number: str = field(repr=False)
+
+
+@dataclass
+class Masked:
+    key: str
+
+    def __repr__(self):
+        raise AssertionError("a preview runs no code of the app")
+
+
+class Login(pydantic.BaseModel):
+    user: str
+    password: pydantic.SecretStr
+
+
+def test_arguments_read_like_the_call():
+    call = partial(print, 1, end=None)
+    shown = previews.arguments(call, ({"a": [1.5, (True,)]}, Decimal("9.99")), {"on": date(2026, 1, 2)})
+    assert shown == '1, {"a": [1.5, (True)]}, 9.99, end=None, on=2026-01-02'
+    assert previews.value([numpy.zeros((2, 3)), numpy.int64(4)]) == "[<ndarray of shape (2, 3)>, 4]"
+
+
+def test_hidden_fields_stay_hidden():
+    values = [Card("ada", "4111"), Masked("k"), Login(user="ada", password="p")]
+    assert previews.value(values) == '[Card(owner="ada"), <Masked>, Login(user="ada", password=<SecretStr>)]'
+
+
+def test_any_value_gives_short_valid_text():
+    cycle = []
+    cycle += [cycle] * 1000
+    for value in (cycle, list(range(10**6)), {"x" * 10**6: 10**10_000}, bytes(10**6), "\ud800"):
+        assert 0 < len(previews.value(value).encode().decode()) <= 600
