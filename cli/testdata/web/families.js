@@ -10,9 +10,12 @@
     finished_ms: null,
     questions: [],
     roles: names.map((name) => ({ name, external: false, outputs: 0 })),
-    steps: names.slice(10, 60).map((role) => ({ role, name: "grad", attempts: 1, succeeded: true, errors: [], time_ms: 1 })),
     recoveries: [{ time_ms: 2, cause: "out of memory", restarted: ["trainer[7]"], unaffected }],
   };
-  const texts = (selector) => [...chart(session, 900).querySelectorAll(selector)].map((it) => it.textContent);
+  const entries = [
+    ...names.slice(10, 60).map((role) => ({ kind: "step", role, name: "grad", outcome: "succeeded", time_ms: 1 })),
+    { kind: "recovery", time_ms: 2, error: "out of memory", restarted: ["trainer[7]"] },
+  ];
+  const texts = (selector) => [...chart(session, entries, 900).querySelectorAll(selector)].map((it) => it.textContent);
   return [texts(".head b"), texts(".step text"), texts(".recovery text"), foldNames(unaffected)];
 })();

@@ -108,6 +108,7 @@ fn finds_sessions(browser: &mut Browser) {
     click(browser, "Apps");
     browser.reads("of at most 500");
     browser.reads("Europe/Berlin");
+    browser.reads("1 paused");
     click(browser, "Paused and failed");
     shows(browser, ROW_SELECTOR, &["failed", "stuck"]);
     fill(browser, "#status", "");
@@ -122,6 +123,11 @@ fn shows_a_session(browser: &mut Browser) {
         browser.reads(&format!("{text} {HOSTILE}"));
     }
     browser.reads(&LARGE_INTEGER.to_string());
+    shows(browser, "#sequence .message text", &["charge", "paid", "review"]);
+    shows(browser, "#timeline tr:has([data-kind=step]) b", &["reserve stock", "charge card", "book payment"]);
+    shows(browser, "#timeline tr:nth-child(3) dt", &["arguments", "attempt 1", "result"]);
+    browser.reads(&format!("\"note\": \"{HOSTILE}\""));
+    shows(browser, "#protocol .here text", &["shop", "end: bank", "manager"]);
     browser.reads("3 to 12 of 12");
     click(browser, "Earlier");
     shows(browser, "#outputs tbody th", &["1", "2", "3", "4", "5", "6", "7", "8", "9", "10"]);

@@ -6,7 +6,7 @@ import { count, lasting, list } from "./words.js";
 const NEWEST = 20;
 
 export function recoveries(all, show) {
-  if (all.length === 0) return html("p", { class: "none" }, "Nothing has failed.");
+  if (all.length === 0) return html("p", { class: "none" }, "No role has been restarted.");
   const newest = all.slice(-NEWEST).reverse();
   return [
     newest.map((recovery) => card(recovery, show)),

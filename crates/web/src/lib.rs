@@ -75,11 +75,14 @@ files! {
     "/apps/chart.js" SCRIPT "apps/chart.js";
     "/apps/families.js" SCRIPT "apps/families.js";
     "/apps/feeds.js" SCRIPT "apps/feeds.js";
+    "/apps/graph.js" SCRIPT "apps/graph.js";
     "/apps/overview.js" SCRIPT "apps/overview.js";
     "/apps/parts.js" SCRIPT "apps/parts.js";
+    "/apps/rollbacks.js" SCRIPT "apps/rollbacks.js";
     "/apps/search.js" SCRIPT "apps/search.js";
     "/apps/session.js" SCRIPT "apps/session.js";
     "/apps/signal.js" SCRIPT "apps/signal.js";
+    "/apps/timeline.js" SCRIPT "apps/timeline.js";
     "/apps/style.css" CSS "apps/style.css";
 }
 

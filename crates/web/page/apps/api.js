@@ -8,16 +8,24 @@ import { Problem, call } from "../calls.js";
  * @typedef {{name: string, external: boolean, outputs: number}} Role
  * @typedef {{role: string, number: number, sender: string, label: string, answers: string[], payload: unknown,
  *   payload_content_type?: string}} Question
- * @typedef {{role: string, name: string, attempts: number, succeeded: boolean, running: boolean, errors: string[],
- *   retrying: boolean, time_ms: number}} Step
  * @typedef {{time_ms: number, cause: string, restarted: string[], unaffected: string[]}} Recovery
+ * @typedef {{time_ms: number, origin: string, unaffected: string[],
+ *   cuts: {role: string, from_position: number, to_position: number, reason: string}[],
+ *   steps: {role: string, name: string, fate: string}[]}} Rollback
  * @typedef {Summary & {input: unknown, input_content_type?: string, result: unknown, result_content_type?: string,
  *   omitted_input_bytes: number | null, omitted_result_bytes: number | null,
- *   roles: Role[], questions: Question[], steps: Step[], recoveries: Recovery[]}} Session
+ *   roles: Role[], questions: Question[], recoveries: Recovery[], rollbacks: Rollback[]}} Session
+ * @typedef {{number: number, time_ms: number, duration_ms: number | null, outcome: string, error: string | null}} Attempt
+ * @typedef {{kind: string, time_ms: number, role?: string, name?: string, outcome?: string, duration_ms?: number | null,
+ *   arguments?: string | null, payload?: string | null, result?: string | null, error?: string | null, attempts?: Attempt[],
+ *   to?: string[], restarted?: string[], session?: string, key?: string, due_ms?: number, undone_ms?: number}} Entry
+ * @typedef {{role: string, edges: {from: number, to: number, text: string}[],
+ *   places: {state: number, roles: string[], next: string[]}[]}} Graph
+ * @typedef {{entries: Entry[], omitted: number, graphs: Graph[]}} Timeline
  * @typedef {{number: number, deployed_ms: number, sessions: number, protocol: string, roles: string[]}} Revision
  * @typedef {{name: string, cron: string, timezone: string, next_ms: number}} Schedule
  * @typedef {{name: string, active: number, queued: number, max_concurrent: number, queued_since_ms: number,
- *   deleted: boolean, revisions: Revision[], schedules: Schedule[]}} App
+ *   sessions: Record<string, number>, deleted: boolean, revisions: Revision[], schedules: Schedule[]}} App
  * @typedef {{session: string, protocol: string, phase: string, started_at_ms: number, recoveries: number,
  *   reason?: string}} DeploymentSession
  * @typedef {{number: number, payload: unknown, payload_content_type?: string}} Output

@@ -8,6 +8,8 @@ import { age, badge, note, searchUrl } from "./parts.js";
 
 /** @typedef {import("./api.js").App} App */
 
+const UNFINISHED = ["running", "waiting", "queued", "delayed", "paused"];
+
 export class Overview {
   title = "Apps";
   pace = 2000;
@@ -27,7 +29,7 @@ export class Overview {
 }
 
 /** @param {App} app */
-function card({ name, active, queued, max_concurrent, queued_since_ms, deleted, revisions, schedules }) {
+function card({ name, active, queued, max_concurrent, queued_since_ms, sessions: counts, deleted, revisions, schedules }) {
   const link = (/** @type {string} */ text, /** @type {import("./api.js").Query} */ query = {}) =>
     html("a", { href: searchUrl({ app: name, ...query }) }, text);
   const revisionRows = revisions.map(({ number, deployed_ms, sessions, protocol, roles }, at) => [
@@ -51,7 +53,14 @@ function card({ name, active, queued, max_concurrent, queued_since_ms, deleted, 
       "p",
       { class: "facts" },
       html("span", {}, max_concurrent > 0 ? `${active} active of at most ${max_concurrent}` : `${active} active`),
-      html("span", {}, link(`${queued} queued`, { status: "queued" }), queued > 0 && [", the oldest since ", age(queued_since_ms)]),
+      UNFINISHED.map((status) =>
+        html(
+          "span",
+          {},
+          link(`${counts[status] ?? 0} ${status}`, { status }),
+          status === "queued" && queued > 0 && [", the oldest since ", age(queued_since_ms)],
+        ),
+      ),
       link("Paused and failed", { status: "paused,failed,timed_out" }),
     ),
     table(["Revision", "Deployed", "Unfinished sessions", "Protocol", "Roles"], revisionRows.reverse(), "No revisions."),

@@ -1,14 +1,16 @@
-// One app session: its recovery chart, values, steps, outputs and log, and the actions on it.
+// One app session: its recovery chart, values, timeline, outputs and log, and the actions on it.
 
 import { Problem, call, may } from "../calls.js";
 import { html, sure } from "../elements.js";
-import { lasting, table } from "../words.js";
+import { lasting } from "../words.js";
 import { get } from "./api.js";
-import { chart, outcome } from "./chart.js";
-import { fold, foldNames } from "./families.js";
+import { chart } from "./chart.js";
 import { Log, Outputs } from "./feeds.js";
+import { protocolGraphs } from "./graph.js";
 import { age, badge, button, clock, labelLinks, note, payload, searchUrl } from "./parts.js";
+import { fates } from "./rollbacks.js";
 import { signals } from "./signal.js";
+import { TimelineTable } from "./timeline.js";
 
 /**
  * @typedef {import("./api.js").Session} Session
@@ -16,7 +18,7 @@ import { signals } from "./signal.js";
  * @typedef {import("./signal.js").Perform} Perform
  */
 
-/** The steps, and the recoveries, that the cluster keeps of a session. */
+/** The recoveries that the cluster keeps of a session. */
 const KEPT = 64;
 
 export class AppSession {
@@ -30,6 +32,9 @@ export class AppSession {
    * @type {Session | undefined}
    */
   #values;
+  /** @type {import("./api.js").Timeline} */
+  #timeline = { entries: [], omitted: 0, graphs: [] };
+  #table = new TimelineTable();
   #outputs = new Outputs();
   #log = new Log();
   /** The outcome of the last action. */
@@ -53,8 +58,10 @@ export class AppSession {
     if (session.started_ms !== this.#values?.started_ms || session.finished_ms !== this.#values.finished_ms) {
       this.#values = await get(["app-session"], { id: this.title, values: "true" });
     }
-    await Promise.all([this.#outputs.load(session), this.#log.load(session)]);
-    this.#session = session;
+    /** @type {Promise<import("./api.js").Timeline>} */
+    const loading = get(["v1", "sessions", this.title, "timeline"]);
+    const [timeline] = await Promise.all([loading, this.#outputs.load(session), this.#log.load(session)]);
+    [this.#session, this.#timeline] = [session, timeline];
     this.seen = new Date();
     this.pace = session.finished_ms === null ? 700 : 10_000;
   }
@@ -80,14 +87,15 @@ export class AppSession {
         html(
           "figure",
           {},
-          html("div", { id: "sequence", class: "sequence", tabindex: 0, role: "region", "aria-label": "Recovery chart" }, chart(session, this.#width)),
-          html("figcaption", {}, "Time runs downwards. A restarted role replays its journal, so recorded steps do not run again."),
+          html("div", { id: "sequence", class: "sequence", tabindex: 0, role: "region", "aria-label": "Recovery chart" }, chart(session, this.#timeline.entries, this.#width)),
+          html("figcaption", {}, "Time runs downwards. A restarted role replays its journal, so recorded steps do not run again. A rollback undoes what is below its line."),
         ),
         html("section", { class: "recoveries" }, html("h2", {}, "Recoveries"), recoveries(session)),
       ),
       html("div", {}, signals(session, perform)),
       html("div", { class: "halves" }, section("Input", input), section("Result", result)),
-      section("Steps", steps(session)),
+      section("Timeline", this.#table.draw(this.#timeline, session, act, perform)),
+      html("div", {}, this.#timeline.graphs.length > 0 && section("Protocol", protocolGraphs(this.#timeline.graphs))),
       section("Outputs", this.#outputs.draw(session, act)),
       section("Log", this.#log.draw(act)),
     ];
@@ -163,11 +171,10 @@ function actions({ id, status, finished_ms }, perform) {
 }
 
 /** @param {Session} session */
-function recoveries({ recoveries, started_ms }) {
+function recoveries({ recoveries, rollbacks, started_ms }) {
   if (recoveries.length === 0) return note("No role has been restarted.");
-  const fates = (/** @type {string[]} */ roles, /** @type {string} */ kind, /** @type {string} */ text) =>
-    foldNames(roles).map((name) => html("li", { class: kind }, html("b", {}, name), html("span", {}, text)));
-  const cards = recoveries.map(({ time_ms, cause, restarted, unaffected }, at) => {
+  const cards = recoveries.map((recovery, at) => {
+    const { time_ms, cause } = recovery;
     const reveal = () => document.getElementById(`recovery-${at + 1}`)?.scrollIntoView({ block: "center" });
     return html(
       "article",
@@ -179,22 +186,8 @@ function recoveries({ recoveries, started_ms }) {
         html("small", {}, " at ", clock(time_ms), `, after ${lasting(Math.max(0, time_ms - started_ms))}`),
       ),
       html("pre", {}, cause),
-      html("ul", {}, fates(restarted, "restarted", "restarted"), fates(unaffected, "spared", "unaffected")),
+      fates(recovery, rollbacks.find((rollback) => rollback.time_ms === time_ms)),
     );
   });
   return [cards.reverse(), recoveries.length >= KEPT && note(`Only the last ${KEPT} recoveries are kept.`)];
-}
-
-/** @param {Session} session */
-function steps({ steps }) {
-  const groups = fold(steps, (step) => step.role, (step) => [step.name, step.attempts, outcome(step), step.errors]);
-  const rows = groups.map(({ name, items }) => {
-    const step = items[items.length - 1];
-    const errors = step.errors.map((error) => html("div", { class: "failure" }, error));
-    return [name, step.name, badge(outcome(step)), step.attempts, step.running ? "" : clock(step.time_ms), errors];
-  });
-  return [
-    table(["Role", "Step", "Outcome", "Attempts", "Ended (UTC)", "Errors of failed attempts"], rows, "No steps."),
-    steps.length >= KEPT && note(`Only the last ${KEPT} steps are kept.`),
-  ];
 }
