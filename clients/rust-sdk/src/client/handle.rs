@@ -118,7 +118,7 @@ impl Handle {
 
     /// Like [`resume`](Self::resume), but a role whose replay differs keeps what it now does, and its dependants roll back.
     pub async fn resume_with_rollback(&self) -> Result<(), Error> {
-        self.request(AppAction::Resume, v1::AppControlRequest { rollback: true, ..Default::default() }).await
+        self.act(AppAction::Resume, v1::AppControlRequest { rollback: true, ..Default::default() }).await
     }
 
     /// Takes a role back to before a step, with the roles that depend on it, and returns the plan. The steps past that line are
