@@ -50,6 +50,9 @@ async def evaluate(ctx: Context, world: World, op: Op) -> Any:
             done, pending = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
             for task in pending:
                 task.cancel()
+            # An eviction ends the branches with `Aborted`, which does not make one the winner.
+            for task in done:
+                task.result()
             return min(map(tasks.index, done))
         case "child":
             try:
@@ -123,6 +126,7 @@ async def serve(ctx: Context, world: World) -> bool:
     await run_all(ctx, world, message.payload["ops"])
     if message.payload["abandon"]:
         if message.label != "timed":
+            world.note("raise", message.payload["id"])
             raise RuntimeError("an abandoned round")
         await ctx.sleep("1h")
     await ctx.send("main", "done")

@@ -6,8 +6,8 @@ allowed outcomes, and widens it only for roles whose process was in fact killed.
 
 from __future__ import annotations
 
-from collections import defaultdict
-from dataclasses import dataclass, field
+from collections import Counter, defaultdict
+from dataclasses import dataclass, field, replace
 from itertools import permutations
 from typing import Any, NamedTuple
 
@@ -56,12 +56,46 @@ class Violation(NamedTuple):
 
 def check(program: Program, history: History) -> list[Violation]:
     """Returns the rules that the history breaks."""
-    return _Checker(history).check(program)
+    events, reruns = _without_retracted(program, history.events)
+    return _Checker(replace(history, events=events), reruns).check(program)
+
+
+def _all_ops(program: Program) -> list[Op]:
+    ops = list(walk(program.setup + program.ops))
+    return ops + [nested for op in ops if isinstance(op, Child) for nested in _all_ops(op.program)]
+
+
+def _without_retracted(program: Program, events: list[Event]) -> tuple[list[Event], Counter[int]]:
+    """Leaves out the failures that a restart has replaced, and counts them by step.
+
+    If a role raises an exception and has made no call since an idempotent step without a compensation failed, its
+    restart tries that step once more.
+    """
+    ops = _all_ops(program)
+    repeatable = {op.id for op in ops if isinstance(op, Step) and op.recovery == "idempotent" and not op.compensate}
+    nested = {op.id: {it.id for it in walk([op])} for op in ops if isinstance(op, Tasks)}
+    since_call: dict[tuple[str, str], list[Event]] = defaultdict(list)
+    reruns: Counter[int] = Counter()
+    dropped: set[int] = set()
+    for position, event in enumerate(events):
+        values = since_call[event.session, event.role]
+        if event.event == "value":
+            values.append(event)
+        elif event.event == "raise":
+            failed = {it.id for it in values if it.id in repeatable and it.value in ("error", "timeout")}
+            failed &= {it.id for it in events[position:] if it.event == "call"}
+            reruns.update(failed)
+            void = failed | {id for id, members in nested.items() if members & failed}
+            dropped.update(at for at, it in enumerate(events[:position]) if it.event == "value" and it.id in void)
+        if event.event in ("start", "call", "lookup", "raise"):
+            values.clear()
+    return [event for position, event in enumerate(events) if position not in dropped], reruns
 
 
 class _Checker:
-    def __init__(self, history: History) -> None:
+    def __init__(self, history: History, reruns: Counter[int]) -> None:
         self._history = history
+        self._reruns = reruns
         self._violations: list[Violation] = []
         self._positions: dict[tuple[str, int], list[int]] = defaultdict(list)
         for position, event in enumerate(history.events):
@@ -165,9 +199,10 @@ class _Checker:
         self._require(len(effects) <= 1, "effect", f"{name} had its effect {len(effects)} times")
         self._require(effects or value != receipt, "effect", f"{name} succeeded without its effect")
         self._require(not effects or value != "error", "effect", f"{name} had its effect, but reported an error")
+        attempts = step.attempts + self._reruns[step.id]
         if not was_killed:
-            is_counted = len(calls) == step.attempts if value == "error" else len(calls) <= step.attempts
-            self._require(is_counted, "attempts", f"{name} ran {len(calls)} times, with {step.attempts} attempts")
+            is_counted = len(calls) == attempts if value == "error" else len(calls) <= attempts
+            self._require(is_counted, "attempts", f"{name} ran {len(calls)} times, with {attempts} attempts")
 
         lookup_failed = bool(self._positions["lookup error", step.id])
         is_stopped = bool(seen) and self._history.statuses[seen[0].session] in ("failed", "cancelled")
@@ -181,7 +216,7 @@ class _Checker:
             self._require(self._may_stay_unknown(step, value), "undo", f"{name} was not undone")
 
         failures = step.errors + (step.timeout == "hang")
-        allowed = [receipt] if failures < step.attempts or (was_killed and step.errors < 100) else []
+        allowed = [receipt] if failures < attempts or (was_killed and step.errors < 100) else []
         if step.errors >= step.attempts:
             allowed.append("error")
         if step.timeout == "late" or (step.timeout and step.attempts == 1):

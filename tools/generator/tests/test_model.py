@@ -1,9 +1,9 @@
-"""The model rejects a missing compensation unless a kill has lost the step's result for good."""
+"""The model rejects histories that differ only slightly from those that the manual allows."""
 
 import pytest
 
 from tools.generator.model import Event, History, check
-from tools.generator.programs import Program, Round, Step
+from tools.generator.programs import Op, Program, Round, Step
 
 
 def violations(recovery, value, *, killed, role="main", label="done"):
@@ -36,3 +36,14 @@ def test_the_kill_of_a_later_process_excuses_nothing():
 def test_a_lost_round_alone_excuses_nothing():
     assert violations("lookup", None, killed=set(), role="helper", label="failed") == ["undo"]
     assert violations("lookup", "receipt 1", killed={1}, role="helper", label="failed") == ["undo"]
+
+
+@pytest.mark.parametrize(
+    ("recovery", "ending", "is_allowed"), [("idempotent", "raise", True), ("none", "raise", False), ("idempotent", "start", False)]
+)
+def test_only_an_exception_lets_a_failed_idempotent_step_run_again(recovery, ending, is_allowed):
+    program = Program([Step("step", 1, "a", recovery, errors=1), Op("raise", 2)])
+    first = [("call", 1, "key"), ("value", 1, "error"), (ending, 2, None)]
+    second = [("start", 0, False), ("call", 1, "key"), ("effect", 1, "key"), ("value", 1, "receipt 1"), ("value", 2, None)]
+    events = [Event(*fields, "s", "main", 1) for fields in first + second]
+    assert (not check(program, History("s", events, {"s": "completed"}, ["receipt 1", None]))) == is_allowed
