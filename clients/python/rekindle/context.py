@@ -448,7 +448,10 @@ class Context(Signals):
 
     def now(self) -> datetime:
         """The role's logical time in UTC. It advances with steps, timers and signals, and is the same on replay."""
-        return _EPOCH + timedelta(milliseconds=self._instance.now_ms)
+        now_ms = self._instance.now_ms
+        if current_step.get() is None:
+            now_ms = self._instance.progress.read_clock(now_ms)
+        return _EPOCH + timedelta(milliseconds=now_ms)
 
     @property
     def random(self) -> Random:
@@ -560,7 +563,7 @@ class Context(Signals):
         if isinstance(duration, datetime):
             if duration.utcoffset() is None:
                 raise UsageError(f"`ctx.{call}` needs a time zone for {duration}: set `tzinfo`, or add to `ctx.now()`")
-            duration = duration - self.now()
+            duration = duration - _EPOCH - timedelta(milliseconds=self._instance.now_ms)
         instance = self._instance
         ms = min(max(0, math.ceil(round(seconds(duration) * 1000, 6))), _MAX_SLEEP_MS)
         timer = Answer(loop=instance.loop)

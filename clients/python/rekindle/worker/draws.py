@@ -1,4 +1,4 @@
-"""The position of `ctx.uuid` or `ctx.random`, through a restore.
+"""The values of `ctx.uuid`, `ctx.random` and `ctx.now`, through a restore.
 
 A restored role runs the code before its loop again, which must draw the values that it drew the first time. Every other
 draw must continue from the checkpoint. The line that draws tells which of the two it is.
@@ -6,7 +6,7 @@ draw must continue from the checkpoint. The line that draws tells which of the t
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
@@ -42,7 +42,7 @@ class Draws:
 
         key, is_first = loops.portable(site), site not in self._this_round
         self._this_round.add(site)
-        if self._stop is not None and (repeats := self._repeats(site, self._stop)) is not None:
+        if self._stop is not None and (repeats := _is_repeated(site, self._stop)) is not None:
             if not repeats or key not in self.positions:
                 self.catch_up()
             elif is_first:
@@ -53,7 +53,7 @@ class Draws:
 
     def prepare_held(self, site: Site) -> None:
         """Like `prepare`, for a generator that the role keeps in a variable."""
-        if self._stop is not None and self._repeats(site, self._stop) is False:
+        if self._stop is not None and _is_repeated(site, self._stop) is False:
             self.catch_up()
 
     def catch_up(self) -> None:
@@ -75,10 +75,28 @@ class Draws:
         """Notes a call of `ctx.checkpoint`."""
         self._this_round.clear()
 
-    @staticmethod
-    def _repeats(site: Site, stop: Stop) -> bool | None:
-        from .loops import Order, order
 
-        place = order(site, stop)
-        # After a checkpoint at the end of a round, the role may continue with the next round of an outer loop.
-        return None if place is None else place is not Order.AFTER and (place is not Order.OUTER or stop.is_head)
+class Readings:
+    """What `ctx.now` last returned to each line, which a restored role gets again on its way back to its checkpoint."""
+
+    def __init__(self, saved: Iterable[tuple[Site, int]] = ()) -> None:
+        self.times = dict(saved)
+
+    def read(self, site: Site, stop: Stop | None, now_ms: int) -> int:
+        """`stop` is set while the role may not have reached its checkpoint."""
+        from .loops import portable
+
+        key = portable(site)
+        if stop is not None and key in self.times and _is_repeated(site, stop):
+            return self.times[key]
+        if key in self.times or len(self.times) < _MAX_SITES:
+            self.times[key] = now_ms
+        return now_ms
+
+
+def _is_repeated(site: Site, stop: Stop) -> bool | None:
+    from .loops import Order, order
+
+    place = order(site, stop)
+    # After a checkpoint at the end of a round, the role may continue with the next round of an outer loop.
+    return None if place is None else place is not Order.AFTER and (place is not Order.OUTER or stop.is_head)

@@ -22,7 +22,7 @@ from ..errors import PayloadError, printable
 from . import places, undo
 from .compensations import Compensation
 from .connection import Header
-from .draws import Draws
+from .draws import Draws, Readings
 
 if TYPE_CHECKING:
     from random import Random
@@ -85,6 +85,7 @@ class Progress:
         self._passed: set[Site] = set()
         self._uuid_draws = Draws(lambda: self._uuids, partial(setattr, self, "_uuids"))
         self._random_draws = Draws(lambda: self._random and self._random.getstate(), self._set_random)
+        self._readings = Readings()
         self._directory: SavedDirectory | None = None
 
     def key(self, name: str) -> str:
@@ -122,6 +123,10 @@ class Progress:
         self._uuid_draws.prepare(places.site())
         self._uuids += 1
         return self.derive_uuid(f"uuid/{self._uuids}")
+
+    def read_clock(self, now_ms: int) -> int:
+        """Returns `now_ms`, or the earlier time if a restored role repeats the calling line."""
+        return self._readings.read(places.site(), self._stop, now_ms)
 
     def derive_uuid(self, purpose: str) -> UUID:
         """Returns a UUID that depends only on the session, the role and `purpose`."""
@@ -186,6 +191,7 @@ class Progress:
             "source": places.version(self.source),
             "stop": tuple(loops.stop_at(places.site())),
             "positions": [sorted(draws.positions.items()) for draws in (self._uuid_draws, self._random_draws)],
+            "times": sorted(self._readings.times.items()),
             "crashed": sorted(self.crashed),
             "directory": directory,
             "calls": self.checkpoint_calls,
@@ -219,6 +225,7 @@ class Progress:
             from .loops import Stop
 
             self._stop, positions = Stop(*record["stop"]), record["positions"]
+            self._readings = Readings(record.get("times", ()))
             self._saved_record = content_type, bytes(body)
         for draws, saved, its in zip((self._uuid_draws, self._random_draws), self._saved_draws, positions):
             draws.restore(saved, dict(its), self._stop, from_start=bool(self._loop_comes_first))

@@ -116,6 +116,18 @@ def test_the_journal_has_the_timer_that_cancelled_a_call(solo):
     assert any("asyncio timer at test_replay_identity.py:" in event for event in events)
 
 
+def test_the_time_before_a_loop_is_the_same_after_a_restore(solo):
+    async def role(ctx):
+        started = ctx.now()
+        for number in range(ctx.restored or 0, 3):
+            await ctx.checkpoint(number)
+            await ctx.output((ctx.now() - started).total_seconds())
+            await ctx.sleep("1m")
+        return (ctx.now() - started).total_seconds()
+
+    assert run(solo(role, checkpoint_every=1), crash="everywhere") == 180
+
+
 def test_a_change_in_one_of_many_rows_is_repeated(solo):
     def mark(rows):
         rows[40]["seen"] = True
