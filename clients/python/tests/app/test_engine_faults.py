@@ -98,6 +98,15 @@ def test_a_replay_differs_in_the_middle_of_a_large_message(client, tmp_path):
         session.result()
 
 
+def test_a_step_that_outlives_its_round_is_compensated(client, tmp_path):
+    session = Session(client, "skipped_round", tmp_path)
+    until(session.notes)
+    session.handle.signal("peer", "skip")
+    assert session.result() == "skipped"
+    session.release()
+    until(lambda: session.notes()[1:] == ["undo"])
+
+
 def test_a_blocked_event_loop_is_logged_with_its_stack(client, tmp_path):
     session = Session(client, "blocking_role", tmp_path)
     until(lambda: any("blocks the event loop" in text and "in wait_for_release" in text for text in session.logs()))

@@ -51,6 +51,7 @@ def booking(directory, branch, worker, *, ending="fail", **settings):
             await ctx.step("book", book, f"a{number}", compensate=undo)
             await ctx.send("w", "item", number)
             await ctx.receive("w")
+        await ctx.sleep("1h")
         if ending == "fail":
             raise rekindle.TerminalError("roll back")
         await ctx.send("w", "stop")

@@ -37,6 +37,10 @@ def wait_for_release(directory):
         time.sleep(0.01)
 
 
+def undo(_result, directory):
+    note(directory, "undo")
+
+
 async def ask(ctx):
     await ctx.send("user", "ask")
     await ctx.receive("user")
@@ -99,6 +103,11 @@ async def large_message(ctx, directory):
     await ask(ctx)
 
 
+async def skipped_round(ctx, directory):
+    await ctx.send("peer", "book")
+    return (await ctx.receive("peer")).label
+
+
 async def rounds(ctx, directory):
     number = ctx.restored or 0
     while True:
@@ -126,6 +135,10 @@ async def peer(ctx, job):
         message = await ctx.receive("main")
         if message.label == "stop":
             return
+        if message.label == "book":
+            await ctx.step("book", wait_for_release, job["directory"], compensate=undo)
+            await ctx.send("main", "booked")
+            continue
         if job["scenario"] == "rounds":
             note(job["directory"], f"peer {message.payload}")
             await asyncio.sleep(0.01)
