@@ -359,6 +359,8 @@ pub enum Undo {
     Describe,
     /// The role is down, or was rolled back. The instance does not call its function, and only runs compensations.
     Only,
+    /// Only a rewind by an operator needs the descriptions, so a compensation that has none deserves no warning.
+    Try,
 }
 
 /// How many messages answer a `receive`.

@@ -516,7 +516,13 @@ impl Session {
                     .map(|restart| Box::new(Restart { replay: track.remaining(), ..restart })),
                 replica: None,
                 stable_keys: identity.stable_keys,
-                undo: context.has_extensions.then_some(if only_compensates { Undo::Only } else { Undo::Describe }),
+                undo: context.has_extensions.then_some(if only_compensates {
+                    Undo::Only
+                } else if track.may_lose_steps(machine) {
+                    Undo::Describe
+                } else {
+                    Undo::Try
+                }),
                 exposed: track.is_exposed,
                 workflow: context.spec.extension.workflow.clone(),
                 signals: context.has_extensions,

@@ -48,6 +48,8 @@ pub(crate) enum UndoMode {
     Describe,
     /// The role is down, and only its compensations run.
     Only,
+    /// Like `Describe`, but a compensation without a name gets no warning.
+    Try,
 }
 
 /// What a rollback has to know of a step.

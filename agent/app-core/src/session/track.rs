@@ -102,6 +102,11 @@ impl Track {
         })
     }
 
+    /// Whether a failure or a deadline can hide steps of the role from all its later instances.
+    pub(super) fn may_lose_steps(&self, machine: &Participant) -> bool {
+        self.is_exposed || self.policy != Policy::Replay || machine.may_crash || !self.heads.is_empty()
+    }
+
     /// Whether an instance has compensations to run even if it does not call the role's function.
     pub(super) fn describes_undo(&self) -> bool {
         self.saved.as_ref().is_some_and(Payload::describes_undo) || self.orphaned_outcomes().next().is_some()

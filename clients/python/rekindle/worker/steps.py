@@ -459,10 +459,11 @@ class Step:
             try:
                 encoded = self.describe_undo(encoded)
             except PayloadError as refusal:
-                self.instance.warn_once(
-                    f"{self.place}: step `{self.name}` cannot be compensated after a rollback or a branch of the runtime, "
-                    f"because its compensation cannot be saved: {refusal}"
-                )
+                if self.instance.start["undo"] != "try":
+                    self.instance.warn_once(
+                        f"{self.place}: step `{self.name}` cannot be compensated after a rollback or a branch of the "
+                        f"runtime, because its compensation cannot be saved: {refusal}"
+                    )
         line = "" if error is None else f',"error":{quote(summary(error))}'
         if error is None and encoded[0] not in ("", codecs.JSON):
             line = f',"preview":{quote(previews.value(value))}'

@@ -105,6 +105,8 @@ def test_a_step_that_outlives_its_round_is_compensated(client, tmp_path):
     assert session.result() == "skipped"
     session.release()
     until(lambda: session.notes()[1:] == ["undo"])
+    # Only the role whose rounds the runtime may end is warned about a compensation that cannot be saved.
+    assert [line.role for line in session.handle.logs() if "cannot be compensated" in line.text] == ["peer"]
 
 
 def test_a_blocked_event_loop_is_logged_with_its_stack(client, tmp_path):

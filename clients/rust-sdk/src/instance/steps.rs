@@ -14,7 +14,7 @@ use super::compensations::{Compensation, Completed, take_undo};
 use super::requests::Requests;
 use super::{Instance, progress};
 use crate::error::Error;
-use crate::frames::{CallInfo, Outcome, ToAgent};
+use crate::frames::{CallInfo, Outcome, ToAgent, UndoMode};
 use crate::payload::{Payload, milliseconds};
 
 type Answer = Result<Payload, Error>;
@@ -75,7 +75,7 @@ impl Steps {
         };
         let undo = plan.options.undo.as_ref().filter(|_| instance.start.undo.is_some());
         let description = undo.map(|undo| instance.registry.describe(undo));
-        if description == Some(None) {
+        if description == Some(None) && instance.start.undo == Some(UndoMode::Describe) {
             let (name, remedy) = (&plan.name, "pass an `async fn`, and declare it with `App::compensation`");
             let text =
                 format!("step `{name}` cannot be compensated after a rollback or a branch of the runtime; {remedy}");

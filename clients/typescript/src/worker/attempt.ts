@@ -218,7 +218,7 @@ export class RunningAttempt {
     const { instance, plan } = this;
     if (plan.compensate === undefined || instance.start.undo === undefined) return "";
     const description = describeUndo(plan.compensate, instance.app);
-    if (description !== undefined) return description;
+    if (description !== undefined || instance.start.undo === "try") return description ?? "";
     instance.warnOnce(
       `step \`${plan.name}\` cannot be compensated after a rollback or a branch of the runtime, because its compensation ` +
         'has no name of at most 128 bytes; declare it at the top level with `app.compensation("name", fn)`',

@@ -26,7 +26,7 @@ export interface Start {
   recovery?: Pick<Restart, "reason" | "cause" | "replay">;
   replica?: number;
   stable_keys?: boolean;
-  undo?: "describe" | "only";
+  undo?: "describe" | "try" | "only";
   workflow?: string;
   /** Whether the agent accepts the frames of `Signals`. */
   signals?: boolean;

@@ -4,6 +4,7 @@ import asyncio
 import logging
 import os
 import signal
+import threading
 import time
 from pathlib import Path
 
@@ -104,8 +105,14 @@ async def large_message(ctx, directory):
 
 
 async def skipped_round(ctx, directory):
+    await unsaved_compensation(ctx, directory)
     await ctx.send("peer", "book")
     return (await ctx.receive("peer")).label
+
+
+async def unsaved_compensation(ctx, directory):
+    lock = threading.Lock()
+    await ctx.step("unsaved", len, directory, compensate=lambda _: lock.locked())
 
 
 async def rounds(ctx, directory):
@@ -136,6 +143,7 @@ async def peer(ctx, job):
         if message.label == "stop":
             return
         if message.label == "book":
+            await unsaved_compensation(ctx, job["directory"])
             await ctx.step("book", wait_for_release, job["directory"], compensate=undo)
             await ctx.send("main", "booked")
             continue
