@@ -5,7 +5,7 @@
 //! the roles back to where they were.
 //!
 //! Invariants
-//! * an entry changes at most one session, apart from its parent and children and from expiring history;
+//! * an entry changes at most one session, apart from its parent and children, its successors in queues, and expiring history;
 //! * a session is assigned to at most one agent, and only reports of the current assignment are applied, once each and in order;
 //! * an id is in use from the start of its session until its history expires, and starts nothing in that time.
 
@@ -16,6 +16,7 @@ mod control;
 mod cursors;
 pub mod directive;
 pub mod extensions;
+pub mod flow;
 pub mod history;
 pub mod inbox;
 mod index;
@@ -46,6 +47,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use self::command::{AppCommand, AppEffect, AppReply, HistoryWrite, Host, Refusal};
+use self::extensions::AppsExtension;
+use self::flow::buckets::Reservations;
 use self::history::History;
 pub use self::index::AppIndex;
 use self::revision::{App, Revision, RevisionId, RevisionSpec};
@@ -63,6 +66,8 @@ pub struct Apps {
     sessions: SharedMap<Reverse<Generation>, Shared<AppSession>>,
     ids: SharedMap<SessionId, Generation>,
     pub(crate) history: History,
+    #[serde(skip)]
+    pub(crate) extension: AppsExtension,
 }
 
 /// An unfinished session as it was at one entry. It stays readable while later entries are applied.
@@ -195,6 +200,12 @@ pub(crate) trait Cluster {
 
 impl ApplyContext<'_> {
     pub(crate) fn apply(&mut self, command: &AppCommand) -> Result<AppReply, Refusal> {
+        let outcome = self.dispatch(command);
+        self.index.buckets.refresh(self.state, self.effects.contains(&AppEffect::RevisionsChanged));
+        outcome
+    }
+
+    fn dispatch(&mut self, command: &AppCommand) -> Result<AppReply, Refusal> {
         match command {
             AppCommand::Deploy(spec) => revision::deploy(self, spec),
             AppCommand::DeleteApp { app } => revision::delete_app(self, app),
@@ -234,9 +245,12 @@ impl ApplyContext<'_> {
         let spec = spec.workflow(&session.extension.workflow).ok_or(Refusal::Stale)?;
         self.index.remove(session, &spec.app);
         let before = measurements::Before::of(session);
+        let reservations = Reservations::of(session, &spec.app);
         let result = rule(session, spec, self.effects);
+        session.drop_idle_permits();
         before.compare(session, &spec.app, self.now, self.effects);
         self.index.add(session, &spec.app);
+        reservations.ended_in(session).spend(self);
         self.effects.push(AppEffect::Changed(generation));
         Ok(result)
     }

@@ -14,7 +14,8 @@ mod v4;
 
 use serde::ser::{Serialize, SerializeTuple, Serializer};
 
-use crate::apps::AppIndex;
+use crate::apps::extensions::AppsExtension;
+use crate::apps::{AppIndex, Apps};
 use crate::bytes;
 use crate::command::{Command, Entry};
 use crate::features::{Feature, Level};
@@ -22,6 +23,7 @@ use crate::index::Index;
 use crate::machine::StateMachine;
 use crate::shared::SharedMap;
 use crate::state::State;
+use crate::tagged::Head;
 use crate::view::View;
 
 pub use crate::bytes::DecodeError;
@@ -71,8 +73,11 @@ impl Serialize for FullState<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let FullState(state) = self;
         if self.version() == EXTENDED_SNAPSHOT_VERSION {
-            return (state.level, state, &state.credentials, extensions::of_roles(state), &state.apps)
-                .serialize(serializer);
+            let released = (state.level, state, &state.credentials, extensions::of_roles(state), &state.apps);
+            if state.apps.extension == AppsExtension::default() {
+                return released.serialize(serializer);
+            }
+            return (released, Head("", &state.apps.extension)).serialize(serializer);
         }
         if state.level.has(Feature::Levels) {
             return (state.level, state, &state.credentials).serialize(serializer);
@@ -117,7 +122,12 @@ fn levelled(body: &[u8]) -> Result<State, DecodeError> {
 fn extended(body: &[u8]) -> Result<State, DecodeError> {
     let (level, body) = bytes::decode_first::<Level>(body)?;
     check_level(level)?;
-    let (state, credentials, roles, apps): (State, _, _, _) = bytes::decode(body)?;
+    let ((state, credentials, roles, mut apps), end) = bytes::decode_first::<(State, _, _, Apps)>(body)?;
+    if level.has(Feature::Extensions) && !end.is_empty() {
+        apps.extension = bytes::decode::<Head<String, _>>(end)?.1;
+    } else {
+        bytes::decode::<()>(end)?;
+    }
     extensions::attach(State { credentials, level, apps, ..state }, roles)
 }
 

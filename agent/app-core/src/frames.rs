@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use rekindle_protocol::image::StateId;
 use rekindle_protocol::network::Pool;
+use rekindle_statemachine::apps::flow::Flow;
+use rekindle_statemachine::apps::flow::permits::StepLimit;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::truncated;
@@ -214,6 +216,9 @@ pub enum FromWorker {
         /// Describes the arguments, for the timeline.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         preview: Option<String>,
+        /// The attempt waits for a permit of this limit.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        limit: Option<Box<StepLimit>>,
     },
     Complete {
         request: u64,
@@ -242,6 +247,8 @@ pub enum FromWorker {
         /// Of the span that makes the call.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         trace: Option<Box<TraceContext>>,
+        #[serde(default, skip_serializing_if = "is_default")]
+        flow: Flow,
         content_type: Option<String>,
     },
     Listen {

@@ -16,6 +16,7 @@ mod draining;
 mod external;
 mod failures;
 mod instance;
+mod permits;
 mod prompts;
 mod receives;
 mod relocation;
@@ -172,6 +173,7 @@ impl Session {
             has_extensions: assignment.extension.level.has(Feature::Extensions),
             fired: Vec::new(),
             signals: Vec::new(),
+            permits: permits::Permits::default(),
             reshape: None,
             borders: Vec::new(),
             drain: Drain::default(),
@@ -201,12 +203,13 @@ impl Session {
         session
     }
 
-    pub(crate) fn notify(&mut self, notices: Notices) {
+    pub(crate) fn notify(&mut self, mut notices: Notices) {
         let (version, last_signal) = &mut self.notices;
         if notices.version < *version {
             return;
         }
         *version = notices.version;
+        self.context.permits.notify(&mut notices);
         let newest = notices.signals.last().map_or(0, |signal| signal.number);
         self.context.signals.extend(notices.signals.into_iter().filter(|signal| signal.number > *last_signal));
         *last_signal = newest.max(*last_signal);
@@ -447,6 +450,9 @@ impl Session {
                 out.push(Output::Write(track.role, header, body));
             }
         }
+        if !matches!(self.stage, Stage::Closed) {
+            permits::settle(&mut self.slots, &mut self.context);
+        }
         out.extend(self.context.streams.drain(..).map(Output::Stream));
         out.extend(self.context.reporter.next(now).map(Output::Report));
         self.deadline()
@@ -658,7 +664,10 @@ impl Session {
         let can_wake = self.slots.iter().any(|Slot { track, role, .. }| {
             branches::can_wake(track, network, &self.context)
                 || match role {
-                    Some(role) => !role.instance.sleeps.is_empty() && (is_stopping || !track.was_ended()),
+                    Some(role) => {
+                        (!role.instance.sleeps.is_empty() || role.instance.awaits_permit())
+                            && (is_stopping || !track.was_ended())
+                    }
                     None => !is_stopping && external::awaits_signal(track, network),
                 }
         });

@@ -69,6 +69,15 @@ pub(crate) struct AppStart {
     /// For an app: start after this time
     #[arg(long, value_name = "TIME", value_parser = parse_duration_or_seconds, conflicts_with = "from")]
     pub(crate) delay: Option<Duration>,
+    /// For an app: sessions of one key and priority start in order, and keys take turns
+    #[arg(long, value_name = "KEY", conflicts_with = "from")]
+    pub(crate) key: Option<String>,
+    /// For an app: among waiting sessions, a higher priority comes first [default: 0]
+    #[arg(long, value_name = "N", allow_negative_numbers = true, conflicts_with = "from")]
+    pub(crate) priority: Option<i32>,
+    /// For an app: wait for this quiet time, during which a debounced start with the same id or key replaces the input
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_seconds, conflicts_with = "from")]
+    pub(crate) debounce: Option<Duration>,
     /// For an app: cancel the session if it has not finished in this time, counted from the end of --delay
     #[arg(long, value_name = "TIME", value_parser = parse_duration_or_seconds)]
     pub(crate) session_timeout: Option<Duration>,
@@ -94,6 +103,9 @@ impl AppStart {
             ("--workflow", self.workflow.is_some()),
             ("--label", !self.label.is_empty()),
             ("--delay", self.delay.is_some()),
+            ("--key", self.key.is_some()),
+            ("--priority", self.priority.is_some()),
+            ("--debounce", self.debounce.is_some()),
             ("--session-timeout", self.session_timeout.is_some()),
         ];
         flags.into_iter().find_map(|(flag, is_set)| is_set.then_some(flag))

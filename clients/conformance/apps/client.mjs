@@ -96,5 +96,15 @@ async function control() {
   while (!(await all(failed.logs())).some(({ text }) => text.includes("out of stock"))) await setTimeout(10);
 }
 
-await Promise.all([history(), signals(), streams(), control()]);
+async function debounce() {
+  const options = { key: "burst", priority: -2, debounce: "1h" };
+  const first = (await start("steps", "first", options)).handle;
+  const last = (await start("steps", "last", options)).handle;
+  const { input, key, priority } = await first.status();
+  assert.deepEqual([last.id, key, priority], [first.id, "burst", -2]);
+  assert.match(JSON.stringify(input), /"value":"last"/);
+  await first.terminate();
+}
+
+await Promise.all([debounce(), history(), signals(), streams(), control()]);
 console.log("ok");

@@ -14,7 +14,7 @@ from functools import cached_property
 from types import SimpleNamespace
 from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints, overload
 
-from . import codecs, replication, workflows
+from . import codecs, flow, replication, workflows
 from .durations import Duration, milliseconds
 from .errors import AppError
 from .hooks import Hook, Hooks
@@ -100,6 +100,7 @@ class App:
         timeout: Cancels a session that has not finished in this time.
         keep: How long finished sessions are kept. Default: 7 days.
         max_concurrent: Further sessions are queued.
+        max_concurrent_per_key: Further sessions with the same `key` are queued.
         max_queued: Further starts are rejected with `QueueFull`.
         max_restarts: Restarts of a role without progress before the session pauses.
         evict_after: A session that waits this long for a timer or signal leaves its worker. 0: never.
@@ -123,6 +124,7 @@ class App:
         timeout: Duration | None = None,
         keep: Duration | None = None,
         max_concurrent: int | None = None,
+        max_concurrent_per_key: int | None = None,
         max_queued: int | None = None,
         max_restarts: int | None = None,
         evict_after: Duration | None = None,
@@ -162,6 +164,7 @@ class App:
         self.settings = _present(
             global_protocol=global_protocol,
             max_concurrent=_count("max_concurrent", max_concurrent),
+            max_concurrent_per_key=_count("max_concurrent_per_key", max_concurrent_per_key),
             max_queued=_count("max_queued", max_queued, least=0),
             max_restarts=_count("max_restarts", max_restarts, least=0),
             durable_messages=durable_messages,
@@ -319,6 +322,23 @@ class App:
         """
         names = [roles] if isinstance(roles, str) else None if roles is None else list(roles)
         self._includes.append(_present(file=os.fspath(file), roles=names))
+
+    def limit(
+        self, name: str, *, rate: str | None = None, concurrent: int | None = None, burst: int | None = None
+    ) -> None:
+        """Declares a limit for the steps that name it with `limit=`. It holds across all sessions and agents.
+
+        Args:
+            name: 1 to 64 letters, digits, `-`, `_` or `.`.
+            rate: How often an attempt may start, such as "10/s", "600/m" or "100/15m".
+            concurrent: How many attempts may run at once.
+            burst: How many attempts may start ahead of the rate. Default: those of one second, and at least 1.
+        """
+        if self.parent is not None:
+            return self.parent.limit(name, rate=rate, concurrent=concurrent, burst=burst)
+        limit = flow.declare_limit(name, rate, concurrent, burst)
+        if self.settings.setdefault("limits", {}).setdefault(name, limit) != limit:
+            raise AppError(f"app `{self.name}` declares the limit `{name}` twice")
 
     def schedule(
         self,

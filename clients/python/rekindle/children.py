@@ -7,7 +7,7 @@ import json
 from collections.abc import Generator, Mapping
 from typing import TYPE_CHECKING, Any
 
-from . import codecs
+from . import codecs, flow
 from .errors import SessionCancelled, SessionError, SessionFailed, SessionTerminated, SessionTimedOut, UsageError
 from .errors import printable
 from .worker.introspection import Answer
@@ -69,6 +69,7 @@ def request(
     sizes: Mapping[str, int] | None,
     started: bool,
     finished: bool,
+    priority: int = 0,
 ) -> tuple[Answer | None, Answer | None]:
     """Asks for a child. Returns the futures of its start and its end, as far as they are wanted."""
     if not (sizes is None or isinstance(sizes, Mapping)):
@@ -76,6 +77,7 @@ def request(
     for family, size in (sizes or {}).items():
         if type(size) is not int or not 1 <= size < 1 << 32:
             raise UsageError(f"the size of `{family}` must be a positive integer, but is {size!r}")
+    flow_fields = flow.child_flow(key, priority)
     content_type, parts = codecs.check_size(codecs.encode(input), "the input of a child session")
     progress = instance.progress
     name = printable(str(app if key is None else key)[:200])
@@ -99,7 +101,7 @@ def request(
             header[field] = number = instance.next_request()
             instance.timers[number] = answer
     instance.expect_races()
-    instance.write(json.dumps({**header, "content_type": content_type}), parts)
+    instance.write(json.dumps({**header, **flow_fields, "content_type": content_type}), parts)
     return answers[0], answers[1]
 
 

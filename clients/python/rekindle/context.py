@@ -10,7 +10,7 @@ from datetime import datetime, timedelta, timezone
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from . import children, codecs, pools, workflows
+from . import children, codecs, flow, pools, workflows
 from .allowed import AllowedMessages, describe
 from .app import App
 from .durations import Duration, milliseconds, seconds
@@ -276,6 +276,7 @@ class Context(Signals):
         type: Any = None,
         timeout: Duration | None = None,
         sizes: Mapping[str, int] | None = None,
+        priority: int = 0,
     ) -> Any:
         """Runs a workflow or a deployed app, once however often this role restarts, and returns its result.
 
@@ -284,14 +285,16 @@ class Context(Signals):
                 the result.
             input: The child's input.
             key: Names the child: its id is `SESSION:ROLE:KEY`. Like a step's key, it may be used repeatedly.
+                It is also the child's key for `max_concurrent_per_key`.
             type: The annotation that decodes the result.
             timeout: Cancels the child if it has not finished in this time.
             sizes: The sizes of the child's families, instead of their `count`.
+            priority: Among waiting sessions, a higher one comes first.
 
         Raises:
             SessionError: The child could not start, failed, timed out, or was cancelled or terminated.
         """
-        _, end, type = self._request_child("call", app, input, key, type, timeout, sizes, (False, True))
+        _, end, type = self._request_child("call", app, input, key, type, timeout, sizes, priority, (False, True))
         assert end is not None
         try:
             return children.decode(await end, type)
@@ -308,13 +311,14 @@ class Context(Signals):
         type: Any = None,
         timeout: Duration | None = None,
         sizes: Mapping[str, int] | None = None,
+        priority: int = 0,
         detach: bool = False,
     ) -> children.Child:
         """Like `call`, but returns once the child has started. The role saves no checkpoint until it has finished.
 
         With `detach`, the child is not cancelled with its parent, returns no result, and delays no checkpoint.
         """
-        started, end, type = self._request_child("start", app, input, key, type, timeout, sizes, (True, not detach))
+        started, end, type = self._request_child("start", app, input, key, type, timeout, sizes, priority, (True, not detach))
         assert started is not None
         return await children.start(self._instance, started, end, type)
 
@@ -327,6 +331,7 @@ class Context(Signals):
         type: Any,
         timeout: Duration | None,
         sizes: Mapping[str, int] | None,
+        priority: int,
         waits: tuple[bool, bool],
     ) -> tuple[Answer | None, Answer | None, Any]:
         instance = self._enter(call)
@@ -339,7 +344,7 @@ class Context(Signals):
             type = workflows.result_type(target) if type is None else type
             app = target.name
         timeout_ms = None if timeout is None else max(1, milliseconds(timeout, "timeout"))
-        return *children.request(instance, app, input, key, timeout_ms, sizes, *waits), type
+        return *children.request(instance, app, input, key, timeout_ms, sizes, *waits, priority=priority), type
 
     @overload
     async def step(
@@ -398,6 +403,9 @@ class Context(Signals):
                 `NotExecuted` to have the step run. After any other exception the outcome stays unknown.
             compensate: Undoes the step if the session is cancelled, times out or fails. It receives the step's result,
                 followed by `args` and `kwargs` if it requires them, and must be idempotent.
+            kwargs: For `fn`, except `limit`, if it is the name of an `app.limit`, and then `limit_key`. Each attempt
+                waits for that limit. `limit_key` is a value, or a function of the step's arguments that returns one;
+                each value has the whole limit to itself.
 
         Raises:
             OutcomeUnknown: A crash interrupted the step, which is not `idempotent`, and no lookup has answered.
@@ -413,9 +421,11 @@ class Context(Signals):
         if not (retry is None or isinstance(retry, Retry | int | float)):
             raise UsageError(f"step {key!r}: `retry` must be a `rekindle.Retry(...)` or a number, but is {retry!r}")
         name = printable(str(key)[:200])
+        limit_field = flow.take_limit(instance.host.app.settings.get("limits", {}), name, fn, args, kwargs)
         undo_keywords = {} if compensate is None else needed_keywords(name, compensate, args, kwargs)
         step = Step(instance, instance.progress.key(f"step/{key}"), name, fn, args)
         step.keywords, step.idempotent, step.unknown = kwargs, idempotent, unknown
+        step.limit_field = limit_field
         step.place = places.caller() or places.definition(fn) or f"role `{self.role}`"
         if retry:
             step.retry = retry if isinstance(retry, Retry) else Retry() if retry is True else Retry(attempts=retry)

@@ -7,6 +7,7 @@ import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any, ParamSpec, Protocol, TypeVar, overload
 
+from . import flow
 from .durations import Duration
 from .errors import UsageError
 from .retry import Retry
@@ -40,6 +41,8 @@ def step(
     idempotent: bool = False,
     unknown: Callable[..., Any] | None = None,
     compensate: Callable[..., Any] | None = None,
+    limit: str | None = None,
+    limit_key: object = None,
 ) -> StepDecorator: ...
 def step(function: Callable[..., Any] | None = None, /, *, name: str | None = None, **options: Any) -> Any:
     """Makes each call of a function in a role a step. Await it there, also if it is not `async`.
@@ -49,14 +52,20 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
     Args:
         function: A coroutine function, or a function, which runs in a thread.
         name: Identifies the step in the journal. Default: the function's name.
-        options: `retry`, `timeout`, `idempotent`, `unknown` and `compensate`, as for `Context.step`.
+        options: `retry`, `timeout`, `idempotent`, `unknown`, `compensate`, `limit` and `limit_key`, as for
+            `Context.step`.
     """
     from .context import Context
 
     parameters = inspect.signature(Context.step).parameters.values()
     known = [parameter.name for parameter in parameters if parameter.kind is parameter.KEYWORD_ONLY]
+    limit = (options.pop("limit", None), options.pop("limit_key", None))
+    if not isinstance(limit[0], str) and limit != (None, None):
+        raise UsageError(f"`limit` must name a limit that `app.limit` declares, but is {limit[0]!r}")
     if unknown := [option for option in options if option not in known]:
-        raise UsageError(f"`rekindle.step` has no option `{unknown[0]}`; its options are name, {', '.join(known)}")
+        names = ", ".join(["name", *known, "limit", "limit_key"])
+        raise UsageError(f"`rekindle.step` has no option `{unknown[0]}`; its options are {names}")
+    options[flow.DECORATED] = limit
 
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
         if not callable(function):

@@ -14,6 +14,7 @@ use serde_json::{Map, Value, json};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::instance::compensations::{Registry, Undo};
+use crate::limit::Limit;
 use crate::payload::{Decode, milliseconds};
 use crate::role::{Role, RoleFn, RoleSettings};
 use crate::schedule::Schedule;
@@ -157,6 +158,22 @@ impl App {
     /// Queues further sessions while this many run.
     pub fn max_concurrent(self, sessions: u32) -> Self {
         self.set("max_concurrent", sessions)
+    }
+
+    /// Queues further sessions while this many with the same key run.
+    pub fn max_concurrent_per_key(self, sessions: u32) -> Self {
+        self.set("max_concurrent_per_key", sessions)
+    }
+
+    /// Declares a limit for the steps that name it with [`Step::limit`](crate::Step::limit). It holds across all sessions and agents.
+    pub fn limit(mut self, name: &str, limit: Limit) -> Self {
+        let limits = self.settings.entry("limits").or_insert_with(|| json!({}));
+        let limit = if limits.get(name).is_some() { Err("is declared twice") } else { limit.into_manifest() };
+        match limit {
+            Ok(limit) => limits[name] = limit,
+            Err(problem) => _ = self.mistake.get_or_insert_with(|| format!("the limit `{name}` {problem}")),
+        }
+        self
     }
 
     /// Rejects further starts with [`ErrorKind::QueueFull`] while this many sessions are queued. Default: 100,000.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::channel::oneshot;
 
 use crate::error::{Error, ErrorKind, shortened};
-use crate::frames::{ChildStatus, ToAgent};
+use crate::frames::{ChildStatus, Flow, KEY_BYTES, ToAgent};
 use crate::instance::Instance;
 use crate::payload::{Decode, Payload, VALUE_BYTES, milliseconds};
 
@@ -25,17 +25,27 @@ pub struct ChildCall {
     input: Result<Payload, Error>,
     timeout_ms: Option<u64>,
     sizes: BTreeMap<String, u32>,
+    flow: Option<Flow>,
 }
 
 impl ChildCall {
     pub(crate) fn new(instance: &Arc<Instance>, app: &str, input: Result<Payload, Error>) -> Self {
         let (instance, app) = (Arc::clone(instance), app.to_owned());
-        ChildCall { instance, name: app.clone(), app, input, timeout_ms: None, sizes: BTreeMap::new() }
+        ChildCall { instance, name: app.clone(), app, input, timeout_ms: None, sizes: BTreeMap::new(), flow: None }
     }
 
     /// Names the child: its id is `SESSION:ROLE:KEY`. A key may be used repeatedly. Default: the app's name.
-    pub fn key(self, key: &str) -> Self {
+    ///
+    /// It is also the child's key for [`App::max_concurrent_per_key`](crate::App::max_concurrent_per_key).
+    pub fn key(mut self, key: &str) -> Self {
+        shortened(key, KEY_BYTES).clone_into(&mut self.flow.get_or_insert_default().key);
         ChildCall { name: shortened(key, 200).replace(char::is_control, " "), ..self }
+    }
+
+    /// Among waiting sessions, a higher one comes first. Default: 0.
+    pub fn priority(mut self, priority: i32) -> Self {
+        self.flow.get_or_insert_default().priority = priority;
+        self
     }
 
     /// Cancels the child if it has not finished in this time.
@@ -87,7 +97,7 @@ impl ChildCall {
         started: Option<oneshot::Sender<(ChildStatus, Payload)>>,
         ended: Option<oneshot::Sender<(ChildStatus, Payload)>>,
     ) -> Result<Arc<Instance>, Error> {
-        let ChildCall { instance, app, name, input, timeout_ms, sizes } = self;
+        let ChildCall { instance, app, name, input, timeout_ms, sizes, flow } = self;
         // No key may look like another one with a suffix.
         let mut name = name.replace('~', "~~");
         let input = input?.within(VALUE_BYTES, "the input of a child session")?;
@@ -103,7 +113,7 @@ impl ChildCall {
             Some(number)
         });
         drop(state);
-        instance.port.write_with(ToAgent::Call { started, request, key, name, app, timeout_ms, sizes }, input);
+        instance.port.write_with(ToAgent::Call { started, request, key, name, app, timeout_ms, sizes, flow }, input);
         Ok(instance)
     }
 }

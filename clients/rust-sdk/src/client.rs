@@ -87,6 +87,25 @@ impl StartOptions {
         self
     }
 
+    /// Sessions of one key and priority start in order, and keys take turns. Up to 256 bytes.
+    pub fn key(mut self, key: &str) -> Self {
+        key.clone_into(&mut self.0.key);
+        self
+    }
+
+    /// Among waiting sessions, a higher one comes first. Default: 0.
+    pub fn priority(mut self, priority: i32) -> Self {
+        self.0.priority = priority;
+        self
+    }
+
+    /// The session waits until this time has passed without another debounced start with its key or id. Such a start replaces
+    /// the input, and returns the waiting session.
+    pub fn debounce(mut self, quiet: Duration) -> Self {
+        self.0.debounce_ms = milliseconds(quiet);
+        self
+    }
+
     /// Sets the size of a family. Default: the app's own.
     pub fn size(mut self, family: &str, members: u32) -> Self {
         self.0.sizes.insert(family.to_owned(), members);
@@ -183,6 +202,9 @@ impl Client {
         }
         let reply =
             Attempts::new(&self.router).call(&request, |mut api, it| async move { api.start(it).await }).await?;
+        if !reply.debounced_id.is_empty() {
+            return Ok(self.session(&reply.debounced_id));
+        }
         let mut handle = Handle { created: reply.created, ..self.session(&request.id) };
         // A token may start sessions that it cannot read.
         if !reply.created

@@ -12,6 +12,20 @@ use crate::payload::{Payload, VALUE_BYTES};
 
 const HEADER_BYTES: usize = 1 << 20;
 pub(crate) const BUFFER_BYTES: usize = 64 << 10;
+/// Of a child's key or a limit's key, so that a header stays small.
+pub(crate) const KEY_BYTES: usize = 1_000;
+
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct Flow {
+    pub(crate) key: String,
+    pub(crate) priority: i32,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct StepLimit {
+    pub(crate) name: String,
+    pub(crate) key: String,
+}
 
 #[derive(Debug, Deserialize)]
 pub(crate) struct Start {
@@ -210,6 +224,8 @@ pub(crate) enum ToAgent {
         app: String,
         timeout_ms: Option<u64>,
         sizes: BTreeMap<String, u32>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        flow: Option<Flow>,
     },
     Step {
         request: u64,
@@ -223,6 +239,8 @@ pub(crate) enum ToAgent {
         call: CallInfo,
         #[serde(skip_serializing_if = "Option::is_none")]
         preview: Option<String>,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        limit: Option<StepLimit>,
     },
     Complete {
         request: u64,

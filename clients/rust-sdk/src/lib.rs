@@ -13,6 +13,7 @@ mod instance;
 #[path = "../../rust/src/json.rs"]
 #[expect(dead_code, reason = "the worker library uses the rest")]
 mod json;
+mod limit;
 mod panics;
 mod payload;
 mod retry;
@@ -27,6 +28,7 @@ pub use context::{Callback, Context, Family, Request, Signal};
 pub use error::{BoxError, Error, ErrorKind, Result};
 pub use frames::Restart;
 pub use instance::mailbox::Message;
+pub use limit::Limit;
 pub use payload::{Decode, Encode, Payload};
 pub use retry::Retry;
 pub use role::{RoleFn, RoleSettings};

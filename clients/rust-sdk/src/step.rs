@@ -8,6 +8,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 
 use crate::error::{Error, ErrorKind, Result, shortened};
+use crate::frames::{KEY_BYTES, StepLimit};
 use crate::instance::Instance;
 use crate::instance::attempt::{self, Action, Options, Plan};
 use crate::instance::compensations::Undo;
@@ -66,6 +67,17 @@ impl<T: Encode + Decode + 'static> Step<T> {
         let json = serde_json::to_value(values).ok().map(|json| json.to_string());
         self.plan.options.arguments = json.as_ref().map(|json| blake3::hash(json.as_bytes()).to_hex()[..24].to_owned());
         self.plan.options.preview = json.map(|json| shortened(&json, PREVIEW_BYTES).to_owned());
+        self
+    }
+
+    /// Each attempt waits for this limit, which [`App::limit`](crate::App::limit) declares. Any other name pauses the session.
+    pub fn limit(self, name: &str) -> Self {
+        self.limit_per_key(name, "")
+    }
+
+    /// Like [`Step::limit`], but each key has the whole limit to itself.
+    pub fn limit_per_key(mut self, name: &str, key: &str) -> Self {
+        self.plan.options.limit = Some(StepLimit { name: name.to_owned(), key: shortened(key, KEY_BYTES).to_owned() });
         self
     }
 

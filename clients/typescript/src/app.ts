@@ -6,6 +6,7 @@ import { encode } from "./codecs/plain.js";
 import type { Compensate, Context, Parser } from "./context.js";
 import { type Duration, milliseconds } from "./durations.js";
 import { AppError } from "./errors.js";
+import { type LimitOptions, declareLimit } from "./flow.js";
 import { Protocol } from "./protocol.js";
 import { type Hooks, type ReplicationOptions, splitReplication } from "./replication.js";
 import { type ErrorClass, isErrorClass } from "./retry.js";
@@ -44,6 +45,8 @@ export interface AppOptions extends HostingOptions {
   keep?: Duration;
   /** Further sessions are queued. */
   maxConcurrent?: number;
+  /** Further sessions with the same `key` are queued. */
+  maxConcurrentPerKey?: number;
   /** Further starts are rejected with `QueueFull`. */
   maxQueued?: number;
   /** Restarts of a role without progress before the session pauses. */
@@ -131,6 +134,8 @@ export class App {
   /** @internal */
   readonly compensations: Map<string, Compensate<never>>;
   /** @internal */
+  readonly limits: Map<string, object>;
+  /** @internal */
   readonly cancelGraceMs: number;
   /** @internal */
   readonly recordsArguments: boolean;
@@ -158,7 +163,7 @@ export class App {
     }
     const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
-    const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, recordArguments, ...rest } = others;
+    const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, recordArguments, maxConcurrentPerKey, ...rest } = others;
     rejectUnknown(`app \`${name}\``, rest);
     this.cancelGraceMs = milliseconds(cancelGrace);
     const inherited = parent ? parent.#hosting : {};
@@ -166,6 +171,7 @@ export class App {
     this.#protocol = protocol ?? `${name}.scr`;
     if (parent) this.name = `${parent.name}.${name}`;
     this.errors = parent?.errors ?? new Map();
+    this.limits = parent?.limits ?? new Map();
     this.compensations = parent?.compensations ?? new Map();
     this.recordsArguments = recordArguments ?? parent?.recordsArguments ?? true;
     this.#settings = {
@@ -176,6 +182,7 @@ export class App {
       abort_timeout_ms: optionalMs(abortTimeout),
       stall_timeout_ms: optionalMs(stallTimeout),
       max_concurrent: integer("maxConcurrent", maxConcurrent),
+      max_concurrent_per_key: integer("maxConcurrentPerKey", maxConcurrentPerKey),
       max_queued: integer("maxQueued", maxQueued, 0),
       max_restarts: integer("maxRestarts", maxRestarts, 0),
       durable_messages: durableMessages,
@@ -299,6 +306,13 @@ export class App {
     return this;
   }
 
+  /** Declares a limit for the steps that name it with `limit`. It holds across all sessions and agents. */
+  limit(name: string, options: LimitOptions): this {
+    if (this.limits.has(name)) throw new AppError(`app \`${this.name}\` declares the limit \`${name}\` twice`);
+    this.limits.set(name, declareLimit(name, options ?? {}));
+    return this;
+  }
+
   /** Names a compensation, so that a checkpoint or a later process can refer to it. Returns `compensate`, to pass to `ctx.step`. */
   compensation<T>(name: string, compensate: Compensate<T>): Compensate<T> {
     if (this.compensations.has(name))
@@ -323,6 +337,7 @@ export class App {
       ...this.#settings,
       include: this.#includes,
       schedules: this.#schedules,
+      limits: this.limits.size > 0 ? Object.fromEntries(this.limits) : undefined,
       workflows: workflows.length > 0 ? Object.fromEntries(workflows) : undefined,
     };
   }

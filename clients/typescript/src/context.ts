@@ -67,8 +67,13 @@ export interface DispatchOptions<T> extends ParseOptions<T> {
 }
 
 export interface ChildOptions<T> extends ParseOptions<T> {
-  /** Names the child: its id is `SESSION:ROLE:KEY`. Like a step's key, it may be used repeatedly. */
+  /**
+   * Names the child: its id is `SESSION:ROLE:KEY`. Like a step's key, it may be used repeatedly. It is also the child's
+   * key for `maxConcurrentPerKey`.
+   */
   key?: string | number;
+  /** Among waiting sessions, a higher one comes first. Default: 0. */
+  priority?: number;
   /** The sizes of the child's families, instead of their `count`. */
   sizes?: Readonly<Record<string, number>>;
   /** Cancels the child if it has not finished in this time. */
@@ -120,6 +125,10 @@ export interface StepOptions<T> {
   unknown?: StepFunction<T>;
   /** Runs if the session is cancelled, times out or fails. A role with checkpoints needs `app.compensation`. */
   compensate?: Compensate<T>;
+  /** Each attempt waits for this limit, which `app.limit` declares. */
+  limit?: string;
+  /** Each value has the whole limit to itself. */
+  limitKey?: string | number;
 }
 
 /**

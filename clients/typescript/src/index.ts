@@ -13,6 +13,7 @@ export * from "./context.js";
 export type { Duration } from "./durations.js";
 export * from "./errors.js";
 export { Protocol } from "./protocol.js";
+export type { LimitOptions } from "./flow.js";
 export type { ReplicationOptions } from "./replication.js";
 export type { ErrorClass, Retry } from "./retry.js";
 export * from "./signals.js";

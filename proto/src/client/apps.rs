@@ -89,11 +89,10 @@ impl Client {
         self.call_apps(id, request, |mut it, request| async move { it.delete_app(request).await }).await.map(drop)
     }
 
-    /// Starts a session. Returns false if one with this id existed, which an earlier attempt of this call may have started.
-    pub async fn start_app_session(&self, mut request: v1::AppStartRequest) -> Result<bool, ClientError> {
+    /// Starts a session. `created` is false if one with this id existed, which an earlier attempt of this call may have started.
+    pub async fn start_app_session(&self, mut request: v1::AppStartRequest) -> Result<v1::AppStartReply, ClientError> {
         let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.input.as_ref()));
-        let call = self.upload(limit, id, request, |mut it, request| async move { it.start(request).await });
-        Ok(call.await?.created)
+        self.upload(limit, id, request, |mut it, request| async move { it.start(request).await }).await
     }
 
     pub async fn get_app_session(&self, id: &str) -> Result<v1::AppSession, ClientError> {

@@ -74,6 +74,8 @@ pub fn summary(summary: Summary) -> v1::AppSession {
         finished_ms: summary.finished.unwrap_or_default().0,
         labels: summary.labels.into_iter().collect(),
         agent: summary.agent.unwrap_or_default().0,
+        key: summary.extension.flow.key,
+        priority: summary.extension.flow.priority,
         ..v1::AppSession::default()
     }
 }

@@ -196,7 +196,11 @@ fn start(
         seed: seed.as_bytes().first_chunk().copied().unwrap_or_default(),
         host: None,
         network: network.clone().unwrap_or_default(),
-        extension: StartExtension { trace: parent.trace_of_child(&request.id), ..StartExtension::default() },
+        extension: StartExtension {
+            trace: parent.trace_of_child(&request.id),
+            flow: request.extension.flow.clone(),
+            ..StartExtension::default()
+        },
     };
     let depth = parent.parent.map_or(1, |parent| parent.depth + 1);
     let started = if depth > limits::CHILD_DEPTH {

@@ -81,9 +81,8 @@ impl AppCommand {
             AppCommand::Start(start) => start.extension != StartExtension::default(),
             AppCommand::Restore(restore) => restore.saved.extension != SavedExtension::default(),
             AppCommand::Send { .. } | AppCommand::Callback { .. } => true,
-            AppCommand::Report(report) if report.records.iter().any(|it| matches!(it, Record::Note { .. })) => true,
             AppCommand::Rewind(_) | AppCommand::Control { action: Action::ResumeWithRollback, .. } => true,
-            AppCommand::Report(report) => report.records.iter().any(|record| matches!(record, Record::Rollback(_))),
+            AppCommand::Report(report) => report.records.iter().any(Record::is_extended),
             _ => false,
         };
         if is_extended { Feature::Extensions } else { Feature::Applications }
@@ -169,6 +168,10 @@ pub enum AppReply {
     },
     /// A signal is stored, but its external role has no open question.
     Buffered,
+    /// A debounced start has replaced the input of this session.
+    Debounced {
+        id: SessionId,
+    },
 }
 
 /// Why an [`AppCommand`] was rejected.

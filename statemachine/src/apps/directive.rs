@@ -132,6 +132,7 @@ impl From<&AppSession> for Notices {
                 .map(|timer| {
                     (timer.role, FiredTimer { key: timer.key.clone(), time: timer.due, outcome: timer.outcome.clone() })
                 })
+                .chain(session.grant_notices())
                 .collect(),
             signals: session.signals.clone(),
             reshape: session.reshape.clone(),

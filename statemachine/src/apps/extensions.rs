@@ -11,7 +11,11 @@ use serde::{Deserialize, Serialize};
 use super::children::Refused;
 use super::command::Start;
 use super::directive::Assignment;
+use super::flow::buckets::{BucketId, Deficit};
+use super::flow::permits::Limit;
+use super::flow::{Debounce, Flow, SessionFlow};
 use super::inbox::{Delivery, Exchange, Inbox, Wait};
+use super::journal::ChildRequest;
 use super::payload::Payload;
 use super::reruns::Reruns;
 use super::revision::RevisionSpec;
@@ -24,6 +28,7 @@ use super::trace::{TraceContext, Traces};
 use super::workflows::Workflow;
 use crate::features::Level;
 use crate::ids::{Epoch, Generation, SessionId};
+use crate::shared::SharedMap;
 use crate::tagged::extensible;
 
 extensible!(RevisionSpec, app: String);
@@ -33,6 +38,20 @@ extensible!(Assignment, id: SessionId);
 extensible!(Saved, app: String);
 extensible!(Summary, id: SessionId);
 extensible!(Details, input: Payload);
+extensible!(ChildRequest, app: String);
+
+/// Follows the rest of a snapshot, unless it has its default value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct AppsExtension {
+    pub(super) deficits: SharedMap<BucketId, Deficit>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct ChildExtension {
+    pub flow: Flow,
+}
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -58,6 +77,9 @@ pub struct RevisionExtension {
     pub pools: Vec<usize>,
     /// The timeline has no step arguments, message payloads or inputs of children.
     pub omits_arguments: bool,
+    pub max_concurrent_per_key: Option<u64>,
+    /// The limits that steps may name.
+    pub limits: BTreeMap<String, Limit>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -68,6 +90,8 @@ pub struct StartExtension {
     /// Whether the start deletes a finished session that has the id.
     pub reuses_finished: bool,
     pub trace: Option<TraceContext>,
+    pub flow: Flow,
+    pub debounce: Option<Debounce>,
 }
 
 /// Aligned so that it adds exactly its own size to a session's; see [`AppSession::bytes`].
@@ -92,6 +116,8 @@ pub struct SessionExtension {
     pub inbox: Option<Box<Inbox>>,
     pub timeline: Timeline,
     pub traces: Option<Box<Traces>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) flow: Option<Box<SessionFlow>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -119,12 +145,15 @@ pub struct SavedExtension {
     pub rollbacks: Option<Box<Rollbacks>>,
     pub workflow: String,
     pub inbox: Option<Box<Inbox>>,
+    pub flow: Flow,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SummaryExtension {
     pub workflow: String,
+    #[serde(skip_serializing_if = "Flow::is_default")]
+    pub flow: Flow,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

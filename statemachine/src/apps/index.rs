@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::Apps;
 use super::command::Host;
+use super::flow::Admissions;
+use super::flow::buckets::Buckets;
 use super::revision::RevisionId;
 use super::session::{AppSession, Phase};
 use super::summary::Status;
@@ -24,16 +26,19 @@ pub struct AppIndex {
     revisions: BTreeMap<RevisionId, u64>,
     /// By app, in the order of [`UNFINISHED`].
     statuses: BTreeMap<String, [u64; UNFINISHED.len()]>,
+    pub(super) admissions: Admissions,
+    pub(super) buckets: Buckets,
     paused: u64,
     bytes: u64,
 }
 
 impl AppIndex {
     pub(crate) fn of(apps: &Apps) -> Self {
-        let mut index = AppIndex::default();
+        let mut index = AppIndex { buckets: Buckets::of(apps), ..AppIndex::default() };
         for session in apps.sessions.values() {
             index.add(session, &apps.spec_of(session).app);
         }
+        index.buckets.refresh(apps, false);
         index
     }
 
@@ -59,6 +64,8 @@ impl AppIndex {
             *self.revisions.entry(revision).or_default() += 1;
         }
         self.count_status(session, app, 1);
+        self.admissions.update(session, app, true);
+        self.buckets.update(session, app, true);
         self.bytes += session.bytes;
     }
 
@@ -82,6 +89,8 @@ impl AppIndex {
         }
         session.revisions().iter().flatten().for_each(|revision| decrement(&mut self.revisions, revision));
         self.count_status(session, app, -1);
+        self.admissions.update(session, app, false);
+        self.buckets.update(session, app, false);
         self.bytes -= session.bytes;
     }
 
@@ -103,6 +112,18 @@ impl AppIndex {
     /// Delays, timers and timeouts, earliest first.
     pub fn due(&self) -> impl Iterator<Item = (EntryTime, Generation)> {
         self.due.iter().copied()
+    }
+
+    /// The next time at which a session has to be woken, for a timer or for a permit.
+    pub fn next_due(&self) -> Option<EntryTime> {
+        self.due.first().map(|(at, _)| *at).into_iter().chain(self.buckets.next_due()).min()
+    }
+
+    /// Sessions that can be admitted or granted a permit now, in the order in which they have to be woken. `max` bounds those of each
+    /// app's queue, and those of all limits.
+    pub fn admissible(&self, apps: &Apps, now: EntryTime, max: usize) -> Vec<Generation> {
+        let admitted = self.queues.keys().flat_map(|app| self.admissions.next(apps, app, self.active(app), max));
+        admitted.chain(self.buckets.grantees(apps, now, max)).collect()
     }
 
     /// Sessions that wait for an agent, by revision and oldest first.

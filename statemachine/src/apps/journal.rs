@@ -13,6 +13,8 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Cursor, Trigger};
 use serde::{Deserialize, Serialize};
 
+use super::extensions::ChildExtension;
+use super::flow::permits::PermitChange;
 use super::inbox::Note;
 use super::payload::Payload;
 use super::rollback::Change;
@@ -241,7 +243,9 @@ pub const DEADLINE_KEY: &str = "@after/";
 pub const BACKOFF_KEY: &str = "/wait";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct ChildRequest {
+    #[serde(skip)]
     pub app: String,
     pub id: SessionId,
     pub input: Payload,
@@ -253,6 +257,8 @@ pub struct ChildRequest {
     pub detached: bool,
     /// By family. If there are any, the leader compiles the child's protocol before it starts the child.
     pub sizes: BTreeMap<String, u32>,
+    #[serde(skip)]
+    pub extension: ChildExtension,
 }
 
 impl ChildRequest {
@@ -424,9 +430,22 @@ pub enum Record {
         id: SessionId,
         context: TraceContext,
     },
+    Permit {
+        role: RoleId,
+        change: PermitChange,
+    },
 }
 
 impl Record {
+    /// Whether it needs [`Feature::Extensions`](crate::features::Feature::Extensions).
+    pub(super) fn is_extended(&self) -> bool {
+        match self {
+            Record::Rollback(_) | Record::Note { .. } | Record::Permit { .. } => true,
+            Record::Child { request, .. } => request.extension != ChildExtension::default(),
+            _ => false,
+        }
+    }
+
     /// An estimate of its size in an entry.
     pub fn bytes(&self) -> usize {
         match self {

@@ -26,6 +26,10 @@ pub const SCHEDULES: usize = 64;
 pub const LABELS: usize = 32;
 /// A label's key or value, or a content type.
 pub const LABEL_BYTES: usize = 256;
+/// The key of a session or of a step's limit.
+pub const FLOW_KEY_BYTES: usize = 256;
+/// Limits of steps that one app declares.
+pub const STEP_LIMITS: usize = 64;
 pub const KEY_BYTES: usize = 1_024;
 /// An error, reason or log line; longer ones are truncated.
 pub const TEXT_BYTES: usize = 4 << 10;

@@ -11,7 +11,7 @@ use super::revision::{self, RevisionSpec};
 use super::scheduling::finish;
 use super::session::{AppSession, Pause, Phase, Stop, Timer};
 use super::summary::{BranchSummary, Status};
-use super::{ApplyContext, children, measurements, reshaping, rollback};
+use super::{ApplyContext, children, flow, measurements, reshaping, rollback};
 use crate::features::Feature;
 use crate::ids::EntryTime;
 
@@ -35,7 +35,7 @@ pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
     if report.records.iter().filter_map(role_of).chain(rolled_back).any(|role| role.index() >= session.roles.len()) {
         return Err(Refusal::Invalid("a report names a role that the protocol does not have".to_owned()));
     }
-    let (now, revision) = (context.now, session.revision);
+    let (now, entry, revision) = (context.now, context.entry, session.revision);
     let stop = context.change(report.session, |session, spec, effects| {
         session.sequence = report.sequence;
         for record in &report.records {
@@ -43,7 +43,7 @@ pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
                 session.note_record(record, now, !spec.extension.omits_arguments);
             }
             measurements::of_record(record, &spec.app, effects);
-            apply_record(session, spec, record, now, effects);
+            apply_record(session, spec, record, (now, entry), effects);
         }
         session.prune_waits();
         if report.records.iter().any(|record| matches!(record, Record::Checkpoint { .. })) {
@@ -52,6 +52,7 @@ pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
         session.stop.clone()
     })?;
     rollback::follow_report(context, report);
+    flow::buckets::grant(context, report.session)?;
     match (report.records.last(), stop) {
         (Some(Record::Finish { result: None }), Some(stop)) => {
             finish(context, report.session, stop.status, stop.reason, None);
@@ -79,6 +80,7 @@ fn role_of(record: &Record) -> Option<RoleId> {
         | Record::Checkpoint { role, .. }
         | Record::Failed { role, .. }
         | Record::Note { role, .. }
+        | Record::Permit { role, .. }
         | Record::Question { role, .. } => Some(*role),
         Record::Rollback(_)
         | Record::Timeline { .. }
@@ -95,7 +97,7 @@ fn apply_record(
     session: &mut AppSession,
     spec: &RevisionSpec,
     record: &Record,
-    now: EntryTime,
+    (now, entry): (EntryTime, u64),
     effects: &mut Vec<AppEffect>,
 ) {
     match record {
@@ -145,6 +147,7 @@ fn apply_record(
             session.retract(*role, retried);
         }
         Record::Note { role, note } => session.apply_note(*role, note, now),
+        Record::Permit { role, change } => session.change_permit(*role, change, entry),
         Record::Recovery(recovery) => session.note_recovery(recovery.clone()),
         Record::Log(line) => session.bytes += session.log.push(line.clone()),
         Record::Fail { reason } => {

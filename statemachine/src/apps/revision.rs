@@ -13,7 +13,7 @@ use super::command::{AppEffect, AppReply, Refusal};
 use super::extensions::RevisionExtension;
 use super::payload::{Payload, read_bytes, write_bytes};
 use super::roles::{self, Hosting, ProtocolSource, RoleSettings};
-use super::{ApplyContext, limits, replication, resources};
+use super::{ApplyContext, flow, limits, replication, resources};
 use crate::ids::{EntryTime, Generation};
 use crate::labels;
 use crate::printable::excerpt;
@@ -182,6 +182,7 @@ impl RevisionSpec {
             replication::check(&self.roles)?;
             self.check_policies()?;
         }
+        flow::permits::check(self)?;
         if self.spread.as_ref().is_some_and(|label| label.contains('=') || labels::check(label).is_err()) {
             return invalid("`spread` must be \"host\" or the name of a label, such as \"zone\"");
         }
@@ -238,7 +239,7 @@ pub fn unknown_app(name: &str) -> Refusal {
     Refusal::UnknownApp(excerpt(name, limits::NAME_BYTES))
 }
 
-fn check_name(of: &str, name: &str) -> Result<(), Refusal> {
+pub(super) fn check_name(of: &str, name: &str) -> Result<(), Refusal> {
     let allowed = |letter: char| letter.is_ascii_alphanumeric() || "-_.".contains(letter);
     if (1..=limits::NAME_BYTES).contains(&name.len()) && name.chars().all(allowed) {
         return Ok(());

@@ -96,6 +96,7 @@ impl Saved {
                     .level
                     .has(Feature::Extensions)
                     .then(|| session.rollbacks().unwrap_or_default()),
+                flow: session.flow(),
             },
         }
     }
@@ -199,7 +200,7 @@ pub(super) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
         seed: saved.seed,
         host: None,
         network: Some((*revision, saved.network.clone())),
-        extension: StartExtension::default(),
+        extension: StartExtension { flow: saved.extension.flow.clone(), ..StartExtension::default() },
     };
     scheduling::start_from(context, &start, Some(saved))
 }

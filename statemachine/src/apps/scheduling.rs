@@ -11,6 +11,7 @@ use rekindle_protocol::mutants::Mutant;
 
 use super::command::{AppEffect, AppReply, Host, Refusal, Start, Tick};
 use super::extensions::StartExtension;
+use super::flow::buckets::Reservations;
 use super::history::{Kind, app_hash};
 use super::journal::{ChildOutcome, Recovery, Verdict};
 use super::payload::Payload;
@@ -19,7 +20,7 @@ use super::saved::Saved;
 use super::session::{AppSession, Phase};
 use super::summary::{Details, Status, Summary};
 use super::workflows::qualified;
-use super::{ApplyContext, children, inbox, limits, roles};
+use super::{ApplyContext, children, flow, inbox, limits, roles};
 use crate::features::Feature;
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::printable::excerpt;
@@ -38,6 +39,10 @@ pub(super) fn start_from(
     saved: Option<&Saved>,
 ) -> Result<AppReply, Refusal> {
     check(start)?;
+    flow::check(start)?;
+    if let Some(reply) = flow::debounce(context, start) {
+        return Ok(reply);
+    }
     let resolved = context.state.resolve(&start.app);
     let name = resolved.as_ref().map_or_else(|_| start.app.clone(), |(_, spec)| spec.name());
     let is_reused = start.extension.reuses_finished && context.state.history.get(&start.id).is_some();
@@ -64,13 +69,13 @@ pub(super) fn start_from(
             None => (id, spec),
         },
     };
-    check_capacity(context, spec)?;
     // Concurrent starts would all count on the same free resources, so the scheduler places such a session.
     let host = start.host.as_ref().filter(|_| !spec.constrains_placement());
     let generation = Generation(context.entry);
     let mut session = AppSession::new(start, generation, (id, spec), context.now);
     session.extension.stable_keys =
         context.level.has(Feature::Extensions) && saved.is_none_or(|saved| saved.extension.stable_keys);
+    check_capacity(context, &session, spec)?;
     if let Some(saved) = saved {
         saved.copy_into(&mut session, context.now);
     }
@@ -127,10 +132,10 @@ fn check(start: &Start) -> Result<(), Refusal> {
     start.input.check_inline("the input")
 }
 
-fn check_capacity(context: &ApplyContext<'_>, spec: &RevisionSpec) -> Result<(), Refusal> {
+fn check_capacity(context: &ApplyContext<'_>, session: &AppSession, spec: &RevisionSpec) -> Result<(), Refusal> {
     let (app, limit) = (&spec.app, spec.max_queued);
     let queued = context.index.queue(app).map_or(0, BTreeSet::len) as u64;
-    if queued >= limit && (queued > 0 || !has_free_slot(context, app)) {
+    if queued >= limit && !flow::may_admit(context, session, app) {
         return Err(Refusal::QueueFull(format!("the queue of app `{app}` is full (`max_queued` is {limit})")));
     }
     if context.state.sessions.len() >= limits::SESSIONS || context.index.bytes() >= limits::LIVE_BYTES {
@@ -140,10 +145,6 @@ fn check_capacity(context: &ApplyContext<'_>, spec: &RevisionSpec) -> Result<(),
         )));
     }
     Ok(())
-}
-
-fn has_free_slot(context: &ApplyContext<'_>, app: &str) -> bool {
-    context.state.app(app).and_then(|app| app.max_concurrent).is_none_or(|limit| context.index.active(app) < limit)
 }
 
 pub(super) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppReply, Refusal> {
@@ -194,15 +195,15 @@ pub(super) fn wake(
         return Ok(AppReply::Done);
     }
     let app = &context.state.spec_of(session).app;
-    let is_next = context.index.queue(app).and_then(BTreeSet::first).is_none_or(|first| *first >= generation);
-    let may_run = is_next && has_free_slot(context, app);
+    let may_run = !session.admitted && flow::may_admit(context, session, app);
     let lost = session.host().filter(|host| !context.cluster.holds_lease(host)).map(|host| host.agent.clone());
     let host = host.filter(|host| {
         context.cluster.accepts(host, &session.id) && context.index.load(host) < limits::SESSIONS_PER_AGENT
     });
     let (cluster, level) = (context.cluster, context.level);
-    context.change(generation, |session, _, effects| {
+    let is_admitted = context.change(generation, |session, _, effects| {
         if let Some(agent) = lost {
+            session.revoke_permits();
             session.note_recovery(Recovery {
                 time: now,
                 cause: format!("agent `{agent}` was lost"),
@@ -214,7 +215,7 @@ pub(super) fn wake(
         }
         session.follow_leases(cluster, effects);
         if timed_out {
-            session.stop(Status::TimedOut, "the session timed out".to_owned(), effects);
+            session.stop(Status::TimedOut, "the session timed out".to_owned(), level, effects);
         }
         fire_timers(session, now, effects);
         if session.phase == Phase::Delayed && session.not_before <= now {
@@ -227,16 +228,24 @@ pub(super) fn wake(
             session.assign(host, level);
             effects.push(AppEffect::Direct { host: host.clone(), session: generation });
         }
+        may_run && session.admitted
     })?;
+    if is_admitted {
+        flow::pass_turn(context, generation)?;
+    }
+    flow::buckets::grant(context, generation)?;
     children::follow_stop(context, generation);
     Ok(AppReply::Done)
 }
 
 /// Begins a graceful stop, if the session is unfinished.
 pub(super) fn cancel(context: &mut ApplyContext<'_>, generation: Generation, reason: String) {
+    let level = context.level;
     if context.state.session(generation).is_some_and(|session| session.epoch.0 == 0) {
         finish(context, generation, Status::Cancelled, reason, None);
-    } else if context.change(generation, |session, _, effects| session.stop(Status::Cancelled, reason, effects)).is_ok()
+    } else if context
+        .change(generation, |session, _, effects| session.stop(Status::Cancelled, reason, level, effects))
+        .is_ok()
     {
         children::follow_stop(context, generation);
     }
@@ -264,6 +273,7 @@ pub(super) fn finish(
     let Some(revision) = context.state.revision(session.revision).and_then(|it| it.seen_by(&session)) else { return };
     context.state.ids.remove(&session.id);
     context.index.remove(&session, &revision.spec.app);
+    Reservations::of(&session, &revision.spec.app).spend(context);
     let finished = Some(context.now);
     let summary = Summary { status, reason, finished, agent: None, ..Summary::of(&session, &revision) };
     let mut details = Details { result, ..Details::of(&session, &revision) };

@@ -83,7 +83,7 @@ pub struct AppSession {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
     Delayed,
-    /// Waits for `max_concurrent`.
+    /// Waits for `max_concurrent` or `max_concurrent_per_key`.
     Queued,
     /// Waits for an agent.
     Ready,
@@ -238,6 +238,7 @@ impl AppSession {
             extension: SessionExtension { workflow: spec.extension.workflow.clone(), ..SessionExtension::default() },
         };
         session.join_trace(start.extension.trace.as_ref());
+        session.join_flow(start, spec);
         session.measure();
         session
     }
@@ -298,12 +299,13 @@ impl AppSession {
     }
 
     /// Begins a graceful stop. It overrides a pause, because cleanup has to run.
-    pub(super) fn stop(&mut self, status: Status, reason: String, effects: &mut Vec<AppEffect>) {
+    pub(super) fn stop(&mut self, status: Status, reason: String, level: Level, effects: &mut Vec<AppEffect>) {
         let stop = self.stop.get_or_insert(Box::new(Stop::new(status, reason)));
         stop.cuts_replay |= self.roles.iter().any(|role| role.journal.failures.is_violation);
         self.lift_pause();
         if self.phase == Phase::Paused {
-            self.phase = Phase::Ready;
+            // A restored session has steps to compensate before it was ever admitted.
+            self.phase = if self.admitted || !level.has(Feature::Extensions) { Phase::Ready } else { Phase::Delayed };
         }
         self.notify(effects);
     }

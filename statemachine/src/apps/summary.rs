@@ -180,7 +180,7 @@ impl Summary {
             }
             (Some(pause), None, _) => pause.reason.clone(),
             (_, Some(stop), _) => format!("stopping: {}", stop.reason),
-            (_, _, Phase::Queued) => "the app has reached `max_concurrent`".to_owned(),
+            (_, _, Phase::Queued) => session.queued_reason(&revision.spec),
             (_, _, Phase::Ready) if !session.delegations().is_empty() => {
                 "its agent was lost: waiting for its other agents to stop its workers".to_owned()
             }
@@ -196,7 +196,7 @@ impl Summary {
                 "resizing or upgrading: waiting for every role to call `ctx.checkpoint` at the head of its loop"
                     .to_owned()
             }
-            _ => String::new(),
+            _ => session.awaited_limit().map(|name| format!("a step waits for limit `{name}`")).unwrap_or_default(),
         };
         Summary {
             id: session.id.clone(),
@@ -209,7 +209,7 @@ impl Summary {
             finished: None,
             labels: session.labels.clone(),
             agent: session.host().map(|host| host.agent.clone()),
-            extension: SummaryExtension { workflow: session.extension.workflow.clone() },
+            extension: SummaryExtension { workflow: session.extension.workflow.clone(), flow: session.flow() },
         }
     }
 }

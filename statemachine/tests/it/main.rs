@@ -1,6 +1,7 @@
 //! Tests of the replicated state machine.
 
 mod fixture;
+mod flow;
 mod formats;
 mod garbage;
 mod images;

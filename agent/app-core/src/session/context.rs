@@ -18,6 +18,7 @@ use rekindle_statemachine::printable::excerpt;
 use rekindle_statemachine::shared::Shared;
 
 use super::channels::Channels;
+use super::permits::Permits;
 use super::reporter::{Reporter, Ticket};
 use super::rollback::Scope;
 use super::track::Track;
@@ -58,6 +59,7 @@ pub(super) struct Context {
     pub(super) has_extensions: bool,
     pub(super) fired: Vec<(RoleId, FiredTimer)>,
     pub(super) signals: Vec<Signal>,
+    pub(super) permits: Permits,
     /// A pending resize or upgrade, and the loops at whose head it can take effect.
     pub(super) reshape: Option<Box<Reshape>>,
     pub(super) borders: Vec<String>,

@@ -11,6 +11,7 @@ use rekindle_statemachine::ids::EntryTime;
 
 use super::compensation::Compensation;
 use super::dependencies::OutageState;
+use super::permits::Limited;
 use super::receives::Receive;
 use super::relocation::Relocation;
 use super::reporter::{Reporter, Ticket};
@@ -146,6 +147,7 @@ pub(super) struct Step {
     pub(super) call: Option<Box<CallInfo>>,
     /// Its arguments, for display.
     pub(super) shown: String,
+    pub(super) limited: Option<Limited>,
     /// Set once it may run.
     pub(super) granted: Option<Grant>,
     pub(super) streamed: u64,
@@ -193,6 +195,10 @@ impl Instance {
 
     pub(super) fn is_out_of_credit(&self) -> bool {
         self.spent >= CREDIT_BYTES
+    }
+
+    pub(super) fn awaits_permit(&self) -> bool {
+        self.steps.iter().any(|step| step.limited.is_some() && step.granted.is_none())
     }
 
     pub(super) fn runs_a_step(&self) -> bool {

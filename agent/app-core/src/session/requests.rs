@@ -2,6 +2,8 @@
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::extensions::ChildExtension;
+use rekindle_statemachine::apps::flow::Flow;
 use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
@@ -12,6 +14,7 @@ use rekindle_statemachine::printable::excerpt;
 use super::context::Context;
 use super::digests::digest;
 use super::instance::{Action, Cause, Instance, Sleep, Step};
+use super::permits::{Limited, bounded_key};
 use super::receives::{Receive, family_named};
 use super::signals;
 use super::track::Track;
@@ -92,7 +95,20 @@ pub(super) fn accept(
                 listen: None,
             });
         }
-        FromWorker::Step { request, key, name, attempt, begin, compensates, grace_ms, timeout_ms, call, preview } => {
+        FromWorker::Step {
+            request,
+            key,
+            name,
+            attempt,
+            begin,
+            compensates,
+            grace_ms,
+            timeout_ms,
+            call,
+            preview,
+            limit,
+        } => {
+            let limited = limit.map(|limit| Limited::new(*limit, &context.spec)).transpose()?;
             let attempt = Attempt { key, name, number: attempt };
             instance.steps.push(Step {
                 request,
@@ -103,19 +119,23 @@ pub(super) fn accept(
                 timeout_ms,
                 call,
                 shown: context.reporter.timeline.arguments(preview.as_deref()),
+                limited,
                 granted: None,
                 streamed: 0,
                 started: None,
             });
         }
-        FromWorker::Call { started, request, key, name, app, timeout_ms, sizes, trace, .. } => {
+        FromWorker::Call { started, request, key, name, app, timeout_ms, sizes, trace, flow, .. } => {
             let span = trace.and_then(|it| TraceContext::parse(&it.traceparent, &it.tracestate));
             let span = span.filter(|_| context.reporter.timeline.is_enabled());
             let waits = [started.map(|it| (it, format!("{key}/started"))), request.map(|it| (it, key))];
             let [on_start, on_finish] = waits.clone().map(|wait| wait.map(|(_, key)| key));
             let (id, app) = (child_id(track, context, &name), excerpt(&app, limits::LABEL_BYTES));
             let detached = on_finish.is_none();
-            let child = ChildRequest { app, id, input, timeout_ms, on_start, on_finish, detached, sizes };
+            // `key` named children before it ordered them, so a cluster that is being upgraded ignores it.
+            let flow = Some(Flow { key: bounded_key(&flow.key), ..flow }).filter(|_| context.has_extensions);
+            let extension = ChildExtension { flow: flow.unwrap_or_default() };
+            let child = ChildRequest { app, id, input, timeout_ms, on_start, on_finish, detached, sizes, extension };
             // The request that is answered last registers the child, so that a replay does so for as long as it waits.
             let mut cause = Some(Cause::Child(Box::new(child), span));
             let waits = waits.into_iter().flatten().rev();

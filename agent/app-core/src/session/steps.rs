@@ -10,6 +10,7 @@ use rekindle_statemachine::ids::EntryTime;
 use super::calls::{self, Admission};
 use super::context::Context;
 use super::instance::{Action, Cancel, FailedStep, Grant, Instance, Step};
+use super::permits;
 use super::reporter::Ticket;
 use super::track::Track;
 use crate::frames::ToWorker;
@@ -102,12 +103,15 @@ impl StepLog {
         let awaits_cancel = context.stop.is_some() && instance.cancel == Cancel::NotSent;
         // The role may be asking for the interrupted step under another key, which would repeat its effect.
         let awaits_claim = context.stop.is_none() && self.unclaimed(instance).is_some();
-        let mut at = 0;
+        let (mut at, mut requests) = (0, permits::Requests::default());
         while let Some(step) = instance.steps.get_mut(at) {
             at += 1;
             let begun = self.begun.iter().position(|begun| begun.attempt.key == step.attempt.key);
             let has_to_wait = begun.is_none() && (awaits_cancel || awaits_claim);
             if step.granted.is_some() || (step.compensates.is_some() && step.compensates != turn) || has_to_wait {
+                continue;
+            }
+            if !permits::acquire(track.role, step, &mut requests, context) {
                 continue;
             }
             let (execution, was_open) = match calls::admit(track, step, context) {

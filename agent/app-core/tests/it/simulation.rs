@@ -11,6 +11,7 @@ use rekindle_apps::frames::{Frame, InstanceId, ToWorker};
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
+use rekindle_statemachine::apps::flow::permits::{Limit, Rate};
 use rekindle_statemachine::apps::journal::{Event, Record, Report};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::summary::Status;
@@ -20,7 +21,7 @@ use crate::agent::{Agent, Workers, send_directives};
 use crate::audit;
 use crate::delegates::Delegates;
 use crate::seeds::seeds;
-use crate::worker::{GLITCH, Instance, Outside};
+use crate::worker::{GLITCH, Instance, LIMIT, Outside};
 use crate::world::{self, Cluster};
 
 const SESSIONS: [&str; 3] = ["a", "b", "c"];
@@ -75,7 +76,8 @@ impl World {
         let delegates = spec.spread.as_ref().map(|_| Delegates::default());
         let names = &["east", "west", "north"][..2 + usize::from(delegates.is_some())];
         let agents = names.iter().map(|name| Agent::new(cluster.register(name, 1))).collect();
-        let (outside, created, fired) = Default::default();
+        let (created, fired) = Default::default();
+        let outside = Outside { has_limit: !spec.extension.limits.is_empty(), ..Outside::default() };
         let is_replicated = spec.roles.iter().any(|role| role.replicas.is_some());
         World {
             random,
@@ -113,6 +115,11 @@ impl World {
         self.agents[at].poll(&self.cluster);
         if self.has_standby || self.delegates.is_some() {
             self.require_single_instances();
+        }
+        let instances =
+            self.agents.iter().flat_map(|agent| agent.workers.values()).flat_map(|it| it.instances.values());
+        if self.outside.has_limit && instances.filter(|it| !it.gone && it.runs_limited_step()).count() > 1 {
+            self.outside.complaints.push("two steps run under a limit of one".to_owned());
         }
     }
 
@@ -279,6 +286,16 @@ fn orders_are_charged_once_or_compensated_whatever_fails() {
     }
     for status in [Status::Completed, Status::Cancelled, Status::TimedOut] {
         assert!(outcomes.contains(&status), "no session was {status:?}");
+    }
+}
+
+/// A leaked permit would keep the other sessions from finishing.
+#[test]
+fn limited_steps_run_one_at_a_time_whatever_fails() {
+    let (mut spec, rate) = (world::spec(), Rate { count: 50, period_ms: 1_000, burst: Some(2) });
+    spec.extension.limits.insert(LIMIT.to_owned(), Limit { rate: Some(rate), concurrent: Some(1) });
+    for seed in seeds(150) {
+        run(seed, &spec).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use rekindle_apps::frames::{FromWorker, ToWorker};
+use rekindle_statemachine::apps::flow::permits::StepLimit;
 use rekindle_statemachine::apps::journal::Verdict;
 use serde::{Deserialize, Serialize};
 
@@ -25,6 +26,9 @@ pub(crate) const ROUNDS: u64 = 3;
 /// A label that the protocol does not have.
 pub(crate) const GLITCH: &str = "glitch";
 
+/// The limit of quotes and charges, if the app declares it.
+pub(crate) const LIMIT: &str = "provider";
+
 /// What has happened outside, by session and round.
 #[derive(Debug, Default)]
 pub(crate) struct Outside {
@@ -33,6 +37,7 @@ pub(crate) struct Outside {
     /// Makes every quote differ.
     pub(crate) quotes: u64,
     pub(crate) complaints: Vec<String>,
+    pub(crate) has_limit: bool,
 }
 
 /// What a checkpoint holds.
@@ -67,6 +72,7 @@ pub(crate) struct Instance {
     /// Set while a checkpoint is due, to whether the instance stops there.
     due: Option<bool>,
     cancelled: bool,
+    is_limited: bool,
     pub(crate) gone: bool,
     pub(crate) out: VecDeque<(FromWorker, Bytes)>,
 }
@@ -78,6 +84,7 @@ pub(crate) fn number(body: &[u8]) -> u64 {
 impl Instance {
     pub(crate) fn take(&mut self, header: ToWorker, body: &[u8], outside: &mut Outside) {
         self.seen += 1;
+        self.is_limited = outside.has_limit;
         match header {
             ToWorker::Restore { .. } => self.state = serde_json::from_slice(body).expect("its own checkpoint"),
             ToWorker::Start { session, role, replica, .. } => {
@@ -152,6 +159,13 @@ impl Instance {
         }
     }
 
+    /// Whether the outcome of a limited attempt has yet to reach the agent.
+    pub(crate) fn runs_limited_step(&self) -> bool {
+        let is_limited =
+            |request| self.is_limited && self.pending.get(request).is_some_and(|it| *it != Request::Refund);
+        self.out.iter().any(|(header, _)| matches!(header, FromWorker::Complete { request, .. } if is_limited(request)))
+    }
+
     /// Breaks the protocol once, ahead of what it was about to send.
     pub(crate) fn glitch(&mut self) {
         let send = FromWorker::Send { to: "bank".into(), label: GLITCH.into(), content_type: None };
@@ -199,6 +213,8 @@ impl Instance {
         let (key, name) = (format!("{kind:?}/{round}"), format!("{kind:?}"));
         let (begin, compensates) = (kind != Request::Quote, compensates.map(|(_, order)| order));
         let grace_ms = (kind == Request::Quote).then_some(1);
+        let limit = StepLimit { name: LIMIT.to_owned(), key: String::new() };
+        let limit = (self.is_limited && kind != Request::Refund).then(|| Box::new(limit));
         self.emit(
             FromWorker::Step {
                 request,
@@ -211,6 +227,7 @@ impl Instance {
                 timeout_ms: None,
                 call: None,
                 preview: None,
+                limit,
             },
             0,
         );

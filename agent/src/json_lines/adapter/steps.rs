@@ -121,6 +121,7 @@ impl Steps {
                 // A worker's key names the whole call.
                 call: Some(Box::new(CallInfo { digest: Some(String::new()), idempotent, compensable: false })),
                 preview: None,
+                limit: None,
             },
             None,
         );

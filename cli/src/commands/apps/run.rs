@@ -83,7 +83,7 @@ async fn play(
 ) -> Result<v1::AppSession> {
     let (client, id) = (embedded::client(site, global)?, launch.request.id.clone());
     launch.request.app = with_workflow(&embedded::deploy(site, global, revision).await?.app, workflow);
-    if !launch.start(&client).await.map_err(with_workflow_hint)? {
+    if !launch.start(&client).await.map_err(with_workflow_hint)?.1 {
         resume(&client, &id).await?;
     }
     if let Some(web) = web {

@@ -42,19 +42,24 @@ impl Launch {
         Ok(Launch { request, snapshot: from.map(snapshot::read).transpose()? })
     }
 
-    /// Returns false if a session with this id existed.
-    pub(super) async fn start(self, client: &Client) -> Result<bool> {
-        let (shown_id, signals) = (shown(&self.request.id), !self.request.signal.is_empty());
+    /// Returns the session's id, and false if that session existed.
+    pub(super) async fn start(self, client: &Client) -> Result<(String, bool)> {
+        let (id, signals) = (self.request.id.clone(), !self.request.signal.is_empty());
         let created = if let Some(state) = self.snapshot {
             let v1::AppStartRequest { app, id, timeout_ms, labels, .. } = self.request;
             client.restore_app_session(v1::AppRestoreRequest { app, id, state, timeout_ms, labels }).await?
         } else {
-            client.start_app_session(self.request).await?
+            let reply = client.start_app_session(self.request).await?;
+            if !reply.debounced_id.is_empty() {
+                say(&format!("session {} has not started yet, and takes this input", shown(&reply.debounced_id)));
+                return Ok((reply.debounced_id, false));
+            }
+            reply.created
         };
         if !created && !signals {
-            say(&format!("session {shown_id} already exists, and keeps its first input"));
+            say(&format!("session {} already exists, and keeps its first input", shown(&id)));
         }
-        Ok(created)
+        Ok((id, created))
     }
 }
 
@@ -72,9 +77,12 @@ pub(in crate::commands) fn run(command: &Session, global: &Global, output: &Outp
     refuse_flags(&[("--deadline", within.is_some())], "--session-timeout cancels a session that takes too long")?;
     refuse_flags(&[("--blobs", blobs.is_some())], "the snapshot of an app session contains its large values")?;
     let mut launch = Launch::read(session.as_deref(), args.input.as_deref(), sizes, from.as_deref())?;
-    let (id, request) = (launch.request.id.clone(), &mut launch.request);
+    let request = &mut launch.request;
     request.timeout_ms = args.session_timeout.map_or(0, millis);
     request.delay_ms = args.delay.map_or(0, millis);
+    request.key = args.key.clone().unwrap_or_default();
+    request.priority = args.priority.unwrap_or(0);
+    request.debounce_ms = args.debounce.map_or(0, millis);
     request.labels = args.label.iter().cloned().collect();
     request.reuse_finished = args.reuse.is_some();
     if let Some((name, payload)) = &args.signal {
@@ -93,7 +101,7 @@ pub(in crate::commands) fn run(command: &Session, global: &Global, output: &Outp
             None => args.app.clone().unwrap_or_default(),
         };
         launch.request.app = with_workflow(&app, args.workflow.as_deref());
-        let created = launch.start(&client).await?;
+        let (id, created) = launch.start(&client).await?;
         if *watch || args.wait {
             return await_result(&client, &id, *watch, output).await;
         }

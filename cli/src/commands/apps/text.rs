@@ -103,6 +103,8 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
         ("started", time(session.started_ms)),
         ("finished", if session.finished_ms > 0 { time(session.finished_ms) } else { String::new() }),
         ("agent", session.agent.clone()),
+        ("key", session.key.clone()),
+        ("priority", if session.priority == 0 { String::new() } else { session.priority.to_string() }),
         ("labels", labels.join(", ")),
         ("input", value(session.input.as_ref())),
         ("result", if is_completed { value(session.result.as_ref()) } else { String::new() }),

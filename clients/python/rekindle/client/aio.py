@@ -75,17 +75,21 @@ class AsyncClient:
         labels: Mapping[str, object] | None = None,
         signal: tuple[str, Any] | str | None = None,
         reuse: Literal["finished"] | None = None,
+        key: object = None,
+        priority: int = 0,
+        debounce: Duration | None = None,
     ) -> AsyncHandle:
         """Starts a session, or returns the one that already has this id, running or finished."""
         request = messages.start(app, input, id, sizes, timeout, delay, labels)
         messages.start_or_signal(request, signal, reuse)
+        messages.set_flow(request, key, priority, debounce, has_id=id is not None)
         annotation = messages.result_type(app)
         reply = await _call(Attempts(self._router), "Start", request)
-        if not reply.created and id is not None and signal is None:
+        if not reply.created and not reply.debounced_id and id is not None and signal is None:
             with contextlib.suppress(ClientError):
                 known = await _call(Attempts(self._router), "Get", pb.AppGetRequest(id=request.id))
                 inputs.warn_if_other(request, known)
-        return AsyncHandle(self._router, request.id, annotation, reply.created)
+        return AsyncHandle(self._router, reply.debounced_id or request.id, annotation, reply.created)
 
     def session(self, id: object, app: App | Workflow | None = None) -> AsyncHandle:
         """Returns the handle of a session without contacting the cluster. `app` decodes the result."""

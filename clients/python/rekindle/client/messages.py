@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from datetime import datetime, timedelta, timezone
 from typing import Any
 
-from .. import codecs, tracing, workflows
+from .. import codecs, flow, tracing, workflows
 from ..app import App
 from ..durations import Duration, milliseconds, seconds
 from ..errors import (
@@ -86,6 +86,16 @@ def _app_name(app: object) -> str:
     if callable(app) and workflows.definition(app) is None:
         raise InvalidRequest(f"{app!r} is not a workflow: decorate it with `@app.workflow`")
     return _text(getattr(workflows.definition(app), "name", app), "the app")
+
+
+def set_flow(request: pb.AppStartRequest, key: object, priority: int, debounce: Duration | None, has_id: bool) -> None:
+    """Adds the arguments of flow control to the request of `start`."""
+    request.key = "" if key is None else _text(str(key), "the key")
+    request.priority = flow.check_priority(priority, InvalidRequest)
+    if debounce is not None:
+        if not request.key and not has_id:
+            raise InvalidRequest("`debounce` needs a `key` or an `id`, which the starts of one burst share")
+        request.debounce_ms = milliseconds(debounce, "debounce")
 
 
 def listing(
@@ -219,6 +229,8 @@ def session_info(session: pb.AppSession) -> SessionInfo:
         started=moment(session.started_ms),
         finished=moment(session.finished_ms) if session.finished_ms else None,
         labels=dict(session.labels),
+        key=session.key or None,
+        priority=session.priority,
         agent=session.agent or None,
         input=_displayed(session.input),
         result=_displayed(session.result),

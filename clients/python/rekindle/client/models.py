@@ -94,6 +94,8 @@ class SessionInfo:
     """Steps that a rollback has displaced, and that no role has requested again."""
     workflow: str | None = None
     """None for a session of the app's own protocol."""
+    key: str | None = None
+    priority: int = 0
 
     @property
     def state(self) -> Status:

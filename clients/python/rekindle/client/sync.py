@@ -61,6 +61,9 @@ class Client:
         labels: Mapping[str, object] | None = None,
         signal: tuple[str, Any] | str | None = None,
         reuse: Literal["finished"] | None = None,
+        key: object = None,
+        priority: int = 0,
+        debounce: Duration | None = None,
     ) -> Handle:
         """Starts a session, or returns the one that already has this id, running or finished.
 
@@ -75,6 +78,10 @@ class Client:
             labels: For filtering in `list`.
             signal: A pair `(name, payload)` for the new session, or for the unfinished one that has this id.
             reuse: "finished" deletes a finished session that has this id, and starts a new one.
+            key: Sessions of one key and priority start in order, and keys take turns. Up to 256 bytes.
+            priority: Among waiting sessions, a higher one comes first.
+            debounce: The session waits until this time has passed without another debounced start with its key or id.
+                Such a start replaces the input, and returns the waiting session.
 
         Raises:
             UnknownApp: The app is not deployed, or has no such workflow.
@@ -83,13 +90,14 @@ class Client:
         """
         request = messages.start(app, input, id, sizes, timeout, delay, labels)
         messages.start_or_signal(request, signal, reuse)
+        messages.set_flow(request, key, priority, debounce, has_id=id is not None)
         annotation = messages.result_type(app)
-        created = _call(Attempts(self._router), "Start", request).created
-        if not created and id is not None and signal is None:
+        reply = _call(Attempts(self._router), "Start", request)
+        if not reply.created and not reply.debounced_id and id is not None and signal is None:
             # The session has started, so a failure to read it must not fail this call.
             with contextlib.suppress(ClientError):
                 inputs.warn_if_other(request, _call(Attempts(self._router), "Get", pb.AppGetRequest(id=request.id)))
-        return Handle(self._router, request.id, annotation, created)
+        return Handle(self._router, reply.debounced_id or request.id, annotation, reply.created)
 
     def session(self, id: object, app: App | Workflow | None = None) -> Handle:
         """Returns the handle of a session without contacting the cluster. `app` decodes the result."""

@@ -86,6 +86,8 @@ class Step:
     execution = ""
     """Tells this call from one with the same key that a rollback has displaced."""
     _call_info = ""
+    limit_field = ""
+    """The part of the `step` frame that names its limit."""
     task: asyncio.Task[Any] | None = None
     _span: Span | None = None
 
@@ -125,6 +127,7 @@ class Step:
         begin = "false" if self.idempotent and self.on_success is None else "true"
         key = quote(f"{self.key}/{self.attempt}")
         fields = f',"key":{key},"name":{quote(self.name)},"attempt":{self.attempt},"begin":{begin}'
+        fields += self.limit_field
         if self.timeout is not None:
             fields += f',"timeout_ms":{min(max(1, round(self.timeout * 1000)), 1 << 50)}'
         if self.compensates is not None:

@@ -57,6 +57,10 @@ pub struct SessionInfo {
     pub labels: BTreeMap<String, String>,
     /// The agent that runs it.
     pub agent: Option<String>,
+    /// Its key for flow control.
+    pub key: Option<String>,
+    /// Its priority among waiting sessions.
+    pub priority: i32,
     /// Its input.
     pub input: Payload,
     /// Its result, once it has completed.
@@ -202,6 +206,8 @@ impl TryFrom<v1::AppSession> for SessionInfo {
             finished: (session.finished_ms > 0).then(|| time(session.finished_ms)),
             labels: session.labels.into_iter().collect(),
             agent: Some(session.agent).filter(|agent| !agent.is_empty()),
+            key: Some(session.key).filter(|key| !key.is_empty()),
+            priority: session.priority,
             input: payload(session.input),
             result: payload(session.result),
             steps: steps.collect(),

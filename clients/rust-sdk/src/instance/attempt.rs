@@ -41,6 +41,7 @@ pub(crate) struct Options {
     pub(crate) preview: Option<String>,
     /// A digest.
     pub(crate) arguments: Option<String>,
+    pub(crate) limit: Option<crate::frames::StepLimit>,
     pub(crate) unknown: Option<Action>,
     pub(crate) undo: Option<Undo>,
     /// The `order` of the step that this one undoes.

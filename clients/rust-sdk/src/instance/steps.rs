@@ -167,6 +167,7 @@ impl Steps {
                 compensable: options.undo.is_some(),
             },
             preview: options.preview.clone().filter(|_| attempt == 1),
+            limit: options.limit.clone(),
         });
         self.0.insert(request, Pending { attempt, backing_off: false, ..step });
     }

@@ -6,6 +6,7 @@ import { decode, encode } from "../codecs/plain.js";
 import { type Duration, milliseconds } from "../durations.js";
 import { InvalidRequest } from "../errors.js";
 import { traceHeaders } from "../tracing.js";
+import { checkPriority } from "../flow.js";
 import { Handle } from "./handle.js";
 import { sessionInfo, sizeEntries, statusNumber, toPayload } from "./messages.js";
 import type { SessionInfo, Status } from "./models.js";
@@ -36,6 +37,15 @@ export interface StartOptions {
   delay?: Duration;
   /** By family, where they differ from the app's `count`. */
   sizes?: Readonly<Record<string, number>>;
+  /** Sessions of one key and priority start in order, and keys take turns. Up to 256 bytes. */
+  key?: string | number;
+  /** Among waiting sessions, a higher one comes first. Default: 0. */
+  priority?: number;
+  /**
+   * The session waits until this time has passed without another debounced start with its key or id. Such a start
+   * replaces the input, and returns the waiting session.
+   */
+  debounce?: Duration;
   /** For `list`. */
   labels?: Readonly<Record<string, string>>;
   /** A signal for the new session, or for the unfinished one that has the id. */
@@ -85,6 +95,10 @@ export class Client {
     if (signal !== undefined && !signal.name) throw new InvalidRequest("`signal` must be `{ name, payload }`");
     if (reuse !== undefined && reuse !== "finished") throw new InvalidRequest('`reuse` must be "finished"');
     const trace = traceHeaders();
+    const key = String(options.key ?? "");
+    if (options.debounce !== undefined && key === "" && options.id === undefined) {
+      throw new InvalidRequest("`debounce` needs a `key` or an `id`, which the starts of one burst share");
+    }
     const reply = await this.#router.unary("Start", {
       1: appName(app),
       2: id,
@@ -99,7 +113,11 @@ export class Client {
       123: randomBytes(16),
       150: trace?.traceparent,
       151: trace?.tracestate,
+      140: key,
+      141: checkPriority(options.priority, InvalidRequest),
+      142: milliseconds(options.debounce ?? 0),
     });
+    if (reply.has(140)) return new Handle(this.#router, reply.string(140), false);
     const differs = !reply.boolean(1) && signal === undefined && (await this.#hasOtherInput(id, input));
     if (differs) {
       const problem = `session \`${id}\` exists with another input, so this input was ignored; use a new id`;

@@ -74,6 +74,8 @@ export function sessionInfo(session: Reply): SessionInfo {
     finished: session.has(7) ? new Date(session.number(7)) : undefined,
     labels: session.map(8),
     agent: session.string(9) || undefined,
+    key: session.string(140) || undefined,
+    priority: Number(BigInt.asIntN(32, session.bigint(141))),
     input: displayed(session.message(11)),
     result: displayed(session.message(10)),
     steps: session

@@ -57,6 +57,8 @@ export interface SessionInfo {
   readonly finished: Date | undefined;
   readonly labels: Readonly<Record<string, string>>;
   readonly agent: string | undefined;
+  readonly key?: string;
+  readonly priority?: number;
   readonly input: unknown;
   readonly result: unknown;
   readonly steps: readonly StepInfo[];

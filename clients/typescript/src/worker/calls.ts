@@ -10,6 +10,7 @@ import type { Child, ChildOptions, Context, DispatchOptions, Message, ParseOptio
 import type { ReceiveOptions, Restart, StepFunction, StepOptions, WaitOptions } from "../context.js";
 import { type Duration, milliseconds } from "../durations.js";
 import { PayloadError, Timeout, UsageError } from "../errors.js";
+import { stepLimit } from "../flow.js";
 import { RetryPolicy } from "../retry.js";
 import { Answer } from "./answer.js";
 import { callChild, startChild } from "./children.js";
@@ -173,7 +174,7 @@ export class RoleContext extends RoleSignals implements Context {
 
   step<T>(key: string, fn: StepFunction<T>, options: StepOptions<T> = {}): Promise<T> {
     return this.#call("step", (instance) => {
-      const { retry, timeout, idempotent, unknown, compensate, args, ...rest } = options;
+      const { retry, timeout, idempotent, unknown, compensate, args, limit, limitKey, ...rest } = options;
       if (
         typeof fn !== "function" ||
         [unknown, compensate].some((it) => it !== undefined && typeof it !== "function")
@@ -184,6 +185,7 @@ export class RoleContext extends RoleSignals implements Context {
       if (misspelt !== undefined) throw new UsageError(`step \`${key}\` has no option \`${misspelt}\``);
       const policy = retry === undefined ? undefined : new RetryPolicy(retry);
       const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
+      const limited = stepLimit(instance.app.limits, key, limit, limitKey);
       return instance.step({
         key: instance.progress.key(`step/${key}`),
         name: String(key).slice(0, NAME_CHARACTERS),
@@ -195,6 +197,7 @@ export class RoleContext extends RoleSignals implements Context {
         compensate,
         digest: args === undefined ? undefined : digest(args),
         arguments: args !== undefined && instance.app.recordsArguments ? preview([args].flat()) : undefined,
+        limit: limited,
         origin: new Error(),
       }) as Promise<T>;
     });

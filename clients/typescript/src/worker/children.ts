@@ -6,6 +6,7 @@ import { decode, encode } from "../codecs/plain.js";
 import type { Child, ChildOptions, Parser } from "../context.js";
 import { milliseconds } from "../durations.js";
 import { SessionCancelled, SessionFailed, SessionTerminated, SessionTimedOut, UsageError } from "../errors.js";
+import { checkPriority, flowKey } from "../flow.js";
 import { Answer } from "./answer.js";
 import type { ChildFrame } from "./frames.js";
 import type { Instance } from "./instance.js";
@@ -59,6 +60,7 @@ function request(
     if (Number.isInteger(size) && size >= 1 && size < 2 ** 32) continue;
     throw new UsageError(`the size of \`${family}\` must be a positive integer, but is ${String(size)}`);
   }
+  const flow = { key: flowKey(options.key), priority: checkPriority(options.priority, UsageError) };
   const payload = checkSize(encode(input), "the input of a child session");
   const timeoutMs = options.timeout === undefined ? undefined : Math.max(1, milliseconds(options.timeout));
   const appName = typeof app === "string" ? app : String(app.name);
@@ -75,6 +77,7 @@ function request(
     return number;
   });
   const child = { key, name, app: appName, timeout_ms: timeoutMs, sizes, trace: instance.spans?.forChild() };
+  if (flow.key || flow.priority) Object.assign(child, { flow });
   instance.write({ type: "call", started, request: ended, ...child }, payload);
 }
 

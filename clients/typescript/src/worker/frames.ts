@@ -106,6 +106,7 @@ export type Request =
       timeout_ms: number | undefined;
       call: { digest: string | undefined; idempotent: boolean; compensable: boolean };
       preview?: string;
+      limit?: { name: string; key: string };
     }
   | { type: "sleep"; key: string; ms: number };
 
@@ -123,6 +124,7 @@ export type FromWorker =
       timeout_ms?: number;
       sizes?: Readonly<Record<string, number>>;
       trace?: TraceHeaders;
+      flow?: { key: string; priority: number };
     }
   | { type: "complete"; request: number; outcome: Outcome; error: string | undefined; preview?: string }
   | { type: "stream"; step: number | undefined }

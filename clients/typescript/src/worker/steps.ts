@@ -7,6 +7,7 @@ import * as exact from "../codecs/exact.js";
 import * as failures from "../codecs/failures.js";
 import type { Compensate, StepFunction } from "../context.js";
 import { ReplayDiffers } from "../errors.js";
+import type { StepLimit } from "../flow.js";
 import type { RetryPolicy } from "../retry.js";
 import { Answer } from "./answer.js";
 import { RunningAttempt, describeChange, unknownError } from "./attempt.js";
@@ -25,6 +26,7 @@ export interface StepPlan {
   readonly compensate?: Compensate<never>;
   /** Describes what the function works on, for the timeline. */
   readonly arguments?: string;
+  readonly limit?: StepLimit;
   /** Its stack leads to the call of `ctx.step`. */
   readonly origin?: Error;
   /** The order of the step that this one undoes. */
@@ -68,6 +70,7 @@ export class Step {
       attempt,
       begin,
       compensates,
+      limit: this.plan.limit,
       grace_ms: compensate === undefined && compensates === undefined ? app.cancelGraceMs : undefined,
       timeout_ms: timeoutMs === undefined ? undefined : Math.min(Math.ceil(timeoutMs), 2 ** 50),
       call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined },

@@ -63,6 +63,8 @@ pub struct Summary<'a> {
     finished_ms: Option<u64>,
     labels: BTreeMap<&'a String, &'a String>,
     agent: Option<&'a str>,
+    key: Option<&'a str>,
+    priority: i32,
 }
 
 impl<'a> Summary<'a> {
@@ -78,6 +80,8 @@ impl<'a> Summary<'a> {
             finished_ms: Some(session.finished_ms).filter(|ms| *ms > 0),
             labels: session.labels.iter().collect(),
             agent: Some(session.agent.as_str()).filter(|agent| !agent.is_empty()),
+            key: Some(session.key.as_str()).filter(|key| !key.is_empty()),
+            priority: session.priority,
         }
     }
 }

@@ -171,7 +171,7 @@ impl World {
     }
 
     pub(super) fn next_deadline(&self) -> Option<EntryTime> {
-        let timer = self.machine.app_index().due().next().map(|(at, _)| at);
+        let timer = self.machine.app_index().next_due();
         timer.into_iter().chain(self.engine.session_deadline()).min()
     }
 

@@ -29,6 +29,9 @@ pub(super) struct Start {
     input_content_type: Option<String>,
     timeout_ms: Option<u64>,
     delay_ms: Option<u64>,
+    key: Option<String>,
+    priority: Option<i32>,
+    debounce_ms: Option<u64>,
     labels: Option<BTreeMap<String, String>>,
     sizes: Option<BTreeMap<String, u32>>,
     signal: Option<StartSignal>,
@@ -112,12 +115,16 @@ pub(super) async fn start(
         timeout_ms: start.timeout_ms.unwrap_or(0),
         delay_ms: start.delay_ms.unwrap_or(0),
         sizes: start.sizes.into_iter().flatten().collect(),
-        revision: 0,
         traceparent: header_text(&headers, "traceparent"),
         tracestate: header_text(&headers, "tracestate"),
+        key: start.key.unwrap_or_default(),
+        priority: start.priority.unwrap_or(0),
+        debounce_ms: start.debounce_ms.unwrap_or(0),
         labels: start.labels.into_iter().flatten().collect(),
+        ..v1::AppStartRequest::default()
     };
-    let created = client.start_app_session(request).await?;
+    let v1::AppStartReply { created, debounced_id, .. } = client.start_app_session(request).await?;
+    let id = if debounced_id.is_empty() { id } else { debounced_id };
     if wait.wait || wait.wait_ms.is_some() {
         let session = wait.session(&client, &id).await?;
         let started = Started { created, session: views::Session::of(&session) };

@@ -7,6 +7,7 @@ use rekindle_proto::v1;
 use rekindle_protocol::network::Network;
 use rekindle_protocol::program::load;
 use rekindle_statemachine::apps::extensions::RevisionExtension;
+use rekindle_statemachine::apps::flow::permits::Limit;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec, Schedule, unknown_role};
 use rekindle_statemachine::apps::roles::{self, ProtocolSource, RoleSettings};
@@ -44,6 +45,9 @@ struct Manifest {
     timeout_ms: Option<u64>,
     keep_ms: Option<u64>,
     max_concurrent: Option<u64>,
+    max_concurrent_per_key: Option<u64>,
+    #[serde(default)]
+    limits: BTreeMap<String, Limit>,
     max_queued: Option<u64>,
     max_restarts: Option<u32>,
     evict_after_ms: Option<u64>,
@@ -168,7 +172,8 @@ impl Parts {
         let has_protocol = own.get("protocol").is_some_and(|path| path.get() != "null");
         workflows.extend(has_protocol.then(|| (String::new(), own)));
         let complete = |(name, own): (String, Keys)| {
-            if let Some(key) = ["name", "schedules", "command", "environment"].iter().find(|it| own.contains_key(**it))
+            if let Some(key) =
+                ["name", "schedules", "command", "environment", "limits"].iter().find(|it| own.contains_key(**it))
             {
                 return Err(format!("workflow `{name}` cannot set `{key}`, which belongs to the app"));
             }
@@ -322,6 +327,8 @@ impl Manifest {
             needs_sizes: defaulted,
             network,
             extension: RevisionExtension {
+                max_concurrent_per_key: self.max_concurrent_per_key,
+                limits: self.limits,
                 policies,
                 stall_timeout_ms: self.stall_timeout_ms.filter(|ms| *ms > 0),
                 omits_arguments: self.record_arguments == Some(false),

@@ -31,6 +31,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, SignalRequest, Start};
 use rekindle_statemachine::apps::extensions::StartExtension;
+use rekindle_statemachine::apps::flow::{Debounce, Flow};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::command::{Command, Reply};
@@ -49,6 +50,13 @@ pub(crate) struct AppsService {
 }
 
 type Answer<T> = Result<Response<T>, Status>;
+
+fn started(reply: AppReply) -> v1::AppStartReply {
+    match reply {
+        AppReply::Debounced { id } => v1::AppStartReply { created: false, debounced_id: id.0 },
+        reply => v1::AppStartReply { created: reply == AppReply::Started { created: true }, ..<_>::default() },
+    }
+}
 
 impl AppsService {
     /// Pauses a session of a deployment file. Returns false if the id is not that of such a session.
@@ -139,6 +147,11 @@ impl v1::applications_server::Applications for AppsService {
         // A trace is no reason to reject a start during a rolling upgrade.
         let trace = TraceContext::parse(&request.traceparent, &request.tracestate)
             .filter(|_| self.cluster.replica.state().level().has(Feature::Extensions));
+        let flow = Flow { key: request.key, priority: request.priority };
+        let debounce = match request.debounce_ms {
+            0 => None,
+            quiet_ms => Some(Debounce { quiet_ms, scope: caller.access()?.sessions }),
+        };
         let start = Start {
             app: request.app,
             id: id.clone(),
@@ -149,11 +162,11 @@ impl v1::applications_server::Applications for AppsService {
             seed: rand::random(),
             host,
             network,
-            extension: StartExtension { trace, ..extension },
+            extension: StartExtension { trace, flow, debounce, ..extension },
         };
         let commit = |input| self.commit(&caller, request_id, AppCommand::Start(Box::new(Start { input, ..start })));
         let reply = values::commit_with(&self.cluster, (&id, "the input"), input, commit).await?;
-        Ok(Response::new(v1::AppStartReply { created: reply == AppReply::Started { created: true } }))
+        Ok(Response::new(started(reply)))
     }
 
     async fn get(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppSession> {
@@ -261,7 +274,7 @@ impl v1::applications_server::Applications for AppsService {
         self.cluster.check_history_budget(&request.id)?;
         let commit = |restore| self.commit(&caller, None, AppCommand::Restore(Box::new(restore)));
         let reply = snapshots::restore(&self.cluster, request, commit).await?;
-        Ok(Response::new(v1::AppStartReply { created: reply == AppReply::Started { created: true } }))
+        Ok(Response::new(started(reply)))
     }
 
     async fn outputs(&self, request: Request<v1::AppOutputsRequest>) -> Answer<Self::OutputsStream> {

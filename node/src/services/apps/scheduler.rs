@@ -106,7 +106,7 @@ impl Scheduler {
         self.is_history_full = is_full;
         // Ticks that pass meanwhile count as missed.
         let next_tick = if is_full { None } else { self.plan_ticks(state, now, &mut commands) };
-        let next_timer = state.app_index().due().next().map(|(at, _)| at);
+        let next_timer = state.app_index().next_due();
         (commands, [next_timer, next_expiry, next_tick].into_iter().flatten().min())
     }
 
@@ -169,11 +169,9 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppC
         index.due().take_while(|(at, _)| *at <= now).map(|(_, session)| session).take(BATCH).collect();
     let lost = index.hosts().filter(|host| !state.holds_lease(host));
     due.extend(lost.flat_map(|host| index.involving(host)).take(BATCH));
-    for (app, queue) in index.queues() {
-        let limit = apps.app(app).and_then(|app| app.max_concurrent).unwrap_or(u64::MAX);
-        let free = usize::try_from(limit.saturating_sub(index.active(app))).unwrap_or(usize::MAX);
-        due.extend(queue.iter().take(free.min(BATCH)));
-    }
+    // These are rejected out of turn, so they keep their order.
+    let mut woken: Vec<Generation> = due.iter().copied().collect();
+    woken.extend(index.admissible(apps, now, BATCH).into_iter().filter(|session| due.insert(*session)));
     let mut placement = Placement::new(state, hosts);
     // Sessions that no agent accepts stay at the front, so look some way past them.
     let front = |revision: RevisionId| match apps.revision(revision) {
@@ -194,7 +192,7 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppC
         (host.is_some() || !only_with_host).then_some(AppCommand::Wake { session, host })
     };
     commands.extend(ready.difference(&due).filter_map(|it| wake(*it, true)).take(4 * BATCH));
-    for session in due {
+    for session in woken {
         commands.extend(wake(session, false));
         // Each entry starts at most one child.
         let children = apps.session(session).map_or(0, AppSession::requested_children).min(BATCH);

@@ -32,14 +32,14 @@ fn inline(wire: Option<v1::Payload>, what: &str) -> Result<Payload, RequestError
     Ok(payload)
 }
 
-/// A start's signal and `reuse`. The session's id alone does not make a retry of such a start harmless.
+/// A start's signal and `reuse`. The session's id alone does not make a retry of such a start, or of a debounced one, harmless.
 pub(super) fn for_start(start: &v1::AppStartRequest) -> Result<(Option<RequestId>, StartExtension), RequestError> {
     let mut extension = StartExtension { reuses_finished: start.reuse_finished, ..StartExtension::default() };
     if !start.signal.is_empty() {
         let (name, payload) = (start.signal.clone(), inline(start.signal_payload.clone(), "the signal")?);
         extension.signal = Some(Box::new(Delivery { name, payload, ..Delivery::default() }));
     }
-    let needs_id = extension.reuses_finished || extension.signal.is_some();
+    let needs_id = extension.reuses_finished || extension.signal.is_some() || start.debounce_ms > 0;
     Ok((needs_id.then(|| request::request_id(&start.request_id)).transpose()?, extension))
 }
 

@@ -170,6 +170,7 @@ impl Ctx {
                 timeout_ms: None,
                 call: None,
                 preview: None,
+                limit: None,
             },
             &Value::Null,
         );
@@ -212,6 +213,7 @@ impl Ctx {
                     timeout_ms: None,
                     call: None,
                     preview: None,
+                    limit: None,
                 },
                 &Value::Null,
             );
@@ -243,6 +245,7 @@ impl Ctx {
             self.emit(
                 FromWorker::Call {
                     trace: None,
+                    flow: <_>::default(),
                     started: None,
                     request,
                     key,

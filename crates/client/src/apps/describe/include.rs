@@ -66,6 +66,11 @@ fn merge(app: &mut Description, mut other: Description, wanted: Option<Vec<Strin
     }
     app.manifest.set("roles", &roles)?;
 
+    if let Some(mut limits) = other.manifest.get::<Map<String, Value>>("limits") {
+        limits.extend(app.manifest.get::<Map<String, Value>>("limits").unwrap_or_default());
+        app.manifest.set("limits", &limits)?;
+    }
+
     let mut environment: Map<String, Value> = other.manifest.get("environment").unwrap_or_default();
     environment.extend(app.manifest.get::<Map<String, Value>>("environment").unwrap_or_default());
     app.manifest.set("environment", &environment)

@@ -1,0 +1,142 @@
+//! The permits with which a session's steps run under the app's limits.
+//!
+//! Invariant: every grant is released, unless the assignment ends first. [`settle`] derives that from the roles' instances, so it holds
+//! however an attempt or an instance ends.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::directive::Notices;
+use rekindle_statemachine::apps::flow::permits::{Grant, PermitChange, StepLimit};
+use rekindle_statemachine::apps::journal::Record;
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::printable::excerpt;
+
+use super::context::Context;
+use super::instance::Step;
+use super::role::{Lifecycle, Role};
+use super::slot::Slot;
+
+/// The permits for which one role waits in the cluster's queues: of one limit and key, and in all. Its further steps wait here.
+const MAX_REQUESTS_PER_KEY: usize = 32;
+const MAX_REQUESTS: usize = 256;
+
+/// The limit of a step.
+#[derive(Debug)]
+pub(super) struct Limited {
+    limit: StepLimit,
+    is_requested: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Permits {
+    /// The version of the last notices, and the numbers of their grants.
+    seen: (u64, BTreeSet<u64>),
+    unused: Vec<Grant>,
+    used: Vec<UsedGrant>,
+}
+
+#[derive(Debug)]
+struct UsedGrant {
+    grant: Grant,
+    /// The instance's request for the step.
+    request: u64,
+    /// Whether the cluster waits for the start, to count it against a rate.
+    must_report_start: bool,
+}
+
+/// Counts the requests of one role's steps, in the order of the steps.
+#[derive(Debug, Default)]
+pub(super) struct Requests {
+    by_limit: BTreeMap<StepLimit, usize>,
+    total: usize,
+}
+
+impl Limited {
+    pub(super) fn new(limit: StepLimit, spec: &RevisionSpec) -> Result<Self, String> {
+        if !spec.extension.limits.contains_key(&limit.name) {
+            let name = excerpt(&limit.name, limits::NAME_BYTES);
+            return Err(format!("a step names the limit `{name}`, which the app does not declare"));
+        }
+        Ok(Limited { limit: StepLimit { key: bounded_key(&limit.key), ..limit }, is_requested: false })
+    }
+}
+
+/// A worker's key as the cluster accepts it: one that is too long or has control characters is replaced by its hash.
+pub(super) fn bounded_key(key: &str) -> String {
+    let is_valid = key.len() <= limits::FLOW_KEY_BYTES && !key.chars().any(char::is_control);
+    if is_valid { key.to_owned() } else { blake3::hash(key.as_bytes()).to_hex().to_string() }
+}
+
+impl Permits {
+    /// Takes the grants out of the notices. Each grant raises their version.
+    pub(super) fn notify(&mut self, notices: &mut Notices) {
+        let grants: Vec<Grant> = notices.fired.iter().filter_map(Grant::of).collect();
+        notices.fired.retain(|notice| Grant::of(notice).is_none());
+        if notices.version > self.seen.0 {
+            let numbers = grants.iter().map(|grant| grant.number).collect();
+            let (_, known) = std::mem::replace(&mut self.seen, (notices.version, numbers));
+            self.unused.extend(grants.into_iter().filter(|grant| !known.contains(&grant.number)));
+        }
+    }
+}
+
+/// Whether a step may run as far as its limit is concerned. If not, its permit is requested.
+pub(super) fn acquire(role: RoleId, step: &mut Step, requests: &mut Requests, context: &mut Context) -> bool {
+    let Some(Limited { limit, is_requested }) = &mut step.limited else { return true };
+    let permits = &mut context.permits;
+    if let Some(at) = permits.unused.iter().position(|grant| grant.role == role && grant.attempt == step.attempt.key) {
+        let must_report_start = context.spec.extension.limits.get(&limit.name).is_some_and(|it| it.rate.is_some());
+        permits.used.push(UsedGrant { grant: permits.unused.remove(at), request: step.request, must_report_start });
+        return true;
+    }
+    if requests.total < MAX_REQUESTS {
+        let of_key = requests.by_limit.entry(limit.clone()).or_default();
+        if *of_key < MAX_REQUESTS_PER_KEY {
+            (*of_key, requests.total) = (*of_key + 1, requests.total + 1);
+            if !std::mem::replace(is_requested, true) {
+                let change = PermitChange::Request { attempt: step.attempt.key.clone(), limit: limit.clone() };
+                context.reporter.push_now(Record::Permit { role, change });
+            }
+        }
+    }
+    false
+}
+
+/// Reports the attempts that have started, and releases the grants that no attempt uses or is about to use.
+pub(super) fn settle(slots: &mut [Slot], context: &mut Context) {
+    let Context { permits, reporter, now, .. } = context;
+    let mut report = |grant: &Grant, change| _ = reporter.push_now(Record::Permit { role: grant.role, change });
+    permits.used.retain_mut(|UsedGrant { grant, request, must_report_start }| {
+        let Some(Role { instance, lifecycle, .. }) = &slots[grant.role.index()].role else { return false };
+        let is_running = instance.steps.iter().any(|step| step.request == *request && step.granted.is_some());
+        // The steps of an abandoned instance run until it has confirmed `abort`.
+        let is_ending = instance.is_abandoned && matches!(lifecycle, Lifecycle::Draining(_) | Lifecycle::Aborting(_));
+        if !is_running && !is_ending {
+            report(grant, PermitChange::Release { number: grant.number });
+        } else if *must_report_start && !instance.withholds_run(*request) {
+            *must_report_start = false;
+            report(grant, PermitChange::Start { number: grant.number });
+        }
+        is_running || is_ending
+    });
+    permits.unused.retain(|grant| {
+        let role = slots.get_mut(grant.role.index()).and_then(|slot| Some((&slot.track, slot.role.as_mut()?)));
+        if let Some((track, role)) = role {
+            let instance = &mut role.instance;
+            let is_coming = match role.lifecycle {
+                Lifecycle::Running => track.recorded().is_some() || !(instance.is_idle() || instance.held),
+                Lifecycle::Absent(at) | Lifecycle::Draining(at) | Lifecycle::Aborting(at) => at <= *now,
+                Lifecycle::Finished => false,
+            };
+            if is_coming && !instance.awaits_provider {
+                return true;
+            }
+            let steps = instance.steps.iter_mut().filter(|step| step.attempt.key == grant.attempt);
+            steps.filter_map(|step| step.limited.as_mut()).for_each(|limited| limited.is_requested = false);
+        }
+        report(grant, PermitChange::Release { number: grant.number });
+        false
+    });
+}

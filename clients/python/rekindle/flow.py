@@ -1,0 +1,97 @@
+"""Flow control: the keys and priorities of sessions, and the limits of steps."""
+
+from __future__ import annotations
+
+import inspect
+import json
+import re
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from .durations import milliseconds
+from .errors import AppError, UsageError, printable
+
+DECORATED = "__rekindle_limit__"
+"""The keyword by which `rekindle.step` passes its `limit` and `limit_key`, apart from the function's own arguments."""
+
+_RATE = re.compile(r"\s*(\d+)\s*/\s*([\d.]*)\s*([a-z]+)\s*")
+_MAX_COUNT = (1 << 32) - 1
+_KEY_CHARACTERS = 1000
+
+
+def declare_limit(name: str, rate: str | None, concurrent: int | None, burst: int | None) -> dict[str, Any]:
+    """Returns a limit as the manifest has it."""
+    if not isinstance(name, str) or not re.fullmatch(r"[A-Za-z0-9_.-]{1,64}", name):
+        raise AppError(f"{name!r} is not a limit's name: use 1 to 64 letters, digits, `-`, `_` or `.`")
+    for option, count in (("concurrent", concurrent), ("burst", burst)):
+        if count is not None and not (type(count) is int and 1 <= count <= _MAX_COUNT):
+            raise AppError(f"limit `{name}`: `{option}` must be an integer of at least 1, but is {count!r}")
+    if rate is None and (concurrent is None or burst is not None):
+        raise AppError(f'limit `{name}` needs `rate="10/s"`{"" if burst else ", `concurrent=5` or both"}')
+    return {"rate": None if rate is None else {**_rate(name, rate), "burst": burst}, "concurrent": concurrent}
+
+
+def _rate(name: str, rate: object) -> dict[str, int]:
+    match = _RATE.fullmatch(rate) if isinstance(rate, str) else None
+    try:
+        period_ms = milliseconds((match[2] or "1") + match[3], "rate") if match else 0
+    except ValueError:
+        period_ms = 0
+    if match is None or not period_ms or not 1 <= int(match[1]) <= _MAX_COUNT:
+        raise AppError(f'limit `{name}`: `rate` must be like "10/s", "600/m" or "100/15m", but is {rate!r}')
+    return {"count": int(match[1]), "period_ms": period_ms}
+
+
+def take_limit(
+    declared: Mapping[str, object], step: str, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]
+) -> str:
+    """Removes a step's `limit` and `limit_key` from `kwargs`, and returns them as a field of the `step` frame."""
+    if DECORATED in kwargs:
+        name, key = kwargs.pop(DECORATED)
+    elif _names_limit(declared, function, kwargs):
+        name, key = kwargs.pop("limit"), kwargs.pop("limit_key", None)
+    else:
+        return ""
+    if name is None:
+        return ""
+    if name not in declared:
+        known = ", ".join(f"`{known}`" for known in declared) or "none"
+        raise UsageError(
+            f"step `{step}` names the limit {name!r}, but the app's limits are: {known}; "
+            f'declare it with `app.limit({name!r}, rate="10/s")`'
+        )
+    key = key(*args, **kwargs) if callable(key) else key
+    return ',"limit":' + json.dumps({"name": name, "key": _key(key)})
+
+
+def _names_limit(declared: Mapping[str, object], function: Callable[..., Any], kwargs: Mapping[str, Any]) -> bool:
+    """`limit` is also a common parameter of step functions, which keep getting it unless it names a declared limit."""
+    name = kwargs.get("limit")
+    if not isinstance(name, str):
+        return False
+    if name in declared:
+        return True
+    try:
+        inspect.signature(function).bind_partial(limit=name)
+    except TypeError:
+        return True
+    except ValueError:
+        pass
+    return False
+
+
+def check_priority(priority: object, error: Callable[[str], Exception]) -> int:
+    """Returns a valid priority, or raises `error`."""
+    if not isinstance(priority, int) or not -(1 << 31) <= priority < 1 << 31:
+        raise error(f"`priority` must be a 32-bit integer, but is {priority!r}")
+    return int(priority)
+
+
+def child_flow(key: object, priority: int) -> dict[str, Any]:
+    """Returns the fields that a child's key and priority add to the `call` frame."""
+    flow = {"key": _key(key), "priority": check_priority(priority, UsageError)}
+    return {"flow": flow} if any(flow.values()) else {}
+
+
+def _key(key: object) -> str:
+    return "" if key is None else printable(str(key)[:_KEY_CHARACTERS])

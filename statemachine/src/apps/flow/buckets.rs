@@ -1,0 +1,237 @@
+//! Grants permits. Each limit has one token bucket and one queue for each of its keys that is in use.
+//!
+//! An attempt starts some time after its grant: its session may have to be replayed, or its agent may be cut off. A grant therefore only
+//! reserves a token. The token is spent when the attempt is known to have started, or can no longer start.
+//!
+//! Invariants
+//! * a bucket has at most `concurrent` permits that are granted or started;
+//! * however late they start, at most `burst + rate * t` attempts start in any time `t`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::fair_queue::{FairQueue, Item};
+use super::permits::{Limit, Rate, Stage, StepLimit};
+use crate::apps::command::Refusal;
+use crate::apps::session::AppSession;
+use crate::apps::{ApplyContext, Apps};
+use crate::ids::{EntryTime, Generation};
+
+/// With each token that is spent, so many buckets that are full again are deleted.
+const DELETIONS_PER_TOKEN: usize = 4;
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct BucketId {
+    app: String,
+    limit: StepLimit,
+}
+
+/// The tokens that a bucket lacks. A full bucket needs no record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Deficit {
+    full_at_us: u64,
+    /// A bucket whose rate has changed since is full.
+    interval_us: u64,
+}
+
+/// The entry that requested a permit, its session, and its number there.
+type PermitId = (u64, Generation, u64);
+
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Bucket {
+    /// The lanes are those of the sessions.
+    queue: FairQueue<PermitId>,
+    /// Permits that are granted or started.
+    held: u64,
+    /// Permits that are granted.
+    reserved: u64,
+    due: Option<EntryTime>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(in crate::apps) struct Buckets {
+    /// Those in which a permit waits or is held.
+    in_use: BTreeMap<BucketId, Bucket>,
+    /// When a bucket can grant its next permit, if only time has to pass.
+    due: BTreeSet<(EntryTime, BucketId)>,
+    /// The deficits, by the time at which they end.
+    refills: BTreeSet<(u64, BucketId)>,
+    /// Those whose `due` is out of date. Empty between entries.
+    stale: BTreeSet<BucketId>,
+}
+
+impl BucketId {
+    /// The latest revision's settings apply to the sessions of all revisions.
+    fn limit(&self, apps: &Apps) -> Limit {
+        let latest = apps.latest(&self.app).and_then(|(_, it)| it.spec.extension.limits.get(&self.limit.name));
+        let own = apps.revisions.values().filter(|revision| revision.spec.app == self.app);
+        let earlier = || own.filter_map(|revision| revision.spec.extension.limits.get(&self.limit.name)).last();
+        latest.or_else(earlier).copied().unwrap_or_default()
+    }
+
+    fn full_at_us(&self, apps: &Apps, rate: &Rate) -> u64 {
+        let deficit = apps.extension.deficits.get(self).filter(|deficit| deficit.interval_us == rate.interval_us());
+        deficit.map_or(0, |deficit| deficit.full_at_us)
+    }
+}
+
+impl Bucket {
+    /// When it can grant so many more permits. `None` if a permit has to start or end first.
+    fn time_for(&self, count: u64, id: &BucketId, apps: &Apps) -> Option<EntryTime> {
+        let limit = id.limit(apps);
+        if limit.concurrent.is_some_and(|concurrent| self.held + count > u64::from(concurrent)) {
+            return None;
+        }
+        let Some(rate) = limit.rate else { return Some(EntryTime(0)) };
+        let spare_us = rate.burst().checked_sub(self.reserved + count)?.saturating_mul(rate.interval_us());
+        Some(EntryTime(id.full_at_us(apps, &rate).saturating_sub(spare_us).div_ceil(1_000)))
+    }
+
+    fn can_grant(&self, count: u64, id: &BucketId, apps: &Apps, now: EntryTime) -> bool {
+        self.time_for(count, id, apps).is_some_and(|at| at <= now)
+    }
+}
+
+impl Buckets {
+    /// Without the sessions' permits.
+    pub(in crate::apps) fn of(apps: &Apps) -> Self {
+        let refills = apps.extension.deficits.iter().map(|(id, deficit)| (deficit.full_at_us, id.clone())).collect();
+        Buckets { refills, ..Buckets::default() }
+    }
+
+    pub(in crate::apps) fn update(&mut self, session: &AppSession, app: &str, is_added: bool) {
+        let count = |count: &mut u64| *count = if is_added { *count + 1 } else { *count - 1 };
+        for permit in session.permits() {
+            let id = BucketId { app: app.to_owned(), limit: permit.limit.clone() };
+            let bucket = self.in_use.entry(id.clone()).or_default();
+            match permit.stage {
+                Stage::Waiting => {
+                    let place = (permit.since, session.generation, permit.number);
+                    let item = Item::new(place, session.priority(), permit.turn, None);
+                    bucket.queue.set_waiting(session.lane(), item, is_added);
+                }
+                Stage::Granted => [&mut bucket.held, &mut bucket.reserved].into_iter().for_each(count),
+                Stage::Started => count(&mut bucket.held),
+            }
+            self.stale.insert(id);
+        }
+    }
+
+    /// Brings `due` up to date, after an entry. Every limit may have changed with the revisions.
+    pub(in crate::apps) fn refresh(&mut self, apps: &Apps, revisions_changed: bool) {
+        if revisions_changed {
+            self.stale.extend(self.in_use.keys().cloned());
+        }
+        while let Some(id) = self.stale.pop_first() {
+            let Some(bucket) = self.in_use.get_mut(&id) else { continue };
+            let due = bucket.queue.first().and_then(|_| bucket.time_for(1, &id, apps));
+            if let Some(before) = std::mem::replace(&mut bucket.due, due) {
+                self.due.remove(&(before, id.clone()));
+            }
+            if bucket.held == 0 && bucket.queue.is_empty() {
+                self.in_use.remove(&id);
+            }
+            self.due.extend(due.map(|due| (due, id)));
+        }
+    }
+
+    pub(in crate::apps) fn next_due(&self) -> Option<EntryTime> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    /// Up to `max` sessions that can be granted a permit now, in the order in which they have to be woken.
+    pub(in crate::apps) fn grantees(&self, apps: &Apps, now: EntryTime, max: usize) -> Vec<Generation> {
+        let due = self.due.iter().take_while(|(at, _)| *at <= now);
+        let permits = due.filter_map(|(_, id)| Some((id, self.in_use.get(id)?))).flat_map(|(id, bucket)| {
+            let count = (1..).take(max).take_while(|count| bucket.can_grant(*count, id, apps, now)).count();
+            bucket.queue.next(count).into_iter().map(|(.., permit)| permit)
+        });
+        permits.map(|(_, session, _)| session).take(max).collect()
+    }
+}
+
+/// Grants a session the permits whose turn it is.
+pub(in crate::apps) fn grant(context: &mut ApplyContext<'_>, generation: Generation) -> Result<(), Refusal> {
+    let Some(session) = context.state.session(generation).filter(|it| it.awaited_limit().is_some()) else {
+        return Ok(());
+    };
+    let (app, lane, entry) = (&context.state.spec_of(session).app, session.lane(), context.entry);
+    let waiting = session.permits().iter().filter(|permit| permit.stage == Stage::Waiting);
+    let ids: BTreeSet<_> = waiting.map(|permit| BucketId { app: app.clone(), limit: permit.limit.clone() }).collect();
+    let mut granted = BTreeSet::new();
+    let mut served = Vec::new();
+    for id in ids {
+        let Some(bucket) = context.index.buckets.in_use.get(&id) else { continue };
+        let possible = (1..=session.permits().len() as u64)
+            .take_while(|count| bucket.can_grant(*count, &id, context.state, context.now))
+            .count();
+        let own = bucket
+            .queue
+            .next(possible)
+            .into_iter()
+            .map(|(.., permit)| permit)
+            .take_while(|(_, session, _)| *session == generation);
+        let before = granted.len();
+        granted.extend(own.map(|(.., number)| number));
+        served.extend((granted.len() > before).then_some(id));
+    }
+    if granted.is_empty() {
+        return Ok(());
+    }
+    context.change(generation, |session, _, effects| {
+        let permits = session.flow_mut().permits.iter_mut();
+        permits.filter(|permit| granted.contains(&permit.number)).for_each(|permit| permit.stage = Stage::Granted);
+        session.notify(effects);
+    })?;
+    for id in served {
+        let bucket = context.index.buckets.in_use.get(&id).filter(|bucket| bucket.queue.lanes() > 1);
+        let successor = bucket.and_then(|bucket| bucket.queue.first_in(&lane));
+        if let Some((_, next, number)) = successor {
+            context.change(next, |next, _, _| next.permit_mut(number).map(|permit| permit.turn = entry))?;
+        }
+    }
+    Ok(())
+}
+
+/// The tokens that a session has reserved, by the numbers of their permits.
+#[derive(Debug)]
+pub(in crate::apps) struct Reservations(BTreeMap<u64, BucketId>);
+
+impl Reservations {
+    pub(in crate::apps) fn of(session: &AppSession, app: &str) -> Self {
+        let granted = session.permits().iter().filter(|permit| permit.stage == Stage::Granted);
+        Reservations(granted.map(|it| (it.number, BucketId { app: app.to_owned(), limit: it.limit.clone() })).collect())
+    }
+
+    /// Leaves out those that the session still has.
+    pub(in crate::apps) fn ended_in(mut self, session: &AppSession) -> Self {
+        for permit in session.permits().iter().filter(|permit| permit.stage == Stage::Granted) {
+            self.0.remove(&permit.number);
+        }
+        self
+    }
+
+    pub(in crate::apps) fn spend(self, context: &mut ApplyContext<'_>) {
+        let (buckets, now_us) = (&mut context.index.buckets, context.now.0.saturating_mul(1_000));
+        for id in self.0.into_values() {
+            let Some(rate) = id.limit(context.state).rate else { continue };
+            let interval_us = rate.interval_us();
+            let full_at_us = id.full_at_us(context.state, &rate).max(now_us).saturating_add(interval_us);
+            let deficits = &mut context.state.extension.deficits;
+            if let Some(before) = deficits.insert(id.clone(), Deficit { full_at_us, interval_us }) {
+                buckets.refills.remove(&(before.full_at_us, id.clone()));
+            }
+            buckets.refills.insert((full_at_us, id.clone()));
+            buckets.stale.insert(id);
+            for _ in 0..DELETIONS_PER_TOKEN {
+                if buckets.refills.first().is_some_and(|(at, _)| *at <= now_us)
+                    && let Some((_, full)) = buckets.refills.pop_first()
+                {
+                    deficits.remove(&full);
+                    buckets.stale.insert(full);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,184 @@
+//! A state machine with one app, one agent, and the leader's scheduler.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, Host, Refusal, Start};
+use rekindle_statemachine::apps::extensions::{RevisionExtension, StartExtension};
+use rekindle_statemachine::apps::flow::Flow;
+use rekindle_statemachine::apps::journal::{Record, Report};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
+use rekindle_statemachine::apps::roles::{Hosting, ProtocolSource, RoleSettings};
+use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::command::{Command, Entry, Rejection, Reply};
+use rekindle_statemachine::features::Level;
+use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, Epoch, Generation, NodeId, SessionId, StoreId};
+use rekindle_statemachine::shared::Shared;
+
+use crate::fixture::machine_at;
+
+pub(super) fn seeds() -> std::ops::Range<u64> {
+    0..std::env::var("REKINDLE_SEEDS").map_or(60, |count| count.parse().expect("a number"))
+}
+
+pub(super) struct Random(pub(super) u64);
+
+impl Random {
+    pub(super) fn below(&mut self, bound: u64) -> u64 {
+        self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
+        (self.0 >> 33) % bound
+    }
+
+    pub(super) fn choose<T: Clone>(&mut self, items: &[T]) -> Option<T> {
+        items.get(usize::try_from(self.below(items.len().max(1) as u64)).ok()?).cloned()
+    }
+}
+
+pub(super) fn spec(max_concurrent: Option<u64>, extension: RevisionExtension) -> RevisionSpec {
+    let (main, text) = ("a.scr".to_owned(), "global protocol A(role a, role b) { m() from a to b; }".to_owned());
+    let source = ProtocolSource { files: [(main.clone(), text)].into(), main, ..<_>::default() };
+    let network = source.load().and_then(|it| it.compile_network(None, &<_>::default())).expect("a protocol");
+    let hosting = Hosting::Shared { processes: None };
+    RevisionSpec {
+        app: "shop".to_owned(),
+        roles: ["a", "b"].map(|name| RoleSettings { name: name.to_owned(), hosting, ..<_>::default() }).into(),
+        result_role: "a".to_owned(),
+        network: Shared::new(network),
+        source,
+        needs_sizes: Vec::new(),
+        code: Code::Directory("/app".to_owned()),
+        command: vec!["worker".to_owned()],
+        environment: BTreeMap::new(),
+        timeout_ms: None,
+        keep_ms: 3_600_000,
+        max_concurrent,
+        max_queued: 100_000,
+        max_restarts: 7,
+        evict_after_ms: None,
+        abort_timeout_ms: 5_000,
+        durable_messages: false,
+        spread: None,
+        schedules: Vec::new(),
+        extension,
+    }
+}
+
+pub(super) fn start(id: &str, key: &str, priority: i32) -> Start {
+    Start {
+        app: "shop".to_owned(),
+        id: SessionId(id.to_owned()),
+        input: Payload::default(),
+        timeout_ms: None,
+        delay_ms: 0,
+        labels: BTreeMap::new(),
+        seed: [0; 16],
+        host: None,
+        network: None,
+        extension: StartExtension { flow: Flow { key: key.to_owned(), priority }, ..<_>::default() },
+    }
+}
+
+pub(super) struct Cluster {
+    pub(super) machine: StateMachine,
+    pub(super) now: EntryTime,
+    pub(super) host: Host,
+    entries: u64,
+    sequences: BTreeMap<(Generation, Epoch), u64>,
+}
+
+impl Cluster {
+    pub(super) fn new(spec: RevisionSpec) -> Self {
+        let host = Host { agent: AgentId("east".to_owned()), instance: AgentInstance(0) };
+        let (machine, now) = (machine_at(Level::HIGHEST), EntryTime(1_000_000));
+        let mut cluster = Cluster { machine, now, host, entries: 1, sequences: BTreeMap::new() };
+        cluster.restart_agent();
+        cluster.apply(AppCommand::Deploy(Arc::new(spec))).expect("a valid revision");
+        cluster
+    }
+
+    fn commit(&mut self, command: Command) -> Reply {
+        self.entries += 1;
+        self.machine.apply(self.entries, &Entry { time: self.now, proposer: NodeId(1), request: None, command }).reply
+    }
+
+    pub(super) fn apply(&mut self, command: AppCommand) -> Result<AppReply, Refusal> {
+        match self.commit(Command::App(command)) {
+            Reply::App(reply) => Ok(reply),
+            Reply::Rejected(Rejection::App(refusal)) => Err(refusal),
+            other => panic!("{other:?}"),
+        }
+    }
+
+    /// Its sessions are lost, and the leader wakes them.
+    pub(super) fn restart_agent(&mut self) {
+        let lost: Vec<_> = self.machine.app_index().hosted(&self.host).collect();
+        self.host.instance.0 += 1;
+        let (Host { agent, instance }, address) = (self.host.clone(), "east:1".to_owned());
+        self.commit(Command::RegisterAgent { agent, instance, address, store: StoreId::NONE, traits: <_>::default() });
+        lost.into_iter().for_each(|session| drop(self.apply(AppCommand::Wake { session, host: None })));
+    }
+
+    pub(super) fn start(&mut self, start: Start) -> Result<AppReply, Refusal> {
+        self.apply(AppCommand::Start(Box::new(start)))
+    }
+
+    pub(super) fn control(&mut self, id: &str, action: Action) {
+        drop(self.apply(AppCommand::Control { id: SessionId(id.to_owned()), action, reason: String::new() }));
+    }
+
+    pub(super) fn wake(&mut self, session: Generation) {
+        drop(self.apply(AppCommand::Wake { session, host: Some(self.host.clone()) }));
+    }
+
+    pub(super) fn admissible(&self) -> Vec<Generation> {
+        self.machine.app_index().admissible(self.machine.apps(), self.now, 256)
+    }
+
+    /// Wakes sessions as the leader does, until it would sleep.
+    pub(super) fn schedule(&mut self) {
+        for _ in 0..100 {
+            let index = self.machine.app_index();
+            let due = index.due().take_while(|(at, _)| *at <= self.now).map(|(_, session)| session);
+            let ready = index.ready().flat_map(|(_, ready)| ready).copied();
+            let sessions: Vec<_> = due.chain(ready).chain(self.admissible()).collect();
+            if sessions.is_empty() {
+                return assert!(index.next_due().is_none_or(|at| at > self.now), "the leader would not sleep");
+            }
+            sessions.into_iter().for_each(|session| self.wake(session));
+        }
+        panic!("the leader's wakes have no effect");
+    }
+
+    pub(super) fn session(&self, id: &str) -> &AppSession {
+        self.machine.apps().find(&SessionId(id.to_owned())).expect("an unfinished session")
+    }
+
+    pub(super) fn sessions(&self) -> impl Iterator<Item = &AppSession> {
+        self.machine.apps().sessions_from(Generation(u64::MAX))
+    }
+
+    /// Oldest first.
+    pub(super) fn running(&self) -> Vec<String> {
+        let sessions = self.machine.app_index().hosted(&self.host);
+        sessions.filter_map(|session| Some(self.machine.apps().session(session)?.id.0.clone())).collect()
+    }
+
+    pub(super) fn report(&mut self, id: &str, record: Record) {
+        let (session, epoch) = (self.session(id).generation, self.session(id).epoch);
+        let sequence = *self.sequences.entry((session, epoch)).and_modify(|last| *last += 1).or_insert(1);
+        self.apply(AppCommand::Report(Report { session, epoch, sequence, records: vec![record] })).expect("current");
+    }
+
+    pub(super) fn finish(&mut self, id: &str) {
+        self.report(id, Record::Finish { result: Some(Payload::default()) });
+    }
+
+    /// Continues from a snapshot, as a new leader may. The comparison includes the derived queues.
+    pub(super) fn restore(&mut self) {
+        let restored = StateMachine::restore(&self.machine.snapshot()).expect("its own snapshot");
+        assert_eq!(restored, self.machine);
+        self.machine = restored;
+    }
+}
