@@ -7,6 +7,7 @@ pub(crate) mod dev;
 mod embedded;
 mod feeds;
 pub(super) mod list;
+mod progress;
 pub(super) mod python;
 pub(super) mod recoveries;
 mod rewind;

@@ -19,7 +19,9 @@ def test_children_wait_for_their_key_and_steps_for_their_limit(cluster, language
     (tmp_path / "open").touch()
     result(first)
     result(parent)
-    assert session.effects() == [f"{what} {name}" for name in ["a0", "b1", "a3!", "a1", "a2"] for what in ("start", "end")]
+    assert session.effects() == [
+        f"{what} {name}" for name in ["a0", "b1", "a3!", "a1", "a2"] for what in ("start", "end")
+    ]
     assert session.crashes() == ["charge"]
 
 

@@ -75,6 +75,8 @@ _LAZY = {
     "AsyncClient": ".client.aio",
     "AsyncHandle": ".client.aio",
     "Client": ".client.sync",
+    "DeadLetter": ".mapping",
+    "MapResult": ".mapping",
     "Handle": ".client.sync",
     "Question": ".client.models",
     "SessionInfo": ".client.models",
@@ -87,6 +89,7 @@ if TYPE_CHECKING:
     from .client.aio import AsyncClient, AsyncHandle
     from .client.models import Question, SessionInfo, Status, StreamEvent
     from .client.sync import Client, Handle
+    from .mapping import DeadLetter, MapResult
 else:
 
     def __getattr__(name):
@@ -112,6 +115,7 @@ __all__ = [
     "Client",
     "ClientError",
     "Context",
+    "DeadLetter",
     "FailedMessage",
     "Failure",
     "Forbidden",
@@ -120,6 +124,7 @@ __all__ = [
     "InputMismatchWarning",
     "InvalidRequest",
     "LimitExceeded",
+    "MapResult",
     "Message",
     "NO_STATE",
     "NotExecuted",

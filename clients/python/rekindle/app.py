@@ -18,6 +18,7 @@ from . import codecs, flow, replication, workflows
 from .durations import Duration, milliseconds
 from .errors import AppError
 from .hooks import Hook, Hooks
+from .retry import Retry
 from .typed import Done
 from .workflows import Protocol, Workflow
 
@@ -205,6 +206,59 @@ class App:
             return function
 
         return declare if function is None else declare(function)
+
+    def map(
+        self,
+        *,
+        name: str | None = None,
+        items: Callable[[Any], Iterable[Any]] | None = None,
+        total: Callable[[Any], int] | None = None,
+        load: Hook | None = None,
+        batch: int | None = None,
+        workers: int = 4,
+        output: str | os.PathLike[str] | Callable[[Any], str | os.PathLike[str]] | None = None,
+        retry: Retry | int | None = None,
+        timeout: Duration | None = None,
+        limit: str | None = None,
+        max_dead_letters: int = 1000,
+        **options: Any,
+    ) -> Callable[[HookFunction], HookFunction]:
+        """Declares a workflow that applies `function(item)` to each item in a pool, and returns a `MapResult`.
+
+        The function may be async. It may run more than once for an item, and its results must encode as JSON.
+
+        Args:
+            name: Names the workflow and its family of workers. Default: the function's name.
+            items: Turns the session's input into the items, the same ones after a restart. Default: the input is a list.
+            total: Counts the items for the session's input, if `items` returns no collection.
+            load: Runs once in each worker process. The function gets its result as a second argument.
+            batch: The function takes a list of up to so many items, and returns one result for each.
+            workers: The number of worker processes. A start may give another size.
+            output: A path, or a function of the session's input that returns one. The results are written there in
+                order, as CSV if it ends in `.csv` and otherwise as JSON lines, and are not returned.
+            retry: As for a step. An item that still fails becomes a `DeadLetter`.
+            timeout: Of one call.
+            limit: Each call waits for this `limit`.
+            max_dead_letters: With more, the session fails.
+            options: Those of `role` for the workers, such as `resources`.
+        """
+        from .mapping import Map
+
+        def declare(function: HookFunction) -> HookFunction:
+            reading = (items, total, load is not None, batch, output)
+            spec = Map(function, name or function.__name__, *reading, retry, timeout, limit, max_dead_letters)
+            pool = self.add_protocol(spec.name, Protocol(spec.protocol))
+            pool.protocol = os.path.join(os.path.dirname(self.protocol), f"{spec.name}.map.scr")
+            pool.role("writer")(spec.writer)
+            pool.role("reader")(spec.reader)
+            # An item that kills its process must not take those of other workers with it.
+            pool.role(spec.name, **{"hosting": "process", **options}, count=workers)(spec.worker)
+            if load is not None:
+                self.on_load(spec.name)(load)
+            workflows.link(function, pool)
+            return function
+
+        return declare
 
     def add_protocol(self, name: str, protocol: Protocol | str | os.PathLike[str] | None = None, **options: Any) -> App:
         """Adds a workflow with several roles, which is started as "APP.NAME". Declare its roles on the result.

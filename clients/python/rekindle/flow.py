@@ -43,7 +43,11 @@ def _rate(name: str, rate: object) -> dict[str, int]:
 
 
 def take_limit(
-    declared: Mapping[str, object], step: str, function: Callable[..., Any], args: tuple[Any, ...], kwargs: dict[str, Any]
+    declared: Mapping[str, object],
+    step: str,
+    function: Callable[..., Any],
+    args: tuple[Any, ...],
+    kwargs: dict[str, Any],
 ) -> str:
     """Removes a step's `limit` and `limit_key` from `kwargs`, and returns them as a field of the `step` frame."""
     if DECORATED in kwargs:

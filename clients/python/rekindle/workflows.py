@@ -115,6 +115,11 @@ def declare(parent: App, function: Workflow, name: str | None, options: Mapping[
         del parent.workflows[name]
         raise AppError(str(error).replace(f"role `{name}`", f"workflow `{name}`")) from None
     app.first_role._names = names
+    link(function, app)
+
+
+def link(function: Callable[..., Any], app: App) -> None:
+    """Lets a function stand for a workflow."""
     setattr(function, _DEFINITION, app)
 
 

@@ -440,7 +440,11 @@ impl Record {
     /// Whether it needs [`Feature::Extensions`](crate::features::Feature::Extensions).
     pub(super) fn is_extended(&self) -> bool {
         match self {
-            Record::Rollback(_) | Record::Note { .. } | Record::Permit { .. } => true,
+            Record::Rollback(_)
+            | Record::Note { .. }
+            | Record::Permit { .. }
+            | Record::Timeline { .. }
+            | Record::ChildTrace { .. } => true,
             Record::Child { request, .. } => request.extension != ChildExtension::default(),
             _ => false,
         }

@@ -21,7 +21,7 @@ use super::answers::Answers;
 use super::session::conclude;
 use super::start::{Launch, with_workflow};
 use super::watch::{self, Event};
-use super::{embedded, refuse_flags};
+use super::{embedded, progress, refuse_flags};
 use crate::args::{Global, Run};
 use crate::commands::run::data_dir::DataFolder;
 use crate::commands::{Interrupts, block_on_agent};
@@ -103,10 +103,13 @@ async fn play(
         }
         Ok(())
     };
-    tokio::select! {
-        session = watch::follow(&client, &id, report) => session,
+    let session = tokio::select! {
+        session = watch::follow(&client, &id, report) => session?,
         never = answers.serve(&client, &id, asked) => match never {},
-    }
+        never = progress::show(&client, &id) => match never {},
+    };
+    progress::conclude(&client, &id).await;
+    Ok(session)
 }
 
 fn with_workflow_hint(error: anyhow::Error) -> anyhow::Error {

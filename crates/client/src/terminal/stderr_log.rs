@@ -1,7 +1,7 @@
 //! Standard error: the log, errors, the words of workers. Talking never waits for who reads it.
 
 use std::fs::File;
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -20,6 +20,9 @@ static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 static QUEUE: OnceLock<Queue> = OnceLock::new();
 /// Set while another queue writes to the terminal that standard error is attached to.
 static REDIRECT: Mutex<Option<Queue>> = Mutex::new(None);
+/// Stays below the other lines, unless it is empty.
+static STATUS: Mutex<String> = Mutex::new(String::new());
+const CLEAR_LINE: &[u8] = b"\r\x1b[2K";
 
 /// Starts the thread that writes.
 pub fn start(format: LogFormat) -> io::Result<()> {
@@ -78,7 +81,26 @@ pub fn dropped() -> u64 {
     QUEUE.get().map_or(0, Queue::dropped_total)
 }
 
+/// Whether standard error can redraw a line.
+pub fn has_status_line() -> bool {
+    io::stderr().is_terminal() && !is_json() && std::env::var_os("TERM").is_none_or(|name| name != "dumb")
+}
+
+/// Replaces the line that stays below all others. The empty text removes it.
+pub fn set_status_line(text: &str) {
+    let mut status = STATUS.lock().unwrap_or_else(PoisonError::into_inner);
+    if *status != text {
+        text.clone_into(&mut status);
+        offer([CLEAR_LINE, text.as_bytes()].concat());
+    }
+}
+
 fn enqueue(text: Vec<u8>) {
+    let status = STATUS.lock().unwrap_or_else(PoisonError::into_inner);
+    offer(if status.is_empty() { text } else { [CLEAR_LINE, &text, status.as_bytes()].concat() });
+}
+
+fn offer(text: Vec<u8>) {
     if let Some(queue) = &*REDIRECT.lock().unwrap_or_else(PoisonError::into_inner) {
         return queue.offer(text);
     }

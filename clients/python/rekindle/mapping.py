@@ -1,0 +1,298 @@
+"""`App.map`: a pool that applies one function to many items, as three roles of a generated protocol."""
+
+from __future__ import annotations
+
+import csv
+import inspect
+import io
+import itertools
+import json
+import os
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
+from dataclasses import dataclass, field
+from types import SimpleNamespace
+from typing import TYPE_CHECKING, Any, get_type_hints
+
+from . import codecs, flow
+from .durations import Duration
+from .errors import AppError, OutcomeUnknown, TerminalError, summary
+from .retry import Retry
+
+if TYPE_CHECKING:
+    from .context import Context
+
+Path = str | os.PathLike[str]
+
+# Crashes that a single item survives, because a worker also dies for reasons other than its item.
+_CRASHES_PER_ITEM = 2
+_WRITE_BYTES = 256 << 10
+# Progress is published whenever it has grown by this fraction of the total or, without one, of itself.
+_PROGRESS_STEP = 0.01
+
+_PROTOCOL = """global protocol Map(role reader, role {worker}[K], role writer) {{
+  total(int) from reader to writer;
+  par i in {worker} {{
+    rec Next {{
+      choice at reader {{
+        batch(Batch) from reader to {worker}[i];
+        outcomes(Outcomes) from {worker}[i] to writer;
+        ready() from {worker}[i] to reader;
+        continue Next;
+      }} or {{
+        stop() from reader to {worker}[i];
+        stop() from {worker}[i] to writer;
+      }}
+    }}
+  }}
+}}"""
+
+
+@dataclass
+class DeadLetter:
+    """An item for which the function of an `App.map` has failed."""
+
+    index: int
+    """The item's position, from 0."""
+    item: Any
+    error: str
+
+
+@dataclass
+class MapResult:
+    """The result of a session of an `App.map`."""
+
+    succeeded: int = 0
+    results: list[Any] = field(default_factory=list)
+    """In the order of the items, without those of dead letters. Empty if they went to `output`."""
+    dead_letters: list[DeadLetter] = field(default_factory=list)
+
+
+@dataclass
+class _Writer:
+    """The writer's checkpoint."""
+
+    total: int | None
+    result: MapResult = field(default_factory=MapResult)
+    early: dict[int, list[Any]] = field(default_factory=dict)
+    """The outcomes of batches that have overtaken an earlier one, by their first index."""
+    columns: list[str] | None = None
+    unwritten: str = ""
+    written_bytes: int = 0
+    published: int = 0
+
+    @property
+    def done(self) -> int:
+        return self.result.succeeded + len(self.result.dead_letters)
+
+
+@dataclass(frozen=True)
+class Map:
+    """The arguments of `App.map`, and the code of its roles."""
+
+    function: Callable[..., Any]
+    name: str
+    items: Callable[[Any], Iterable[Any]] | None
+    total: Callable[[Any], int] | None
+    has_model: bool
+    batch: int | None
+    output: Path | Callable[[Any], Path] | None
+    retry: Retry | int | None
+    timeout: Duration | None
+    limit: str | None
+    max_dead_letters: int
+
+    def __post_init__(self) -> None:
+        if not (self.name.isascii() and self.name.isidentifier()) or self.name in ("reader", "writer"):
+            raise AppError(
+                f"{self.name!r} cannot name a map: use letters, digits and `_`, but not `reader` or `writer`"
+            )
+        for option, value, least in (("batch", self.batch, 1), ("max_dead_letters", self.max_dead_letters, 0)):
+            if value is not None and (type(value) is not int or value < least):
+                raise AppError(
+                    f"map `{self.name}`: `{option}` must be an integer of at least {least}, but is {value!r}"
+                )
+        if not all(function is None or callable(function) for function in (self.items, self.total)):
+            raise AppError(f"map `{self.name}`: `items` and `total` must be functions of the session's input")
+        parameters = ["items" if self.batch else "item", *(["model"] if self.has_model else [])]
+        try:
+            inspect.signature(self.function).bind(*parameters)
+        except TypeError:
+            raise AppError(
+                f"map `{self.name}` must be declared as `def {self.name}({', '.join(parameters)})`"
+            ) from None
+
+    @property
+    def protocol(self) -> str:
+        """Its workers are the family that has its name."""
+        return _PROTOCOL.format(worker=self.name)
+
+    async def reader(self, ctx: Context, input: Any = None) -> None:
+        """Cuts the items into batches, and hands each to a free worker."""
+        items = input if self.items is None else self.items(input)
+        if not isinstance(items, Iterable) or isinstance(items, str | bytes | Mapping):
+            source = "the input" if self.items is None else "the result of `items`"
+            raise TerminalError(f"map `{self.name}`: {source} must be a list of items, but is `{type(items).__name__}`")
+        if not ctx.restored:
+            total = self.total(input) if self.total else len(items) if isinstance(items, Sized) else None
+            await ctx.send("writer", "total", total)
+        await ctx.dispatch(self.name, _batches(items, self.batch or 1), state=True)
+
+    async def worker(self, ctx: Context) -> None:
+        """Sends the writer one outcome for each item: `[result]`, or `[item, error]`."""
+        while True:
+            await ctx.checkpoint()
+            message = await ctx.receive("reader")
+            if message.label == "stop":
+                return await ctx.send("writer", "stop")
+            first, items = message.payload
+            await ctx.send("writer", "outcomes", [first, await self._outcomes(ctx, items, self.retry)])
+            await ctx.send("reader", "ready")
+
+    async def _outcomes(self, ctx: Context, items: list[Any], retry: Retry | int | None) -> list[list[Any]]:
+        """Halves a batch that fails, until the items that cause it stand alone.
+
+        The step is not idempotent, so that an item which kills its process is found in the same way.
+        """
+        apply = self._apply_async if inspect.iscoroutinefunction(self.function) else self._apply
+        options: dict[str, Any] = {"retry": retry, "timeout": self.timeout, flow.DECORATED: (self.limit, None)}
+        for _ in range(1 + _CRASHES_PER_ITEM):
+            try:
+                results: Any = await ctx.step(self.name, apply, items, ctx.loaded, **options)
+                return [[result] for result in results]
+            except Exception as error:
+                if len(items) > 1:
+                    break
+                if not isinstance(error, OutcomeUnknown):
+                    return [[items[0], summary(error)]]
+        else:
+            return [[items[0], f"its worker crashed {1 + _CRASHES_PER_ITEM} times"]]
+        outcomes = []
+        for half in (items[: len(items) // 2], items[len(items) // 2 :]):
+            outcomes += await self._outcomes(ctx, half, self.retry if len(half) == 1 else None)
+        return outcomes
+
+    def _apply(self, items: list[Any], model: Any) -> list[Any]:
+        return self._results(self._call(items, model), len(items))
+
+    async def _apply_async(self, items: list[Any], model: Any) -> list[Any]:
+        return self._results(await self._call(items, model), len(items))
+
+    def _call(self, items: list[Any], model: Any) -> Any:
+        """The function gets a copy, which it may change."""
+        argument = _convert(items if self.batch else items[0], _first_annotation(self.function))
+        return self.function(argument, model) if self.has_model else self.function(argument)
+
+    def _results(self, returned: Any, count: int) -> list[Any]:
+        # Arrays and tensors, and their scalars, have `tolist`.
+        returned = returned.tolist() if hasattr(returned, "tolist") else returned
+        results = list(returned) if self.batch else [returned]
+        if len(results) != count:
+            raise ValueError(f"`{self.name}` returned {len(results)} results for {count} items")
+        plain: list[Any] = _convert(results, None)
+        return plain
+
+    async def writer(self, ctx: Context, input: Any = None) -> MapResult:
+        """Puts the outcomes back in the order of the items, and keeps them or writes them to the output."""
+        path = self.output(input) if callable(self.output) else self.output
+        state: _Writer = ctx.restored or _Writer((await ctx.receive("reader")).payload)
+        async for message in ctx.collect(self.name):
+            if message.label == "outcomes":
+                state.early[message.payload[0]] = message.payload[1]
+            while state.done in state.early:
+                self._take(state, state.early.pop(state.done), path)
+            if path is not None and len(state.unwritten) >= _WRITE_BYTES:
+                await _flush(ctx, state, path)
+            if state.done - state.published > _PROGRESS_STEP * (state.total or state.published):
+                await _publish(ctx, state)
+            await ctx.checkpoint(state)
+        if path is not None:
+            await _flush(ctx, state, path)
+        state.total = state.done
+        await _publish(ctx, state)
+        return state.result
+
+    def _take(self, state: _Writer, outcomes: list[list[Any]], path: Path | None) -> None:
+        results, dead_letters = [], state.result.dead_letters
+        for index, (value, *error) in enumerate(outcomes, state.done):
+            if error:
+                dead_letters.append(DeadLetter(index, value, error[0]))
+            else:
+                results.append(value)
+        state.result.succeeded += len(results)
+        if len(dead_letters) > self.max_dead_letters:
+            raise TerminalError(
+                f"map `{self.name}` has more than {self.max_dead_letters} dead letters (`max_dead_letters`); "
+                f"item {dead_letters[-1].index} failed with {dead_letters[-1].error}"
+            )
+        if path is None:
+            state.result.results += results
+            return
+        try:
+            state.unwritten += (
+                _csv(state, results) if os.fspath(path).lower().endswith(".csv") else _json_lines(results)
+            )
+        except (TypeError, ValueError) as error:
+            raise TerminalError(f"map `{self.name}`: a result cannot be written to {path}: {error}") from None
+
+
+def _batches(items: Iterable[Any], size: int) -> Iterator[list[Any]]:
+    """Yields each batch after the index of its first item."""
+    remaining = iter(items)
+    for first in itertools.count(0, size):
+        if not (batch := list(itertools.islice(remaining, size))):
+            return
+        yield [first, batch]
+
+
+def _convert(value: Any, annotation: Any) -> Any:
+    return codecs.decode(*codecs.join(codecs.encode(value)), annotation)
+
+
+def _first_annotation(function: Callable[..., Any]) -> Any:
+    """Only that one is resolved: the model's type may be imported for type checkers alone."""
+    parameter = next(iter(inspect.signature(function).parameters.values()))
+    if parameter.annotation is parameter.empty:
+        return None
+    holder = SimpleNamespace(__annotations__={"value": parameter.annotation})
+    return get_type_hints(holder, getattr(inspect.unwrap(function), "__globals__", {}), include_extras=True)["value"]
+
+
+def _csv(state: _Writer, results: list[Any]) -> str:
+    """The keys of the first result, if it is a mapping, are the header."""
+    text = io.StringIO()
+    for result in results:
+        if not isinstance(result, Mapping):
+            csv.writer(text, lineterminator="\n").writerow(result if isinstance(result, list) else [result])
+            continue
+        if state.columns is None:
+            state.columns = list(result)
+            csv.writer(text, lineterminator="\n").writerow(state.columns)
+        csv.DictWriter(text, state.columns, lineterminator="\n").writerow(result)
+    return text.getvalue()
+
+
+def _json_lines(results: list[Any]) -> str:
+    return "".join(json.dumps(result, ensure_ascii=False) + "\n" for result in results)
+
+
+async def _publish(ctx: Context, state: _Writer) -> None:
+    state.published = state.done
+    await ctx.publish({"done": state.done, "total": state.total, "dead_letters": len(state.result.dead_letters)})
+
+
+async def _flush(ctx: Context, state: _Writer, path: Path) -> None:
+    data = state.unwritten.encode(errors="backslashreplace")
+    await ctx.step("write", _write, os.fspath(path), state.written_bytes, data, idempotent=True)
+    state.unwritten, state.written_bytes = "", state.written_bytes + len(data)
+
+
+def _write(path: str, offset: int, data: bytes) -> None:
+    """A repeated call writes the same bytes to the same place."""
+    with open(os.open(path, os.O_WRONLY | os.O_CREAT, 0o666), "wb") as file:
+        if os.fstat(file.fileno()).st_size < offset:
+            raise OSError(f"{path} has lost its first {offset} bytes; put it on storage that all agents share")
+        file.seek(offset)
+        file.write(data)
+        file.truncate()
+        file.flush()
+        os.fsync(file.fileno())
