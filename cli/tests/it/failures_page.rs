@@ -18,7 +18,8 @@ fn every_row_of_the_page_names_a_test_that_exists() {
         let words: Vec<&str> = shown_by.split('`').filter(|word| !word.trim().is_empty()).collect();
         let [file, name] = words[..] else { panic!("a file and a test: {shown_by}") };
         let text = fs::read_to_string(root().join(file)).unwrap_or_else(|error| panic!("{file}: {error}"));
-        assert!(text.contains(&format!("fn {name}(")), "{file} has no test `{name}`");
+        let is_defined = ["fn", "def"].iter().any(|keyword| text.contains(&format!("{keyword} {name}(")));
+        assert!(is_defined, "{file} has no test `{name}`");
         named += 1;
     }
     assert!(named > 15, "{named}");
