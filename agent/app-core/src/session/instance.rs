@@ -106,6 +106,7 @@ impl Action {
                 | Action::LocalCheckpoint(_)
                 | Action::Log { .. }
                 | Action::Note(_)
+                | Action::Note(_)
         )
     }
 }

@@ -390,6 +390,7 @@ impl Runner<'_> {
             return false;
         }
         if signals::deliver(self.track, self.instance, self.context) {
+            *self.repeats_logs = false;
             return true;
         }
         let (role, is_race) = (self.track.role, self.instance.pending() > 1);
