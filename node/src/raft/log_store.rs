@@ -23,8 +23,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
-use super::TERM_LIMIT;
 use super::types::{LogEntry, LogId, TypeConfig, Vote};
+use super::{TERM_LIMIT, stale_stream};
 use crate::runtime::mutants::Mutant;
 use crate::runtime::threads::run_blocking;
 use crate::storage::free_space::Space;
@@ -299,9 +299,12 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
-        // A reader that comes too late for its first entry gets none: what follows a gap must not be sent.
         let entries = self.read(start, end, READ_BYTES)?;
-        Ok(if entries.first().is_some_and(|first| first.log_id.index == start) { entries } else { Vec::new() })
+        // What follows a gap must not be sent.
+        if start < end && entries.first().is_none_or(|first| first.log_id.index != start) {
+            return Err(stale_stream::abandon(start).await);
+        }
+        Ok(entries)
     }
 
     async fn read_vote(&mut self) -> io::Result<Option<Vote>> {

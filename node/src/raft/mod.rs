@@ -37,6 +37,7 @@ mod service;
 mod settings;
 mod snapshot_receiver;
 mod snapshots;
+mod stale_stream;
 mod state_store;
 pub(crate) mod submission;
 mod types;

@@ -44,7 +44,8 @@ use super::history::HistoryStore;
 use super::log_store::LogStore;
 use super::quorum_acks::{QuorumAcks, Sent};
 use super::reachability::{Call, PeerReachability, Reachability, backoff};
-use super::types::{LogId, TypeConfig, Vote};
+use super::stale_stream::until_stale;
+use super::types::{TypeConfig, Vote};
 use super::unknown_peers::PeerReports;
 use super::validation::Answer;
 use super::{MESSAGE, MESSAGE_LIMIT, TARGET_NODE_HEADER, target_name};
@@ -298,8 +299,7 @@ impl Peer {
         // As long as the requests that are under way, which the connection bounds.
         let (sending, unanswered) = mpsc::unbounded_channel();
         let quorum_acks = Arc::clone(&self.quorum_acks);
-        let log = self.log.clone();
-        let input = until_purged(input, move || log.log_status().purged).boxed();
+        let input = until_stale(input).boxed();
         let requests = with_commits_on_entries(input).map(move |request| {
             // Nobody may wait for answers any more.
             let _ = sending.send(quorum_acks.sending(request.vote.leader_id.term));
@@ -317,22 +317,6 @@ impl Peer {
         let answers = self.outcome(turn, RPCTypes::AppendEntries, time_limit, answers)?;
         Ok(Answers { peer: self, unanswered, stream: answers.into_inner() })
     }
-}
-
-/// Ends with the first request that has no entries because they are purged.
-///
-/// After an error that it takes for that of a later stream, the library may send a snapshot and purge what a stream is still to carry. That
-/// stream would go on for ever without entries, and no other one would begin: it looks for new orders only once it has caught up, or ended.
-fn until_purged(
-    requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Unpin,
-    purged: impl Fn() -> Option<LogId>,
-) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> {
-    stream::unfold(Some((requests, purged)), async |rest| {
-        let (mut requests, purged) = rest?;
-        let request = requests.next().await?;
-        let is_stuck = request.entries.is_empty() && request.prev_log_id < purged();
-        Some((request, (!is_stuck).then_some((requests, purged))))
-    })
 }
 
 /// The library tells of each commit in a request of its own, which doubles the messages. Such a one is left out if another one follows
@@ -452,22 +436,5 @@ fn failed(status: &Status) -> Error {
             RPCError::Unreachable(Unreachable::new(status))
         }
         _ => RPCError::Network(NetworkError::new(status)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use openraft::testing::log_id;
-
-    use super::*;
-
-    #[tokio::test]
-    async fn a_stream_whose_entries_are_purged_ends() {
-        let at = |index| Some(log_id::<TypeConfig>(1, 1, index));
-        for (purged, sent) in [(None, 5), (at(59), 5), (at(60), 1)] {
-            let (vote, entries) = (Vote::new_committed(1, 1), Vec::new());
-            let empty = AppendEntriesRequest { vote, prev_log_id: at(59), entries, leader_commit: at(99) };
-            assert_eq!(until_purged(stream::repeat(empty).take(5), || purged).count().await, sent, "{purged:?}");
-        }
     }
 }

@@ -4,8 +4,11 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
-use openraft::StorageError;
+use futures::{StreamExt, stream};
+use openraft::storage::RaftLogStorage;
 use openraft::testing::log::{StoreBuilder, Suite};
+use openraft::testing::log_id;
+use openraft::{RaftLogReader, StorageError};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
 use tempfile::TempDir;
@@ -18,6 +21,7 @@ use crate::raft::level_check::SupportedLevel;
 use crate::raft::log_store::LogStore;
 use crate::raft::snapshot_receiver::Received;
 use crate::raft::snapshots::Snapshots;
+use crate::raft::stale_stream::until_stale;
 use crate::raft::state_store::StateStore;
 use crate::raft::types::TypeConfig;
 use crate::runtime::clock::SystemClock;
@@ -67,4 +71,24 @@ fn storage_suite_with_a_writer_thread() {
 #[test]
 fn storage_suite_with_a_writer_task() {
     passes(WriterMode::Task);
+}
+
+#[test]
+fn a_read_of_purged_entries_ends_its_stream_and_is_never_empty() {
+    let directory = tempfile::tempdir().expect("a temporary directory");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let thread = runtime.block_on(async {
+        let (mut log, _, thread) = open(directory.path(), WriterMode::Thread);
+        log.purge(log_id::<TypeConfig>(1, 1, 60)).await.expect("purged");
+        log.limited_get_log_entries(60, 70).await.expect_err("the entry is gone");
+        let read = |(start, end)| {
+            let mut log = log.clone();
+            async move { log.limited_get_log_entries(start, end).await.is_ok() }
+        };
+        let reads = stream::iter([(61, 61), (60, 70), (61, 61)]).then(read).boxed();
+        assert_eq!(until_stale(reads).collect::<Vec<_>>().await, [true]);
+        thread
+    });
+    drop(runtime);
+    thread.join();
 }
