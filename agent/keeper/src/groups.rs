@@ -177,7 +177,7 @@ impl Cgroup {
     }
 
     /// The group of this process.
-    fn here() -> Option<Self> {
+    pub(crate) fn here() -> Option<Self> {
         Cgroup::of(i32::try_from(std::process::id()).ok()?)
     }
 

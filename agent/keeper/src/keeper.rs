@@ -22,13 +22,14 @@ use rustix::process::{PidfdFlags, pidfd_open};
 
 use crate::deadline::Deadline;
 use crate::frames;
-use crate::groups::Cgroups;
+use crate::groups::{Cgroup, Cgroups};
 use crate::launcher::Launcher;
 use crate::lineage;
 use crate::messages::{End, Event, Order, Program, SpawnError, since_boot};
 use crate::oom_kills::OomKills;
 use crate::pacing::Pacer;
 use crate::process_tree::{self, Process};
+use crate::shared_limit::{self, SharedLimit};
 use crate::stopped::Stopped;
 use crate::worker::{self, Spawned, Start};
 
@@ -72,7 +73,7 @@ struct Unit {
     leader: Option<Box<Spawned>>,
     /// Whether its leader has exited.
     exited: bool,
-    /// Whether the leader exited right after an OOM kill on this host.
+    /// Whether the leader exited right after an OOM kill on this host, or was killed at the shared memory limit.
     oom_killed: bool,
     /// Since when it is to be no more.
     killed: Option<Instant>,
@@ -102,6 +103,7 @@ struct Keeper {
     /// The same for the guard, as long as anything runs.
     deadline: Deadline,
     oom_kills: OomKills,
+    shared_limit: Option<SharedLimit>,
     pacer: Pacer,
     /// Outside of any group and stopped because the lease was over, each with when it started.
     stopped: Option<Stopped>,
@@ -138,6 +140,7 @@ pub(crate) fn run(agent: OwnedFd, guard: i32, groups: Option<Cgroups>, deadline:
         lease: None,
         deadline,
         oom_kills: OomKills::begin(),
+        shared_limit: Cgroup::here().and_then(SharedLimit::of),
         pacer: Pacer::new(),
         stopped: None,
         waiting: VecDeque::new(),
@@ -185,7 +188,8 @@ impl Keeper {
                 Ok(Input::Spawned(number, spawned)) => self.spawned(number, spawned),
                 Ok(Input::Exited(number)) => {
                     if let Some(unit) = self.units.get_mut(&number) {
-                        (unit.exited, unit.oom_killed) = (true, unit.killed.is_none() && self.oom_kills.is_recent());
+                        unit.exited = true;
+                        unit.oom_killed |= unit.killed.is_none() && self.oom_kills.is_recent();
                     }
                     self.finish_unit(number);
                 }
@@ -193,6 +197,7 @@ impl Keeper {
                 Ok(Input::PeerGone) | Err(RecvTimeoutError::Disconnected) => return,
             }
             self.check_timers();
+            self.check_memory();
             self.start_waiting();
         }
     }
@@ -203,6 +208,8 @@ impl Keeper {
             KILL_POLL_INTERVAL
         } else if self.units.values().any(|unit| unit.deadline.is_some()) {
             STOP_POLL_INTERVAL
+        } else if self.shared_limit.is_some() && !self.units.is_empty() {
+            shared_limit::POLL_INTERVAL
         } else if self.lacks_launchers() && self.idle_delay == IDLE_DELAY {
             IDLE_DELAY
         } else if (self.lease.is_some() || !self.waiting.is_empty()) && self.stopped.is_none() {
@@ -371,6 +378,19 @@ impl Keeper {
             self.last_reap = now;
             self.oom_kills.sample();
             self.reap_orphans();
+        }
+    }
+
+    /// Kills one unit at a time, because its memory is free only once it is gone.
+    fn check_memory(&mut self) {
+        let is_ending = |unit: &Unit| unit.killed.is_some() && !unit.hang_reported;
+        let Some(limit) = self.shared_limit.as_ref().filter(|_| !self.units.values().any(is_ending)) else { return };
+        let running = self.units.iter().filter(|(_, unit)| unit.killed.is_none());
+        if let Some(number) =
+            limit.victim(running.filter_map(|(number, unit)| Some((*number, unit.leader.as_ref()?.pid))))
+        {
+            self.units.entry(number).and_modify(|unit| unit.oom_killed = true);
+            self.kill(number);
         }
     }
 

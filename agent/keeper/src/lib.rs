@@ -38,6 +38,7 @@ mod program;
 mod requirements;
 pub mod script;
 mod sentinel;
+mod shared_limit;
 mod stopped;
 mod variables;
 mod worker;
