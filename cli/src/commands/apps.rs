@@ -81,12 +81,16 @@ fn read_payload(what: &str, argument: Option<&str>) -> Result<Option<v1::Payload
         None => argument.to_owned(),
         Some(path) => read_file(Path::new(path)).with_context(|| format!("{what}: cannot read {path}"))?,
     };
-    let json: &RawValue = serde_json::from_str(&text).map_err(|error| {
-        exit::usage(format!(
-            "{what} is not JSON: {error}\nhint: a string needs quotes, as in '\"yes\"'; a file is @FILE"
-        ))
-    })?;
-    payload::from_json(Some(json), None)
+    payload::from_json(Some(parse_json(what, &text, "; a file is @FILE")?), None)
+}
+
+/// `more` continues the hint for an error that has no better one.
+pub(super) fn parse_json<'a>(what: &str, text: &'a str, more: &str) -> Result<&'a RawValue> {
+    serde_json::from_str(text).map_err(|error| {
+        let problem = payload::syntax_error(text, &error);
+        let hint = format!("\nhint: a string needs quotes, as in '\"yes\"'{more}");
+        exit::usage(format!("{what} is not JSON: {problem}{}", if problem.contains("\nhint: ") { "" } else { &hint }))
+    })
 }
 
 /// Also reads pipes, such as that of a shell's `<(…)`.

@@ -133,6 +133,11 @@ pub fn json_error(text: &str, line: usize, column: usize, message: &str) -> Stri
     let start: usize = text.split_inclusive('\n').take(line.saturating_sub(1)).map(str::len).sum();
     let offset = text.floor_char_boundary(start + column.saturating_sub(1));
     let message = message.strip_suffix(&format!(" at line {line} column {column}")).unwrap_or(message);
+    let before = text[..offset].trim_end();
+    if before.ends_with(',') && text[offset..].starts_with(['}', ']']) {
+        return syntax_error(text, before.len() - 1, "trailing comma")
+            + "\nhint: JSON allows no comma before `}` or `]`; remove it";
+    }
     let hint = match text[offset..].chars().next() {
         Some('/' | '#') => "\nhint: JSON has no comments; remove it",
         Some('\'') => "\nhint: JSON strings are written in double quotes",
@@ -205,6 +210,9 @@ mod tests {
         let error = syntax_error(&text, text.find('\u{a0}').expect("present"), &text);
         assert!(error.starts_with("line 2, column 500005: ") && error.contains("no-break space"), "{error}");
         assert!(error.chars().count() < 1_000);
+        assert!(
+            json_error("{\"a\": 1,\n}", 2, 1, "key must be a string").starts_with("line 1, column 8: trailing comma")
+        );
         assert!(json_error("// c\n{}", 1, 1, "expected value at line 1 column 1").contains("no comments"));
     }
 }

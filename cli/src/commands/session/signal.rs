@@ -4,13 +4,11 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use rekindle_client::exit;
 use rekindle_client::terminal::output::{Output, shown};
 use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
 use rekindle_statemachine::spec::EXTERNAL_COMMAND;
 use serde::Serialize;
-use serde_json::value::RawValue;
 use tokio::time::sleep;
 
 use super::{block_on, client};
@@ -36,9 +34,7 @@ pub(super) fn say(
     output: &Output,
 ) -> Result<ExitCode> {
     let Signal { role, to, label, payload } = signal;
-    serde_json::from_str::<&RawValue>(payload).map_err(|error| {
-        exit::usage(format!("the payload is not JSON: {error}\nhint: a string needs quotes: '\"yes\"'"))
-    })?;
+    crate::commands::apps::parse_json("the payload", payload, "")?;
     block_on(async {
         let client = client(global)?;
         let end = Instant::now() + global.timeout;

@@ -53,6 +53,12 @@ pub fn from_json(json: Option<&RawValue>, content_type: Option<String>) -> Resul
     Ok(Some(v1::Payload { content_type, data: data.into() }))
 }
 
+/// Why a text is not JSON. A parser that skips values reports only what it expected, even for a common mistake.
+pub fn syntax_error(text: &str, error: &serde_json::Error) -> String {
+    let message = error.to_string();
+    if error.is_syntax() { rekindle_files::json_error(text, error.line(), error.column(), &message) } else { message }
+}
+
 /// Valid JSON without insignificant whitespace, and with every control character escaped. Numbers keep their digits.
 fn compact(json: &str) -> String {
     let (mut text, mut in_string, mut escaped) = (String::with_capacity(json.len()), false, false);

@@ -7,6 +7,7 @@ use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use futures::StreamExt;
+use rekindle_client::apps::payload::syntax_error;
 use rekindle_proto::client::Client;
 use rekindle_proto::status::{FORBIDDEN, UNAUTHENTICATED};
 use serde::de::DeserializeOwned;
@@ -80,7 +81,9 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
         if !json.starts_with(b"{") {
             return Err(ApiError::invalid("the body must be a JSON object"));
         }
-        serde_json::from_slice(json).map(Body).map_err(|error| ApiError::invalid(&format!("invalid body: {error}")))
+        serde_json::from_slice(json).map(Body).map_err(|error| {
+            ApiError::invalid(&format!("invalid body: {}", syntax_error(&String::from_utf8_lossy(json), &error)))
+        })
     }
 }
 
