@@ -34,6 +34,7 @@ mod store;
 mod worker;
 
 pub use agent::{Agent, AgentConfig, RunningAgent};
+pub use apps::WORKING_DIRECTORY_FILE;
 pub use blobs::{BlobError, BlobOwner, BlobStore};
 pub use error::{AgentError, StartError};
 pub use local_event::{EventHook, LocalEvent};

@@ -130,7 +130,7 @@ pub(crate) enum Command {
     Dev(apps::Dev),
     /// Deploy an app as a new revision; running sessions stay on theirs
     ///
-    /// The revision has a copy of the app's directory, without hidden files, virtual environments, keys, and the files that
+    /// The revision has a copy of the app's project, without hidden files, virtual environments, keys, and the files that
     /// .gitignore or .rekindleignore list.
     Deploy(apps::Deploy),
     /// Manage deployed apps

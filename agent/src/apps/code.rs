@@ -4,28 +4,34 @@
 
 mod archive;
 mod container;
+mod lease_file;
 
 use std::collections::HashMap;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use rekindle_files::Links;
 use rekindle_keeper::lookup::SearchPath;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
 use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
+use self::lease_file::LeaseFile;
 use crate::blobs::Blobs;
 use crate::cache::{Cache, Entry};
 use crate::log::{LogSink, WorkerLog};
-use crate::python::{self, Dependencies, Interpreter, Variables};
+use crate::python::{self, Dependencies, Interpreter, Project, Variables};
 
 /// Workers that start this soon after a failed preparation fail with the same cause, instead of repeating it one after the other.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A file of a bundle that names the directory in which workers run, if that is not the bundle's root.
+pub const WORKING_DIRECTORY_FILE: &str = ".rekindle/working-directory";
 
 /// The agent's cache, which is created with the first revision.
 pub(super) struct CodeStore {
@@ -34,12 +40,25 @@ pub(super) struct CodeStore {
     /// Holds the bundles that are too large for the log.
     pub(super) blobs: OnceLock<Blobs>,
     log: LogSink,
+    /// The end of the agent's lease, as the keeper has it.
+    lease: watch::Receiver<Option<u64>>,
+    /// Created with the first container.
+    lease_file: OnceLock<LeaseFile>,
 }
 
 impl CodeStore {
     /// Without a `root`, the cache is temporary.
-    pub(super) fn new(root: Option<PathBuf>, log: LogSink) -> Arc<Self> {
-        Arc::new(CodeStore { root, cache: OnceLock::new(), blobs: OnceLock::new(), log })
+    pub(super) fn new(root: Option<PathBuf>, log: LogSink, lease: watch::Receiver<Option<u64>>) -> Arc<Self> {
+        let (cache, blobs, lease_file) = Default::default();
+        Arc::new(CodeStore { root, cache, blobs, log, lease, lease_file })
+    }
+
+    fn lease_file(&self) -> io::Result<&Path> {
+        if let Some(file) = self.lease_file.get() {
+            return Ok(file.path());
+        }
+        let file = LeaseFile::create(self.cache()?, self.lease.clone())?;
+        Ok(self.lease_file.get_or_init(|| file).path())
     }
 
     fn cache(&self) -> io::Result<&Cache> {
@@ -104,14 +123,16 @@ impl CodeDir {
     }
 
     fn prepare(&self, prepared: &mut Prepared, role: Option<&RoleSettings>) -> io::Result<Launch> {
-        let directory = self.directory(prepared)?;
+        let root = self.directory(prepared)?;
+        let directory = if prepared.bundle.is_some() { working_directory(&root)? } else { root.clone() };
         let own = role.map(|role| &role.command).filter(|own| !own.is_empty());
         let (mut command, mut environment) = (own.unwrap_or(&self.spec.command).clone(), self.spec.environment.clone());
         environment.extend(role.map(|role| ("REKINDLE_WORKER_ROLE".to_owned(), role.name.clone())));
         if let Some(image) = role.and_then(|role| role.image.as_deref()) {
             let package = prepared.package.take().map_or_else(|| python::package(self.store.cache()?), Ok)?;
             let package = prepared.package.insert(package).path();
-            return container::wrap(Launch { command, directory, environment }, image, package);
+            let lease = self.store.lease_file()?;
+            return container::wrap(Launch { command, directory, environment }, image, &root, package, lease);
         }
         let Some((program, arguments)) = command.split_first_mut() else {
             return Err(io::Error::other("its command is empty"));
@@ -119,8 +140,8 @@ impl CodeDir {
         if arguments.iter().take(2).eq(["-m", "rekindle"].iter()) {
             // The deployer's virtual environment may be deleted with the source.
             if !prepared.interpreters.get(program).is_some_and(|interpreter| interpreter.program().exists()) {
-                let digest = prepared.bundle.as_ref().map(|(_, digest)| digest.as_str());
-                prepared.interpreters.insert(program.clone(), self.interpreter(program, &directory, digest)?);
+                let interpreter = self.interpreter(program, &directory, prepared.bundle.as_ref())?;
+                prepared.interpreters.insert(program.clone(), interpreter);
             }
             let interpreter = &prepared.interpreters[program];
             environment.extend(interpreter.variables(&self.spec.environment));
@@ -165,8 +186,13 @@ impl CodeDir {
         (self.store.log)(&WorkerLog { session: &session, role: "install", incarnation: Incarnation(0), text });
     }
 
-    /// The interpreter that deployed the app may be somewhere else on this host. Only a bundle has a `digest`.
-    fn interpreter(&self, program: &str, directory: &Path, digest: Option<&str>) -> io::Result<Interpreter> {
+    /// The interpreter that deployed the app may be somewhere else on this host.
+    fn interpreter(
+        &self,
+        program: &str,
+        directory: &Path,
+        bundle: Option<&(Entry, String)>,
+    ) -> io::Result<Interpreter> {
         let (cache, variables) = (self.store.cache()?, &self.spec.environment);
         let path = python::variable("PATH", variables).unwrap_or_default();
         let places = SearchPath::new(directory, Some(path.as_ref()));
@@ -174,9 +200,10 @@ impl CodeDir {
         for program in [program, file_name(program), "python3"].iter().filter_map(|name| places.find(name).ok()) {
             found = found.or_else(|_| Interpreter::probe(&program, variables, cache));
         }
-        let interpreter = found?;
-        let Some(digest) = digest else { return Ok(interpreter) };
-        let Some(dependencies) = Dependencies::read(directory, variables)? else { return Ok(interpreter) };
+        let project = Project::find(directory, bundle.map(|(root, _)| root.path()));
+        let interpreter = found?.in_project(&project, cache)?;
+        let Some((_, digest)) = bundle else { return Ok(interpreter) };
+        let Some(dependencies) = Dependencies::read(&project, variables)? else { return Ok(interpreter) };
         interpreter.with(&dependencies, (&self.spec.app, digest), variables, cache, &mut |text| self.log(text))
     }
 }
@@ -191,6 +218,17 @@ impl Drop for CodeDir {
             cache.collect();
         }));
     }
+}
+
+fn working_directory(root: &Path) -> io::Result<PathBuf> {
+    let inside = match rekindle_files::read_text(&root.join(WORKING_DIRECTORY_FILE), 4096, Links::Followed) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(root.to_owned()),
+        text => PathBuf::from(text?),
+    };
+    if !inside.components().all(|part| matches!(part, Component::Normal(_))) {
+        return Err(io::Error::other(format!("{WORKING_DIRECTORY_FILE} names no directory of the code bundle")));
+    }
+    Ok(root.join(inside))
 }
 
 fn file_name(program: &str) -> &str {

@@ -31,6 +31,7 @@ use tonic::transport::Channel;
 
 use self::actor::Actor;
 use self::code::CodeStore;
+pub use self::code::WORKING_DIRECTORY_FILE;
 use self::delegated::Grants;
 pub(crate) use self::delegated::WorkerService;
 pub(crate) use self::process::{TAIL_LINES, describe_end, with_tail};
@@ -87,7 +88,8 @@ impl Apps {
         inventory: Inventory,
         dialer: Dialer,
     ) -> Self {
-        let code = CodeStore::new(data_dir.map(|directory| directory.join("code")), Arc::clone(&log));
+        let code =
+            CodeStore::new(data_dir.map(|directory| directory.join("code")), Arc::clone(&log), keeper.watch_lease());
         let (grants, disagreements) = Default::default();
         let environment = Environment { keeper, log, limits, code, inventory, dialer, grants, disagreements };
         let (draining, sessions) = (watch::Sender::default(), watch::Sender::default());

@@ -1,15 +1,15 @@
-//! What an app's directory declares in `uv.lock`, `requirements.txt` or `pyproject.toml`.
+//! What a project declares in `uv.lock`, `requirements.txt` or `pyproject.toml`.
 
-use std::io::{self, ErrorKind};
+use std::io;
 use std::path::{Component, Path, PathBuf};
 
-use rekindle_files::Links;
+use toml::Value;
 
-use super::{Variables, variable};
+use super::project::{Project, Settings, package_name, read_optional};
+use super::{Variables, poetry, uv_lock, variable};
 
 /// With the value `0`, in the environment of an app or an agent, nothing is installed.
 pub const INSTALL_VARIABLE: &str = "REKINDLE_INSTALL_DEPENDENCIES";
-const MAX_FILE_BYTES: u64 = 32 << 20;
 const ARCHIVE_SUFFIXES: [&str; 3] = [".whl", ".tar.gz", ".zip"];
 /// Options of a requirements file whose argument may be a path.
 const PATH_OPTIONS: [&str; 8] = ["--requirement", "--constraint", "--editable", "--find-links", "-r", "-c", "-e", "-f"];
@@ -19,75 +19,102 @@ pub(super) enum Source {
     Lock,
     Requirements,
     Project,
+    Poetry,
 }
 
 #[derive(Debug)]
 pub struct Dependencies {
-    pub(super) directory: PathBuf,
+    pub(super) project: Project,
     pub(super) source: Source,
     /// In the format of `requirements.txt`, without `rekindle`.
     pub(super) lines: Vec<String>,
+    /// The versions that `poetry.lock` allows, in the same format.
+    pub(super) pins: Vec<String>,
     /// Whether `rekindle` was among them.
     pub(super) names_rekindle: bool,
-    /// Files and directories that they refer to, as written.
+    /// Files and directories that they refer to, as written in the project's directory.
     paths: Vec<String>,
     /// Of the declaring files.
     digest: blake3::Hash,
 }
 
 impl Dependencies {
-    /// `None` if the directory declares nothing but `rekindle`, or if installation is turned off.
-    pub fn read(directory: &Path, variables: &Variables) -> io::Result<Option<Self>> {
+    /// `None` if the project declares nothing but `rekindle`, or if installation is turned off.
+    pub fn read(project: &Project, variables: &Variables) -> io::Result<Option<Self>> {
         if variable(INSTALL_VARIABLE, variables).is_some_and(|value| value == "0") {
             return Ok(None);
         }
-        let read = |name: &str| match rekindle_files::read_text(&directory.join(name), MAX_FILE_BYTES, Links::Followed)
-        {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
-            text => text.map(Some).map_err(|error| io::Error::other(format!("cannot read {name}: {error}"))),
-        };
-        let (lock, requirements, project) = (read("uv.lock")?, read("requirements.txt")?, read("pyproject.toml")?);
-        let table: toml::Table = project.as_deref().unwrap_or_default().parse().map_err(|error: toml::de::Error| {
-            let offset = error.span().unwrap_or_default().start;
-            let problem = rekindle_files::syntax_error(project.as_deref().unwrap_or_default(), offset, error.message());
-            io::Error::other(format!("pyproject.toml is not valid: {problem}"))
-        })?;
-        let table = toml::Value::Table(table);
-        let lookup = |keys: &[&str]| keys.iter().try_fold(&table, |value, key| value.get(*key));
-        let declared = lookup(&["project", "dependencies"]).and_then(toml::Value::as_array);
-        let declared: Vec<String> = declared.into_iter().flatten().filter_map(|it| Some(it.as_str()?.into())).collect();
+        let Project { root, directory } = project;
+        let (lock, requirements) = (read_optional(root, "uv.lock")?, read_optional(directory, "requirements.txt")?);
+        let (settings, workspace) =
+            (Settings::read(directory, "pyproject.toml")?, Settings::read(root, "pyproject.toml")?);
+        let declared = settings.all(&["project", "dependencies", "*"]);
+        let declared: Vec<String> = declared.into_iter().filter_map(|it| Some(it.as_str()?.into())).collect();
+        let is_poetry = settings.get(&["tool", "poetry"]).is_some() || directory.join("poetry.lock").is_file();
+        let mut pins = Vec::new();
         let (source, mut lines) = match &requirements {
             _ if lock.is_some() && !declared.is_empty() => (Source::Lock, declared),
             Some(text) => (Source::Requirements, logical_lines(text)),
+            None if is_poetry && settings.get(&["tool", "uv", "sources"]).is_none() => {
+                let lock = Settings::read(directory, "poetry.lock")?;
+                pins = poetry::pins(&lock);
+                (Source::Poetry, poetry::requirements(&settings, &declared, &lock))
+            }
             None => (Source::Project, declared),
         };
         let names_rekindle = lines.extract_if(.., |line| is_rekindle(line)).count() > 0;
+        if lines.is_empty() {
+            return Ok(None);
+        }
         let mut paths: Vec<String> = lines.iter().filter_map(|line| local_path(line)).map(str::to_owned).collect();
-        if source != Source::Requirements {
-            let sources = lookup(&["tool", "uv", "sources"]).and_then(toml::Value::as_table).into_iter().flatten();
-            let others = sources.filter(|(name, _)| *name != "rekindle");
-            paths.extend(others.filter_map(|(_, source)| Some(source.get("path")?.as_str()?.to_owned())));
+        match source {
+            Source::Poetry => lines.extend(poetry::indexes(&settings)),
+            Source::Lock | Source::Project => paths.extend(uv_paths(project, &settings, &workspace)),
+            Source::Requirements => {}
         }
         // A project's version and tool settings change more often than its dependencies.
-        let uv = lookup(&["tool", "uv"]).map(ToString::to_string);
-        let digest = blake3::hash(format!("{:?}", (source, &lines, names_rekindle, lock, uv)).as_bytes());
-        let dependencies = Dependencies { directory: directory.into(), source, lines, names_rekindle, paths, digest };
-        Ok(Some(dependencies).filter(|it| !it.lines.is_empty()))
+        let uv = [&settings, &workspace].map(|it| it.get(&["tool", "uv"]).map(ToString::to_string));
+        let digest = blake3::hash(format!("{:?}", (source, &lines, &pins, names_rekindle, lock, uv)).as_bytes());
+        Ok(Some(Dependencies { project: project.clone(), source, lines, pins, names_rekindle, paths, digest }))
     }
 
-    /// The file that declares them.
+    /// The name of the file that declares them.
     pub fn file(&self) -> &'static str {
         match self.source {
             Source::Lock => "uv.lock",
             Source::Requirements => "requirements.txt",
-            Source::Project => "pyproject.toml",
+            Source::Project | Source::Poetry => "pyproject.toml",
         }
     }
 
-    /// The relative paths that they refer to, as written and normalised. The latter is `None` outside the directory.
+    /// That file, from the project's root.
+    pub fn path(&self) -> PathBuf {
+        if self.source == Source::Lock { self.file().into() } else { self.member().join(self.file()) }
+    }
+
+    fn member(&self) -> &Path {
+        self.project.directory.strip_prefix(&self.project.root).unwrap_or(Path::new(""))
+    }
+
+    /// Fails if `uv.lock` would install something else than `pyproject.toml` asks for.
+    pub fn check_lock(&self) -> io::Result<()> {
+        if self.source != Source::Lock {
+            return Ok(());
+        }
+        let lock = Settings::read(&self.project.root, "uv.lock")?;
+        let settings = Settings::read(&self.project.directory, "pyproject.toml")?;
+        let Some(line) = uv_lock::first_unlocked(&lock, settings.name().unwrap_or_default(), &self.lines) else {
+            return Ok(());
+        };
+        Err(io::Error::other(format!(
+            "uv.lock is out of date: it was made before pyproject.toml required `{line}`\nhint: run `uv lock`"
+        )))
+    }
+
+    /// The relative paths that they refer to, as written and from the project's root. The latter is `None` outside the root.
     pub fn relative_paths(&self) -> impl Iterator<Item = (&str, Option<PathBuf>)> {
         let normalise = |path: &str| {
-            Path::new(path).components().try_fold(PathBuf::new(), |mut inside, component| match component {
+            Path::new(path).components().try_fold(self.member().to_owned(), |mut inside, component| match component {
                 Component::ParentDir => inside.pop().then_some(inside),
                 Component::Normal(name) => Some(inside.join(name)),
                 _ => Some(inside),
@@ -102,6 +129,23 @@ impl Dependencies {
     }
 }
 
+/// The local sources of packages, from the project's directory. A member inherits those of its workspace.
+fn uv_paths(project: &Project, own: &Settings, workspace: &Settings) -> Vec<String> {
+    let to_root = "../".repeat(project.directory.components().count() - project.root.components().count());
+    let mut paths = Vec::new();
+    for (settings, base) in [(own, ""), (workspace, &to_root)].into_iter().take(if to_root.is_empty() { 1 } else { 2 })
+    {
+        for (_, source) in settings.entries(&["tool", "uv", "sources"]).iter().filter(|(name, _)| *name != "rekindle") {
+            paths.extend(
+                source.get("path").and_then(Value::as_str).map(|it| Path::new(base).join(it).display().to_string()),
+            );
+            // Members depend on each other, so any file of the workspace may be installed.
+            paths.extend(source.get("workspace").map(|_| format!("{to_root}.")));
+        }
+    }
+    paths
+}
+
 /// Joins continued lines, and drops comments and empty lines.
 fn logical_lines(text: &str) -> Vec<String> {
     let joined = text.replace("\r\n", "\n").replace("\\\n", " ");
@@ -112,9 +156,7 @@ fn logical_lines(text: &str) -> Vec<String> {
 /// Also recognises what `pip freeze` prints for a wheel, a git URL or a checkout.
 fn is_rekindle(line: &str) -> bool {
     let line = line.to_ascii_lowercase();
-    let name = |text: &str| {
-        text.split(|it: char| !it.is_ascii_alphanumeric() && !"-_.".contains(it)).next() == Some("rekindle")
-    };
+    let name = |text: &str| !text.starts_with(['.', '-']) && package_name(text) == "rekindle";
     let file = line.split_whitespace().next().and_then(|word| word.rsplit('/').next()).unwrap_or_default();
     let is_wheel = file.strip_prefix("rekindle-").is_some_and(|rest| rest.starts_with(|it: char| it.is_ascii_digit()));
     let is_url = line.starts_with("git+") && file.split(['@', '#', '.']).next() == Some("rekindle");
@@ -140,14 +182,11 @@ fn local_path(line: &str) -> Option<&str> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::project::tests::tree;
     use super::*;
 
     fn read(files: &[(&str, &str)]) -> io::Result<Option<Dependencies>> {
-        let directory = tempfile::tempdir().expect("a directory");
-        for (name, text) in files {
-            std::fs::write(directory.path().join(name), text).expect("writable");
-        }
-        Dependencies::read(directory.path(), &Variables::new())
+        Dependencies::read(&Project::at(tree(files).path()), &Variables::new())
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Installs an app's dependencies into a virtual environment of the cache, with uv, or with pip where there is no uv.
 
 use std::ffi::OsStr;
-use std::fs::File;
+use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, Write};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -12,9 +12,10 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use rekindle_keeper::lookup::SearchPath;
-use tempfile::NamedTempFile;
+use tempfile::{NamedTempFile, TempDir};
 
 use super::dependencies::{Dependencies, Source};
+use super::pip_config::PipConfig;
 use super::{Interpreter, Variables, package, variable};
 use crate::cache::Cache;
 
@@ -43,7 +44,7 @@ impl Interpreter {
             progress(&format!("installing the dependencies of {}", dependencies.file()));
             let mut installer = Installer { dependencies, environment, variables: variables.clone(), lock, progress };
             let outcome = match find_uv(&self.base, variables) {
-                Some(uv) => installer.uv(&uv, &self.base, cache),
+                Some(uv) => installer.uv(&uv, self, cache),
                 None => installer.pip(&self.base, cache),
             };
             // Installers do not sync, and the cache outlives a power failure.
@@ -54,7 +55,7 @@ impl Interpreter {
         })?;
         cache.collect();
         let interpreter = Interpreter::probe(&environment.path().join("bin/python"), variables, cache)?;
-        Ok(Interpreter { environment: Some(environment), ..interpreter })
+        Interpreter { environment: Some(environment), ..interpreter }.in_project(&dependencies.project, cache)
     }
 }
 
@@ -77,7 +78,8 @@ struct Installer<'a> {
 }
 
 impl Installer<'_> {
-    fn uv(&mut self, uv: &Path, python: &Path, cache: &Cache) -> io::Result<()> {
+    fn uv(&mut self, uv: &Path, interpreter: &Interpreter, cache: &Cache) -> io::Result<()> {
+        let (python, _configuration) = (&interpreter.base, self.adopt_pip_indexes(&interpreter.program)?);
         // The agent's user may have no home directory.
         let downloads = cache.entry(("uv", "cache"), |_| true, |_, _| Ok(()))?;
         if variable("UV_CACHE_DIR", &self.variables).is_none() {
@@ -101,8 +103,37 @@ impl Installer<'_> {
             // The project itself, so that `tool.uv.sources` applies.
             return self.run("uv", command.args(["-r", "pyproject.toml"]).args(self.client_requirements()));
         }
-        let requirements = self.requirements()?;
-        self.run("uv", command.arg("-r").arg(requirements.path()))
+        self.install_requirements("uv", &mut command)
+    }
+
+    /// Makes uv use the indexes that the pip of `python` would use, for as long as the returned directory exists.
+    fn adopt_pip_indexes(&mut self, python: &Path) -> io::Result<Option<TempDir>> {
+        let pip = PipConfig::read(python.ancestors().nth(2), &self.variables);
+        if let Some(file) = pip.certificates().filter(|_| variable("SSL_CERT_FILE", &self.variables).is_none()) {
+            self.set("SSL_CERT_FILE", Path::new(file));
+        }
+        let has_main_index =
+            self.dependencies.lines.iter().any(|it| it.starts_with("--index-url") || it.starts_with("-i"));
+        let Some(text) = pip.system_file_for_uv(has_main_index, &self.variables) else { return Ok(None) };
+        let directory = tempfile::tempdir()?;
+        fs::create_dir(directory.path().join("uv"))?;
+        // The URLs may contain passwords.
+        rekindle_files::create_new(&directory.path().join("uv/uv.toml"))?.write_all(text.as_bytes())?;
+        self.set("XDG_CONFIG_DIRS", directory.path());
+        Ok(Some(directory))
+    }
+
+    /// Completes and runs an `install` command of pip or uv.
+    fn install_requirements(&mut self, name: &str, command: &mut Command) -> io::Result<()> {
+        let (requirements, mut pins) = (self.requirements()?, NamedTempFile::new()?);
+        command.arg("-r").arg(requirements.path());
+        if self.dependencies.pins.is_empty() {
+            return self.run(name, command);
+        }
+        writeln!(pins, "{}", self.dependencies.pins.join("\n"))?;
+        self.run(name, command.arg("-c").arg(pins.path())).map_err(|error| {
+            io::Error::other(format!("{error}\nhint: the versions in poetry.lock apply; `poetry lock` updates them"))
+        })
     }
 
     fn pip(&mut self, python: &Path, cache: &Cache) -> io::Result<()> {
@@ -111,11 +142,11 @@ impl Installer<'_> {
         }
         let created = self.run("python -m venv", Command::new(python).args(["-I", "-m", "venv"]).arg(self.environment));
         created.map_err(|error| io::Error::other(format!("{error}\nhint: install uv on this host")))?;
-        let (package, requirements) = (package(cache)?, self.requirements()?);
+        let package = package(cache)?;
         self.set("PYTHONPATH", package.path());
         let mut command = Command::new(self.environment.join("bin/pip"));
-        command.args(["install", "--no-input", "--disable-pip-version-check", "--progress-bar=off", "-r"]);
-        self.run("pip", command.arg(requirements.path()))
+        command.args(["install", "--no-input", "--disable-pip-version-check", "--progress-bar=off"]);
+        self.install_requirements("pip", &mut command)
     }
 
     /// A lock file lists them already.
@@ -129,7 +160,7 @@ impl Installer<'_> {
         let mut file = tempfile::Builder::new()
             .prefix(".requirements-")
             .suffix(".txt")
-            .tempfile_in(&self.dependencies.directory)?;
+            .tempfile_in(&self.dependencies.project.directory)?;
         writeln!(file, "{}\n{}", self.dependencies.lines.join("\n"), self.client_requirements().join("\n"))?;
         Ok(file)
     }
@@ -140,7 +171,11 @@ impl Installer<'_> {
 
     fn run(&mut self, name: &str, command: &mut Command) -> io::Result<()> {
         let (reader, writer) = io::pipe()?;
-        command.current_dir(&self.dependencies.directory).envs(&self.variables).env("NO_COLOR", "1").process_group(0);
+        command
+            .current_dir(&self.dependencies.project.directory)
+            .envs(&self.variables)
+            .env("NO_COLOR", "1")
+            .process_group(0);
         let started = command.stdin(self.lock.try_clone()?).stdout(writer.try_clone()?).stderr(writer).spawn();
         // The command still holds the pipe's writing end.
         *command = Command::new("");

@@ -4,6 +4,10 @@
 
 mod dependencies;
 mod installer;
+mod pip_config;
+mod poetry;
+mod project;
+mod uv_lock;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -12,6 +16,7 @@ use std::sync::OnceLock;
 use std::{fs, io};
 
 pub use self::dependencies::{Dependencies, INSTALL_VARIABLE};
+pub use self::project::{Project, enclosing};
 use crate::cache::{Cache, Entry};
 
 /// Relative paths with their content.
@@ -52,6 +57,10 @@ pub struct Interpreter {
     package: Option<Entry>,
     /// The virtual environment, if it is one of the cache.
     environment: Option<Entry>,
+    /// The directories from which the project's own packages are imported.
+    sources: Vec<PathBuf>,
+    /// Keeps the last of them in the cache: the one in which `importlib.metadata` finds the project.
+    _metadata: Option<Entry>,
 }
 
 impl Interpreter {
@@ -72,7 +81,30 @@ impl Interpreter {
             return Err(io::Error::other(format!("{name} is Python {major}.{minor}, and apps need 3.10 or later")));
         }
         let package = (has_package != "1").then(|| package(cache)).transpose()?;
-        Ok(Interpreter { program: program.to_owned(), base: base.into(), version, package, environment: None })
+        let (program, base) = (program.to_owned(), base.into());
+        Ok(Interpreter { program, base, version, package, environment: None, sources: Vec::new(), _metadata: None })
+    }
+
+    /// Makes the project importable, as an editable installation would. That needs no build backend, and revisions that differ
+    /// only in their code still share an environment.
+    pub fn in_project(self, project: &Project, cache: &Cache) -> io::Result<Self> {
+        let mut sources = project.source_directories();
+        let Some((name, version)) = project.distribution().filter(|(name, _)| name != "rekindle") else {
+            return Ok(Interpreter { sources, ..self });
+        };
+        sources.push(project.directory.clone());
+        let info = format!("{}-{version}.dist-info", project::package_name(&name).replace('-', "_"));
+        let file = |root: &Path| root.join(&info).join("METADATA");
+        let metadata = cache.entry(
+            ("projects", &info),
+            |root| file(root).is_file(),
+            |root, _| {
+                fs::create_dir(root.join(&info))?;
+                fs::write(file(root), format!("Metadata-Version: 2.1\nName: {name}\nVersion: {version}\n"))
+            },
+        )?;
+        sources.push(metadata.path().to_owned());
+        Ok(Interpreter { sources, _metadata: Some(metadata), ..self })
     }
 
     pub fn program(&self) -> &Path {
@@ -81,14 +113,14 @@ impl Interpreter {
 
     /// What its processes need besides `variables`.
     pub fn variables(&self, variables: &Variables) -> Variables {
-        let package = self.package.iter().map(|package| ("PYTHONPATH", None, Some(package.path().to_owned())));
-        let scripts = self.environment.iter().map(|environment| ("PATH", Some(environment.path().join("bin")), None));
-        let extend = |(name, first, last): (&str, Option<PathBuf>, Option<PathBuf>)| {
-            let text = |path: PathBuf| path.to_string_lossy().into_owned();
-            let parts = first.map(text).into_iter().chain(variable(name, variables)).chain(last.map(text));
+        let scripts: Vec<PathBuf> = self.environment.iter().map(|environment| environment.path().join("bin")).collect();
+        let lists = [("PYTHONPATH", &self.sources, self.package.as_ref().map(Entry::path)), ("PATH", &scripts, None)];
+        let extend = |(name, first, last): (&str, &Vec<PathBuf>, Option<&Path>)| {
+            let text = |path: &Path| path.to_string_lossy().into_owned();
+            let parts = first.iter().map(|path| text(path)).chain(variable(name, variables)).chain(last.map(text));
             (name.to_owned(), parts.collect::<Vec<_>>().join(":"))
         };
-        package.chain(scripts).map(extend).collect()
+        lists.into_iter().filter(|(_, first, last)| !first.is_empty() || last.is_some()).map(extend).collect()
     }
 }
 

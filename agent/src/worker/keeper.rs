@@ -20,7 +20,7 @@ use rekindle_keeper::Connection;
 use rekindle_keeper::messages::{End, Event, Order, Program, SpawnError, Usage};
 use rekindle_net::backoff::Backoff;
 use rekindle_net::secret::variables;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 use crate::worker::descriptors;
 
@@ -67,7 +67,7 @@ struct Table {
     queue: Option<mpsc::Sender<(Arc<Connection>, Queued)>>,
     lease_is_queued: bool,
     /// On the keeper's clock, in milliseconds.
-    lease: Option<u64>,
+    lease: watch::Sender<Option<u64>>,
     processes: HashMap<u64, Process>,
     /// Numbers of processes that may still be started, and whether they are to be stopped before that.
     expected: HashMap<u64, bool>,
@@ -204,10 +204,15 @@ impl Keeper {
     /// Lets all processes run until then, on the clock of [`rekindle_keeper::messages::since_boot`], and no longer.
     pub(crate) fn lease(&self, until: Duration) {
         let mut table = self.table();
-        table.lease = Some(millis(until));
+        table.lease.send_replace(Some(millis(until)));
         if !std::mem::replace(&mut table.lease_is_queued, true) {
             table.enqueue(Queued::Lease);
         }
+    }
+
+    /// The end of the lease in milliseconds on the keeper's clock, for processes that the keeper cannot reach.
+    pub(crate) fn watch_lease(&self) -> watch::Receiver<Option<u64>> {
+        self.table().lease.subscribe()
     }
 
     /// The lease is over. Should somebody have stopped whoever stops the workers then, they are woken.
@@ -247,7 +252,7 @@ impl Keeper {
                 Queued::Lease => {
                     let mut table = self.table();
                     table.lease_is_queued = false;
-                    table.lease.map(|until_ms| Order::Lease { until_ms })
+                    (*table.lease.borrow()).map(|until_ms| Order::Lease { until_ms })
                 }
             };
             if order.is_some_and(|order| connection.order(&order).is_err()) {

@@ -16,7 +16,7 @@ use super::variable;
 /// `deploy`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Deploy {
-    /// The app file (.py, .ts, .js or an executable), or a deployment file to run as an app
+    /// The app file (.py, .ts, .js or an executable), a Python MODULE:VARIABLE such as shop.flow:app, or a deployment file to run as an app
     pub(crate) file: PathBuf,
     /// Environment variable for the workers; may be repeated. The cluster stores it, so keep secrets in the agent's environment
     #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]

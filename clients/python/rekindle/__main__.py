@@ -41,7 +41,8 @@ def _dispatch(arguments: list[str]) -> None:
     describe = commands.add_parser("describe", help="print the manifest of an app")
     describe.add_argument("file")
     describe.add_argument("--out", metavar="PATH", help="write to this file instead of standard output")
-    commands.add_parser("worker", help="host the roles of an app; agents run this").add_argument("file")
+    worker = commands.add_parser("worker", help="host the roles of an app; agents run this")
+    worker.add_argument("file")
     test = commands.add_parser("test", help="run an app in this process and crash each role at each event")
     test.add_argument("file")
     test.add_argument("--input", metavar="JSON", help="the session's input, or @FILE")
@@ -53,6 +54,9 @@ def _dispatch(arguments: list[str]) -> None:
     test.add_argument("--app", metavar="FILE", action="append", default=[], help="the app of a child session")
     test.add_argument("--events", metavar="N", type=int, default=200, help="the most crash points per role or family")
     test.add_argument("--crash", choices=["everywhere", "nowhere"], default="everywhere")
+    for command in (describe, worker, test):
+        command.add_argument("--module", metavar="NAME", help="import the file under this name, as part of its package")
+        command.add_argument("--variable", metavar="NAME", help="the app, if the file has several")
     codegen = commands.add_parser("codegen", help="generate typed states for the roles of a protocol")
     codegen.add_argument("file", help="the Scribble file")
     codegen.add_argument("--protocol", help="which global protocol of the file")
@@ -68,7 +72,7 @@ def _dispatch(arguments: list[str]) -> None:
         from . import interface
 
         with _stdout_to_stderr():
-            app = load(options.file)
+            app = load(options.file, options.module, options.variable)
             manifest = app.manifest(options.file)
             if os.environ.get("REKINDLE_DESCRIBE_SCHEMAS"):
                 manifest["schemas"] = interface.describe(app)
@@ -86,16 +90,16 @@ def _dispatch(arguments: list[str]) -> None:
             raise UsageError(f"`rekindle mcp` needs `rekindle[mcp]` installed for {sys.executable}: {error}") from None
         serve(options.session, options.role, options.app, options.http)
     elif options.command == "test":
-        app = workflows.choose(load(options.file), options.workflow)
+        app = workflows.choose(load(options.file, options.module, options.variable), options.workflow)
         _test(app, options.input, options.signal, options.crash, options.size, options.app, options.events)
     else:
-        _worker(options.file)
+        _worker(options.file, options.module, options.variable)
 
 
-def _worker(file: str) -> None:
+def _worker(file: str, module: str | None = None, variable: str | None = None) -> None:
     from .worker.process import serve
 
-    serve(file)
+    serve(file, module, variable)
 
 
 def _test(

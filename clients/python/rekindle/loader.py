@@ -4,15 +4,22 @@ from __future__ import annotations
 
 import os
 import sys
+from importlib import import_module
 from importlib.machinery import SourceFileLoader
 from importlib.util import module_from_spec, spec_from_file_location
+from types import ModuleType
 
 from .app import App
 from .errors import AppError, RekindleError, summary
 
 
-def load(file: str) -> App:
+def load(file: str, module_name: str | None = None, variable: str | None = None) -> App:
     """Imports `file` as a top-level module, with its directory first on `sys.path`.
+
+    Args:
+        file: The app's file.
+        module_name: Imports the file under this name instead, as part of its package.
+        variable: The name of the app, if the module has several.
 
     Raises:
         AppError: The file does not exist, fails to import, or does not have exactly one `App` at module level.
@@ -22,6 +29,29 @@ def load(file: str) -> App:
         raise AppError(f"the app file {file} does not exist")
     if encoding := _wide_encoding(path):
         raise AppError(f"cannot import {file}: it is encoded as {encoding}\nhint: save it as UTF-8")
+    module = _import_from_package(file, path, module_name) if module_name else _import_alone(file, path)
+    return _named_app(file, module, variable) if variable else _only_app(file, path, module)
+
+
+def _import_from_package(file: str, path: str, name: str) -> ModuleType:
+    root = path
+    for _ in range(name.count(".") + 1 + (os.path.basename(path) == "__init__.py")):
+        root = os.path.dirname(root)
+    sys.path.insert(0, root)
+    # Neighbours stay importable by their bare names, but do not shadow installed modules.
+    sys.path.append(os.path.dirname(path))
+    try:
+        module = import_module(name)
+    except RekindleError:
+        raise
+    except Exception as error:
+        raise AppError(f"cannot import {file}: {summary(error)}") from error
+    if not (module.__file__ and os.path.samefile(module.__file__, path)):
+        raise AppError(f"cannot import {file}: `{name}` is the name of another module\nhint: rename its package")
+    return module
+
+
+def _import_alone(file: str, path: str) -> ModuleType:
     directory, filename = os.path.split(path)
     # Recorded values name their classes by module, so the name must be the same in every process.
     name = os.path.splitext(filename)[0].replace(".", "_")
@@ -42,7 +72,7 @@ def load(file: str) -> App:
         if parts and (is_relative or (isinstance(error, ModuleNotFoundError) and error.name == parts[0])):
             raise AppError(
                 f"cannot import {file}: it needs the package `{parts[0]}`, but only its own directory is uploaded\n"
-                f"hint: use a file in {root}, with `from {'.'.join(parts)}.{os.path.splitext(filename)[0]} import app`"
+                f"hint: put a pyproject.toml or requirements.txt into {root}, to make it the project's root"
             ) from None
         if is_relative:
             raise AppError(
@@ -50,14 +80,25 @@ def load(file: str) -> App:
                 "hint: import its neighbours by name, as in `import models`"
             ) from None
         raise AppError(f"cannot import {file}: {summary(error)}") from error
+    return module
 
+
+def _named_app(file: str, module: ModuleType, variable: str) -> App:
+    app = getattr(module, variable, None)
+    if not isinstance(app, App) or app.parent:
+        known = ", ".join(name for name, value in vars(module).items() if isinstance(value, App) and not value.parent)
+        raise AppError(f"{file} has no app `{variable}`; its apps are: {known or 'none'}")
+    return app
+
+
+def _only_app(file: str, path: str, module: ModuleType) -> App:
     apps = {value: variable for variable, value in vars(module).items() if isinstance(value, App) and not value.parent}
     if not apps:
         raise AppError(f'{file} has no app: add `app = rekindle.App("name")` at module level')
     # The file may import other apps, to run them as child sessions.
     apps = {app: variable for app, variable in apps.items() if app.source == path} or apps
     if len(apps) > 1:
-        raise AppError(f"{file} has several apps ({', '.join(apps.values())}): put each in its own file")
+        raise AppError(f"{file} has several apps ({', '.join(apps.values())}): put each in its own file, or name one as FILE:NAME")
     return next(iter(apps))
 
 

@@ -1,8 +1,8 @@
 /**
- * Usage: node prepare.js FILE OUT
+ * Usage: node prepare.js FILE OUT [ROOT]
  *
  * Writes the manifest of an app file to OUT. The `rekindle` binary unpacks this package and runs this script in the
- * app's directory. It installs the package there if it is missing, and compiles TypeScript into `.rekindle/`.
+ * app's directory. It installs the package in the project's ROOT if it is missing, and compiles TypeScript into `.rekindle/`.
  */
 
 const { spawnSync } = require("node:child_process");
@@ -33,11 +33,12 @@ function write(file, text) {
   fs.renameSync(`${file}.${process.pid}`, file);
 }
 
-function installPackage() {
+/** @param {string} root */
+function installPackage(root) {
   const sources = filesBelow(path.join(PACKAGE, "src"));
   const stamp = sources.reduce((hash, file) => hash.update(fs.readFileSync(file)), createHash("sha256")).digest("hex");
   const found = findUpwards(process.cwd(), "node_modules/rekindle/package.json");
-  const target = found === undefined ? path.resolve("node_modules/rekindle") : path.dirname(found);
+  const target = found === undefined ? path.resolve(root, "node_modules/rekindle") : path.dirname(found);
   const stampFile = path.join(target, STAMP);
   if (found !== undefined && (!fs.existsSync(stampFile) || fs.readFileSync(stampFile, "utf8") === stamp)) return;
   const options = { declaration: true, stripInternal: true, noLib: false, outDir: path.join(target, "dist") };
@@ -50,9 +51,10 @@ function installPackage() {
 /**
  * @param {string} file
  * @param {string} out
+ * @param {string} root
  */
-function prepare(file, out) {
-  installPackage();
+function prepare(file, out, root) {
+  installPackage(root);
   const build = path.resolve(".rekindle", path.basename(file));
   const launcher = path.resolve(".rekindle/main.cjs");
   const outputs = /\.[cm]?ts$/.test(file) ? compile([file], { inlineSourceMap: true, outDir: build }, true) : [];
@@ -79,8 +81,8 @@ function prepare(file, out) {
 }
 
 try {
-  const [file = "", out = ""] = process.argv.slice(2);
-  prepare(path.resolve(file), out);
+  const [file = "", out = "", root = "."] = process.argv.slice(2);
+  prepare(path.resolve(file), out, root);
 } catch (error) {
   console.error(`error: ${error instanceof Error ? error.message : String(error)}`);
   process.exit(1);

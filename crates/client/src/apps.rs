@@ -1,18 +1,20 @@
 //! Applications, as the CLI and the HTTP API share them.
 //!
-//! * [`describe`], [`python`], [`app_file`], [`bundle`]: from an app file to a revision.
+//! * [`target`], [`describe`], [`python`], [`app_file`], [`bundle`]: from an app file to a revision.
 //! * [`payload`], [`views`], [`timeline`]: values and sessions as JSON.
 //! * [`snapshot`]: a session as a file.
 
 pub mod app_file;
 pub mod bundle;
 pub mod describe;
+mod dotenv;
 mod ignore;
 pub mod payload;
 pub mod python;
 pub mod rollbacks;
 pub mod snapshot;
 pub mod timeline;
+pub mod target;
 pub mod views;
 
 use std::time::Duration;

@@ -7,20 +7,26 @@ use std::path::Path;
 use rekindle_keeper::lookup::SearchPath;
 
 use super::Launch;
-use crate::python::Variables;
+use crate::python::{Project, Variables};
 
 const RELAY: &str = include_str!("relay.py");
 /// In the agent's environment: further flags for `docker run`, such as `--gpus=all` or `--env-file=FILE`.
 const FLAGS_VARIABLE: &str = "REKINDLE_CONTAINER_FLAGS";
 const CODE_MOUNT: &str = "/rekindle/app";
 const PACKAGE_MOUNT: &str = "/rekindle/python";
+const LEASE_MOUNT: &str = "/rekindle/lease";
 
-/// Moves a launch into a container. `package` is the directory of the carried Python package.
-pub(super) fn wrap(launch: Launch, image: &str, package: &Path) -> io::Result<Launch> {
+/// Moves a launch into a container. `root` contains its directory, `package` is the directory of the carried Python package, and
+/// `lease` the agent's lease file.
+pub(super) fn wrap(launch: Launch, image: &str, root: &Path, package: &Path, lease: &Path) -> io::Result<Launch> {
     let docker = SearchPath::new(Path::new("/"), std::env::var_os("PATH").as_deref()).find("docker");
     let docker = docker
         .map_err(|_| io::Error::other(format!("its image {image} needs `docker`, which is not in the agent's PATH")))?;
     let agent = std::fs::metadata("/proc/self")?;
+    let mounted =
+        |path: &Path| Path::new(CODE_MOUNT).join(path.strip_prefix(root).unwrap_or(path)).display().to_string();
+    let sources = Project::find(&launch.directory, Some(root)).source_directories();
+    let sources = sources.iter().map(|directory| mounted(directory)).collect::<Vec<_>>().join(":");
     // The socket to the agent is standard input, and becomes standard output too.
     let mut command = Vec::from(["/bin/sh", "-c", "exec \"$@\" >&0", "sh"].map(str::to_owned));
     command.push(docker.to_string_lossy().into_owned());
@@ -28,9 +34,10 @@ pub(super) fn wrap(launch: Launch, image: &str, package: &Path) -> io::Result<La
     command.extend(flags.map(str::to_owned));
     command.extend([
         format!("--user={}:{}", agent.uid(), agent.gid()),
-        format!("--volume={}:{CODE_MOUNT}", launch.directory.display()),
+        format!("--volume={}:{CODE_MOUNT}", root.display()),
+        format!("--volume={}:{LEASE_MOUNT}:ro", lease.display()),
         format!("--volume={}:{PACKAGE_MOUNT}:ro", package.display()),
-        format!("--workdir={CODE_MOUNT}"),
+        format!("--workdir={}", mounted(&launch.directory)),
         // Descriptors do not cross the relay.
         "--env=REKINDLE_SHARED_MEMORY=0".to_owned(),
         // Without a value, it is that of the `docker` process, which the agent sets when it assigns GPUs.
@@ -38,7 +45,7 @@ pub(super) fn wrap(launch: Launch, image: &str, package: &Path) -> io::Result<La
     ]);
     command.extend(launch.environment.iter().map(|(name, value)| format!("--env={name}={value}")));
     command.extend(std::env::var(FLAGS_VARIABLE).unwrap_or_default().split_whitespace().map(str::to_owned));
-    command.extend(["--", image, "-c", RELAY, PACKAGE_MOUNT].map(str::to_owned));
+    command.extend(["--", image, "-c", RELAY, PACKAGE_MOUNT, &sources, LEASE_MOUNT].map(str::to_owned));
     command.extend(launch.command);
     Ok(Launch { command, directory: launch.directory, environment: Variables::new() })
 }

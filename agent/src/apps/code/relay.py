@@ -1,6 +1,7 @@
 """The first process of a worker's container. A container inherits no socket, so frames cross on standard input and output.
 
-It exits, which ends the container, when the worker exits or the agent closes standard input.
+It exits, which ends the container, when the worker exits or the agent closes standard input. It stops the container's other
+processes while the agent's lease is expired.
 """
 
 import contextlib
@@ -8,13 +9,16 @@ import importlib.util
 import os
 import pwd
 import queue
+import signal
 import socket
 import subprocess
 import sys
 import tempfile
 import threading
+import time
 
 CHUNK_BYTES = 1 << 20
+LEASE_CHECK_SECONDS = 0.05
 
 
 def identity() -> dict[str, str]:
@@ -31,17 +35,35 @@ def identity() -> dict[str, str]:
     return {"USER": user, "LOGNAME": os.environ.get("LOGNAME") or user, "HOME": home}
 
 
-def main(package: str, program: str, *arguments: str) -> int:
+def enforce_lease(lease: int, worker: int) -> None:
+    """`lease` is the descriptor of a file with the end of the lease, in milliseconds on the boot clock."""
+    # With `--init` or `--pid=host`, only the worker's process group is known to belong to this container.
+    processes = -1 if os.getpid() == 1 else -worker
+    was_expired = False
+    while True:
+        left = int.from_bytes(os.pread(lease, 8, 0), "little") / 1000 - time.clock_gettime(time.CLOCK_BOOTTIME)
+        if left <= 0 or was_expired:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(processes, signal.SIGSTOP if left <= 0 else signal.SIGCONT)
+        was_expired = left <= 0
+        time.sleep(LEASE_CHECK_SECONDS if was_expired else min(left, LEASE_CHECK_SECONDS))
+
+
+def main(package: str, sources: str, lease_file: str, program: str, *arguments: str) -> int:
     environment = dict(os.environ, REKINDLE_WORKER_FD="0", **identity())
     if arguments[:2] == ("-m", "rekindle"):
         program = sys.executable
         spec = importlib.util.find_spec("rekindle")
-        if not (spec and spec.origin):
-            environment["PYTHONPATH"] = ":".join(filter(None, [os.environ.get("PYTHONPATH"), package]))
+        path = [sources, os.environ.get("PYTHONPATH"), None if spec and spec.origin else package]
+        environment["PYTHONPATH"] = ":".join(filter(None, path))
     elif not os.path.exists(program):
         program = os.path.basename(program)
     ours, theirs = socket.socketpair()
-    worker = subprocess.Popen([program, *arguments], stdin=theirs.fileno(), stdout=sys.stderr, env=environment)
+    lease = os.open(lease_file, os.O_RDONLY)
+    worker = subprocess.Popen(
+        [program, *arguments], stdin=theirs.fileno(), stdout=sys.stderr, env=environment, start_new_session=True
+    )
+    threading.Thread(target=enforce_lease, args=(lease, worker.pid), daemon=True).start()
     theirs.close()
     # Reading never waits for the worker, so that a worker which hangs still ends with its agent.
     pending: queue.SimpleQueue[bytes] = queue.SimpleQueue()

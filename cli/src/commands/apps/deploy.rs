@@ -6,7 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
 use rekindle_client::apps::app_file::{self, AppFile};
-use rekindle_client::terminal::output::Output;
+use rekindle_client::apps::target::Target;
+use rekindle_client::terminal::output::{Output, shown};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::status::NO_BLOB_STORE;
@@ -24,8 +25,8 @@ const STORE_HINT: &str = "hint: if every agent has the same `--blobs URL`, the l
 
 pub(crate) fn run(args: &Deploy, global: &Global, output: &Output) -> Result<ExitCode> {
     let deployed = block_on(async {
-        let mut app = AppFile::read(&args.file).await?;
-        app.add_environment(&args.env)?;
+        note_env_files(&Target::resolve(&args.file)?);
+        let app = AppFile::read_with(&args.file, &args.env).await?;
         let client = client(global)?;
         match upload(&client, pack(&app, BLOB_BYTES)?, global).await {
             // The second attempt leaves out large executables, or fails with the names of the largest files.
@@ -39,6 +40,17 @@ pub(crate) fn run(args: &Deploy, global: &Global, output: &Output) -> Result<Exi
     let value = json!({"app": deployed.app, "revision": deployed.revision, "created": deployed.created});
     output.value(&value, |_| text::deployed(&deployed))?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// It comes before the app is loaded, because a missing variable may be why that fails.
+fn note_env_files(target: &Target) {
+    for file in target.env_files() {
+        say(&format!(
+            "note: {} is left out: `deploy` does not load it, and uploads it only if an ignore file asks for it\n\
+             hint: set secrets in the agents' environment, and pass other settings with --env NAME=VALUE",
+            shown(&file.to_string_lossy())
+        ));
+    }
 }
 
 fn pack(app: &AppFile, limit: usize) -> Result<v1::DeployRequest> {

@@ -44,7 +44,7 @@ pub(crate) fn run(args: &Dev, global: &Global, output: &Output) -> Result<ExitCo
     global.secret_file.as_deref().map(ClusterSecret::read).transpose()?;
     block_on_agent(async {
         let loaded = SystemTime::now();
-        let app = AppFile::read(&args.app.file).await?;
+        let app = AppFile::read_local(&args.app.file, &args.app.env).await?;
         let mut interrupts = Interrupts::new()?;
         let web = rekindle_web::listen(args.web)?;
         let data = DataFolder::new(args.data_dir.clone())?;
@@ -90,7 +90,7 @@ struct Server<'a> {
 impl Server<'_> {
     /// `loaded` is when the import of `app` began.
     async fn serve(&self, app: AppFile, loaded: SystemTime, web: TcpListener) -> Result<Infallible> {
-        let mut sources = Sources { directory: app.directory.clone(), others: app.other_files() };
+        let mut sources = Sources { directory: app.project.root.clone(), others: app.other_files() };
         let mut seen = sources.scan();
         let deployed = self.deploy(app, &web).await?;
         self.announce(&deployed, web.try_clone()?)?;
@@ -102,7 +102,7 @@ impl Server<'_> {
         loop {
             seen = sources.changed(&seen).await;
             let redeployed = async {
-                let app = AppFile::read(&self.args.app.file).await?;
+                let app = AppFile::read_local(&self.args.app.file, &self.args.app.env).await?;
                 sources.others = app.other_files();
                 self.deploy(app, &web).await
             };
@@ -113,7 +113,6 @@ impl Server<'_> {
     /// Workers run a copy of the code, so that a broken save reaches neither running sessions nor new ones.
     async fn deploy(&self, mut app: AppFile, web: &TcpListener) -> Result<v1::DeployReply> {
         embedded::set_public_url(&mut app, Some(web))?;
-        app.add_environment(&self.args.app.env)?;
         // The interpreter that has just imported the app is on this host.
         app.add_environment(&[(INSTALL_VARIABLE.to_owned(), "0".to_owned())])?;
         embedded::allow_debugging(&mut app, self.data_dir)?;
@@ -173,7 +172,7 @@ impl Server<'_> {
 /// The files whose change causes a deployment.
 struct Sources {
     directory: PathBuf,
-    /// Protocols and executables, which may be outside the directory.
+    /// Protocols, executables and `.env` files, which a bundle may lack.
     others: Vec<PathBuf>,
 }
 

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use rekindle_client::apps::python::Python;
+use rekindle_client::apps::target::Target;
 use rekindle_client::terminal::output::Output;
 use rekindle_client::{exit, protocols};
 use serde::Serialize;
@@ -28,8 +29,12 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
     let input = tempfile::NamedTempFile::new()?;
     std::fs::write(input.path(), read_payload("--input", args.input.as_deref())?.unwrap_or_default().data)?;
     block_on(async {
-        let python = Python::for_file(&args.file)?.able_to_import(&args.file).await?;
-        let mut command = python.command(&[OsStr::new("test"), args.file.as_os_str()])?;
+        let target = Target::resolve(&args.file)?;
+        let python = Python::for_target(&target)?.able_to_import(&target).await?;
+        // Messages name a file as it was typed.
+        let file = if args.file.is_file() { &args.file } else { &target.file };
+        let mut command = python.command(&[OsStr::new("test"), file.as_os_str()])?;
+        command.args(target.flags());
         command.arg(format!("--input=@{}", input.path().display())).envs(args.env.iter().cloned());
         command.arg(format!("--events={}", args.events));
         command.args(args.workflow.iter().map(|name| format!("--workflow={name}")));

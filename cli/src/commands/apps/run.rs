@@ -31,12 +31,11 @@ pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> 
     let launch = Launch::read(args.session.as_deref(), args.input.as_deref(), &args.sizes, args.from.as_deref())?;
     let (id, answers) = (launch.request.id.clone(), Answers::new(&args.signal, args.web.is_some())?);
     block_on_agent(async {
-        let mut app = AppFile::read(&args.file).await?;
+        let mut app = AppFile::read_local(&args.file, &args.env).await?;
         let mut interrupts = Interrupts::new()?;
         let web = args.web.map(rekindle_web::listen).transpose()?;
         let data = DataFolder::new(args.data_dir.clone())?;
         embedded::set_public_url(&mut app, web.as_ref())?;
-        app.add_environment(&args.env)?;
         // Only the session that was asked for runs.
         app.set("schedules", &[(); 0])?;
         if std::io::stdin().is_terminal() {

@@ -20,7 +20,7 @@ from .host import Host
 _EXIT_TIMEOUT = 0.5
 
 
-def serve(file: str) -> None:
+def serve(file: str, module: str | None = None, variable: str | None = None) -> None:
     """Hosts the roles of the app in `file` until the agent closes the socket."""
     stream = _inherited_socket()
     if isinstance(sys.stdout, io.TextIOWrapper):
@@ -32,7 +32,7 @@ def serve(file: str) -> None:
     asyncio.set_event_loop(loop)
     # The app may import the function by name.
     tasks.order_as_completed()
-    app = load(file)
+    app = load(file, module, variable)
     logs.install(loop)
     mistakes.report_missing_awaits()
     connection = Connection(stream, loop)

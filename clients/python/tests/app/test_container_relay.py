@@ -4,15 +4,38 @@ import json
 import os
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
+
+from dev_cluster import eventually
 
 RELAY = Path(__file__).resolve().parents[4] / "agent/src/apps/code/relay.py"
 
 
+FOREVER = b"\xff" * 8
+
+
+def start(lease, script, **variables):
+    command = [sys.executable, RELAY, "", "", lease, sys.executable, "-c", script]
+    return subprocess.Popen(command, env=variables, stdin=subprocess.PIPE, stderr=subprocess.PIPE)
+
+
 def worker_environment(**variables):
-    command = [sys.executable, RELAY, "", sys.executable, "-c", "import json, os; print(json.dumps(dict(os.environ)))"]
-    with subprocess.Popen(command, env=variables, stdin=subprocess.PIPE, stderr=subprocess.PIPE) as relay:
-        return json.loads(relay.stderr.read())
+    with tempfile.NamedTemporaryFile(buffering=0) as lease:
+        lease.write(FOREVER)
+        with start(lease.name, "import json, os; print(json.dumps(dict(os.environ)))", **variables) as relay:
+            return json.loads(relay.stderr.read())
+
+
+def test_a_worker_is_stopped_while_the_lease_is_expired():
+    with tempfile.NamedTemporaryFile(buffering=0) as lease:
+        lease.write(FOREVER)
+        with start(lease.name, "import os; print(os.getpid(), flush=True); os.read(0, 1)") as relay:
+            status = Path(f"/proc/{int(relay.stderr.readline())}/status")
+            os.pwrite(lease.fileno(), (1).to_bytes(8, "little"), 0)
+            eventually(lambda: "T (stopped)" in status.read_text())
+            os.pwrite(lease.fileno(), FOREVER, 0)
+            eventually(lambda: "T (stopped)" not in status.read_text())
 
 
 def test_a_worker_has_a_user_and_a_writable_home(tmp_path):

@@ -5,6 +5,8 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use rekindle_agent::WORKING_DIRECTORY_FILE;
+use rekindle_agent::python::{Dependencies, Project, Variables};
 use rekindle_files::format_size;
 use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1;
@@ -14,6 +16,8 @@ use serde::de::DeserializeOwned;
 
 use super::bundle::{self, Entry};
 use super::describe::{Description, Language, Manifest, describe};
+use super::dotenv;
+use super::target::Target;
 use crate::deployment::as_app;
 use crate::protocols;
 use crate::terminal::output::shown;
@@ -28,8 +32,12 @@ pub fn is_app_file(file: &Path) -> bool {
 
 /// An app whose protocol is valid.
 pub struct AppFile {
-    /// An absolute path.
+    /// That of the app's file.
     pub directory: PathBuf,
+    working_directory: PathBuf,
+    pub project: Project,
+    /// The `.env` files that were loaded.
+    env_files: Vec<PathBuf>,
     manifest: Manifest,
     /// These four are those of [`Description`].
     entries: Vec<PathBuf>,
@@ -43,9 +51,43 @@ pub struct AppFile {
 impl AppFile {
     /// Loads the file in a process of its language, and compiles its protocol.
     pub async fn read(file: &Path) -> Result<Self> {
-        let Description { directory, manifest, entries, files, executables, has_sources } = describe(file).await?;
-        let mut app =
-            AppFile { directory, manifest, entries, files, executables, has_sources, sources: BTreeMap::new() };
+        AppFile::read_with(file, &[]).await
+    }
+
+    /// Like [`AppFile::read_with`], for workers on this host. The project's `.env` supplies variables that nothing else sets.
+    pub async fn read_local(file: &Path, variables: &[(String, String)]) -> Result<Self> {
+        let env_files = Target::resolve(file)?.env_files();
+        let mut defaults = unset(dotenv::load(&env_files)?);
+        let mut app = AppFile::load(file, &unset(defaults.clone().into_iter().chain(variables.to_vec()))).await?;
+        defaults.extend(app.get::<Variables>("environment").unwrap_or_default());
+        app.set("environment", &defaults)?;
+        app.add_environment(variables)?;
+        Ok(AppFile { env_files, ..app })
+    }
+
+    /// Like [`AppFile::read`], with variables for the workers. The app sees them while it is loaded, unless this process has them.
+    pub async fn read_with(file: &Path, variables: &[(String, String)]) -> Result<Self> {
+        let mut app = AppFile::load(file, &unset(variables.to_vec())).await?;
+        app.add_environment(variables)?;
+        Ok(app)
+    }
+
+    async fn load(file: &Path, variables: &Variables) -> Result<Self> {
+        let Description { directory, working_directory, project, manifest, entries, files, executables, has_sources } =
+            describe(file, variables).await?;
+        let (env_files, sources) = Default::default();
+        let mut app = AppFile {
+            directory,
+            working_directory,
+            project,
+            env_files,
+            manifest,
+            entries,
+            files,
+            executables,
+            has_sources,
+            sources,
+        };
         app.sources = app.read_protocols()?;
         Ok(app)
     }
@@ -90,47 +132,70 @@ impl AppFile {
         self.set("roles", &roles)
     }
 
-    /// The protocol's files and the executables, which may be outside the directory.
+    /// The protocol's files, the executables and the `.env` files, which a bundle may lack.
     pub fn other_files(&self) -> Vec<PathBuf> {
-        self.sources.keys().map(|path| self.directory.join(path)).chain(self.executables.iter().cloned()).collect()
+        self.sources
+            .keys()
+            .map(|path| self.directory.join(path))
+            .chain(self.executables.iter().chain(&self.env_files).cloned())
+            .collect()
     }
 
     /// A revision whose workers run in the app's own directory.
     pub fn in_place(&self) -> Result<v1::DeployRequest> {
-        let directory = self.directory.to_str().context("the path of the app's directory is not UTF-8")?;
+        let directory = self.working_directory.to_str().context("the path of the app's directory is not UTF-8")?;
         Ok(v1::DeployRequest { directory: directory.to_owned(), ..self.without_code(&self.manifest)? })
     }
 
     /// A revision with its own copy of the code, compressed to at most `limit` bytes.
     pub fn bundled(&self, limit: usize) -> Result<v1::DeployRequest> {
-        let mut files = if self.has_sources { bundle::files(&self.directory)? } else { Vec::new() };
-        for entry in &self.entries {
+        let root = &self.project.root;
+        let mut files = if self.has_sources { bundle::files(root)? } else { Vec::new() };
+        let (home, start) = (self.directory.strip_prefix(root)?, self.working_directory.strip_prefix(root)?);
+        self.check_lock(&files)?;
+        for entry in self.entries.iter().map(|entry| home.join(entry)) {
             ensure!(
-                files.iter().any(|file| file.path == *entry),
+                files.iter().any(|file| file.path == entry),
                 "{} is excluded from its own code bundle\nhint: add the line `!{0}` to .rekindleignore",
                 entry.display()
             );
         }
-        files.retain(|file| !self.files.contains_key(&file.path) && !self.executables.contains(&file.source));
-        for (path, source) in &self.files {
-            files.push(Entry::of(path.clone(), source)?);
+        // Packages go to the root, where every file of the project finds them.
+        let place = |path: &PathBuf| if path.starts_with("node_modules") { path.clone() } else { home.join(path) };
+        let mut added: BTreeMap<PathBuf, &Path> =
+            self.files.iter().map(|(path, source)| (place(path), &**source)).collect();
+        let marker = tempfile::NamedTempFile::new()?;
+        if self.working_directory != *root {
+            std::fs::write(marker.path(), start.to_str().context("the path of the app's directory is not UTF-8")?)?;
+            added.insert(WORKING_DIRECTORY_FILE.into(), marker.path());
+        }
+        files.retain(|file| !added.contains_key(&file.path) && !self.executables.contains(&file.source));
+        for (path, source) in added {
+            files.push(Entry::of(path, source)?);
         }
         let (count, mut manifest) = (files.len(), self.manifest.clone());
         for (number, executable) in self.executables.iter().enumerate() {
             let outside = Path::new(&format!(".rekindle/{number}")).join(executable.file_name().unwrap_or_default());
-            let path = executable.strip_prefix(&self.directory).map_or(outside, Path::to_owned);
+            let path = executable.strip_prefix(&self.working_directory).map_or(outside, Path::to_owned);
             manifest.replace_program(executable, &format!("./{}", path.display()))?;
-            files.push(Entry::of(path, executable)?);
+            files.push(Entry::of(start.join(path), executable)?);
         }
-        let bundle = match bundle::pack(&self.directory, &files, limit) {
+        let bundle = match bundle::pack(&self.project, &files, limit) {
             Err(_) if count < files.len() => {
-                let bundle = bundle::pack(&self.directory, &files[..count], limit)?;
+                let bundle = bundle::pack(&self.project, &files[..count], limit)?;
                 manifest = self.with_executables_in_place(&files[count..], limit)?;
                 bundle
             }
             bundle => bundle?,
         };
         Ok(v1::DeployRequest { bundle: bundle.into(), ..self.without_code(&manifest)? })
+    }
+
+    /// Agents install exactly what an uploaded lock file lists.
+    fn check_lock(&self, files: &[Entry]) -> Result<()> {
+        let dependencies = Dependencies::read(&self.project, &self.get("environment").unwrap_or_default())?;
+        let uploaded = dependencies.filter(|it| files.iter().any(|file| file.path == it.path()));
+        Ok(uploaded.map_or(Ok(()), |dependencies| dependencies.check_lock())?)
     }
 
     /// The manifest for executables that are too large to travel, as debug builds are.
@@ -184,6 +249,11 @@ fn read_protocol(directory: &Path, manifest: &Manifest) -> Result<BTreeMap<Strin
     program.compile_network(name.as_deref(), &sizes).map_err(protocols::invalid)?;
     let files = program.sources().iter().filter(|source| inline.is_none() || source.path != main);
     Ok(files.map(|source| (source.path.clone(), source.text.clone())).collect())
+}
+
+/// Those of the variables that this process does not have.
+fn unset(variables: impl IntoIterator<Item = (String, String)>) -> Variables {
+    variables.into_iter().filter(|(name, _)| std::env::var_os(name).is_none()).collect()
 }
 
 /// Deploys a revision. A new cluster takes a moment to reach the feature level of apps; `level_timeout` bounds the wait for it.

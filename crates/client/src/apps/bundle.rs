@@ -1,4 +1,4 @@
-//! An app's directory as a tar.gz archive. The same content gives the same bytes, and so no new revision.
+//! An app's project as a tar.gz archive. The same content gives the same bytes, and so no new revision.
 
 use std::cmp::Reverse;
 use std::fs::{self, File, Metadata};
@@ -9,14 +9,11 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use rekindle_agent::python::{Dependencies, Variables};
+use rekindle_agent::python::{Dependencies, Project, Variables};
 use rekindle_files::format_size;
 
-use super::ignore::{self, Rule, Verdict};
+use super::ignore::{Rules, Verdict};
 
-/// The first rules, which an ignore file can override: hidden files, build products and credentials.
-const DEFAULT_RULES: &str = ".*\n__pycache__/\nnode_modules/\ntarget/\n*.pyc\n*.env\n*.pem\n*.key\n*.token\n*.p12\n*.pfx\n\
-                             id_rsa\nid_ecdsa\nid_ed25519\ncredentials.json\nsecrets.json\nsecrets.toml\nsecrets.yaml\nsecrets.yml";
 /// A directory with all files of one of these sets is a virtual environment, or holds the data or credentials of a cluster.
 const MARKERS: [&[&str]; 6] = [
     &["pyvenv.cfg"],
@@ -26,18 +23,16 @@ const MARKERS: [&[&str]; 6] = [
     &["ca.pem", "secret"],
     &["IDENTITY", "db"],
 ];
-const IGNORE_FILES: [&str; 2] = [".gitignore", ".rekindleignore"];
-const MAX_IGNORE_FILE_BYTES: u64 = 1 << 20;
 const MAX_FILES: usize = 50_000;
 /// Agents unpack no more.
 const MAX_UNPACKED_BYTES: u64 = 500 << 20;
-const HINT: &str = "hint: list what the workers do not need in .rekindleignore, or give the app a directory of its own";
+const HINT: &str = "hint: list what the workers do not need in .rekindleignore, or give the app a project of its own";
 
 type ExternalLink = (PathBuf, PathBuf);
 
 /// A file of a bundle.
 pub struct Entry {
-    /// From the app's directory.
+    /// From the project's root.
     pub path: PathBuf,
     /// Where its content is.
     pub(super) source: PathBuf,
@@ -69,38 +64,28 @@ impl std::error::Error for NotPortable {}
 /// The files that belong into the bundle of a directory, sorted. Links are followed.
 pub fn files(directory: &Path) -> Result<Vec<Entry>> {
     let root = directory.canonicalize().with_context(|| format!("cannot read {}", directory.display()))?;
-    let mut walk = Walk { root: &root, rules: ignore::parse(DEFAULT_RULES, 0).collect(), files: Vec::new() };
-    walk.visit(Path::new(""), &[], &[], None)?;
+    let mut walk = Walk { root: &root, rules: Rules::new(&root)?, files: Vec::new() };
+    walk.visit(Path::new(""), &[], None)?;
     Ok(walk.files)
 }
 
 struct Walk<'a> {
     root: &'a Path,
-    rules: Vec<Rule>,
+    rules: Rules,
     files: Vec<Entry>,
 }
 
 impl Walk<'_> {
-    /// `names` are the segments of `relative`. `ancestors` are the inodes above it, which a link must not lead back to.
-    fn visit(
-        &mut self,
-        relative: &Path,
-        names: &[Vec<char>],
-        ancestors: &[(u64, u64)],
-        escape: Option<&ExternalLink>,
-    ) -> Result<()> {
+    /// `ancestors` are the inodes above it, which a link must not lead back to.
+    fn visit(&mut self, relative: &Path, ancestors: &[(u64, u64)], escape: Option<&ExternalLink>) -> Result<()> {
         let directory = self.root.join(relative);
         let unreadable = || format!("cannot read {}\n{HINT}", directory.display());
         let inode = fs::metadata(&directory).map(|it| (it.dev(), it.ino())).with_context(unreadable)?;
         if ancestors.contains(&inode) {
             return Ok(());
         }
-        let (ancestors, inherited) = ([ancestors, &[inode]].concat(), self.rules.len());
-        for file in IGNORE_FILES.map(|name| directory.join(name)).iter().filter(|file| file.is_file()) {
-            let text = rekindle_files::read_document(file, MAX_IGNORE_FILE_BYTES);
-            let text = text.with_context(|| format!("cannot read {}", file.display()))?;
-            self.rules.extend(ignore::parse(&text, names.len()));
-        }
+        let ancestors = [ancestors, &[inode]].concat();
+        self.rules.enter(&directory)?;
         let entries = fs::read_dir(&directory).and_then(|it| it.map(|entry| Ok(entry?.file_name())).collect());
         let mut entries: Vec<std::ffi::OsString> = entries.with_context(unreadable)?;
         entries.sort();
@@ -108,9 +93,8 @@ impl Walk<'_> {
             let (path, whole) = (relative.join(&name), directory.join(&name));
             // A dangling link, or a file that an editor has just removed.
             let Ok(metadata) = fs::metadata(&whole) else { continue };
-            let names = [names, &[name.to_string_lossy().chars().collect::<Vec<_>>()]].concat();
             let is_marked = || MARKERS.iter().any(|markers| markers.iter().all(|marker| whole.join(marker).exists()));
-            let verdict = ignore::verdict(&self.rules, &names, metadata.is_dir());
+            let verdict = self.rules.verdict(&whole, metadata.is_dir());
             if verdict == Some(Verdict::Ignored) {
                 continue;
             }
@@ -118,14 +102,14 @@ impl Walk<'_> {
             let outside = target.filter(|target| !target.starts_with(self.root)).map(|target| (path.clone(), target));
             let escape = escape.cloned().or(outside);
             if metadata.is_dir() && !is_marked() {
-                self.visit(&path, &names, &ancestors, escape.as_ref())?;
+                self.visit(&path, &ancestors, escape.as_ref())?;
             } else if metadata.is_file() {
                 self.files.push(Entry { path, source: whole, metadata, escape });
                 let root = self.root.display();
                 ensure!(self.files.len() <= MAX_FILES, "{root} has more than {MAX_FILES} files\n{HINT}");
             }
         }
-        self.rules.truncate(inherited);
+        self.rules.leave();
         Ok(())
     }
 }
@@ -139,7 +123,7 @@ pub(super) fn fingerprint(directory: &Path, dependencies: &Dependencies) -> Resu
 }
 
 /// Refuses files that need something outside the bundle.
-fn check_contained(directory: &Path, files: &[Entry]) -> Result<()> {
+fn check_contained(project: &Project, files: &[Entry]) -> Result<()> {
     if let Some((link, target)) = files.iter().find_map(|file| file.escape.as_ref()) {
         let (link, target) = (link.display(), target.display());
         bail!(NotPortable(format!(
@@ -147,9 +131,9 @@ fn check_contained(directory: &Path, files: &[Entry]) -> Result<()> {
              hint: in .rekindleignore, the line `!/{link}` uploads its content, and `/{link}` leaves it out"
         )));
     }
-    let Some(dependencies) = Dependencies::read(directory, &Variables::new())? else { return Ok(()) };
+    let Some(dependencies) = Dependencies::read(project, &Variables::new())? else { return Ok(()) };
     let source = dependencies.file();
-    if !files.iter().any(|file| file.path == Path::new(source)) {
+    if !files.iter().any(|file| file.path == dependencies.path()) {
         return Ok(());
     }
     for (written, inside) in dependencies.relative_paths() {
@@ -163,14 +147,14 @@ fn check_contained(directory: &Path, files: &[Entry]) -> Result<()> {
     Ok(())
 }
 
-/// Packs files of a directory. Fails with [`NotPortable`] if they exceed the limit or reach outside it.
-pub fn pack(directory: &Path, files: &[Entry], limit: usize) -> Result<Vec<u8>> {
-    check_contained(directory, files)?;
+/// Packs files of a project. Fails with [`NotPortable`] if they exceed the limit or reach outside it.
+pub fn pack(project: &Project, files: &[Entry], limit: usize) -> Result<Vec<u8>> {
+    check_contained(project, files)?;
     if files.iter().map(|file| file.metadata.len() + 1024).sum::<u64>() > MAX_UNPACKED_BYTES {
         return Err(too_large(files, MAX_UNPACKED_BYTES, "before compression"));
     }
     let mut buffer = vec![0; limit];
-    match write(directory, files, &mut buffer) {
+    match write(&project.root, files, &mut buffer) {
         Ok(length) => {
             buffer.truncate(usize::try_from(length)?);
             Ok(buffer)

@@ -9,7 +9,8 @@ use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, bail};
+use rekindle_agent::python::{Project, Variables};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::value::{RawValue, to_raw_value};
@@ -17,6 +18,7 @@ use serde_json::{Map, Value};
 use tokio::process::Command;
 
 use super::python::Python;
+use super::target::{NODE_EXTENSIONS, Target, split_variable};
 use crate::deployment::as_app;
 use crate::job_directory;
 
@@ -33,9 +35,9 @@ impl Language {
     /// `None` for a file that is not an app, such as a deployment file.
     pub fn of(file: &Path) -> Option<Self> {
         let has_any = |extensions: &[&str]| extensions.iter().any(|it| rekindle_files::has_extension(file, it));
-        if has_any(&["py"]) {
+        if has_any(&["py"]) || split_variable(file).is_some() {
             Some(Language::Python)
-        } else if has_any(&["ts", "mts", "cts", "js", "mjs", "cjs"]) {
+        } else if has_any(&NODE_EXTENSIONS) {
             Some(Language::Node)
         } else {
             (!has_any(&["toml"]) && executable::is_program(file)).then_some(Language::Executable)
@@ -65,11 +67,14 @@ impl Manifest {
 
     /// Changes the program of the app's command and of each role's.
     pub(super) fn replace_program(&mut self, old: &Path, new: &str) -> Result<()> {
-        let replace = |command: &mut Value| {
+        self.change_commands(|command| {
             if let Some(program) = command.get_mut(0).filter(|program| program.as_str() == old.to_str()) {
                 *program = new.into();
             }
-        };
+        })
+    }
+
+    fn change_commands(&mut self, replace: impl Fn(&mut Value)) -> Result<()> {
         let mut command = self.get("command").unwrap_or_default();
         replace(&mut command);
         self.set("command", &command)?;
@@ -81,12 +86,15 @@ impl Manifest {
 
 /// An app with the roles that it includes.
 pub(super) struct Description {
-    /// An absolute path.
+    /// That of the app's file, to which the manifest's paths are relative.
     pub(super) directory: PathBuf,
+    /// Where workers run: `directory`, or one above it in the project.
+    pub(super) working_directory: PathBuf,
+    pub(super) project: Project,
     pub(super) manifest: Manifest,
     /// The app's source file and those that it includes, from `directory`.
     pub(super) entries: Vec<PathBuf>,
-    /// What the workers need whatever the ignore files say, such as compiled code: by path in the bundle, the path here.
+    /// What the workers need whatever the ignore files say, such as compiled code: by path from `directory`, the path here.
     pub(super) files: BTreeMap<PathBuf, PathBuf>,
     /// The apps that are executables, as the commands name them.
     pub(super) executables: Vec<PathBuf>,
@@ -94,15 +102,37 @@ pub(super) struct Description {
     pub(super) has_sources: bool,
 }
 
-pub(super) async fn describe(file: &Path) -> Result<Description> {
-    let mut app = describe_alone(file).await?;
-    include::resolve(&mut app).await?;
+impl Description {
+    fn new(directory: PathBuf, manifest: Manifest) -> Self {
+        let (working_directory, project) = (directory.clone(), Project::at(&directory));
+        let (entries, files, executables) = Default::default();
+        Description { directory, working_directory, project, manifest, entries, files, executables, has_sources: true }
+    }
+}
+
+/// `variables` are added to the environment in which the app is loaded.
+pub(super) async fn describe(file: &Path, variables: &Variables) -> Result<Description> {
+    let mut app = describe_alone(file, variables).await?;
+    include::resolve(&mut app, variables).await?;
+    if app.working_directory != app.directory {
+        let prefix = app.directory.strip_prefix(&app.working_directory)?;
+        app.manifest.change_commands(|command| {
+            for word in command.as_array_mut().into_iter().flatten() {
+                *word = relocated(word.as_str().unwrap_or_default(), &app.directory, prefix).into();
+            }
+        })?;
+    }
     Ok(app)
 }
 
-async fn describe_alone(file: &Path) -> Result<Description> {
-    let name = file.display();
-    ensure!(file.is_file(), "the app file {name} does not exist");
+/// A word of a command that was meant to run in `directory`, for the directory from which `prefix` leads there.
+fn relocated(word: &str, directory: &Path, prefix: &Path) -> String {
+    let is_file = word.contains('.') && Path::new(word).is_relative() && directory.join(word).is_file();
+    if is_file { prefix.join(word).to_string_lossy().into_owned() } else { word.to_owned() }
+}
+
+async fn describe_alone(file: &Path, variables: &Variables) -> Result<Description> {
+    let (name, target) = (file.display(), Target::resolve(file)?);
     let Some(language) = Language::of(file) else {
         if rekindle_files::has_extension(file, "toml") {
             return describe_deployment(file);
@@ -110,51 +140,49 @@ async fn describe_alone(file: &Path) -> Result<Description> {
         bail!("{name} is not an app file: it must be executable, or its name must end in .py, .ts, .js or .toml");
     };
     // An executable sees its own path without links, and its manifest is relative to that.
-    let path = if language == Language::Executable { file.canonicalize()? } else { std::path::absolute(file)? };
-    let directory = path.parent().unwrap_or(&path).canonicalize()?;
-    let file_name = PathBuf::from(path.file_name().unwrap_or_default());
-    let (path, out) = (directory.join(&file_name), tempfile::NamedTempFile::new()?);
+    let target = if language == Language::Executable { Target::of_file(&file.canonicalize()?)? } else { target };
+    let out = tempfile::NamedTempFile::new()?;
     let (written, hint) = match language {
         Language::Python => {
-            (describe_python(&path, out.path()).await, "put scripts under `if __name__ == \"__main__\":`")
+            (describe_python(&target, out.path(), variables).await, "put scripts under `if __name__ == \"__main__\":`")
         }
-        Language::Node => (node::describe(&path, out.path()).await, "put scripts into a file of their own"),
-        Language::Executable => {
-            (executable::describe(&path, out.path()).await, "an executable app must handle `describe --out PATH`")
+        Language::Node => {
+            (node::describe(&target, out.path(), variables).await, "put scripts into a file of their own")
         }
+        Language::Executable => (
+            executable::describe(&target.file, out.path(), variables).await,
+            "an executable app must handle `describe --out PATH`",
+        ),
     };
     written.with_context(|| format!("cannot load {name}"))?;
     let manifest = serde_json::from_slice(&std::fs::read(out.path())?);
     let manifest = manifest.ok().with_context(|| format!("{name} exited while it was imported\nhint: {hint}"))?;
-    let mut manifest = Manifest(manifest);
-    let files = manifest.take("files")?;
-    let mut app =
-        Description { directory, manifest, entries: Vec::new(), files, executables: Vec::new(), has_sources: true };
-    match language {
-        Language::Executable => executable::locate(&mut app)?,
-        Language::Python | Language::Node => app.entries.push(file_name),
+    let mut app = Description::new(target.directory().to_owned(), Manifest(manifest));
+    app.files = app.manifest.take("files")?;
+    if language == Language::Executable {
+        executable::locate(&mut app)?;
+        (app.working_directory, app.project) = (app.directory.clone(), Project::at(&app.directory));
+        return Ok(app);
     }
+    if !target.flags().is_empty() {
+        let command: Vec<String> = app.manifest.get("command").unwrap_or_default();
+        app.manifest.set("command", &[command, target.flags()].concat())?;
+    }
+    app.entries.extend(target.file.file_name().map(PathBuf::from));
+    (app.working_directory, app.project) = (target.working_directory().to_owned(), target.project);
     Ok(app)
 }
 
 fn describe_deployment(file: &Path) -> Result<Description> {
     let manifest = Manifest(serde_json::from_str(&as_app::manifest(file)?.to_string())?);
-    let directory = job_directory::of(file)?;
-    Ok(Description {
-        directory,
-        manifest,
-        entries: Vec::new(),
-        files: BTreeMap::new(),
-        executables: Vec::new(),
-        has_sources: true,
-    })
+    Ok(Description::new(job_directory::of(file)?, manifest))
 }
 
-async fn describe_python(file: &Path, out: &Path) -> Result<()> {
-    let python = Python::for_file(file)?;
+async fn describe_python(target: &Target, out: &Path, variables: &Variables) -> Result<()> {
+    let python = Python::for_target(target)?.with_variables(variables);
     let mut command =
-        python.command(&[OsStr::new("describe"), file.as_os_str(), OsStr::new("--out"), out.as_os_str()])?;
-    command.current_dir(file.parent().unwrap_or(file));
+        python.command(&[OsStr::new("describe"), target.file.as_os_str(), OsStr::new("--out"), out.as_os_str()])?;
+    command.args(target.flags()).current_dir(target.working_directory());
     // A variable, unlike a flag, does no harm to an earlier release of the package.
     command.env("REKINDLE_DESCRIBE_SCHEMAS", "1");
     python.output(command).await.map(drop)

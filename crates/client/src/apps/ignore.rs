@@ -1,89 +1,124 @@
-//! The patterns of `.gitignore`: `*`, `?`, `**`, `[a-z]`, a leading `!` or `/`, and a trailing `/`.
+//! Which files stay out of a bundle: those that the ignore files list, and by default hidden files and credentials.
 
-pub(super) struct Rule {
-    /// How deep the directory of the ignore file is.
-    depth: usize,
-    segments: Vec<Vec<char>>,
-    negated: bool,
-    directories_only: bool,
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use ignore::gitignore::{Gitignore, GitignoreBuilder};
+
+const DEFAULT_RULES: &str = ".*\n__pycache__/\nnode_modules/\ntarget/\n*.pyc\n*.env\n*.pem\n*.key\n*.token\n*.p12\n*.pfx\n\
+                             id_rsa\nid_ecdsa\nid_ed25519\ncredentials.json\nsecrets.json\nsecrets.toml\nsecrets.yaml\nsecrets.yml";
+/// In ascending priority.
+const IGNORE_FILES: [(&str, Author); 2] = [(".gitignore", Author::Git), (".rekindleignore", Author::Rekindle)];
+const MAX_IGNORE_FILE_BYTES: u64 = 1 << 20;
+
+/// The program for which an ignore file was written.
+#[derive(Clone, Copy)]
+enum Author {
+    Git,
+    Rekindle,
 }
 
-/// The rules of an ignore file in a directory that is `depth` levels below the app's.
-pub(super) fn parse(text: &str, depth: usize) -> impl Iterator<Item = Rule> + '_ {
-    text.lines().map(str::trim_end).filter(|line| !line.is_empty() && !line.starts_with('#')).map(move |line| {
-        let pattern = line.strip_prefix('!').unwrap_or(line).trim_end_matches('/');
-        let anywhere = (!pattern.contains('/')).then_some("**");
-        let segments = anywhere.into_iter().chain(pattern.trim_start_matches('/').split('/'));
-        let mut segments: Vec<Vec<char>> = segments.map(|segment| segment.chars().collect()).collect();
-        if pattern.ends_with("/**") {
-            // It matches the directory's content, and not the directory.
-            segments.push(vec!['*']);
-        }
-        Rule { depth, segments, negated: line.starts_with('!'), directories_only: line.ends_with('/') }
-    })
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Ignored,
+    /// A rule asks for this very file.
     Included,
 }
 
-/// That of the last rule that matches a path.
-pub(super) fn verdict(rules: &[Rule], path: &[Vec<char>], is_directory: bool) -> Option<Verdict> {
-    let applies =
-        |rule: &&Rule| (is_directory || !rule.directories_only) && matches(&rule.segments, &path[rule.depth..]);
-    rules.iter().rev().find(applies).map(|rule| if rule.negated { Verdict::Included } else { Verdict::Ignored })
+/// The rules that apply in one directory of a walk.
+pub(super) struct Rules {
+    defaults: Gitignore,
+    /// Those of each directory from the root down.
+    levels: Vec<Vec<(Gitignore, Author)>>,
 }
 
-fn matches(segments: &[Vec<char>], path: &[Vec<char>]) -> bool {
-    match segments.split_first() {
-        None => path.is_empty(),
-        Some((first, rest)) if *first == ['*', '*'] => (0..=path.len()).any(|skip| matches(rest, &path[skip..])),
-        Some((first, rest)) => path.split_first().is_some_and(|(name, tail)| glob(first, name) && matches(rest, tail)),
+impl Rules {
+    pub(super) fn new(root: &Path) -> Result<Self> {
+        Ok(Rules { defaults: compile(root, DEFAULT_RULES)?, levels: Vec::new() })
     }
-}
 
-fn glob(pattern: &[char], name: &[char]) -> bool {
-    match (pattern, name) {
-        ([], _) => name.is_empty(),
-        (['*', '*', ..], _) => glob(&pattern[1..], name),
-        (['*', rest @ ..], _) => (0..=name.len()).any(|skip| glob(rest, &name[skip..])),
-        (_, []) => false,
-        (['?', rest @ ..], [_, tail @ ..]) => glob(rest, tail),
-        (['[', rest @ ..], [first, tail @ ..]) => {
-            let end = rest.iter().position(|char| *char == ']');
-            end.is_some_and(|end| in_class(&rest[..end], *first) && glob(&rest[end + 1..], tail))
+    /// Adds the ignore files of a directory, until [`Rules::leave`].
+    pub(super) fn enter(&mut self, directory: &Path) -> Result<()> {
+        let files = IGNORE_FILES.iter().map(|(name, author)| (directory.join(name), *author));
+        let level = files.filter(|(file, _)| file.is_file()).map(|(file, author)| {
+            let unreadable = || format!("cannot read {}", file.display());
+            let text = rekindle_files::read_document(&file, MAX_IGNORE_FILE_BYTES).with_context(unreadable)?;
+            Ok((compile(directory, &text).with_context(unreadable)?, author))
+        });
+        self.levels.push(level.collect::<Result<_>>()?);
+        Ok(())
+    }
+
+    pub(super) fn leave(&mut self) {
+        self.levels.pop();
+    }
+
+    /// `None` for an ordinary file, which is bundled.
+    pub(super) fn verdict(&self, path: &Path, is_directory: bool) -> Option<Verdict> {
+        let mut files = self.levels.iter().flatten().rev();
+        let last = files.find_map(|(rules, author)| Some((*rules.matched(path, is_directory).inner()?, *author)));
+        match last {
+            Some((rule, _)) if !rule.is_whitelist() => Some(Verdict::Ignored),
+            Some((rule, author)) if is_deliberate(rule.original(), author) => Some(Verdict::Included),
+            _ => self.defaults.matched(path, is_directory).is_ignore().then_some(Verdict::Ignored),
         }
-        (['\\', literal, rest @ ..] | [literal, rest @ ..], [first, tail @ ..]) => literal == first && glob(rest, tail),
     }
 }
 
-fn in_class(class: &[char], char: char) -> bool {
-    if let ['!' | '^', rest @ ..] = class {
-        return !in_class(rest, char);
+/// Whether a `!` rule overrides the defaults. One like `!*.*` only undoes an earlier line of its file, and was not written with
+/// credentials in mind.
+fn is_deliberate(rule: &str, author: Author) -> bool {
+    match author {
+        Author::Git => !rule.trim_end_matches('/').rsplit('/').next().unwrap_or(rule).contains(['*', '?', '[']),
+        Author::Rekindle => rule.contains(char::is_alphanumeric),
     }
-    let in_range = class.windows(3).any(|range| range[1] == '-' && (range[0]..=range[2]).contains(&char));
-    in_range || class.contains(&char)
+}
+
+fn compile(directory: &Path, text: &str) -> Result<Gitignore> {
+    let mut builder = GitignoreBuilder::new(directory);
+    for line in text.lines() {
+        // As in git, an invalid pattern matches nothing.
+        drop(builder.add_line(None, line));
+    }
+    Ok(builder.build()?)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn rules(git: &str, rekindle: &str) -> impl Fn(&str) -> bool + use<> {
+        let root = tempfile::tempdir().expect("a directory");
+        std::fs::write(root.path().join(".gitignore"), git).expect("writable");
+        std::fs::write(root.path().join(".rekindleignore"), rekindle).expect("writable");
+        let mut rules = Rules::new(root.path()).expect("valid");
+        rules.enter(root.path()).expect("readable");
+        move |path| {
+            rules.verdict(&root.path().join(path.trim_end_matches('/')), path.ends_with('/')) == Some(Verdict::Ignored)
+        }
+    }
+
     #[test]
     fn patterns_mean_what_they_mean_to_git() {
-        let rules: Vec<_> = parse("# x\n*.py[cod]\n/top\nbuild/\ndocs/**/a?\nout/**\n*.log\n!keep.log\n", 0).collect();
-        let ignored = |path: &str, is_directory| {
-            let path: Vec<Vec<char>> = path.split('/').map(|name| name.chars().collect()).collect();
-            verdict(&rules, &path, is_directory) == Some(Verdict::Ignored)
-        };
-        for path in ["a.pyc", "x/a.pyd", "top", "docs/ab", "docs/x/y/ab", "out/a", "x/y.log"] {
-            assert!(ignored(path, false), "{path}");
+        let ignored = rules("\u{feff}*.l[ox]g\r\n# x\n/top\nbuild/\ndocs/**/a?\nout/**\n!keep.log\n[z-a]\n", "");
+        for path in ["a.lxg", "top", "docs/ab", "docs/x/y/ab", "out/a", "x/y.log", "x/build/"] {
+            assert!(ignored(path), "{path}");
         }
         for path in ["a.py", "x/top", "build", "docs/abc", "x/docs/ab", "out", "x/keep.log", "# x"] {
-            assert!(!ignored(path, false), "{path}");
+            assert!(!ignored(path), "{path}");
         }
-        assert!(ignored("x/build", true));
+    }
+
+    #[test]
+    fn a_wildcard_does_not_include_credentials() {
+        for (git, rekindle) in [("*\n!*.*\n!*/\n!config/*.json", ""), ("", "*\n!*.*\n!*/")] {
+            let ignored = rules(git, rekindle);
+            for path in [".env", "prod.env", "tls/key.pem", "config/secrets.json", ".git/", ".ssh/", "binary"] {
+                assert!(ignored(path), "{path}");
+            }
+            assert!(!ignored("app.py") && !ignored("tls/"));
+        }
+        let ignored = rules("!.env.example\n!*.key", "!*.pem");
+        assert!(!ignored(".env.example") && !ignored("tls/ca.pem") && ignored("a.key"));
     }
 }

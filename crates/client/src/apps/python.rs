@@ -6,27 +6,42 @@ use std::process::Stdio;
 
 use anyhow::{Context, Result, anyhow, bail};
 use rekindle_agent::cache::Cache;
-use rekindle_agent::python::{Dependencies, Interpreter, Variables};
+use rekindle_agent::python::{Dependencies, Interpreter, Project, Variables};
 use tokio::process::Command;
 
 use super::bundle;
+use super::target::Target;
 use crate::terminal::output::{shell_word, shown};
 use crate::terminal::stderr_log::say;
 
 const INTERPRETER_HINT: &str = "activate a virtual environment, or set REKINDLE_PYTHON to the interpreter";
 
-/// The interpreter for the files of one directory.
+/// The interpreter for the files of one project.
 pub struct Python {
     interpreter: Interpreter,
-    directory: PathBuf,
+    project: Project,
+    /// Added to the environment of its commands.
+    variables: Variables,
     cache: Cache,
 }
 
 impl Python {
-    /// `$REKINDLE_PYTHON`, else the active virtual environment, else `.venv` beside the file, else `python3`.
+    /// For a file that is not an app, such as a protocol.
     pub fn for_file(file: &Path) -> Result<Self> {
+        let directory = absolute(file)?.parent().context("it is not a file")?.to_owned();
+        Python::find(&directory, Project::find(&directory, None))
+    }
+
+    pub fn for_target(target: &Target) -> Result<Self> {
+        Python::find(target.directory(), target.project.clone())
+    }
+
+    /// `$REKINDLE_PYTHON`, else the active virtual environment, else `.venv` in the directory or its project, else `python3`.
+    fn find(directory: &Path, project: Project) -> Result<Self> {
         let variable = |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        let environments = variable("VIRTUAL_ENV").into_iter().chain([file.with_file_name(".venv")]);
+        let environments = variable("VIRTUAL_ENV")
+            .into_iter()
+            .chain([directory, &project.directory, &project.root].map(|it| it.join(".venv")));
         let found = || environments.map(|directory| directory.join("bin/python")).find(|python| python.exists());
         let program = variable("REKINDLE_PYTHON").or_else(found).unwrap_or_else(|| "python3".into());
         // Links stay unresolved: a virtual environment's interpreter is a link to the system's.
@@ -34,8 +49,13 @@ impl Python {
         let cache = Cache::of_user().context("cannot create a cache directory")?;
         let interpreter = Interpreter::probe(&program, &Variables::new(), &cache);
         let interpreter = interpreter.map_err(|error| anyhow!("{error}\nhint: {INTERPRETER_HINT}"))?;
-        let directory = absolute(file)?.parent().context("it is not a file")?.to_owned();
-        Ok(Python { interpreter, directory, cache })
+        let interpreter = interpreter.in_project(&project, &cache)?;
+        Ok(Python { interpreter, project, variables: Variables::new(), cache })
+    }
+
+    #[must_use]
+    pub fn with_variables(self, variables: &Variables) -> Self {
+        Python { variables: variables.clone(), ..self }
     }
 
     /// `python -m rekindle ARGUMENTS`, which calls this executable to read protocols.
@@ -46,7 +66,8 @@ impl Python {
         command
             .args(["-m", "rekindle"])
             .args(arguments)
-            .envs(self.interpreter.variables(&Variables::new()))
+            .envs(&self.variables)
+            .envs(self.interpreter.variables(&self.variables))
             .env("REKINDLE", executable)
             .env("PYTHONDONTWRITEBYTECODE", "1");
         command.kill_on_drop(true);
@@ -64,17 +85,17 @@ impl Python {
         let (first, mut second) = (command.as_std(), Command::new(installed.program()));
         second.args(first.get_args()).envs(first.get_envs().filter_map(|(name, value)| Some((name, value?))));
         second
-            .envs(installed.variables(&Variables::new()))
+            .envs(installed.variables(&self.variables))
             .current_dir(first.get_current_dir().unwrap_or(Path::new(".")));
         run(second.kill_on_drop(true)).await
     }
 
     /// Switches to that environment beforehand if the file needs it, for a command that cannot be run twice.
-    pub async fn able_to_import(self, file: &Path) -> Result<Self> {
-        if Dependencies::read(&self.directory, &Variables::new())?.is_none() {
+    pub async fn able_to_import(self, target: &Target) -> Result<Self> {
+        if Dependencies::read(&self.project, &Variables::new())?.is_none() {
             return Ok(self);
         }
-        match run(&mut self.command(&[OsStr::new("describe"), file.as_os_str()])?).await {
+        match run(self.command(&[OsStr::new("describe"), target.file.as_os_str()])?.args(target.flags())).await {
             Err(error) if lacks_module(&error) => Ok(Python { interpreter: self.install(&error)?, ..self }),
             _ => Ok(self),
         }
@@ -83,12 +104,13 @@ impl Python {
     /// `error` is that of the failed import.
     fn install(&self, error: &anyhow::Error) -> Result<Interpreter> {
         let none = Variables::new();
-        let Some(dependencies) = Dependencies::read(&self.directory, &none)? else {
+        let Some(dependencies) = Dependencies::read(&self.project, &none)? else {
             let python = shell_word(self.interpreter.program());
-            bail!("{error}\nhint: list the package in requirements.txt beside the app, or install it for {python}");
+            bail!("{error}\nhint: list the package in pyproject.toml or requirements.txt, or install it for {python}");
         };
-        let app = blake3::hash(self.directory.as_os_str().as_encoded_bytes()).to_hex();
-        let name = (&app[..16], &*bundle::fingerprint(&self.directory, &dependencies)?);
+        dependencies.check_lock()?;
+        let app = blake3::hash(self.project.directory.as_os_str().as_encoded_bytes()).to_hex();
+        let name = (&app[..16], &*bundle::fingerprint(&self.project.root, &dependencies)?);
         Ok(self.interpreter.with(&dependencies, name, &none, &self.cache, &mut |line| say(&shown(line)))?)
     }
 }

@@ -5,6 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
+use rekindle_agent::python::Variables;
 use tokio::process::Command;
 
 use super::{Description, run_in_directory_of};
@@ -18,8 +19,9 @@ pub(super) fn is_program(file: &Path) -> bool {
         && (magic == *b"\x7fELF" || magic.starts_with(b"#!"))
 }
 
-pub(super) async fn describe(file: &Path, out: &Path) -> Result<()> {
+pub(super) async fn describe(file: &Path, out: &Path, variables: &Variables) -> Result<()> {
     let mut command = Command::new(file);
+    command.envs(variables);
     run_in_directory_of(file, command.args(["describe", "--out"]).arg(out), "make it executable with `chmod +x`").await
 }
 

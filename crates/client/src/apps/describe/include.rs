@@ -1,13 +1,14 @@
 //! Roles that an app takes from other app files, which may be in other languages.
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
+use rekindle_agent::python::Variables;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::{Description, describe_alone};
+use super::{Description, describe_alone, relocated};
 
 type Roles = BTreeMap<String, Map<String, Value>>;
 
@@ -20,9 +21,9 @@ struct Include {
 }
 
 /// Replaces the manifest's `include` by roles that have their own `command`.
-pub(super) async fn resolve(app: &mut Description) -> Result<()> {
+pub(super) async fn resolve(app: &mut Description, variables: &Variables) -> Result<()> {
     for Include { file, roles } in app.manifest.take::<Vec<Include>>("include")? {
-        let included = describe_alone(&app.directory.join(&file)).await;
+        let included = describe_alone(&app.directory.join(&file), variables).await;
         included.and_then(|it| merge(app, it, roles)).with_context(|| format!("cannot include {}", file.display()))?;
     }
     Ok(())
@@ -39,9 +40,8 @@ fn merge(app: &mut Description, mut other: Description, wanted: Option<Vec<Strin
         let Ok(prefix) = other.directory.strip_prefix(&app.directory) else {
             bail!("it is outside the app's directory\nhint: move it into {}", app.directory.display());
         };
-        let is_file = |word: &str| word.contains('.') && other.directory.join(word).is_file();
-        for word in command.iter_mut().filter(|word| Path::new(word).is_relative() && is_file(word)) {
-            *word = prefix.join(&word).to_string_lossy().into_owned();
+        for word in &mut command {
+            *word = relocated(word, &other.directory, prefix);
         }
         app.entries.extend(other.entries.iter().map(|entry| prefix.join(entry)));
         app.files.extend(other.files.into_iter().map(|(path, source)| (prefix.join(path), source)));

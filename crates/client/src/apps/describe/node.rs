@@ -4,14 +4,16 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
+use rekindle_agent::python::Variables;
 use tokio::process::Command;
 
 use super::run_in_directory_of;
+use crate::apps::target::Target;
 
 const PACKAGE: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/typescript.rs"));
 
-/// Installs the SDK beside the app if it is missing, compiles the app, and writes its manifest.
-pub(super) async fn describe(file: &Path, out: &Path) -> Result<()> {
+/// Installs the SDK in the project if it is missing, compiles the app, and writes its manifest.
+pub(super) async fn describe(target: &Target, out: &Path, variables: &Variables) -> Result<()> {
     let package = tempfile::tempdir()?;
     for (name, text) in PACKAGE {
         let path = package.path().join(name);
@@ -20,6 +22,6 @@ pub(super) async fn describe(file: &Path, out: &Path) -> Result<()> {
             .context("cannot unpack the TypeScript SDK")?;
     }
     let mut command = Command::new("node");
-    command.arg(package.path().join("bin/prepare.js")).args([file, out]);
-    run_in_directory_of(file, &mut command, "install Node 20 or later").await
+    command.arg(package.path().join("bin/prepare.js")).args([&target.file, out, &target.project.root]).envs(variables);
+    run_in_directory_of(&target.file, &mut command, "install Node 20 or later").await
 }

@@ -1,0 +1,216 @@
+//! Poetry's dependencies, sources and lock file in the format of `requirements.txt`, so that agents need no Poetry.
+
+use toml::Value;
+
+use super::project::{Settings, package_name};
+
+/// The requirements of a project, of which `declared` are its `project.dependencies`.
+pub(super) fn requirements(project: &Settings, declared: &[String], lock: &Settings) -> Vec<String> {
+    let mut own = project.entries(&["tool", "poetry", "dependencies"]);
+    own.retain(|(name, value)| *name != "python" && value.get("optional").and_then(Value::as_bool) != Some(true));
+    if declared.is_empty() {
+        return own.into_iter().map(|(name, value)| requirement(name, value, lock)).collect();
+    }
+    // Beside `project.dependencies`, the table only says where a package comes from.
+    let with_origin = |line: &String| {
+        let name = package_name(line);
+        let details = own.iter().find(|(other, _)| package_name(other) == name).map(|(_, details)| *details);
+        let (head, marker) = line.split_once(';').unwrap_or((line, ""));
+        let extras = head.split_once('[').and_then(|(_, rest)| rest.split_once(']')).map_or("", |(extras, _)| extras);
+        located(&name, extras, details, lock).map_or_else(|| line.clone(), |line| with_marker(line, marker))
+    };
+    declared.iter().map(with_origin).collect()
+}
+
+/// The options that name the project's package sources.
+pub(super) fn indexes(project: &Settings) -> Vec<String> {
+    let sources = project.all(&["tool", "poetry", "source", "*"]);
+    let is_primary = |source: &Value| matches!(text(source, "priority"), None | Some("primary" | "default"));
+    // A primary source turns PyPI off, unless PyPI is listed too, which it is without a URL.
+    let has_pypi = sources.iter().any(|source| text(source, "url").is_none());
+    let main = sources.iter().rposition(|source| is_primary(source)).filter(|_| !has_pypi);
+    let option = |at| if Some(at) == main { "--index-url" } else { "--extra-index-url" };
+    let urls = sources.iter().enumerate().filter_map(|(at, source)| Some((at, text(source, "url")?)));
+    urls.map(|(at, url)| format!("{} {url}", option(at))).collect()
+}
+
+/// The locked versions of the packages that come from an index, as constraints.
+pub(super) fn pins(lock: &Settings) -> Vec<String> {
+    let packages = lock.all(&["package", "*"]);
+    let pin = |package: &&Value| {
+        let (name, version) = (text(package, "name")?, text(package, "version")?);
+        let origin = package.get("source").and_then(|source| text(source, "type"));
+        let markers = package.get("markers").and_then(|markers| markers.as_str().or(text(markers, "main")));
+        // A package that is locked at several versions can be pinned only if markers tell them apart.
+        let is_only = packages.iter().filter(|other| text(other, "name") == Some(name)).count() == 1;
+        let marker = if is_only { "" } else { markers? };
+        let is_pinned = matches!(origin, None | Some("legacy")) && name != "rekindle";
+        is_pinned.then(|| with_marker(format!("{name}=={version}"), marker))
+    };
+    packages.iter().filter_map(pin).collect()
+}
+
+fn text<'a>(table: &'a Value, key: &str) -> Option<&'a str> {
+    table.get(key)?.as_str()
+}
+
+fn requirement(name: &str, value: &Value, lock: &Settings) -> String {
+    let extras = value.get("extras").and_then(Value::as_array).into_iter().flatten().filter_map(Value::as_str);
+    let extras = extras.collect::<Vec<_>>().join(",");
+    let line = located(name, &extras, Some(value), lock).unwrap_or_else(|| {
+        // A requirement cannot express alternatives. The lock file pins one, and otherwise the last is the newest.
+        let mut alternatives = alternatives(value.as_str().or(text(value, "version")).unwrap_or("*"));
+        let is_pinned = alternatives.len() > 1 && locked(name, lock).is_some();
+        let clauses = alternatives.pop().filter(|_| !is_pinned).unwrap_or_default();
+        let clauses: Vec<String> = clauses.iter().map(|(operator, version)| format!("{operator}{version}")).collect();
+        format!("{name}{}{}", bracketed(&extras), clauses.join(","))
+    });
+    let platform = text(value, "platform").map(|platform| format!("sys_platform == '{platform}'"));
+    let markers = [text(value, "markers").map(str::to_owned), text(value, "python").map(python_marker), platform];
+    let markers: Vec<String> =
+        markers.iter().flatten().filter(|it| !it.is_empty()).map(|it| format!("({it})")).collect();
+    with_marker(line, &markers.join(" and "))
+}
+
+fn locked<'a>(name: &str, lock: &'a Settings) -> Option<&'a Value> {
+    let is_it = |package: &&Value| text(package, "name").map(package_name) == Some(package_name(name));
+    lock.all(&["package", "*"]).into_iter().find(is_it)
+}
+
+/// The requirement for a package that comes from a path, a URL or git.
+fn located(name: &str, extras: &str, details: Option<&Value>, lock: &Settings) -> Option<String> {
+    let (extras, source) = (bracketed(extras), locked(name, lock).and_then(|package| package.get("source")));
+    let (detail, recorded) = (|key| text(details?, key), |key| text(source?, key));
+    if package_name(name) == "rekindle" {
+        return None;
+    }
+    // `project.dependencies` has absolute paths, and the lock file relative ones.
+    let locked_path = recorded("url").filter(|_| matches!(recorded("type"), Some("directory" | "file")));
+    if let Some(path) = detail("path").or(detail("file")).or(locked_path) {
+        return Some(format!("{}{path}{extras}", if path.starts_with(['.', '/']) { "" } else { "./" }));
+    }
+    if let Some(url) = detail("git").or(recorded("url").filter(|_| recorded("type") == Some("git"))) {
+        let url = if url.contains("://") { url.to_owned() } else { format!("ssh://{}", url.replacen(':', "/", 1)) };
+        let revision = recorded("resolved_reference").or(detail("rev")).or(detail("tag")).or(detail("branch"));
+        let revision = revision.map(|revision| format!("@{revision}")).unwrap_or_default();
+        let inside = detail("subdirectory").or(recorded("subdirectory")).map(|path| format!("#subdirectory={path}"));
+        let url = url.trim_start_matches("git+");
+        return Some(format!("{name}{extras} @ git+{url}{revision}{}", inside.unwrap_or_default()));
+    }
+    detail("url").map(|url| format!("{name}{extras} @ {url}"))
+}
+
+fn bracketed(extras: &str) -> String {
+    if extras.is_empty() { String::new() } else { format!("[{extras}]") }
+}
+
+fn with_marker(line: String, marker: &str) -> String {
+    if marker.trim().is_empty() { line } else { format!("{line} ; {}", marker.trim()) }
+}
+
+fn python_marker(constraint: &str) -> String {
+    let clause = |(operator, version): &(&str, String)| {
+        let variable = if version.matches('.').count() > 1 { "python_full_version" } else { "python_version" };
+        format!("{variable} {operator} '{version}'")
+    };
+    let all = |clauses: &Vec<_>| clauses.iter().map(clause).collect::<Vec<_>>().join(" and ");
+    alternatives(constraint).iter().map(all).collect::<Vec<_>>().join(" or ")
+}
+
+/// A constraint such as `^1.2 || >=3, <4`, as alternatives of standard operators and versions.
+fn alternatives(constraint: &str) -> Vec<Vec<(&str, String)>> {
+    constraint.split('|').filter(|part| !part.trim().is_empty()).map(clauses).collect()
+}
+
+fn clauses(constraint: &str) -> Vec<(&str, String)> {
+    let (mut clauses, mut operator) = (Vec::new(), "");
+    for word in constraint.split([',', ' ']).filter(|word| !word.is_empty()) {
+        let version = word.trim_start_matches(['^', '~', '<', '>', '=', '!']);
+        if version.len() < word.len() {
+            operator = &word[..word.len() - version.len()];
+        }
+        if version.is_empty() {
+            continue;
+        }
+        match std::mem::take(&mut operator) {
+            _ if version == "*" => {}
+            "" | "=" => clauses.push(("==", version.to_owned())),
+            range @ ("^" | "~") => clauses.extend([(">=", version.to_owned()), ("<", upper_bound(range, version))]),
+            standard => clauses.push((standard, version.to_owned())),
+        }
+    }
+    clauses
+}
+
+/// `^` keeps the first number that is not zero, and `~` the first two.
+fn upper_bound(operator: &str, version: &str) -> String {
+    let release = version.trim_start_matches('v').split(|it: char| !it.is_ascii_digit() && it != '.').next();
+    let mut numbers: Vec<u64> = release.unwrap_or_default().split('.').map_while(|it| it.parse().ok()).collect();
+    let last_kept = if operator == "^" { numbers.iter().position(|number| *number > 0).unwrap_or(2) } else { 1 };
+    numbers.truncate(last_kept + 1);
+    if let Some(last) = numbers.last_mut() {
+        *last = last.saturating_add(1);
+    }
+    numbers.iter().map(u64::to_string).collect::<Vec<_>>().join(".")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::project::tests::tree;
+    use super::*;
+
+    fn settings(text: &str) -> Settings {
+        Settings::read(tree(&[("file", text)]).path(), "file").expect("valid")
+    }
+
+    #[test]
+    fn constraints_mean_what_they_mean_to_poetry() {
+        for (constraint, standard) in [
+            ("^1.2.3", ">=1.2.3,<2"),
+            ("^0.2.3", ">=0.2.3,<0.3"),
+            ("^0.0.3", ">=0.0.3,<0.0.4"),
+            ("^0.0", ">=0.0,<0.1"),
+            ("^2.0b1", ">=2.0b1,<3"),
+            ("~1.2.3", ">=1.2.3,<1.3"),
+            ("~1", ">=1,<2"),
+            ("~=1.2", "~=1.2"),
+            ("1.2.*", "==1.2.*"),
+            (">= 1.2, != 1.3 <1.5", ">=1.2,!=1.3,<1.5"),
+            ("^1 || ^3", ">=3,<4"),
+            ("*", ""),
+        ] {
+            assert_eq!(requirement("a", &constraint.into(), &Settings::default()), format!("a{standard}"));
+        }
+    }
+
+    #[test]
+    fn tables_sources_and_the_lock_file_are_translated() {
+        let project = settings(
+            "[tool.poetry]\nsource = [{name = 'own', url = 'https://own/'}, {name = 'x', url = 'https://x/', priority = 'explicit'}]
+             [tool.poetry.dependencies]
+             python = '^3.10'
+             a = {version = '1', extras = ['x'], python = '<3.12'}
+             b = [{version = '1', platform = 'linux'}, {version = '2', markers = 'os_name == \"nt\"'}]
+             c = {path = 'libs/c'}
+             d = {git = 'git@host:team/d.git', branch = 'main'}
+             e = {version = '1', optional = true}",
+        );
+        let lock = settings(
+            "package = [{name = 'a', version = '1.0'}, {name = 'b', version = '1'}, {name = 'b', version = '2'},
+             {name = 'd', version = '1', source = {type = 'git', resolved_reference = 'f00'}},
+             {name = 'f', version = '1', source = {type = 'directory', url = 'libs/f'}}]",
+        );
+        let expected = [
+            "a[x]==1 ; (python_version < '3.12')",
+            "b==1 ; (sys_platform == 'linux')",
+            "b==2 ; (os_name == \"nt\")",
+            "./libs/c",
+            "d @ git+ssh://git@host/team/d.git@f00",
+        ];
+        assert_eq!(requirements(&project, &[], &lock), expected);
+        let declared = ["a (>=1,<2)", "f[y] @ file:///home/ada/shop/libs/f"].map(str::to_owned);
+        assert_eq!(requirements(&project, &declared, &lock), ["a (>=1,<2)", "./libs/f[y]"]);
+        assert_eq!(indexes(&project), ["--index-url https://own/", "--extra-index-url https://x/"]);
+        assert_eq!(pins(&lock), ["a==1.0"]);
+    }
+}

@@ -1,0 +1,114 @@
+//! `.env` files, read as Python's and Node's `dotenv` packages read them: `${NAME}` is expanded, and a lone `$` is not.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+use anyhow::{Context, Result};
+
+use crate::terminal::output::shown;
+use crate::terminal::stderr_log::say;
+
+const MAX_FILE_BYTES: u64 = 1 << 20;
+
+type Variables = BTreeMap<String, String>;
+
+/// The variables of these files, of which later ones win. A line that is not understood is skipped with a warning.
+pub(super) fn load(files: &[PathBuf]) -> Result<Variables> {
+    let mut variables = Variables::new();
+    for file in files {
+        let text = rekindle_files::read_document(file, MAX_FILE_BYTES);
+        let text = text.with_context(|| format!("cannot read {}", file.display()))?;
+        for line in parse(&text.replace("\r\n", "\n"), &mut variables) {
+            // The line may hold a secret, so it is not quoted.
+            let file = shown(&file.to_string_lossy());
+            say(&format!("warning: {file}, line {line} is skipped: it is not NAME=VALUE, or a quote is not closed"));
+        }
+    }
+    Ok(variables)
+}
+
+/// Returns the numbers of the invalid lines.
+fn parse(text: &str, variables: &mut Variables) -> Vec<usize> {
+    let (mut rest, mut invalid) = (text.trim_start(), Vec::new());
+    while !rest.is_empty() {
+        if let Some((name, value, after)) = assignment(rest, variables) {
+            variables.insert(name.to_owned(), value);
+            rest = after;
+        } else if !rest.starts_with('#') {
+            invalid.push(text[..text.len() - rest.len()].matches('\n').count() + 1);
+        }
+        rest = rest.split_once('\n').map_or("", |(_, after)| after.trim_start());
+    }
+    invalid
+}
+
+/// The name and value with which `text` begins, and the text from the end of their last line.
+fn assignment<'a>(text: &'a str, known: &Variables) -> Option<(&'a str, String, &'a str)> {
+    let (name, written) = text.strip_prefix("export ").unwrap_or(text).split_once('=')?;
+    let name = name.trim_matches([' ', '\t']);
+    if name.is_empty() || !name.chars().all(|it| it.is_ascii_alphanumeric() || "_.-".contains(it)) {
+        return None;
+    }
+    let line_end = |text: &'a str| text.split_at(text.find('\n').unwrap_or(text.len()));
+    let start = written.trim_start_matches([' ', '\t']);
+    let Some(quote) = start.chars().next().filter(|it| matches!(it, '"' | '\'')) else {
+        let (line, after) = line_end(written);
+        let comment = [" #", "\t#"].iter().filter_map(|start| line.find(start)).min();
+        return Some((name, expand(line[..comment.unwrap_or(line.len())].trim(), known), after));
+    };
+    let (mut value, mut chars) = (String::new(), start[1..].chars());
+    while let Some(char) = Some(chars.next()?).filter(|char| *char != quote) {
+        match (char, chars.clone().next()) {
+            ('\\', Some(escaped)) if escaped == quote || escaped == '\\' => value.push(escaped),
+            ('\\', Some('n')) if quote == '"' => value.push('\n'),
+            ('\\', Some('r')) if quote == '"' => value.push('\r'),
+            ('\\', Some('t')) if quote == '"' => value.push('\t'),
+            _ => {
+                value.push(char);
+                continue;
+            }
+        }
+        chars.next();
+    }
+    let (trailer, after) = line_end(chars.as_str());
+    let value = if quote == '"' { expand(&value, known) } else { value };
+    (trailer.trim().is_empty() || trailer.trim().starts_with('#')).then_some((name, value, after))
+}
+
+/// Replaces `${NAME}` and `${NAME:-DEFAULT}`.
+fn expand(value: &str, known: &Variables) -> String {
+    let (mut expanded, mut rest) = (String::new(), value);
+    while let Some((before, (reference, after))) =
+        rest.split_once("${").and_then(|(before, rest)| Some((before, rest.split_once('}')?)))
+    {
+        let (name, default) = reference.split_once(":-").unwrap_or((reference, ""));
+        let found = std::env::var(name).ok().or_else(|| known.get(name).cloned());
+        expanded.push_str(before);
+        expanded.push_str(found.as_deref().unwrap_or(default));
+        rest = after;
+    }
+    expanded + rest
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_read_as_dotenv_reads_them() {
+        let text = "# a=b\n\nexport DOTENV_A = two words # why\nB=pa$$word#1\nC=\"one\\n\\\"two\nthree\" # why\nD='${DOTENV_A}\\n'\n\
+                    E=${DOTENV_A}/${DOTENV_UNSET:-x}\nF=\nno assignment\nG=\"open\nH=é";
+        let mut variables = Variables::new();
+        assert_eq!(parse(text, &mut variables), [10, 11]);
+        let expected = [
+            ("DOTENV_A", "two words"),
+            ("B", "pa$$word#1"),
+            ("C", "one\n\"two\nthree"),
+            ("D", "${DOTENV_A}\\n"),
+            ("E", "two words/x"),
+            ("F", ""),
+            ("H", "é"),
+        ];
+        assert_eq!(variables, expected.map(|(name, value)| (name.to_owned(), value.to_owned())).into());
+    }
+}
