@@ -12,6 +12,7 @@ mod node;
 mod protocol;
 mod recovery;
 mod run;
+pub(crate) mod schedules;
 mod session;
 pub(crate) mod settings;
 mod sizes;
@@ -136,6 +137,9 @@ pub(crate) enum Command {
     /// Manage deployed apps
     #[command(subcommand)]
     App(apps::App),
+    /// List, pause, trigger and backfill the schedules of apps
+    #[command(subcommand)]
+    Schedule(schedules::Schedule),
     /// Crash roles at each of their events, and compare the results with a run without a crash
     ///
     /// The test compares the role's messages, and its outputs if the session ends. The real code runs once for each event, so

@@ -72,6 +72,7 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         Command::Run(run) => commands::run::run(run, &global, output),
         Command::Dev(dev) => commands::apps::dev::run(&dev, &global, output),
         Command::Deploy(deploy) => commands::apps::deploy::run(&deploy, &global, output),
+        Command::Schedule(schedule) => commands::apps::schedules::run(&schedule, &global, output),
         Command::App(app) => commands::apps::manage(&app, &global, output),
         Command::Test(test) => commands::test::run(&test, &global, output),
         Command::Mcp(mcp) => commands::mcp::run(&mcp, &global),

@@ -1,6 +1,8 @@
 //! What a client may do.
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::tagged::Head;
 
 /// A client's permission level. Each level includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -14,12 +16,34 @@ pub enum Permission {
 }
 
 /// What somebody may do, and with which sessions.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {
     /// What.
     pub permission: Permission,
     /// How the names of those sessions begin. Empty for all of them.
     pub sessions: String,
+    /// The prefix of the apps that it may deploy and start, also as children, and whose sessions it may reach. Empty for all of them.
+    pub apps: String,
+}
+
+/// The fields of [`Access`] since feature level 6.
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+struct AccessExtension {
+    apps: String,
+}
+
+impl Serialize for Access {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        (self.permission, Head(self.sessions.as_str(), &AccessExtension { apps: self.apps.clone() })).serialize(to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Access {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        let (permission, Head::<String, _>(sessions, AccessExtension { apps })) = Deserialize::deserialize(from)?;
+        Ok(Access { permission, sessions, apps })
+    }
 }
 
 /// Of a token, which nobody can tell from it.
@@ -27,8 +51,22 @@ pub struct Access {
 pub struct TokenDigest(pub [u8; 32]);
 
 impl Access {
-    /// Whether a session is among those.
+    pub fn is_limited(&self) -> bool {
+        !self.sessions.is_empty() || !self.apps.is_empty()
+    }
+
+    /// Whether it covers the session of a deployment file. That belongs to no app, so a prefix of apps alone covers none.
     pub fn covers(&self, session: &str) -> bool {
-        session.starts_with(&self.sessions)
+        session.starts_with(&self.sessions) && (self.apps.is_empty() || !self.sessions.is_empty())
+    }
+
+    /// `app` includes the workflow, as in `shop.etl`.
+    pub fn covers_app_session(&self, app: &str, session: &str) -> bool {
+        app.starts_with(&self.apps) && session.starts_with(&self.sessions)
+    }
+
+    /// Whether it may list, deploy and delete an app. Without a prefix of apps, that of sessions applies.
+    pub fn manages(&self, app: &str) -> bool {
+        app.starts_with(if self.apps.is_empty() { &self.sessions } else { &self.apps })
     }
 }

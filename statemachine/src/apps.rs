@@ -33,6 +33,7 @@ pub mod revision;
 pub mod roles;
 pub mod rollback;
 pub mod saved;
+pub mod schedules;
 mod scheduling;
 pub mod session;
 pub mod spread;
@@ -213,6 +214,7 @@ impl ApplyContext<'_> {
             AppCommand::Restore(restore) => saved::restore(self, restore),
             AppCommand::StartChild(start) => children::start_sized(self, start),
             AppCommand::Tick(tick) => scheduling::tick(self, tick),
+            AppCommand::Schedule(control) => schedules::control(self, control),
             AppCommand::Wake { session, host } => scheduling::wake(self, *session, host.as_ref()),
             AppCommand::Signal(signal) => control::signal(self, signal),
             AppCommand::Send { id, delivery } => inbox::send(self, id, delivery),

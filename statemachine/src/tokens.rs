@@ -36,7 +36,13 @@ pub(crate) fn create(tokens: &mut Tokens, name: &TokenName, token: Token) -> Res
     if sessions.len() > limits::SESSION_BYTES || !sessions.bytes().all(|byte| byte.is_ascii_graphic()) {
         return Err(Rejection::invalid("no session's name begins like that"));
     }
-    if token.access.permission == Permission::Admin && !sessions.is_empty() {
+    let apps = &token.access.apps;
+    if apps.len() > crate::apps::limits::NAME_BYTES || !apps.bytes().all(|byte| fits(byte) || byte == b'.') {
+        return Err(Rejection::invalid(
+            "no app's name begins like that: use letters, digits, `-`, `_` or `.`, and no `*`",
+        ));
+    }
+    if token.access.permission == Permission::Admin && token.access.is_limited() {
         return Err(Rejection::invalid(
             "whoever may command nodes can do everything with every session: such a token is for all of them",
         ));

@@ -3,6 +3,7 @@
 mod copies;
 mod remote;
 mod stalls;
+mod trials;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -138,9 +139,10 @@ impl Engine {
 
     pub fn handle_directive(&mut self, directive: ToAgent, now: EntryTime) {
         match directive {
-            ToAgent::Revision(id, spec) => self.pools.add_revision(id, spec),
             ToAgent::Revisions(live) => self.pools.retain_revisions(&live),
             ToAgent::Assign(assignment) => self.assign(*assignment, now),
+            ToAgent::Revision(id, spec) | ToAgent::TrialCode(id, spec) => self.pools.add_revision(id, spec),
+            ToAgent::Trial(assignment) => self.begin_trial(*assignment, now),
             ToAgent::Notify { session, epoch, notices } => self.notify((session, epoch), notices, now),
             // Workers for the sessions of other agents do not pass through the engine.
             ToAgent::Delegation(..) => {}
@@ -435,7 +437,7 @@ impl Engine {
             self.deadlines.remove(&(old, generation));
         }
         self.deadlines.extend(deadline.map(|at| (at, generation)));
-        let is_over = hosted.session.is_over();
+        let is_over = trials::conclude((generation, hosted), outputs, &mut self.effects) || hosted.session.is_over();
         for output in outputs.drain(..) {
             self.apply_output(generation, output, now);
         }
@@ -450,7 +452,7 @@ impl Engine {
         match output {
             Output::Launch(role) => {
                 let settings = hosted.spec.settings(hosted.session.network().role_name(role))?;
-                if let Some(replicas @ 2..) = settings.replicas {
+                if let Some(replicas @ 2..) = settings.replicas.filter(|_| !hosted.session.is_trial()) {
                     hosted.copies.insert(role, Copies::new(usize::from(replicas)));
                 } else {
                     let (id, _) = self.place(generation, role, None, now)?;

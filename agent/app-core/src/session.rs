@@ -32,6 +32,7 @@ mod stability;
 mod steps;
 mod timeline;
 mod track;
+mod trial;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +40,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Family, Network};
-use rekindle_statemachine::apps::directive::{Assignment, Notices, StreamEvent};
+use rekindle_statemachine::apps::directive::{Assignment, Finding, Notices, StreamEvent};
 use rekindle_statemachine::apps::journal::{Checkpoint, Event, Record, Release, Report};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
@@ -63,6 +64,7 @@ use self::rollback::Scope;
 use self::slot::Slot;
 use self::timeline::Recorder;
 use self::track::Track;
+use self::trial::Trial;
 use crate::frames::{FamilyInfo, FromWorker, Restart, RestartKind, ToWorker, Trace, Undo};
 use crate::machine::Machine;
 
@@ -99,6 +101,8 @@ pub(crate) struct Session {
     departure: Option<Departure>,
     /// It has to leave even if it is not paused.
     is_draining: bool,
+    /// Set if it is only a copy, which is replayed against other code.
+    trial: Option<Box<Trial>>,
 }
 
 /// What each instance is told at its start.
@@ -198,6 +202,7 @@ impl Session {
             waiting_since: None,
             departure: None,
             is_draining: false,
+            trial: None,
         };
         session.notify(assignment.notices);
         session
@@ -246,6 +251,26 @@ impl Session {
         } else {
             self.release(Release::Moved);
         }
+    }
+
+    pub(crate) fn begin_trial(&mut self) {
+        self.trial = Some(Box::default());
+    }
+
+    pub(crate) fn is_trial(&self) -> bool {
+        self.trial.is_some()
+    }
+
+    /// The result of a trial, once there is one.
+    pub(crate) fn finding(&mut self) -> Option<Finding> {
+        let finding = self.trial.as_mut()?.finding(&self.slots);
+        let is_replayed = self.slots.iter().all(|slot| slot.track.recorded().is_none());
+        finding.or_else(|| match &self.stage {
+            Stage::Running => None,
+            _ if is_replayed => Some(Finding::Compatible),
+            Stage::Releasing(Release::Paused { reason, .. }) => Some(Finding::Unchecked(reason.clone())),
+            Stage::Releasing(_) | Stage::Closed => Some(Finding::Unchecked("its replay ended early".to_owned())),
+        })
     }
 
     pub(crate) fn use_blob_store(&mut self) {
@@ -405,6 +430,11 @@ impl Session {
     fn fail(&mut self, id: RoleId, failure: Failure) {
         if !matches!(self.stage, Stage::Running) {
             return;
+        }
+        // A process that died may have been killed by another session, and is replaced as usual.
+        if let Some(trial) = self.trial.as_mut().filter(|_| !matches!(failure, Failure::Process { charged: false, .. }))
+        {
+            return trial.note_failure(&mut self.slots[id.index()], &self.context, failure);
         }
         dependencies::observe(&mut self.slots);
         if let Some(pause) = failures::handle(&mut self.slots[id.index()], &mut self.context, failure) {

@@ -7,7 +7,6 @@ use futures::StreamExt;
 use rekindle_net::backoff::Backoff;
 use rekindle_proto::batches::{self, Assembler};
 use rekindle_proto::v1::app_hosts_client::AppHostsClient;
-use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::ToLeader;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::UnboundedReceiverStream;
@@ -16,13 +15,14 @@ use tonic::Status;
 use super::Route;
 use super::actor::Input;
 use super::store::Store;
+use super::trials::{Trials, Workplace};
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
 const MAX_BATCH_MESSAGES: usize = 256;
 
-pub(super) async fn sessions(host: Host, routes: watch::Receiver<Route>, inputs: mpsc::Sender<Input>) {
-    follow(routes, |route| serve(&host, route, &inputs)).await;
+pub(super) async fn sessions(workplace: Workplace, routes: watch::Receiver<Route>, inputs: mpsc::Sender<Input>) {
+    follow(routes, |route| serve(&workplace, route, &inputs)).await;
 }
 
 pub(super) async fn values(store: Arc<Store>, routes: watch::Receiver<Route>) {
@@ -50,9 +50,10 @@ async fn follow<F: Future<Output = Result<(), Status>>>(
     }
 }
 
-async fn serve(host: &Host, route: Route, inputs: &mpsc::Sender<Input>) -> Result<(), Status> {
+async fn serve(workplace: &Workplace, route: Route, inputs: &mpsc::Sender<Input>) -> Result<(), Status> {
     let (leader, outgoing) = mpsc::unbounded_channel();
-    drop(leader.send(ToLeader::Hello(host.clone())));
+    drop(leader.send(ToLeader::Hello(workplace.host.clone())));
+    let mut trials = Trials::new(workplace, leader.clone());
     let outgoing = UnboundedReceiverStream::new(outgoing).ready_chunks(MAX_BATCH_MESSAGES);
     let outgoing = outgoing.flat_map(|messages| futures::stream::iter(batches::split(&messages)));
     let mut client = AppHostsClient::with_interceptor(route.channel, route.credential);
@@ -62,6 +63,7 @@ async fn serve(host: &Host, route: Route, inputs: &mpsc::Sender<Input>) -> Resul
     let mut assembler = Assembler::default();
     while let Some(piece) = incoming.message().await? {
         if let Some(directives) = assembler.add(&piece)? {
+            let directives = directives.into_iter().filter_map(|directive| trials.intercept(directive)).collect();
             inputs.send(Input::Directives(directives)).await.map_err(stopped)?;
         }
     }

@@ -13,6 +13,7 @@ mod resources;
 mod shared;
 mod socket;
 mod store;
+mod trials;
 mod values;
 
 use std::path::Path;
@@ -126,7 +127,9 @@ impl Apps {
         if let Some(store) = self.store.clone() {
             tasks.spawn(stop.clone().run_until_cancelled_owned(link::values(store, routes.clone())));
         }
-        tasks.spawn(stop.clone().run_until_cancelled_owned(link::sessions(host, routes, inputs)));
+        let (environment, store) = (Arc::clone(&self.environment), self.store.clone());
+        let workplace = trials::Workplace { host, environment, store, tasks: tasks.clone() };
+        tasks.spawn(stop.clone().run_until_cancelled_owned(link::sessions(workplace, routes, inputs)));
         *lease = Some(Lease { route, stop, tasks });
     }
 

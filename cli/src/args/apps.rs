@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use clap::{Args, Subcommand};
+use clap::{Arg, Args, Subcommand};
 use rekindle_client::apps::millis;
 use rekindle_client::apps::views::parse_status;
 use rekindle_files::{parse_duration, parse_duration_or_seconds};
@@ -16,6 +16,16 @@ use super::variable;
 /// `deploy`
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Deploy {
+    #[command(flatten)]
+    pub(crate) app: AppSource,
+    /// Deploy nothing; replay the app's unfinished sessions against the new code, without running a step, and print those that could
+    /// not be upgraded. The exit status is 1 if there are any
+    #[arg(long)]
+    pub(crate) check: bool,
+}
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct AppSource {
     /// The app file (.py, .ts, .js or an executable), a Python MODULE:VARIABLE such as shop.flow:app, or a deployment file to run as an app
     pub(crate) file: PathBuf,
     /// Environment variable for the workers; may be repeated. The cluster stores it, so keep secrets in the agent's environment
@@ -27,7 +37,7 @@ pub(crate) struct Deploy {
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Dev {
     #[command(flatten)]
-    pub(crate) app: Deploy,
+    pub(crate) app: AppSource,
     /// Keep the cluster's data in this directory, so that sessions survive a restart
     #[arg(long)]
     pub(crate) data_dir: Option<PathBuf>,
@@ -116,26 +126,51 @@ impl AppStart {
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct SessionFilter {
     /// Only sessions of this app, or of its workflow APP.WORKFLOW
-    #[arg(long, value_name = "NAME", conflicts_with = "stale")]
+    #[arg(long, value_name = "NAME")]
     pub(crate) app: Option<String>,
     /// Only sessions with one of these statuses, separated by commas
     #[arg(long, value_delimiter = ',', value_parser = parse_status)]
     pub(crate) status: Vec<AppStatus>,
     /// Only app sessions with this label; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = variable, conflicts_with = "stale")]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = variable)]
     pub(crate) label: Vec<(String, String)>,
     /// Only sessions whose id contains this text
     #[arg(long, value_name = "TEXT")]
     pub(crate) search: Option<String>,
     /// Only sessions that started within this time, such as 2h, or since this UTC time, such as 2030-01-31T12:00:00Z
-    #[arg(long, value_name = "TIME", value_parser = since_ms)]
+    #[arg(long, value_name = "TIME", value_parser = past_ms)]
     pub(crate) since: Option<u64>,
-    /// Maximum number of app sessions to list, newest first [default: 100]
+    /// Maximum number of app sessions, newest first [default: 100 for `list`, otherwise all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) limit: Option<u32>,
     /// Continue a listing from its `next_page_token`
-    #[arg(long, value_name = "TOKEN", conflicts_with = "stale")]
+    #[arg(long, value_name = "TOKEN")]
     pub(crate) page_token: Option<String>,
+}
+
+/// The sessions on which a command acts if it has no id.
+#[derive(Args, Clone, Debug)]
+pub(crate) struct Bulk {
+    #[command(flatten)]
+    pub(crate) filter: SessionFilter,
+    /// Act on every session to which the command applies
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// Print the matching sessions without changing them
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+/// Makes a session's id the alternative to [`Bulk`].
+pub(super) fn id_or_filters(id: Arg) -> Arg {
+    id_or_selection(id).conflicts_with("dry_run")
+}
+
+/// The same for a command that also has a dry run for one session.
+fn id_or_selection(id: Arg) -> Arg {
+    id.help("Id of the session; without it, the command acts on the sessions that match the filters")
+        .required_unless_present_any(["SessionFilter", "all"])
+        .conflicts_with_all(["SessionFilter", "all"])
 }
 
 /// The `session` commands that exist only for apps.
@@ -160,8 +195,10 @@ pub(crate) enum AppSession {
         after: u64,
     },
     /// Pause a session of an app or a deployment file until `session resume`
+    #[command(mut_arg("session", id_or_filters))]
     Pause(Stop),
     /// Stop an app session at once, without cleanup or compensations
+    #[command(mut_arg("session", id_or_filters))]
     Terminate(Stop),
     /// Change the sizes of an app session's role families, at the head of its next loop
     Resize {
@@ -172,22 +209,31 @@ pub(crate) enum AppSession {
         sizes: Vec<(String, u32)>,
     },
     /// Move an app session to the latest revision; a running one moves at the head of its next loop
+    ///
+    /// An agent first replays the session against the new code, without running a step. The upgrade is refused if the replay differs.
+    #[command(mut_arg("session", id_or_filters))]
     Upgrade {
-        /// Id of the session
-        session: String,
+        session: Option<String>,
+        #[command(flatten)]
+        bulk: Box<Bulk>,
+        /// Upgrade without replaying first
+        #[arg(long)]
+        force: bool,
     },
     /// Take a role of an app session back to before a step, with the roles that depend on it
     ///
     /// The steps past that line are compensated if they can be, and run again. Outputs that were released stay. Use --dry-run to
     /// see first which steps cannot be compensated. A paused session is resumed.
+    #[command(mut_arg("dry_run", |flag| {
+        flag.help("Print which roles would go back, how far and why, or with filters the matching sessions, and change nothing")
+    }))]
+    #[command(mut_arg("session", id_or_selection))]
     Rewind {
-        /// Id of the session
-        session: String,
+        session: Option<String>,
         #[command(flatten)]
         point: RewindPoint,
-        /// Print which roles would go back, how far and why, and change nothing
-        #[arg(long)]
-        dry_run: bool,
+        #[command(flatten)]
+        bulk: Box<Bulk>,
     },
     /// Start a new session from the journals of an app session, which may have finished, taken back to before a step
     ///
@@ -238,8 +284,9 @@ pub(crate) struct Request {
 
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Stop {
-    /// Id of the session
-    pub(crate) session: String,
+    pub(crate) session: Option<String>,
+    #[command(flatten)]
+    pub(crate) bulk: Box<Bulk>,
     /// The reason that `session show` prints
     #[arg(long, value_name = "TEXT")]
     pub(crate) reason: Option<String>,
@@ -250,7 +297,7 @@ fn family_size(text: &str) -> Result<(String, u32), String> {
     size.ok_or_else(|| "use FAMILY=N, such as trainer=8".to_owned())
 }
 
-fn since_ms(text: &str) -> Result<u64, String> {
+pub(super) fn past_ms(text: &str) -> Result<u64, String> {
     let time = match parse_duration(text) {
         Ok(age) => SystemTime::now().checked_sub(age).unwrap_or(UNIX_EPOCH),
         Err(_) => humantime::parse_rfc3339_weak(text)

@@ -169,6 +169,10 @@ pub(crate) enum TokenCommand {
         /// Restrict the token to sessions whose names have this prefix
         #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
         sessions: String,
+        /// Restrict the token to apps whose names have this prefix: their deployments, schedules and sessions, and the children that
+        /// those may start
+        #[arg(long, value_name = "PREFIX", default_value = "", hide_default_value = true)]
+        apps: String,
     },
     /// List tokens and their permissions
     List,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 
-use super::apps::{AppSession, AppStart, SessionFilter};
+use super::apps::{AppSession, AppStart, Bulk, SessionFilter, id_or_filters};
 use super::{Sizes, variable};
 
 /// The point from which a paused session resumes.
@@ -55,7 +55,7 @@ pub(crate) enum Session {
     /// List the sessions of deployment files, and the most recent sessions of apps
     List {
         /// Accept a possibly stale answer from any node; this leaves out app sessions
-        #[arg(long)]
+        #[arg(long, conflicts_with_all = ["app", "label", "page_token"])]
         stale: bool,
         #[command(flatten)]
         filter: SessionFilter,
@@ -166,20 +166,22 @@ pub(crate) enum Session {
         payload: String,
     },
     /// Resume a paused session
+    #[command(mut_arg("session", id_or_filters))]
     Resume {
-        /// Id of the session
-        session: String,
+        session: Option<String>,
+        #[command(flatten)]
+        bulk: Box<Bulk>,
         /// Where to resume: `line` repeats only the necessary work, `stable` rolls all roles back to the stable line
         #[arg(long, value_enum, default_value_t = ResumeFrom::Line)]
         from: ResumeFrom,
         /// Discard only this role's checkpoints since the stable line; other roles roll back as far as that requires
-        #[arg(long, conflicts_with = "from")]
+        #[arg(long, conflicts_with_all = ["from", "SessionFilter", "all"])]
         role: Option<String>,
         /// For an app session: a role whose replay differs keeps what it now does, and the roles that depend on it roll back
         #[arg(long)]
         rollback: bool,
         /// Act only if the session has this generation (see `session show -o json`), not on another session with the same name
-        #[arg(long, value_name = "NUMBER")]
+        #[arg(long, value_name = "NUMBER", conflicts_with_all = ["SessionFilter", "all"])]
         generation: Option<u64>,
     },
     /// Restart a role gracefully, for example after its program changed or when it misbehaves
@@ -210,19 +212,23 @@ pub(crate) enum Session {
         generation: Option<u64>,
     },
     /// Cancel a session and stop its workers
+    #[command(mut_arg("session", id_or_filters))]
     Cancel {
-        /// Id of the session
-        session: String,
+        session: Option<String>,
+        #[command(flatten)]
+        bulk: Box<Bulk>,
         /// Act only if the session has this generation (see `session show -o json`), not on another session with the same name
-        #[arg(long, value_name = "NUMBER")]
+        #[arg(long, value_name = "NUMBER", conflicts_with_all = ["SessionFilter", "all"])]
         generation: Option<u64>,
     },
     /// Delete a session that has ended, so that its name can be used again
+    #[command(mut_arg("session", id_or_filters))]
     Delete {
-        /// Id of the session
-        session: String,
+        session: Option<String>,
+        #[command(flatten)]
+        bulk: Box<Bulk>,
         /// Act only if the session has this generation (see `session show -o json`), not on another session with the same name
-        #[arg(long, value_name = "NUMBER")]
+        #[arg(long, value_name = "NUMBER", conflicts_with_all = ["SessionFilter", "all"])]
         generation: Option<u64>,
     },
     #[command(flatten)]

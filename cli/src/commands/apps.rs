@@ -1,6 +1,7 @@
 //! The commands for apps and their sessions.
 
 mod answers;
+pub(super) mod bulk;
 pub(crate) mod demo;
 pub(crate) mod deploy;
 pub(crate) mod dev;
@@ -12,6 +13,7 @@ pub(super) mod python;
 pub(super) mod recoveries;
 mod rewind;
 pub(super) mod run;
+pub(crate) mod schedules;
 pub(super) mod session;
 mod signals;
 pub(super) mod start;
@@ -60,14 +62,14 @@ fn table(apps: &[v1::AppInfo]) -> String {
         ["APP", "REVISION", "DEPLOYED", "SESSIONS", "QUEUED", "SCHEDULES", "WORKFLOWS"].map(str::to_owned).to_vec();
     let rows = apps.iter().map(|app| {
         let latest = app.revisions.last().filter(|_| !app.deleted);
-        let schedules = app.schedules.iter().map(|it| format!("{} (next {})", it.cron, text::time(it.next_ms)));
+        let times = app.schedules.iter().map(|it| format!("{} (next {})", it.cron, schedules::next(it)));
         vec![
             app.name.clone(),
             latest.map_or_else(|| "deleted".to_owned(), |latest| latest.number.to_string()),
             latest.map(|latest| text::time(latest.deployed_ms)).unwrap_or_default(),
             app.revisions.iter().map(|revision| revision.sessions).sum::<u64>().to_string(),
             app.queued.to_string(),
-            schedules.collect::<Vec<_>>().join(", "),
+            times.collect::<Vec<_>>().join(", "),
             latest.map(|latest| latest.workflows.join(", ")).unwrap_or_default(),
         ]
     });

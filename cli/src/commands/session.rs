@@ -44,6 +44,9 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const ANY_GENERATION: u64 = 0;
 
 pub(crate) fn run(session: &Session, global: &Global, output: &Output) -> Result<ExitCode> {
+    if let Some(outcome) = apps::bulk::control(session, global, output) {
+        return outcome;
+    }
     apps::session::with_fallback(session, global, output, || dispatch(session.clone(), global, output))
 }
 
@@ -91,14 +94,14 @@ fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCo
             signal::say(&session, &signal::Signal { role: required(role)?, to, label, payload }, after, global, output)
         }
         Session::Resume { session, from, role, generation, .. } => {
-            resume(&session, (from, role), generation, global, output)
+            resume(&session.unwrap_or_default(), (from, role), generation, global, output)
         }
         Session::Restart { session, role, generation } => restart(&session, &role, generation, global, output),
         Session::Move { session, role, to, generation } => {
             relocate::move_role(&session, &role, to.as_deref(), generation, global, output)
         }
-        Session::Cancel { session, generation } => cancel(&session, generation, global, output),
-        Session::Delete { session, generation } => delete(&session, generation, global, output),
+        Session::Cancel { session, generation, .. } => cancel(&session.unwrap_or_default(), generation, global, output),
+        Session::Delete { session, generation, .. } => delete(&session.unwrap_or_default(), generation, global, output),
     }
 }
 

@@ -16,6 +16,10 @@ enum Waits {
 
 /// File, function, and what its loops wait for, in their order.
 const LOOPS: &[(&str, &str, &[Waits])] = &[
+    ("agent/src/apps/trials.rs", "feed", &[For("sessions to replay, and their findings")]),
+    ("cli/src/commands/apps/bulk.rs", "run", &[For("answers")]),
+    ("cli/src/commands/apps/schedules.rs", "backfill", &[For("pages")]),
+    ("node/src/services/apps/compatibility.rs", "check_revision", &[For("findings")]),
     ("cli/src/commands/apps/dev.rs", "changed", &[For("a file to be saved")]),
     ("cli/src/commands/apps/dev.rs", "serve", &[For("changes of the app")]),
     ("cli/src/commands/apps/list.rs", "app_sessions", &[For("pages")]),

@@ -13,8 +13,8 @@ pub mod payload;
 pub mod python;
 pub mod rollbacks;
 pub mod snapshot;
-pub mod timeline;
 pub mod target;
+pub mod timeline;
 pub mod views;
 
 use std::time::Duration;

@@ -3,5 +3,6 @@
 pub mod format;
 pub mod live;
 pub mod output;
+pub mod progress_bar;
 pub mod queue;
 pub mod stderr_log;

@@ -4,6 +4,7 @@ mod error;
 mod events;
 mod extract;
 mod rewinds;
+mod schedules;
 mod sessions;
 mod signals;
 
@@ -29,6 +30,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/apps", get(list_apps))
         .route("/apps/{app}", delete(delete_app))
         .route("/apps/{app}/sessions", post(sessions::start))
+        .route("/apps/{app}/schedules/{schedule}/{action}", post(schedules::control))
         .route("/sessions", get(sessions::list))
         .route("/sessions/{id}", get(sessions::show).delete(sessions::delete))
         .route("/sessions/{id}/result", get(sessions::result))

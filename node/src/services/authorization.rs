@@ -14,7 +14,10 @@ use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::access::{Access, Permission, TokenDigest};
-use rekindle_statemachine::ids::TokenName;
+use rekindle_statemachine::apps::history::{self, Kind};
+use rekindle_statemachine::apps::summary::Summary;
+use rekindle_statemachine::apps::workflows::qualified;
+use rekindle_statemachine::ids::{SessionId, TokenName};
 use rekindle_statemachine::printable;
 use tokio::time::Instant;
 use tonic::Request;
@@ -45,7 +48,13 @@ pub(crate) trait ClientRequest {
 
 /// The resource that a request concerns.
 pub(crate) enum Resource<'a> {
+    /// An existing session of either kind.
     Session(&'a str),
+    /// A new session of a deployment file.
+    Deployment(&'a str),
+    /// A new session, and the name of its app or workflow.
+    AppStart(&'a str, &'a str),
+    App(&'a str),
     /// Something that all sessions share, so a token that is limited to some of them may not change it.
     Shared(&'a str),
     Other(Cow<'a, str>),
@@ -92,7 +101,7 @@ asked! {
     Read ReadLogsRequest None, |asked| Resource::Session(&asked.session);
     Operate RegisterProtocolRequest Some("register a protocol"), |asked| named(&asked.main);
     Operate DeleteProtocolRequest Some("delete a protocol"), |asked| Resource::Shared(&asked.protocol_id);
-    Operate StartSessionRequest Some("start a session"), |asked| Resource::Session(&asked.session);
+    Operate StartSessionRequest Some("start a session"), |asked| Resource::Deployment(&asked.session);
     Operate CancelSessionRequest Some("cancel a session"), |asked| Resource::Session(&asked.session);
     Operate DeleteSessionRequest Some("delete a session"), |asked| Resource::Session(&asked.session);
     Operate ResumeSessionRequest Some("resume a session"), |asked| Resource::Session(&asked.session);
@@ -102,16 +111,18 @@ asked! {
     Operate SayRequest Some("send a signal"), |asked| Resource::Session(&asked.session);
     Read ListAppsRequest None, |_asked| named("apps");
     Read AppListRequest None, |_asked| named("sessions");
-    Read AppInterfaceRequest None, |asked| Resource::Session(&asked.app);
+    Read AppInterfaceRequest None, |asked| Resource::App(&asked.app);
     Read AppGetRequest None, |asked| Resource::Session(&asked.id);
     Read AppWaitRequest None, |asked| Resource::Session(&asked.id);
     Read AppOutputsRequest None, |asked| Resource::Session(&asked.id);
     Read AppStreamRequest None, |asked| Resource::Session(&asked.id);
     Read AppLogsRequest None, |asked| Resource::Session(&asked.id);
     Operate DeployRequest Some("deploy an app"), |_asked| named("app");
-    Operate DeleteAppRequest Some("delete an app"), |asked| Resource::Session(&asked.app);
-    Operate AppStartRequest Some("start a session"), |asked| Resource::Session(&asked.id);
-    Operate AppRestoreRequest Some("start a session from a snapshot"), |asked| Resource::Session(&asked.id);
+    Operate DeleteAppRequest Some("delete an app"), |asked| Resource::App(&asked.app);
+    Operate DeployCheckRequest Some("check an app's new code"), |_asked| named("app");
+    Operate AppScheduleRequest Some("control a schedule"), |asked| Resource::App(&asked.app);
+    Operate AppStartRequest Some("start a session"), |asked| Resource::AppStart(&asked.id, &asked.app);
+    Operate AppRestoreRequest Some("start a session from a snapshot"), |asked| Resource::AppStart(&asked.id, &asked.app);
     Operate AppRewindRequest Some("rewind or fork a session"), |asked| Resource::Session(&asked.id);
     Operate AppSignalRequest Some("signal a session"), |asked| Resource::Session(&asked.id);
     Operate AppSendRequest Some("signal a session"), |asked| Resource::Session(&asked.id);
@@ -169,11 +180,12 @@ impl Admission {
         let caller = self.look(&request)?;
         let caller = caller.known().await?;
         caller.count()?;
-        if T::CHANGE.is_some() && matches!(caller.who, Principal::Bearer(..)) {
-            // The token may have been revoked, which a new leader has in its log and has not applied.
+        let asked = request.into_inner();
+        let needs_app = matches!(asked.resource(), Resource::Session(_)) && !caller.access()?.apps.is_empty();
+        if needs_app || (T::CHANGE.is_some() && matches!(caller.who, Principal::Bearer(..))) {
+            // A new leader may not yet have applied the token's revocation, or the start of the session.
             self.consensus.read_barrier().await?;
         }
-        let asked = request.into_inner();
         caller.check_permission(&asked)?;
         Ok((caller, asked))
     }
@@ -191,6 +203,26 @@ impl Admission {
         let state = self.replica.state();
         let token = state.token(name).filter(|token| same(&token.digest.0, &digest.0));
         token.map(|token| token.access.clone())
+    }
+
+    /// Whether a session is known to lie outside a prefix of apps.
+    fn is_of_another_app(&self, id: &SessionId, access: &Access) -> bool {
+        let generation = {
+            let state = self.replica.state();
+            if let Some(session) = state.apps().find(id) {
+                return !access.covers_app_session(&state.apps().spec_of(session).name(), &id.0);
+            }
+            match state.apps().history().get(id) {
+                Some(finished) if matches!(finished.kind, Kind::App { .. }) => finished.generation,
+                finished => return (finished.is_some() || state.session(id).is_some()) && !access.covers(&id.0),
+            }
+        };
+        // The state has only a hash of a finished session's app.
+        let record = self.consensus.history().get(&history::summary_key(generation)).ok().flatten();
+        let summary = record.and_then(|record| history::decode::<Summary>(&record).ok());
+        summary.is_none_or(|summary| {
+            !access.covers_app_session(&qualified(&summary.app, &summary.extension.workflow), &id.0)
+        })
     }
 
     /// Refuses who shows nothing, before a message is waited for.
@@ -243,7 +275,7 @@ impl Caller {
     pub(crate) fn access(&self) -> Result<Access, RequestError> {
         match &self.who {
             Principal::Anonymous | Principal::SecretHolder => {
-                Ok(Access { permission: Permission::Admin, sessions: String::new() })
+                Ok(Access { permission: Permission::Admin, sessions: String::new(), apps: String::new() })
             }
             Principal::Bearer(name, digest) => {
                 self.admission.access_of(name, digest).ok_or_else(|| unauthenticated(UNKNOWN_TOKEN))
@@ -289,14 +321,27 @@ impl Caller {
         }
         let resource = match asked.resource() {
             Resource::Session(session) => {
-                self.within(&access, session)?;
+                self.check_session_access(session)?;
                 Cow::Borrowed(session)
             }
-            Resource::Shared(_) if !access.sessions.is_empty() => {
-                let (prefix, change) = (&access.sessions, T::CHANGE.unwrap_or("do this"));
+            Resource::Deployment(session) => {
+                self.require(&access, access.covers(session), session)?;
+                Cow::Borrowed(session)
+            }
+            Resource::AppStart(session, app) => {
+                self.require(&access, session.starts_with(&access.sessions), session)?;
+                self.require(&access, app.starts_with(&access.apps), app)?;
+                Cow::Borrowed(session)
+            }
+            Resource::App(app) => {
+                self.check_app_access(app)?;
+                Cow::Borrowed(app)
+            }
+            Resource::Shared(_) if access.is_limited() => {
+                let (scope, change) = (scope(&access), T::CHANGE.unwrap_or("do this"));
                 let message = format!(
-                    "{self} is limited to sessions whose names begin with `{prefix}`, and may not {change}: other sessions may need it\n\
-                     hint: use a token that was created without --sessions"
+                    "{self} is limited to {scope}, and may not {change}: other sessions may need it\n\
+                     hint: use a token that was created without --sessions and --apps"
                 );
                 return Err(RequestError::Forbidden { message });
             }
@@ -314,18 +359,31 @@ impl Caller {
 
     /// Checks that the caller may access a session at this moment.
     pub(crate) fn check_session_access(&self, session: &str) -> Result<(), RequestError> {
-        self.within(&self.access()?, session)
+        let (access, id) = (self.access()?, SessionId(session.to_owned()));
+        let is_foreign = || !access.apps.is_empty() && self.admission.is_of_another_app(&id, &access);
+        self.require(&access, session.starts_with(&access.sessions) && !is_foreign(), session)
     }
 
-    fn within(&self, access: &Access, session: &str) -> Result<(), RequestError> {
-        if access.covers(session) {
+    /// Checks that the caller may deploy an app.
+    pub(crate) fn check_app_access(&self, app: &str) -> Result<(), RequestError> {
+        let access = self.access()?;
+        self.require(&access, access.manages(app), app)
+    }
+
+    /// `name` is that of a session or an app.
+    fn require(&self, access: &Access, is_covered: bool, name: &str) -> Result<(), RequestError> {
+        if is_covered {
             return Ok(());
         }
-        let (prefix, session) = (&access.sessions, printable::excerpt(session, MAX_LOGGED_CHARS));
-        let message =
-            format!("{self} is for sessions whose names begin with `{prefix}`, and not for `{session}`\n{HINT}");
-        Err(RequestError::Forbidden { message })
+        let (scope, name) = (scope(access), printable::excerpt(name, MAX_LOGGED_CHARS));
+        Err(RequestError::Forbidden { message: format!("{self} is for {scope}, and not for `{name}`\n{HINT}") })
     }
+}
+
+fn scope(access: &Access) -> String {
+    let prefixes = [("sessions", &access.sessions), ("apps", &access.apps)];
+    let limited = prefixes.iter().filter(|(_, prefix)| !prefix.is_empty());
+    limited.map(|(kind, prefix)| format!("{kind} whose names begin with `{prefix}`")).collect::<Vec<_>>().join(", of ")
 }
 
 impl std::fmt::Display for Caller {

@@ -268,7 +268,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         self.before_reading(request.stale).await?;
         let (access, state) = (caller.access()?, self.replica.view());
         // A token that is limited to some sessions sees only their protocols.
-        let own: Option<std::collections::BTreeSet<_>> = (!access.sessions.is_empty()).then(|| {
+        let own: Option<std::collections::BTreeSet<_>> = access.is_limited().then(|| {
             state.sessions().filter(|session| access.covers(&session.id.0)).map(|session| &session.protocol).collect()
         });
         let visible = state.protocols().filter(|(id, _)| own.as_ref().is_none_or(|own| own.contains(id)));

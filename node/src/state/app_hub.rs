@@ -5,14 +5,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
+use rekindle_statemachine::apps::directive::{Assignment, Finding, ToAgent};
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::resources::Resources;
+use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::ids::Generation;
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 use super::app_stores::Stores;
 use super::app_streams::StreamBuffers;
+use super::app_trials::Trials;
 use super::history_buffer::HistoryBuffer;
 use super::history_index::HistoryIndex;
 
@@ -37,6 +40,7 @@ pub(crate) struct Mailbox {
     takes_sessions: AtomicBool,
     /// Declared before that.
     resources: Mutex<Option<Arc<Resources>>>,
+    trials: Mutex<Trials>,
 }
 
 /// An agent that takes sessions.
@@ -50,11 +54,16 @@ pub(crate) struct Offer {
 pub(crate) struct Changes {
     pub(crate) sessions: BTreeSet<Generation>,
     pub(crate) revisions: bool,
+    pub(crate) trials: Vec<ToAgent>,
 }
 
 impl Mailbox {
     pub(crate) fn declare(&self, resources: Option<Resources>) {
         *lock(&self.resources) = resources.map(Arc::new);
+    }
+
+    pub(crate) fn trials(&self) -> MutexGuard<'_, Trials> {
+        lock(&self.trials)
     }
 
     fn change(&self, change: impl FnOnce(&mut Changes)) {
@@ -157,6 +166,18 @@ impl AppHub {
     pub(crate) fn subscribe(self: &Arc<Self>, session: Generation) -> Subscription {
         let changes = lock(&self.watchers).entry(session).or_default().subscribe();
         Subscription { hub: Arc::clone(self), session, changes }
+    }
+
+    /// Asks an agent to replay a copy of a session against `spec`. `None` if the agent has no stream.
+    pub(crate) fn try_session(
+        &self,
+        host: &Host,
+        spec: &Arc<RevisionSpec>,
+        copy: Assignment,
+    ) -> Option<oneshot::Receiver<Finding>> {
+        let (mailbox, mut finding) = (lock(&self.hosts).get(host).cloned()?, None);
+        mailbox.change(|changes| finding = Some(mailbox.trials().request(spec, copy, &mut changes.trials)));
+        finding
     }
 
     /// Replaces an earlier stream of the agent.

@@ -54,6 +54,9 @@ macro_rules! long_calls {
 }
 
 long_calls! {
+    check_deploy(v1::DeployCheckRequest) -> v1::DeployCheckReply;
+    control(v1::AppControlRequest) -> v1::AppControlReply;
+    control_schedule(v1::AppScheduleRequest) -> v1::AppScheduleReply;
     wait(v1::AppWaitRequest) -> v1::AppSession;
     ask(v1::AppSendRequest) -> v1::Payload;
     query(v1::AppQueryRequest) -> v1::AppQueryReply;
@@ -75,6 +78,19 @@ impl Client {
                 async move { service.deploy(request).await }
             })
             .await
+    }
+
+    /// Replays the app's unfinished sessions against a revision, without deploying it.
+    pub async fn check_deploy(&self, revision: v1::DeployRequest) -> Result<v1::DeployCheckReply, ClientError> {
+        Ok(self.persist(v1::DeployCheckRequest { revision: Some(revision) }).await?.1)
+    }
+
+    pub async fn control_schedule(
+        &self,
+        mut request: v1::AppScheduleRequest,
+    ) -> Result<v1::AppScheduleReply, ClientError> {
+        fill(&mut request.request_id);
+        Ok(self.persist(request).await?.1)
     }
 
     pub async fn list_apps(&self) -> Result<Vec<v1::AppInfo>, ClientError> {
@@ -163,6 +179,10 @@ impl Client {
 
     pub async fn control_app_session(&self, mut request: v1::AppControlRequest) -> Result<(), ClientError> {
         let id = Some(fill(&mut request.request_id));
+        // Its replay may have to wait for the installation of dependencies.
+        if request.action() == v1::AppAction::Upgrade && !request.force {
+            return self.persist(request).await.map(drop);
+        }
         self.call_apps(id, request, |mut it, request| async move { it.control(request).await }).await.map(drop)
     }
 

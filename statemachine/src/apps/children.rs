@@ -186,7 +186,7 @@ fn start(
         _ => request.id.clone(),
     };
     let seed = blake3::Hasher::new().update(&parent.seed).update(request.id.0.as_bytes()).finalize();
-    let start = Start {
+    let mut start = Start {
         app: request.app.clone(),
         id,
         input: request.input.clone(),
@@ -203,7 +203,15 @@ fn start(
         },
     };
     let depth = parent.parent.map_or(1, |parent| parent.depth + 1);
-    let started = if depth > limits::CHILD_DEPTH {
+    let deployer = context.state.revision(parent.revision).map(|revision| &revision.spec.extension.apps);
+    let prefixes = || deployer.into_iter().chain([&parent.extension.apps]);
+    // If the child's app has both prefixes, the longer one implies the other.
+    start.extension.apps = prefixes().max_by_key(|prefix| prefix.len()).cloned().unwrap_or_default();
+    let started = if let Some(prefix) = prefixes().find(|prefix| !start.app.starts_with(*prefix)) {
+        Err(Refusal::Invalid(format!(
+            "the token that deployed or started its parent is limited to apps whose names begin with `{prefix}`"
+        )))
+    } else if depth > limits::CHILD_DEPTH {
         Err(Refusal::Limit(format!("child sessions nest at most {} deep", limits::CHILD_DEPTH)))
     } else {
         network.and_then(|_| scheduling::start(context, &start)).and_then(|reply| match reply {

@@ -14,6 +14,7 @@ use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
 use super::rollback::rewind::RewindRequest;
 use super::saved::Restore;
+use super::schedules::ScheduleControl;
 use super::spread::{DelegationId, Place, Stage};
 use crate::features::Feature;
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, SessionId};
@@ -71,6 +72,8 @@ pub enum AppCommand {
         name: String,
         payload: Payload,
     },
+    /// From clients.
+    Schedule(#[serde(with = "crate::tagged::whole")] Box<ScheduleControl>),
 }
 
 impl AppCommand {
@@ -80,7 +83,7 @@ impl AppCommand {
             AppCommand::Deploy(spec) => spec.extension != RevisionExtension::default(),
             AppCommand::Start(start) => start.extension != StartExtension::default(),
             AppCommand::Restore(restore) => restore.saved.extension != SavedExtension::default(),
-            AppCommand::Send { .. } | AppCommand::Callback { .. } => true,
+            AppCommand::Send { .. } | AppCommand::Callback { .. } | AppCommand::Schedule(_) => true,
             AppCommand::Rewind(_) | AppCommand::Control { action: Action::ResumeWithRollback, .. } => true,
             AppCommand::Report(report) => report.records.iter().any(Record::is_extended),
             _ => false,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
@@ -46,6 +47,10 @@ pub enum ToAgent {
     Synchronized(BTreeSet<Generation>),
     /// The agent runs workers for a session of another agent, or no longer does.
     Delegation(Generation, Option<Permit>),
+    /// From level 6. Precedes the trials of a revision, unless the last one was sent within [`TRIAL_CODE_KEPT`].
+    TrialCode(RevisionId, #[serde(with = "shared_spec")] Arc<RevisionSpec>),
+    /// From level 6. Replays a copy of a session against the revision that it names, without any effect.
+    Trial(Box<Assignment>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -59,6 +64,24 @@ pub enum ToLeader {
     Resources(Option<Resources>),
     /// Asks to move a delegation to this stage.
     Delegation(DelegationId, Stage),
+    /// Answers [`ToAgent::Trial`]; without a finding if the agent does not have the code.
+    Finding {
+        revision: RevisionId,
+        session: Generation,
+        finding: Option<Finding>,
+    },
+}
+
+pub const TRIAL_CODE_KEPT: Duration = Duration::from_secs(5);
+
+/// Whether a session could move to other code.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Finding {
+    Compatible,
+    /// Where and how.
+    Differs(String),
+    /// Why it was not replayed.
+    Unchecked(String),
 }
 
 /// Provisional output, which goes to the leader and not into the log.

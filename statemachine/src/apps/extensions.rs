@@ -80,6 +80,8 @@ pub struct RevisionExtension {
     pub max_concurrent_per_key: Option<u64>,
     /// The limits that steps may name.
     pub limits: BTreeMap<String, Limit>,
+    /// The `--apps` prefix of the token that deployed it. Its sessions start no other children, whoever starts them.
+    pub apps: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,6 +94,8 @@ pub struct StartExtension {
     pub trace: Option<TraceContext>,
     pub flow: Flow,
     pub debounce: Option<Debounce>,
+    /// See [`SessionExtension::apps`].
+    pub apps: String,
 }
 
 /// Aligned so that it adds exactly its own size to a session's; see [`AppSession::bytes`].
@@ -99,6 +103,8 @@ pub struct StartExtension {
 #[serde(default)]
 #[repr(align(8))]
 pub struct SessionExtension {
+    /// The prefix of the apps that it and its descendants may start as children.
+    pub apps: String,
     /// The feature level at which it was last assigned, from level 6 on.
     pub level: Level,
     /// It began at level 6 or later, so a checkpoint changes its roles' keys only if they have used a key since the last one.
@@ -146,6 +152,8 @@ pub struct SavedExtension {
     pub workflow: String,
     pub inbox: Option<Box<Inbox>>,
     pub flow: Flow,
+    /// See [`SessionExtension::apps`].
+    pub apps: String,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -24,34 +24,11 @@ pub(super) fn request(
     network: &Shared<Network>,
 ) -> Result<AppReply, Refusal> {
     let session = context.state.session(generation).ok_or(Refusal::Stale)?;
-    let (spec, id) = (context.state.spec_of(session), &session.id);
+    let spec = context.state.spec_of(session);
     let target = context.state.revision(revision).filter(|it| it.spec.app == spec.app).ok_or(Refusal::Stale)?;
     let target = target.spec.successor(session)?;
-    roles::check(&target.roles, network)?;
-    let current = session.network(spec);
-    let changes_kind = |name: &&str| {
-        let kinds = spec.settings(name).zip(target.settings(name));
-        kinds.is_some_and(|(old, new)| {
-            (old.hosting == roles::Hosting::External) != (new.hosting == roles::Hosting::External)
-        })
-    };
-    if let Some(role) = network.declared().into_iter().find(changes_kind) {
-        return Err(Refusal::Invalid(format!("role `{role}` is external in only one of the two revisions")));
-    }
-    let has_run = session.epoch.0 > 0;
-    let network = if has_run { Shared::new(network.renumbered(current)) } else { network.clone() };
-    let is_same = *network == **current;
-    let at_once = !has_run || (is_same && (session.host().is_none() || revision == session.revision));
-    if !at_once && borders(current, &network).next().is_none() {
-        return Err(Refusal::Invalid(if is_same {
-            format!("session `{id}` is running\nhint: pause it, upgrade it, then resume it")
-        } else {
-            format!(
-                "session `{id}` cannot change to another protocol or size: that needs a `rec` loop, with the same label before and \
-                 after, whose head all roles pass together, or a pool\nhint: let it finish; new sessions can have any size"
-            )
-        }));
-    }
+    let may_switch = session.host().is_none() || revision == session.revision;
+    let Plan { at_once, network } = plan(session, (spec, target), network, may_switch)?;
     let own = (*network != *target.network).then(|| network.clone());
     let before = session.revisions();
     context.change(generation, |session, _, effects| {
@@ -66,6 +43,50 @@ pub(super) fn request(
     })?;
     before.into_iter().flatten().for_each(|old| revision::collect(context, old));
     Ok(AppReply::Done)
+}
+
+/// How a session moves to another revision or size.
+pub struct Plan {
+    /// It keeps its journals, and the new code replays them. Otherwise it moves at the head of a loop.
+    pub at_once: bool,
+    /// With the session's role ids.
+    pub network: Shared<Network>,
+}
+
+/// `may_switch` is false while an agent runs the session with other code than the target's.
+pub fn plan(
+    session: &AppSession,
+    (spec, target): (&RevisionSpec, &RevisionSpec),
+    network: &Shared<Network>,
+    may_switch: bool,
+) -> Result<Plan, Refusal> {
+    let id = &session.id;
+    roles::check(&target.roles, network)?;
+    let current = session.network(spec);
+    let changes_kind = |name: &&str| {
+        let kinds = spec.settings(name).zip(target.settings(name));
+        kinds.is_some_and(|(old, new)| {
+            (old.hosting == roles::Hosting::External) != (new.hosting == roles::Hosting::External)
+        })
+    };
+    if let Some(role) = network.declared().into_iter().find(changes_kind) {
+        return Err(Refusal::Invalid(format!("role `{role}` is external in only one of the two revisions")));
+    }
+    let has_run = session.epoch.0 > 0;
+    let network = if has_run { Shared::new(network.renumbered(current)) } else { network.clone() };
+    let is_same = *network == **current;
+    let at_once = !has_run || (is_same && may_switch);
+    if !at_once && borders(current, &network).next().is_none() {
+        return Err(Refusal::Invalid(if is_same {
+            format!("session `{id}` is running\nhint: pause it, upgrade it, then resume it")
+        } else {
+            format!(
+                "session `{id}` cannot change to another protocol or size: that needs a `rec` loop, with the same label before and \
+                 after, whose head all roles pass together, or a pool\nhint: let it finish; new sessions can have any size"
+            )
+        }));
+    }
+    Ok(Plan { at_once, network })
 }
 
 /// The labels of the loops at whose head a session can change from one network to the other.

@@ -36,7 +36,7 @@ pub struct App {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastTick {
-    /// The time of the last tick, or of the deployment that added the schedule.
+    /// The time of the last tick, or of the deployment that added the schedule; see also [`LastTick::is_paused`].
     pub at: EntryTime,
     pub session: Option<Generation>,
 }
@@ -168,7 +168,7 @@ impl RevisionSpec {
         ))
     }
 
-    pub(super) fn check(&self) -> Result<(), Refusal> {
+    pub fn check(&self) -> Result<(), Refusal> {
         check_name("an app", &self.app)?;
         let invalid = |message: &str| Err(Refusal::Invalid(message.to_owned()));
         let has_workflows = !self.extension.workflows.is_empty();
@@ -267,7 +267,7 @@ pub(super) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -
             (&old.name, &old.cron, &old.timezone) == (&schedule.name, &schedule.cron, &schedule.timezone)
         };
         let kept = previous.is_some_and(|(_, latest)| latest.spec.schedules.iter().any(is_same));
-        let last = before.ticks.get(&schedule.name).filter(|_| kept).copied();
+        let last = before.ticks.get(&schedule.name).filter(|last| kept || last.is_paused()).copied();
         (schedule.name.clone(), last.unwrap_or(LastTick { at: context.now, session: None }))
     };
     let ticks = spec.schedules.iter().map(last_tick).collect();

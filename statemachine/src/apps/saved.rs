@@ -90,6 +90,7 @@ impl Saved {
             extension: SavedExtension {
                 workflow: session.extension.workflow.clone(),
                 inbox: session.extension.inbox.clone(),
+                apps: session.extension.apps.clone(),
                 stable_keys: session.extension.stable_keys,
                 rollbacks: session
                     .extension
@@ -190,7 +191,7 @@ pub(super) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
             saved.app
         )));
     }
-    let start = Start {
+    let mut start = Start {
         app: saved.name(),
         id: id.clone(),
         input: saved.input.clone(),
@@ -202,5 +203,6 @@ pub(super) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
         network: Some((*revision, saved.network.clone())),
         extension: StartExtension { flow: saved.extension.flow.clone(), ..StartExtension::default() },
     };
+    start.extension.apps.clone_from(&saved.extension.apps);
     scheduling::start_from(context, &start, Some(saved))
 }

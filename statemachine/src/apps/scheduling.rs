@@ -15,7 +15,7 @@ use super::flow::buckets::Reservations;
 use super::history::{Kind, app_hash};
 use super::journal::{ChildOutcome, Recovery, Verdict};
 use super::payload::Payload;
-use super::revision::{self, LastTick, RevisionSpec};
+use super::revision::{self, LastTick, RevisionSpec, Schedule};
 use super::saved::Saved;
 use super::session::{AppSession, Phase};
 use super::summary::{Details, Status, Summary};
@@ -76,6 +76,7 @@ pub(super) fn start_from(
     session.extension.stable_keys =
         context.level.has(Feature::Extensions) && saved.is_none_or(|saved| saved.extension.stable_keys);
     check_capacity(context, &session, spec)?;
+    session.extension.apps.clone_from(&start.extension.apps);
     if let Some(saved) = saved {
         saved.copy_into(&mut session, context.now);
     }
@@ -158,18 +159,7 @@ pub(super) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
     let outcome = if overlaps && !schedule.overlap {
         Ok(AppReply::Started { created: false })
     } else {
-        let request = Start {
-            app: qualified(&tick.app, revision.spec.extension.scheduled.get(&schedule.name).map_or("", String::as_str)),
-            id: tick.id.clone(),
-            input: schedule.input.clone(),
-            timeout_ms: None,
-            delay_ms: 0,
-            labels: BTreeMap::from([(SCHEDULE_LABEL.to_owned(), schedule.name.clone())]),
-            seed: tick.seed,
-            host: None,
-            network: None,
-            extension: StartExtension::default(),
-        };
+        let request = scheduled_start(&revision.spec, schedule, &tick.id, tick.seed);
         start(context, &request)
     };
     // A tick that is rejected is spent too; otherwise the leader would propose it for ever.
@@ -179,6 +169,21 @@ pub(super) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
         app.ticks.insert(tick.schedule.clone(), LastTick { at: tick.at, session });
     }
     outcome
+}
+
+pub(super) fn scheduled_start(spec: &RevisionSpec, schedule: &Schedule, id: &SessionId, seed: [u8; 16]) -> Start {
+    Start {
+        app: qualified(&spec.app, spec.extension.scheduled.get(&schedule.name).map_or("", String::as_str)),
+        id: id.clone(),
+        input: schedule.input.clone(),
+        timeout_ms: None,
+        delay_ms: 0,
+        labels: BTreeMap::from([(SCHEDULE_LABEL.to_owned(), schedule.name.clone())]),
+        seed,
+        host: None,
+        network: None,
+        extension: StartExtension::default(),
+    }
 }
 
 pub(super) fn wake(

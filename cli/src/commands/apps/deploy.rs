@@ -24,22 +24,78 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 const STORE_HINT: &str = "hint: if every agent has the same `--blobs URL`, the limit is 256MiB";
 
 pub(crate) fn run(args: &Deploy, global: &Global, output: &Output) -> Result<ExitCode> {
-    let deployed = block_on(async {
-        note_env_files(&Target::resolve(&args.file)?);
-        let app = AppFile::read_with(&args.file, &args.env).await?;
-        let client = client(global)?;
-        match upload(&client, pack(&app, BLOB_BYTES)?, global).await {
-            // The second attempt leaves out large executables, or fails with the names of the largest files.
-            Err(error) if lacks_store(&error) => {
-                let request = pack(&app, BUNDLE_BYTES).map_err(|error| anyhow!("{error:#}\n{STORE_HINT}"))?;
-                upload(&client, request, global).await
-            }
-            deployed => deployed,
+    block_on(async {
+        note_env_files(&Target::resolve(&args.app.file)?);
+        let (app, client) = (AppFile::read_with(&args.app.file, &args.app.env).await?, client(global)?);
+        if args.check {
+            let checked = with_bundle(&app, async |request| check(&client, request).await).await?;
+            return report_check(&checked, output);
         }
+        let deployed = with_bundle(&app, async |request| upload(&client, request, global).await).await?;
+        let value = json!({"app": deployed.app, "revision": deployed.revision, "created": deployed.created});
+        output.value(&value, |_| text::deployed(&deployed))?;
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+async fn with_bundle<T>(app: &AppFile, send: impl AsyncFn(v1::DeployRequest) -> Result<T>) -> Result<T> {
+    match send(pack(app, BLOB_BYTES)?).await {
+        // The second attempt leaves out large executables, or fails with the names of the largest files.
+        Err(error) if lacks_store(&error) => {
+            send(pack(app, BUNDLE_BYTES).map_err(|error| anyhow!("{error:#}\n{STORE_HINT}"))?).await
+        }
+        outcome => outcome,
+    }
+}
+
+async fn check(client: &Client, request: v1::DeployRequest) -> Result<v1::DeployCheckReply> {
+    let _progress = report_progress("replaying the unfinished sessions".to_owned());
+    Ok(client.check_deploy(request).await?)
+}
+
+fn report_check(checked: &v1::DeployCheckReply, output: &Output) -> Result<ExitCode> {
+    let v1::DeployCheckReply { app, compatible, incompatible, unchecked, incompatible_sessions, unchecked_sessions } =
+        checked;
+    let listed = |sessions: &[v1::CheckedSession]| -> Vec<_> {
+        sessions.iter().map(|it| json!({"session": it.id, "reason": it.reason})).collect()
+    };
+    let value = json!({
+        "app": app,
+        "compatible": compatible,
+        "incompatible": incompatible,
+        "unchecked": unchecked,
+        "incompatible_sessions": listed(incompatible_sessions),
+        "unchecked_sessions": listed(unchecked_sessions),
+    });
+    output.value(&value, |_| {
+        let total = text::sessions(compatible + incompatible + unchecked);
+        let mut lines = vec![format!("{compatible} of {total} of app {} can move to this code", shown(app))];
+        let kinds = [
+            (incompatible, incompatible_sessions, "cannot move"),
+            (unchecked, unchecked_sessions, "could not be checked"),
+        ];
+        for (count, sessions, what) in kinds.into_iter().filter(|(count, ..)| **count > 0) {
+            lines.push(format!("{count} {what}:"));
+            for v1::CheckedSession { id, reason } in sessions {
+                lines.push(format!("  {}: {}", shown(id), shown(reason.split("\nhint: ").next().unwrap_or(reason))));
+            }
+            lines.extend(
+                count
+                    .checked_sub(sessions.len() as u64)
+                    .filter(|more| *more > 0)
+                    .map(|more| format!("  and {more} more")),
+            );
+        }
+        lines.push("nothing was deployed".to_owned());
+        lines.join("\n")
     })?;
-    let value = json!({"app": deployed.app, "revision": deployed.revision, "created": deployed.created});
-    output.value(&value, |_| text::deployed(&deployed))?;
-    Ok(ExitCode::SUCCESS)
+    if output.is_text() && *compatible > 0 {
+        say(&format!(
+            "hint: after `rekindle deploy`, `rekindle session upgrade --app {}` moves those that can",
+            shown(app)
+        ));
+    }
+    Ok(if *incompatible == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 /// It comes before the app is loaded, because a missing variable may be why that fails.

@@ -42,7 +42,7 @@ pub(in crate::commands) fn run(
     global: &Global,
     output: &Output,
 ) -> Result<ExitCode> {
-    let only_apps = filter.app.is_some() || !filter.label.is_empty() || filter.page_token.is_some();
+    let only_apps = is_only_for_apps(filter);
     let (deployments, apps) = block_on(async {
         let client = client(global)?;
         let deployments = if only_apps { None } else { Some(client.list_all_sessions(stale).await?) };
@@ -55,15 +55,7 @@ pub(in crate::commands) fn run(
         })
     })?;
     let revision = deployments.as_ref().map(|reply| reply.revision);
-    let rows = deployments.into_iter().flat_map(|reply| reply.sessions).map(Row::try_from);
-    let mut rows = rows.collect::<Result<Vec<_>, _>>()?;
-    let search = filter.search.as_deref().unwrap_or_default().to_ascii_lowercase();
-    rows.retain(|row| {
-        let has_status = filter.status.is_empty() || filter.status.iter().any(|it| status_name(*it) == row.phase);
-        has_status
-            && row.started_at_ms >= filter.since.unwrap_or(0)
-            && row.session.to_ascii_lowercase().contains(&search)
-    });
+    let rows = deployment_rows(deployments.map(|reply| reply.sessions).unwrap_or_default(), filter)?;
     let of_apps = apps.sessions.iter().map(|it| Listed::App(Box::new(Keyed::new(it, Summary::of(it)))));
     let sessions = rows.iter().map(Listed::Deployment).chain(of_apps).collect();
     let list = List { sessions, revision, next_page_token: &apps.next_page_token };
@@ -74,8 +66,26 @@ pub(in crate::commands) fn run(
     Ok(ExitCode::SUCCESS)
 }
 
+pub(super) fn is_only_for_apps(filter: &SessionFilter) -> bool {
+    filter.app.is_some() || !filter.label.is_empty() || filter.page_token.is_some()
+}
+
+/// The sessions of deployment files that match.
+pub(super) fn deployment_rows(sessions: Vec<v1::SessionSummary>, filter: &SessionFilter) -> Result<Vec<Row>> {
+    let rows = sessions.into_iter().map(Row::try_from);
+    let mut rows = rows.collect::<Result<Vec<_>, _>>()?;
+    let search = filter.search.as_deref().unwrap_or_default().to_ascii_lowercase();
+    rows.retain(|row| {
+        let has_status = filter.status.is_empty() || filter.status.iter().any(|it| status_name(*it) == row.phase);
+        has_status
+            && row.started_at_ms >= filter.since.unwrap_or(0)
+            && row.session.to_ascii_lowercase().contains(&search)
+    });
+    Ok(rows)
+}
+
 /// Reads pages until the limit is reached, since a page may be short.
-async fn app_sessions(client: &Client, filter: &SessionFilter) -> Result<v1::AppListReply, ClientError> {
+pub(super) async fn app_sessions(client: &Client, filter: &SessionFilter) -> Result<v1::AppListReply, ClientError> {
     let mut all =
         v1::AppListReply { sessions: Vec::new(), next_page_token: filter.page_token.clone().unwrap_or_default() };
     let mut missing = filter.limit.unwrap_or(DEFAULT_LIMIT);

@@ -91,20 +91,40 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
                 feeds::stream(&client, v1::AppStreamRequest { id: session.clone(), role, after: *after }, output)
                     .await?;
             }
-            AppSession::Pause(Stop { session, reason }) => {
-                control(&client, session, AppAction::Pause, reason.as_deref(), output).await?;
+            AppSession::Pause(Stop { session, reason, .. }) => {
+                control(&client, session.as_deref().unwrap_or_default(), AppAction::Pause, reason.as_deref(), output)
+                    .await?;
             }
-            AppSession::Terminate(Stop { session, reason }) => {
-                control(&client, session, AppAction::Terminate, reason.as_deref(), output).await?;
+            AppSession::Terminate(Stop { session, reason, .. }) => {
+                control(
+                    &client,
+                    session.as_deref().unwrap_or_default(),
+                    AppAction::Terminate,
+                    reason.as_deref(),
+                    output,
+                )
+                .await?;
             }
             AppSession::Resize { session, sizes } => {
                 let (id, action, sizes) = (session.clone(), AppAction::Resize.into(), sizes.iter().cloned().collect());
                 client.control_app_session(v1::AppControlRequest { id, action, sizes, ..Default::default() }).await?;
                 confirm(session, AppAction::Resize, output)?;
             }
-            AppSession::Upgrade { session } => control(&client, session, AppAction::Upgrade, None, output).await?,
-            AppSession::Rewind { session, point, dry_run } => {
-                rewind::run(&client, rewind::request(session, point, *dry_run), output).await?;
+            AppSession::Upgrade { session, force, .. } => {
+                let (id, action) = (session.clone().unwrap_or_default(), AppAction::Upgrade.into());
+                client
+                    .control_app_session(v1::AppControlRequest {
+                        id: id.clone(),
+                        action,
+                        force: *force,
+                        ..Default::default()
+                    })
+                    .await?;
+                confirm(&id, AppAction::Upgrade, output)?;
+            }
+            AppSession::Rewind { session, point, bulk } => {
+                let id = session.as_deref().unwrap_or_default();
+                rewind::run(&client, rewind::request(id, point, bulk.dry_run), output).await?;
             }
             AppSession::Fork { session, fork_as, point, dry_run } => {
                 let request = rewind::request(session, point, *dry_run);
@@ -150,14 +170,14 @@ fn subject(command: &Session) -> Option<&str> {
         Session::Show { session, .. }
         | Session::Watch { session: Some(session), .. }
         | Session::Signal { session, .. }
-        | Session::Resume { session, .. }
-        | Session::Cancel { session, .. }
-        | Session::Delete { session, .. }
         | Session::Checkpoint { session, .. }
         | Session::Snapshot { session, .. }
         | Session::Query { session, .. }
         | Session::Restart { session, .. }
         | Session::Move { session, .. } => Some(session),
+        Session::Resume { session, .. } | Session::Cancel { session, .. } | Session::Delete { session, .. } => {
+            session.as_deref()
+        }
         Session::Logs(args) => Some(&args.session),
         Session::Output(args) => Some(&args.session),
         Session::Start { .. } | Session::List { .. } | Session::Watch { session: None, .. } | Session::App(_) => None,

@@ -174,3 +174,7 @@ fn steps(steps: &[v1::AppStep]) -> String {
     }
     columns(&rows)
 }
+
+pub(super) fn sessions(count: u64) -> String {
+    format!("{count} session{}", if count == 1 { "" } else { "s" })
+}

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 use std::process::ExitCode;
 
-use anyhow::Result;
+use anyhow::{Result, bail};
 use rekindle_client::terminal::output::{Output, columns};
 use rekindle_net::secret::Token;
 use rekindle_proto::client::ClientError;
@@ -19,8 +19,8 @@ use crate::commands::{block_on, client};
 
 pub(super) fn run(command: &TokenCommand, global: &Global, output: &Output) -> Result<ExitCode> {
     match command {
-        TokenCommand::Create { name, file, right, sessions } => {
-            create(name, file, (*right).into(), sessions, global, output)
+        TokenCommand::Create { name, file, right, sessions, apps } => {
+            create(name, file, (*right).into(), (sessions, apps), global, output)
         }
         TokenCommand::List => list(global, output),
         TokenCommand::Revoke { name } => revoke(name, global, output),
@@ -43,17 +43,18 @@ struct Created<'a> {
     token_file: &'a Path,
     right: &'static str,
     sessions: &'a str,
+    apps: &'a str,
 }
 
 fn create(
     name: &str,
     file: &Path,
     right: access::Permission,
-    sessions: &str,
+    (sessions, apps): (&str, &str),
     global: &Global,
     output: &Output,
 ) -> Result<ExitCode> {
-    let client = client(global)?;
+    let connection = client(global)?;
     let token = Token::generate(TokenName(name.to_owned()));
     // Written first: a token that the cluster knows and nobody has is worth nothing.
     token.write(file)?;
@@ -62,9 +63,10 @@ fn create(
         digest: token.digest().0.to_vec(),
         right: right.to_wire(),
         sessions: sessions.to_owned(),
+        apps: apps.to_owned(),
         ..Default::default()
     };
-    let made = block_on(async { Ok(client.create_token(request).await) })?;
+    let made = block_on(async { Ok(connection.create_token(request).await) })?;
     if let Err(error) = made {
         // One that the cluster may know is kept.
         if !matches!(error, ClientError::OutcomeUnknown { .. }) {
@@ -72,7 +74,15 @@ fn create(
         }
         return Err(error.into());
     }
-    let made = Created { token: name, token_file: file, right: right.word(), sessions };
+    // A leader of an earlier release ignores the prefix.
+    let lacks_prefix = |token: &v1::Token| token.name == name && token.apps != apps;
+    if !apps.is_empty() && block_on(async { Ok(client(global)?.list_tokens().await?) })?.iter().any(lacks_prefix) {
+        fs::remove_file(file)?;
+        let request = v1::RevokeTokenRequest { name: name.to_owned(), ..Default::default() };
+        block_on(async { Ok(client(global)?.revoke_token(request).await?) })?;
+        bail!("the cluster's release does not support --apps\nhint: upgrade its nodes first");
+    }
+    let made = Created { token: name, token_file: file, right: right.word(), sessions, apps };
     output.value(&made, |made| {
         format!("{} holds token `{}`: pass it with --token-file", made.token_file.display(), made.token)
     })?;
@@ -84,6 +94,7 @@ struct Row {
     token: String,
     right: &'static str,
     sessions: String,
+    apps: String,
     created_at_ms: u64,
 }
 
@@ -91,8 +102,8 @@ impl TryFrom<v1::Token> for Row {
     type Error = EnumError;
 
     fn try_from(token: v1::Token) -> Result<Self, EnumError> {
-        let v1::Token { name, right, sessions, created_at_ms } = token;
-        Ok(Row { token: name, right: access::Permission::from_wire(right)?.word(), sessions, created_at_ms })
+        let v1::Token { name, right, sessions, apps, created_at_ms } = token;
+        Ok(Row { token: name, right: access::Permission::from_wire(right)?.word(), sessions, apps, created_at_ms })
     }
 }
 
@@ -105,10 +116,10 @@ fn list(global: &Global, output: &Output) -> Result<ExitCode> {
     let tokens = block_on(async { Ok(client(global)?.list_tokens().await?) })?;
     let tokens = Tokens { tokens: tokens.into_iter().map(Row::try_from).collect::<Result<_, _>>()? };
     output.value(&tokens, |tokens| {
-        let heading = ["TOKEN", "RIGHT", "SESSIONS"].map(str::to_owned).to_vec();
+        let heading = ["TOKEN", "RIGHT", "SESSIONS", "APPS"].map(str::to_owned).to_vec();
         let rows = tokens.tokens.iter().map(|token| {
-            let sessions = if token.sessions.is_empty() { "all".to_owned() } else { format!("{}…", token.sessions) };
-            vec![token.token.clone(), token.right.to_owned(), sessions]
+            let scope = |prefix: &str| if prefix.is_empty() { "all".to_owned() } else { format!("{prefix}…") };
+            vec![token.token.clone(), token.right.to_owned(), scope(&token.sessions), scope(&token.apps)]
         });
         columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
     })?;

@@ -272,9 +272,17 @@ class AsyncHandle:
         )
         return AsyncHandle(self._router, id, self._annotation, reply.created)
 
-    async def upgrade(self) -> None:
-        """Moves the session to the latest revision. A running one moves at the head of its next loop."""
-        await self._control("UPGRADE")
+    async def upgrade(self, *, force: bool = False) -> None:
+        """Moves the session to the latest revision. A running one moves at the head of its next loop.
+
+        An agent first replays the session against the new code, unless `force` is set.
+
+        Raises:
+            ClientError: With the code `INCOMPATIBLE` if that replay differs.
+        """
+        request = messages.control(self.id, "UPGRADE")
+        request.force = force
+        await _call(Attempts(self._router, waits=True), "Control", request)
 
     async def resize(self, sizes: Mapping[str, int] | None = None, /, **more: int) -> None:
         """Changes the sizes of role families, as in `resize(trainer=12)`, at the head of the session's next loop."""

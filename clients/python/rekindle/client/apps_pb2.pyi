@@ -10,6 +10,14 @@ from typing import ClassVar as _ClassVar, Optional as _Optional, Union as _Union
 
 DESCRIPTOR: _descriptor.FileDescriptor
 
+class ScheduleAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
+    __slots__ = ()
+    SCHEDULE_ACTION_UNSPECIFIED: _ClassVar[ScheduleAction]
+    SCHEDULE_ACTION_PAUSE: _ClassVar[ScheduleAction]
+    SCHEDULE_ACTION_RESUME: _ClassVar[ScheduleAction]
+    SCHEDULE_ACTION_TRIGGER: _ClassVar[ScheduleAction]
+    SCHEDULE_ACTION_BACKFILL: _ClassVar[ScheduleAction]
+
 class AppStatus(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     __slots__ = ()
     APP_STATUS_UNSPECIFIED: _ClassVar[AppStatus]
@@ -59,6 +67,11 @@ class AppAction(int, metaclass=_enum_type_wrapper.EnumTypeWrapper):
     APP_ACTION_UPGRADE: _ClassVar[AppAction]
     APP_ACTION_DELETE: _ClassVar[AppAction]
     APP_ACTION_RESIZE: _ClassVar[AppAction]
+SCHEDULE_ACTION_UNSPECIFIED: ScheduleAction
+SCHEDULE_ACTION_PAUSE: ScheduleAction
+SCHEDULE_ACTION_RESUME: ScheduleAction
+SCHEDULE_ACTION_TRIGGER: ScheduleAction
+SCHEDULE_ACTION_BACKFILL: ScheduleAction
 APP_STATUS_UNSPECIFIED: AppStatus
 APP_STATUS_DELAYED: AppStatus
 APP_STATUS_QUEUED: AppStatus
@@ -139,6 +152,36 @@ class DeployReply(_message.Message):
     created: bool
     def __init__(self, app: _Optional[str] = ..., revision: _Optional[int] = ..., created: _Optional[bool] = ...) -> None: ...
 
+class DeployCheckRequest(_message.Message):
+    __slots__ = ("revision",)
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    revision: DeployRequest
+    def __init__(self, revision: _Optional[_Union[DeployRequest, _Mapping]] = ...) -> None: ...
+
+class DeployCheckReply(_message.Message):
+    __slots__ = ("app", "compatible", "incompatible", "unchecked", "incompatible_sessions", "unchecked_sessions")
+    APP_FIELD_NUMBER: _ClassVar[int]
+    COMPATIBLE_FIELD_NUMBER: _ClassVar[int]
+    INCOMPATIBLE_FIELD_NUMBER: _ClassVar[int]
+    UNCHECKED_FIELD_NUMBER: _ClassVar[int]
+    INCOMPATIBLE_SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    UNCHECKED_SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    compatible: int
+    incompatible: int
+    unchecked: int
+    incompatible_sessions: _containers.RepeatedCompositeFieldContainer[CheckedSession]
+    unchecked_sessions: _containers.RepeatedCompositeFieldContainer[CheckedSession]
+    def __init__(self, app: _Optional[str] = ..., compatible: _Optional[int] = ..., incompatible: _Optional[int] = ..., unchecked: _Optional[int] = ..., incompatible_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ..., unchecked_sessions: _Optional[_Iterable[_Union[CheckedSession, _Mapping]]] = ...) -> None: ...
+
+class CheckedSession(_message.Message):
+    __slots__ = ("id", "reason")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    REASON_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    reason: str
+    def __init__(self, id: _Optional[str] = ..., reason: _Optional[str] = ...) -> None: ...
+
 class ListAppsRequest(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
@@ -195,16 +238,54 @@ class AppRevision(_message.Message):
     def __init__(self, number: _Optional[int] = ..., deployed_ms: _Optional[int] = ..., sessions: _Optional[int] = ..., protocol: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., workflows: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppSchedule(_message.Message):
-    __slots__ = ("name", "cron", "timezone", "next_ms")
+    __slots__ = ("name", "cron", "timezone", "next_ms", "paused")
     NAME_FIELD_NUMBER: _ClassVar[int]
     CRON_FIELD_NUMBER: _ClassVar[int]
     TIMEZONE_FIELD_NUMBER: _ClassVar[int]
     NEXT_MS_FIELD_NUMBER: _ClassVar[int]
+    PAUSED_FIELD_NUMBER: _ClassVar[int]
     name: str
     cron: str
     timezone: str
     next_ms: int
-    def __init__(self, name: _Optional[str] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., next_ms: _Optional[int] = ...) -> None: ...
+    paused: bool
+    def __init__(self, name: _Optional[str] = ..., cron: _Optional[str] = ..., timezone: _Optional[str] = ..., next_ms: _Optional[int] = ..., paused: _Optional[bool] = ...) -> None: ...
+
+class AppScheduleRequest(_message.Message):
+    __slots__ = ("request_id", "app", "schedule", "action", "from_ms", "to_ms", "dry_run")
+    REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
+    APP_FIELD_NUMBER: _ClassVar[int]
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    ACTION_FIELD_NUMBER: _ClassVar[int]
+    FROM_MS_FIELD_NUMBER: _ClassVar[int]
+    TO_MS_FIELD_NUMBER: _ClassVar[int]
+    DRY_RUN_FIELD_NUMBER: _ClassVar[int]
+    request_id: bytes
+    app: str
+    schedule: str
+    action: ScheduleAction
+    from_ms: int
+    to_ms: int
+    dry_run: bool
+    def __init__(self, request_id: _Optional[bytes] = ..., app: _Optional[str] = ..., schedule: _Optional[str] = ..., action: _Optional[_Union[ScheduleAction, str]] = ..., from_ms: _Optional[int] = ..., to_ms: _Optional[int] = ..., dry_run: _Optional[bool] = ...) -> None: ...
+
+class AppScheduleReply(_message.Message):
+    __slots__ = ("schedule", "sessions", "next_ms")
+    SCHEDULE_FIELD_NUMBER: _ClassVar[int]
+    SESSIONS_FIELD_NUMBER: _ClassVar[int]
+    NEXT_MS_FIELD_NUMBER: _ClassVar[int]
+    schedule: str
+    sessions: _containers.RepeatedCompositeFieldContainer[ScheduledSession]
+    next_ms: int
+    def __init__(self, schedule: _Optional[str] = ..., sessions: _Optional[_Iterable[_Union[ScheduledSession, _Mapping]]] = ..., next_ms: _Optional[int] = ...) -> None: ...
+
+class ScheduledSession(_message.Message):
+    __slots__ = ("id", "created")
+    ID_FIELD_NUMBER: _ClassVar[int]
+    CREATED_FIELD_NUMBER: _ClassVar[int]
+    id: str
+    created: bool
+    def __init__(self, id: _Optional[str] = ..., created: _Optional[bool] = ...) -> None: ...
 
 class DeleteAppRequest(_message.Message):
     __slots__ = ("app",)
@@ -776,7 +857,7 @@ class AppCallbackRequest(_message.Message):
     def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., token: _Optional[str] = ..., payload: _Optional[_Union[Payload, _Mapping]] = ...) -> None: ...
 
 class AppControlRequest(_message.Message):
-    __slots__ = ("request_id", "id", "action", "reason", "sizes", "rollback")
+    __slots__ = ("request_id", "id", "action", "reason", "sizes", "rollback", "force")
     class SizesEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -790,13 +871,15 @@ class AppControlRequest(_message.Message):
     REASON_FIELD_NUMBER: _ClassVar[int]
     SIZES_FIELD_NUMBER: _ClassVar[int]
     ROLLBACK_FIELD_NUMBER: _ClassVar[int]
+    FORCE_FIELD_NUMBER: _ClassVar[int]
     request_id: bytes
     id: str
     action: AppAction
     reason: str
     sizes: _containers.ScalarMap[str, int]
     rollback: bool
-    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ..., rollback: _Optional[bool] = ...) -> None: ...
+    force: bool
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ..., rollback: _Optional[bool] = ..., force: _Optional[bool] = ...) -> None: ...
 
 class AppControlReply(_message.Message):
     __slots__ = ()

@@ -319,9 +319,17 @@ class Handle:
         reply = _call(Attempts(self._router), "Rewind", rollbacks.request(self.id, id, role, step, upgrade, False))
         return Handle(self._router, id, self._annotation, reply.created)
 
-    def upgrade(self) -> None:
-        """Moves the session to the latest revision. A running one moves at the head of its next loop."""
-        self._control("UPGRADE")
+    def upgrade(self, *, force: bool = False) -> None:
+        """Moves the session to the latest revision. A running one moves at the head of its next loop.
+
+        An agent first replays the session against the new code, unless `force` is set.
+
+        Raises:
+            ClientError: With the code `INCOMPATIBLE` if that replay differs.
+        """
+        request = messages.control(self.id, "UPGRADE")
+        request.force = force
+        _call(Attempts(self._router, waits=True), "Control", request)
 
     def resize(self, sizes: Mapping[str, int] | None = None, /, **more: int) -> None:
         """Changes the sizes of role families, as in `resize(trainer=12)`, at the head of the session's next loop."""

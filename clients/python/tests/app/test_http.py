@@ -185,7 +185,8 @@ def test_the_openapi_document_matches_the_server(api):
     assert document["openapi"].startswith("3.1")
     for path, operations in document["paths"].items():
         for method in operations:
-            response = api.request(method, path.format(app="none", id="none", token="none"))
+            url = path.format(app="none", id="none", token="none", schedule="none", action="pause")
+            response = api.request(method, url)
             refusals = ("UNKNOWN_APP", "UNKNOWN_SESSION", "UNKNOWN_CALLBACK", "INVALID")
             assert response.is_success or error(response)[1] in refusals, path
     schemas = document["components"]["schemas"]

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from dev_cluster import binary, cli, dev, environment
+from dev_cluster import PACKAGE, binary, cli, dev, environment
 from test_bundles import host as host
 from test_bundles import write_wheel
 
@@ -95,13 +95,16 @@ def test_a_package_from_uv_init_deploys_by_module_and_by_file(host, tmp_path, mo
 
 def test_a_poetry_project_gets_its_locked_versions_from_the_index_of_pip(host, tmp_path):
     write_flow(tmp_path / "till", "poetry", "import greeting, till.flow", 'version("greeting")')
-    project = "[tool.poetry]\nname = 'till'\nversion = '2'\n[tool.poetry.dependencies]\npython = '^3.10'\ngreeting = '^1'"
+    project = (
+        "[tool.poetry]\nname = 'till'\nversion = '2'\n[tool.poetry.dependencies]\npython = '^3.10'\ngreeting = '^1'"
+    )
     lock = "[[package]]\nname = 'greeting'\nversion = '1.0'"
     write(tmp_path, {"till/__init__.py": "", "pyproject.toml": project, "poetry.lock": lock})
     pip = host.directory / "pip.conf"
     pip.write_text(f"[global]\nno-index = yes\nfind-links =\n    {shared_wheels(host)}\n")
     pip.chmod(0o644)
-    host.cli("deploy", f"{tmp_path}/till/flow.py:app", "--env", f"PIP_CONFIG_FILE={pip}", PIP_CONFIG_FILE=str(pip))
+    deployer = {"PIP_CONFIG_FILE": str(pip), "PIP_FIND_LINKS": ""}
+    host.cli("deploy", f"{tmp_path}/till/flow.py:app", "--env", f"PIP_CONFIG_FILE={pip}", **deployer)
     shutil.rmtree(tmp_path / "till")
     assert host.result("poetry") == "1.0"
 
@@ -128,7 +131,7 @@ def test_a_new_revision_of_a_workspace_runs_the_new_library(host, tmp_path):
 
     write(tmp_path, {"apps/store/pyproject.toml": store.replace("'library'", "'library', 'greeting'")})
     # The deployer either lacks a module, or has them all.
-    for path in ("", str(tmp_path / "lib")):
+    for path in (str(PACKAGE), f"{PACKAGE}:{tmp_path}/lib"):
         error = host.cli("deploy", app, status=1, PYTHONPATH=path).stderr
         assert "uv.lock is out of date" in error and "`greeting`" in error and "uv lock" in error
 

@@ -41,7 +41,7 @@ pub fn app(app: &v1::AppInfo) -> Json {
     });
     let schedules = app.schedules.iter();
     let schedules =
-        schedules.map(|it| json!({"name": it.name, "cron": it.cron, "timezone": it.timezone, "next_ms": it.next_ms}));
+        schedules.map(|it| json!({"name": it.name, "cron": it.cron, "timezone": it.timezone, "next_ms": it.next_ms, "paused": it.paused}));
     json!({
         "name": app.name, "active": app.active, "queued": app.queued, "deleted": app.deleted,
         "max_concurrent": app.max_concurrent, "queued_since_ms": app.queued_since_ms,

@@ -39,11 +39,11 @@ function card({ name, active, queued, max_concurrent, queued_since_ms, sessions:
     protocol,
     foldNames(roles).join(", "),
   ]);
-  const scheduleRows = schedules.map(({ name, cron, timezone, next_ms }) => [
+  const scheduleRows = schedules.map(({ name, cron, timezone, next_ms, paused }) => [
     link(name, { label: `schedule=${name}` }),
     html("code", {}, cron),
     timezone,
-    next_ms > 0 ? html("time", { title: new Date(next_ms).toISOString() }, `in ${lasting(Math.max(0, next_ms - Date.now()))}`) : "never",
+    next_ms > 0 ? html("time", { title: new Date(next_ms).toISOString() }, `in ${lasting(Math.max(0, next_ms - Date.now()))}`) : paused ? "paused" : "never",
   ]);
   return html(
     "section",

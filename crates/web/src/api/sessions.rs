@@ -226,6 +226,7 @@ pub(super) async fn signal(
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Control {
+    force: Option<bool>,
     reason: Option<String>,
     #[serde(default)]
     rollback: bool,
@@ -249,8 +250,10 @@ pub(super) async fn control(
     };
     let (request_id, reason) = (request_id(&headers, &name, &id), control.reason.unwrap_or_default());
     let sizes = control.sizes.into_iter().flatten().collect();
-    let (action, rollback) = (action.into(), control.rollback);
-    client.control_app_session(v1::AppControlRequest { request_id, id, action, reason, sizes, rollback }).await?;
+    let (action, rollback, force) = (action.into(), control.rollback, control.force == Some(true));
+    client
+        .control_app_session(v1::AppControlRequest { request_id, id, action, reason, sizes, rollback, force })
+        .await?;
     Ok(no_content())
 }
 

@@ -107,7 +107,7 @@ impl AgentStream {
     /// Returns when the stream cannot continue.
     async fn serve(&mut self, mut incoming: Streaming<BatchPiece>) -> Option<()> {
         let sessions: BTreeSet<Generation> = self.service.replica.state().app_index().involving(&self.host).collect();
-        self.direct(Changes { sessions: sessions.clone(), revisions: true }).await?;
+        self.direct(Changes { sessions: sessions.clone(), revisions: true, trials: Vec::new() }).await?;
         self.send(&[ToAgent::Synchronized(sessions)]).await?;
         let (mut assembler, mut proposals, mailbox) =
             (Assembler::default(), FuturesUnordered::new(), Arc::clone(&self.mailbox));
@@ -143,6 +143,9 @@ impl AgentStream {
                 }
                 ToLeader::Resources(resources) => self.mailbox.declare(resources),
                 ToLeader::Draining(draining) => replica.apps().set_draining(&self.mailbox, draining),
+                ToLeader::Finding { revision, session, finding } => {
+                    self.mailbox.trials().answer(revision, session, finding.as_ref());
+                }
                 ToLeader::Stream(..) | ToLeader::Hello(_) => {}
             }
         }
@@ -156,6 +159,9 @@ impl AgentStream {
             let apps = self.service.replica.state().apps().clone();
             let directives = self.directives.for_sessions(&apps, batch);
             self.send(&directives).await?;
+        }
+        for batch in changes.trials.chunks(BATCH) {
+            self.send(batch).await?;
         }
         if changes.revisions {
             let directives = self.directives.for_revisions(self.service.replica.state().apps());

@@ -21,9 +21,10 @@ pub(super) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             workflows: revision.spec.extension.workflows.values().map(|workflow| workflow.0.name()).collect(),
         });
         let schedule = |schedule: &Schedule| {
-            let next = app.ticks.get(&schedule.name).and_then(|last| Times::parse(schedule).ok()?.next(last.at, now));
+            let last = app.ticks.get(&schedule.name).filter(|last| !last.is_paused());
+            let next = last.and_then(|last| Times::parse(schedule).ok()?.next(last.at, now));
             let Schedule { name, cron, timezone, .. } = schedule.clone();
-            v1::AppSchedule { name, cron, timezone, next_ms: next.unwrap_or_default().0 }
+            v1::AppSchedule { name, cron, timezone, next_ms: next.unwrap_or_default().0, paused: last.is_none() }
         };
         let next = index.queue(name).and_then(|queue| apps.session(*queue.first()?));
         v1::AppInfo {
@@ -38,5 +39,5 @@ pub(super) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             queued_since_ms: next.map_or(0, |session| session.not_before.0),
         }
     };
-    v1::ListAppsReply { apps: apps.apps().filter(|(name, _)| access.covers(name)).map(info).collect() }
+    v1::ListAppsReply { apps: apps.apps().filter(|(name, _)| access.manages(name)).map(info).collect() }
 }

@@ -126,8 +126,7 @@ pub(super) async fn revision(
     request: v1::DeployRequest,
 ) -> Result<RevisionSpec, RequestError> {
     let parts = Parts::parse(&request.manifest).map_err(RequestError::invalid)?;
-    // A token that is limited to some sessions deploys only apps with that prefix.
-    caller.check_session_access(&parts.app.name)?;
+    caller.check_app_access(&parts.app.name)?;
     let files: BTreeMap<_, _> = request.sources.into_iter().collect();
     let mut protocols = Vec::new();
     for manifest in parts.manifests() {
@@ -141,7 +140,9 @@ pub(super) async fn revision(
     }
     let code =
         if request.bundle.is_empty() { Code::Directory(request.directory) } else { Code::Bundle(request.bundle) };
-    parts.into_spec(protocols, code).map_err(RequestError::invalid)
+    let mut spec = parts.into_spec(protocols, code).map_err(RequestError::invalid)?;
+    spec.extension.apps = caller.access()?.apps;
+    Ok(spec)
 }
 
 /// A manifest, and a complete one for each of its workflows.

@@ -1,6 +1,7 @@
 //! Applications: the service for clients, the streams to agents, and the leader's scheduler.
 
 pub(crate) mod children;
+mod compatibility;
 pub(crate) mod directives;
 mod follow;
 mod graph;
@@ -11,6 +12,7 @@ mod lookup;
 pub(crate) mod manifest;
 mod placement;
 mod rewinds;
+mod schedule_control;
 pub(crate) mod scheduler;
 mod schedules;
 mod search;
@@ -33,6 +35,7 @@ use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, SignalR
 use rekindle_statemachine::apps::extensions::StartExtension;
 use rekindle_statemachine::apps::flow::{Debounce, Flow};
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::saved::Restore;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::features::Feature;
@@ -109,6 +112,20 @@ impl v1::applications_server::Applications for AppsService {
         }
     }
 
+    async fn check_deploy(&self, request: Request<v1::DeployCheckRequest>) -> Answer<v1::DeployCheckReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.leading()?;
+        let spec = manifest::revision(&self.cluster, &caller, request.revision.unwrap_or_default()).await?;
+        let check = |spec| compatibility::check_revision(&self.cluster, &caller, spec);
+        Ok(Response::new(values::commit_revision(&self.cluster, spec, check).await?))
+    }
+
+    async fn control_schedule(&self, request: Request<v1::AppScheduleRequest>) -> Answer<v1::AppScheduleReply> {
+        let (caller, request) = self.cluster.admission.admit(request).await?;
+        let commit = |command| self.commit(&caller, None, command);
+        Ok(Response::new(schedule_control::control(&self.cluster, &caller, request, commit).await?))
+    }
+
     async fn list_apps(&self, request: Request<v1::ListAppsRequest>) -> Answer<v1::ListAppsReply> {
         let (caller, _) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
@@ -152,7 +169,7 @@ impl v1::applications_server::Applications for AppsService {
             0 => None,
             quiet_ms => Some(Debounce { quiet_ms, scope: caller.access()?.sessions }),
         };
-        let start = Start {
+        let mut start = Start {
             app: request.app,
             id: id.clone(),
             input: Payload::default(),
@@ -164,6 +181,7 @@ impl v1::applications_server::Applications for AppsService {
             network,
             extension: StartExtension { trace, flow, debounce, ..extension },
         };
+        start.extension.apps = caller.access()?.apps;
         let commit = |input| self.commit(&caller, request_id, AppCommand::Start(Box::new(Start { input, ..start })));
         let reply = values::commit_with(&self.cluster, (&id, "the input"), input, commit).await?;
         Ok(Response::new(started(reply)))
@@ -253,6 +271,9 @@ impl v1::applications_server::Applications for AppsService {
         } else {
             AppCommand::Control { id, action: convert::action(request.action)?, reason: request.reason }
         };
+        if upgrades && !request.force {
+            compatibility::check_upgrade(&self.cluster, &command).await?;
+        }
         self.commit(&caller, Some(request_id), command).await?;
         Ok(Response::new(v1::AppControlReply {}))
     }
@@ -270,9 +291,13 @@ impl v1::applications_server::Applications for AppsService {
     async fn restore(&self, request: Request<v1::AppRestoreRequest>) -> Answer<v1::AppStartReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         // Agents trust journals as they trust code, so this takes the permission to deploy the app.
-        caller.check_session_access(&request.app)?;
+        caller.check_app_access(&request.app)?;
         self.cluster.check_history_budget(&request.id)?;
-        let commit = |restore| self.commit(&caller, None, AppCommand::Restore(Box::new(restore)));
+        let apps = caller.access()?.apps;
+        let commit = |mut restore: Restore| {
+            restore.saved.extension.apps = apps;
+            self.commit(&caller, None, AppCommand::Restore(Box::new(restore)))
+        };
         let reply = snapshots::restore(&self.cluster, request, commit).await?;
         Ok(Response::new(started(reply)))
     }

@@ -131,6 +131,11 @@ fn forked(id: SessionId, revision: RevisionId, original: Summary, mut saved: Sav
 
 async fn fork(service: &AppsService, caller: &Caller, mut restore: Restore) -> Result<AppReply, RequestError> {
     service.cluster.check_history_budget(&restore.id.0)?;
+    let (apps, inherited) = (caller.access()?.apps, &mut restore.saved.extension.apps);
+    // The app's name has both prefixes, so the longer one implies the other.
+    if apps.len() > inherited.len() {
+        *inherited = apps;
+    }
     // The fork gets copies of the large values, because the original's are deleted with it.
     snapshots::load_values(&service.cluster, &restore.id, &mut restore.saved).await?;
     let commit = |restore| service.commit(caller, None, AppCommand::Restore(Box::new(restore)));

@@ -124,7 +124,9 @@ impl Scheduler {
         for (name, app) in apps.apps().filter(|(_, app)| !app.ticks.is_empty()) {
             let Some((id, revision)) = apps.latest(name) else { continue };
             for (number, schedule) in revision.spec.schedules.iter().enumerate() {
-                let Some(last) = app.ticks.get(&schedule.name).map(|last| last.at) else { continue };
+                let Some(last) = app.ticks.get(&schedule.name).filter(|it| !it.is_paused()).map(|it| it.at) else {
+                    continue;
+                };
                 let cached = known.get(&(id, number)).filter(|(after, _)| *after == last).map(|(_, next)| *next);
                 let next = cached.unwrap_or_else(|| Times::parse(schedule).ok()?.next(last, now));
                 self.ticks.insert((id, number), (last, next));

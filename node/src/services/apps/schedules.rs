@@ -52,6 +52,12 @@ impl Times {
         entry_time(if first > horizon { first } else { bisect(first, horizon + 1, is_after_missed_ticks) - 1 })
     }
 
+    /// Every tick at or after a time.
+    pub(super) fn since(&self, time: EntryTime) -> impl Iterator<Item = EntryTime> {
+        let first = second(EntryTime(time.0.saturating_add(999))).and_then(|second| self.first_from(second));
+        std::iter::successors(first, |tick| self.first_from(tick + 1)).map_while(entry_time)
+    }
+
     /// The first tick at or after a Unix time.
     fn first_from(&self, mut time: i64) -> Option<i64> {
         loop {

@@ -110,7 +110,11 @@ impl Script {
                     "admin" => Permission::Admin,
                     other => panic!("no right `{other}`"),
                 };
-                let access = Access { permission: right, sessions: arguments.word("sessions").unwrap_or_default() };
+                let access = Access {
+                    permission: right,
+                    sessions: arguments.word("sessions").unwrap_or_default(),
+                    apps: String::new(),
+                };
                 let token = TokenName(arguments.word("name").expect("name="));
                 Command::CreateToken { token, digest: TokenDigest([7; 32]), access }
             }

@@ -1,0 +1,65 @@
+//! A trial replays a copy of a session's journals against other code, to find out whether the session could move to that code.
+//!
+//! Invariant: a trial has no effect. No step is told to run, and nothing is reported or streamed.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::directive::Finding;
+use rekindle_statemachine::apps::payload::truncated;
+use rekindle_statemachine::apps::rollback::Policy;
+
+use super::context::Context;
+use super::failures::Failure;
+use super::role::{Lifecycle, NEVER};
+use super::slot::Slot;
+
+#[derive(Debug, Default)]
+pub(super) struct Trial {
+    difference: Option<Finding>,
+    /// Where each role stood when it was first seen at the end of its journal.
+    ends: BTreeMap<RoleId, u64>,
+    /// Roles that still fail where they did with their own code.
+    failing: BTreeSet<RoleId>,
+}
+
+impl Trial {
+    pub(super) fn note_failure(&mut self, slot: &mut Slot, context: &Context, failure: Failure) {
+        let Slot { track, role: Some(role), .. } = slot else { return };
+        role.restart_at(NEVER);
+        if track.recorded().is_none() && (role.failures.count > 0 || track.was_ended()) {
+            self.failing.insert(track.role);
+            return;
+        }
+        let (name, event) = (context.network.role_name(track.role), track.progress.position);
+        let rolls_back = track.policy == Policy::ReplayOrRollBack && matches!(failure, Failure::Violation(_));
+        let difference = truncated(match failure {
+            Failure::Exception { error, .. } => format!("role `{name}` raises {error} after event {event}"),
+            Failure::Violation(what) => format!("role `{name}`: {what}"),
+            Failure::Process { cause, .. } => format!("the worker of role `{name}` {cause}"),
+        });
+        self.difference.get_or_insert(if rolls_back {
+            Finding::Unchecked(format!("it would roll back, because of {difference}"))
+        } else {
+            Finding::Differs(difference)
+        });
+    }
+
+    /// `None` while a role has yet to repeat its journal, or to show what it does next.
+    pub(super) fn finding(&mut self, slots: &[Slot]) -> Option<Finding> {
+        if self.difference.is_some() {
+            return self.difference.take();
+        }
+        let mut is_settled = true;
+        for Slot { track, role, .. } in slots {
+            let Some(role) = role.as_ref().filter(|_| !self.failing.contains(&track.role)) else { continue };
+            let position = track.progress.position;
+            let continues = track.recorded().is_none()
+                && (*self.ends.entry(track.role).or_insert(position) < position
+                    || role.is_blocked()
+                    || role.instance.runs_a_step());
+            is_settled &= continues || role.is_dormant() || role.lifecycle == Lifecycle::Finished;
+        }
+        is_settled.then_some(Finding::Compatible)
+    }
+}

@@ -1,0 +1,113 @@
+//! Runs the trials that the leader asks for. Each revision on trial has an engine and workers of its own, apart from real sessions.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use rekindle_statemachine::apps::command::Host;
+use rekindle_statemachine::apps::directive::{Assignment, Finding, TRIAL_CODE_KEPT, ToAgent, ToLeader};
+use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
+use tokio::sync::{mpsc, watch};
+use tokio::task::JoinSet;
+use tokio::time::sleep;
+use tokio_util::task::TaskTracker;
+
+use super::Environment;
+use super::actor::{Actor, Input};
+use super::store::Store;
+
+/// The first finding may have to wait for the installation of dependencies.
+const FINDING_TIMEOUT: Duration = Duration::from_mins(10);
+
+/// What the engine of a trial needs.
+pub(super) struct Workplace {
+    pub(super) host: Host,
+    pub(super) environment: Arc<Environment>,
+    pub(super) store: Option<Arc<Store>>,
+    pub(super) tasks: TaskTracker,
+}
+
+/// The trials of one stream to the leader. Dropping it kills their workers.
+pub(super) struct Trials<'a> {
+    workplace: &'a Workplace,
+    leader: mpsc::UnboundedSender<ToLeader>,
+    /// Each queue holds as many sessions as clients are waiting for.
+    queues: BTreeMap<RevisionId, mpsc::UnboundedSender<Box<Assignment>>>,
+    engines: JoinSet<()>,
+}
+
+impl<'a> Trials<'a> {
+    pub(super) fn new(workplace: &'a Workplace, leader: mpsc::UnboundedSender<ToLeader>) -> Self {
+        Trials { workplace, leader, queues: BTreeMap::new(), engines: JoinSet::new() }
+    }
+
+    /// Returns the directive unless it concerns a trial.
+    pub(super) fn intercept(&mut self, directive: ToAgent) -> Option<ToAgent> {
+        match directive {
+            ToAgent::TrialCode(revision, spec) => self.load(revision, spec),
+            ToAgent::Trial(assignment) => {
+                let (revision, session) = (assignment.revision, assignment.generation);
+                if self.queues.get(&revision).is_none_or(|queue| queue.send(assignment).is_err()) {
+                    drop(self.leader.send(ToLeader::Finding { revision, session, finding: None }));
+                }
+            }
+            other => return Some(other),
+        }
+        None
+    }
+
+    fn load(&mut self, revision: RevisionId, spec: Arc<RevisionSpec>) {
+        self.queues.retain(|_, queue| !queue.is_closed());
+        while self.engines.try_join_next().is_some() {}
+        if self.queues.contains_key(&revision) {
+            return;
+        }
+        let Workplace { host, environment, store, tasks } = self.workplace;
+        let (actor, inputs) = Actor::new(host, Arc::clone(environment), store.clone(), tasks.clone(), <_>::default());
+        let (queue, sessions) = mpsc::unbounded_channel();
+        self.queues.insert(revision, queue);
+        let feeding = feed(inputs, (revision, spec), sessions, self.leader.clone());
+        self.engines.spawn(async move {
+            tokio::select! {
+                () = actor.run(watch::channel(false).1) => {}
+                () = feeding => {}
+            }
+        });
+    }
+}
+
+/// Passes sessions to an engine and its findings to the leader, until no session has come for a while.
+async fn feed(
+    engine: mpsc::Sender<Input>,
+    (revision, spec): (RevisionId, Arc<RevisionSpec>),
+    mut sessions: mpsc::UnboundedReceiver<Box<Assignment>>,
+    leader: mpsc::UnboundedSender<ToLeader>,
+) {
+    let ((sender, mut messages), mut open) = (mpsc::unbounded_channel(), BTreeSet::new());
+    drop(engine.send(Input::Connected(sender)).await);
+    drop(engine.send(Input::Directives(vec![ToAgent::TrialCode(revision, spec)])).await);
+    loop {
+        tokio::select! {
+            Some(assignment) = sessions.recv() => {
+                // A client that asks again gets the finding that is on its way.
+                if open.insert(assignment.generation) {
+                    drop(engine.send(Input::Directives(vec![ToAgent::Trial(assignment)])).await);
+                }
+            }
+            Some(message) = messages.recv() => {
+                if let ToLeader::Finding { session, .. } = &message {
+                    open.remove(session);
+                    drop(leader.send(message));
+                }
+            }
+            () = sleep(if open.is_empty() { 2 * TRIAL_CODE_KEPT } else { FINDING_TIMEOUT }) => break,
+        }
+    }
+    sessions.close();
+    let overdue = format!("its replay did not finish within {}", humantime::format_duration(FINDING_TIMEOUT));
+    let overdue = open.into_iter().map(|session| (session, Some(Finding::Differs(overdue.clone()))));
+    let missed = std::iter::from_fn(|| sessions.try_recv().ok()).map(|assignment| (assignment.generation, None));
+    for (session, finding) in overdue.chain(missed) {
+        drop(leader.send(ToLeader::Finding { revision, session, finding }));
+    }
+}

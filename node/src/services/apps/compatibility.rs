@@ -1,0 +1,153 @@
+//! Finds out whether sessions could move to other code. The leader compares the protocols, and agents replay the journals.
+//!
+//! The replay runs on an agent because only there are the app's dependencies, settings and large values.
+
+use std::sync::Arc;
+
+use futures::{StreamExt, stream};
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::command::AppCommand;
+use rekindle_statemachine::apps::directive::{Assignment, Finding};
+use rekindle_statemachine::apps::reshaping::{self, Plan};
+use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
+use rekindle_statemachine::apps::rollback::Policy;
+use rekindle_statemachine::apps::session::{AppSession, Phase};
+use rekindle_statemachine::features::Feature;
+use rekindle_statemachine::ids::Generation;
+use rekindle_statemachine::shared::Shared;
+
+use super::placement::Placement;
+use super::sizes;
+use crate::services::authorization::Caller;
+use crate::services::cluster::ClusterService;
+
+/// The reason of a refused upgrade.
+const INCOMPATIBLE: &str = "INCOMPATIBLE";
+/// Sessions that one check replays at a time.
+const CONCURRENT_TRIALS: usize = 128;
+/// A reply names this many sessions of each kind, and counts the others.
+const LISTED_SESSIONS: usize = 1_000;
+
+/// Checks the unfinished sessions of an app against a revision that is not deployed.
+pub(super) async fn check_revision(
+    cluster: &ClusterService,
+    caller: &Caller,
+    spec: RevisionSpec,
+) -> Result<v1::DeployCheckReply, RequestError> {
+    spec.check()?;
+    cluster.consensus.read_barrier().await?;
+    let (apps, access) = (cluster.replica.state().apps().clone(), caller.access()?);
+    // A deployed revision's id is the index of an entry.
+    let target = (RevisionId(rand::random::<u64>() | (1 << 63)), Arc::new(spec));
+    let is_own = |session: &&AppSession| {
+        let spec = apps.spec_of(session);
+        spec.app == target.1.app && access.covers_app_session(&spec.name(), &session.id.0)
+    };
+    let checks = apps.sessions_from(Generation(u64::MAX)).filter(is_own).map(|it| check(cluster, &apps, it, &target));
+    let mut findings = stream::iter(checks.collect::<Vec<_>>()).buffered(CONCURRENT_TRIALS);
+    let mut reply = v1::DeployCheckReply { app: target.1.app.clone(), ..Default::default() };
+    while let Some((id, finding)) = findings.next().await.transpose()? {
+        let (count, listed, reason) = match finding {
+            Finding::Compatible => {
+                reply.compatible += 1;
+                continue;
+            }
+            Finding::Differs(reason) => (&mut reply.incompatible, &mut reply.incompatible_sessions, reason),
+            Finding::Unchecked(reason) => (&mut reply.unchecked, &mut reply.unchecked_sessions, reason),
+        };
+        *count += 1;
+        listed.extend((listed.len() < LISTED_SESSIONS).then_some(v1::CheckedSession { id, reason }));
+    }
+    Ok(reply)
+}
+
+async fn check(
+    cluster: &ClusterService,
+    apps: &Apps,
+    session: &AppSession,
+    (revision, target): &(RevisionId, Arc<RevisionSpec>),
+) -> Result<(String, Finding), RequestError> {
+    let spec = apps.spec_of(session);
+    let plan = async {
+        let workflow = target.successor(session)?;
+        let network = sizes::network(cluster, workflow, &[session.network(spec).sizes()]).await?;
+        // A running session that has no loop head to move at can be paused first.
+        let plan = |may_switch| reshaping::plan(session, (spec, workflow), &network, may_switch);
+        Ok::<_, RequestError>(plan(session.host().is_none()).or_else(|_| plan(true))?)
+    };
+    let finding = match plan.await {
+        Ok(Plan { at_once: true, network }) => replay(cluster, session, (*revision, target), network).await?,
+        Ok(Plan { at_once: false, .. }) => Finding::Compatible,
+        Err(error @ (RequestError::Invalid { .. } | RequestError::Rejected(_))) => Finding::Differs(error.to_string()),
+        Err(error) => return Err(error),
+    };
+    Ok((session.id.0.clone(), finding))
+}
+
+/// Refuses an upgrade after which the session's replay would differ. The state machine refuses what else is wrong with it.
+pub(super) async fn check_upgrade(cluster: &ClusterService, command: &AppCommand) -> Result<(), RequestError> {
+    let AppCommand::Reshape { id, revision, network } = command else { return Ok(()) };
+    let apps = cluster.replica.state().apps().clone();
+    // A session that is paused because its own code differs has nothing to lose.
+    let is_broken = |session: &AppSession| {
+        session.phase == Phase::Paused && Assignment::from(session).journals.iter().any(|it| it.failures.is_violation)
+    };
+    let session = apps.find(id).filter(|session| session.revision != *revision && !is_broken(session));
+    let Some((session, target)) = session.zip(apps.revision(*revision)) else { return Ok(()) };
+    let plan = reshaping::plan(
+        session,
+        (apps.spec_of(session), target.spec.successor(session)?),
+        network,
+        session.host().is_none(),
+    );
+    let Ok(Plan { at_once: true, network }) = plan else { return Ok(()) };
+    match replay(cluster, session, (*revision, &target.spec), network).await? {
+        Finding::Compatible | Finding::Unchecked(_) => Ok(()),
+        Finding::Differs(reason) => Err(RequestError::Unfit {
+            reason: INCOMPATIBLE,
+            message: format!(
+                "session `{id}` cannot move to revision {}: {reason}\n\
+                 hint: let it finish on its revision, or deploy code that repeats its past; --force upgrades it anyway",
+                target.number
+            ),
+        }),
+    }
+}
+
+async fn replay(
+    cluster: &ClusterService,
+    session: &AppSession,
+    (revision, target): (RevisionId, &Arc<RevisionSpec>),
+    network: Shared<Network>,
+) -> Result<Finding, RequestError> {
+    let unchecked = |reason: &str| Ok(Finding::Unchecked(reason.to_owned()));
+    let retry = |what: &'static str| RequestError::Overloaded { what: what.into() };
+    if session.epoch.0 == 0 {
+        return Ok(Finding::Compatible);
+    }
+    let workflow = target.successor(session)?;
+    if workflow.roles.iter().any(|role| !role.resources.is_empty() || !role.labels.is_empty()) {
+        return unchecked("its roles need resources or labels, which a replay does not reserve");
+    }
+    if workflow.extension.policies.values().any(|policy| *policy == Policy::Checkpoint) {
+        return unchecked("it has a role with `deterministic=False`, which cannot be replayed");
+    }
+    let host = {
+        let (hosts, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
+        if !state.level().has(Feature::Extensions) {
+            return unchecked("agents replay only from feature level 6 on");
+        }
+        if state.agents().next().is_none() {
+            return unchecked("the cluster has no agent to replay it");
+        }
+        Placement::new(&state, hosts).choose(&session.id)
+    };
+    let assignment = Assignment { revision, network: Some(network), ..session.into() };
+    let finding = host.and_then(|host| cluster.replica.apps().try_session(&host, target, assignment));
+    let finding = finding
+        .ok_or_else(|| retry("no agent is available to replay the session; --force upgrades it without that"))?;
+    finding.await.map_err(|_| retry("the agent stopped replaying the session"))
+}
