@@ -134,10 +134,10 @@ impl Rows<'_> {
         }
     }
 
-    /// Signals outlive a rollback.
+    /// Signals and compensations outlive a rollback.
     fn roll_back(&mut self, role: RoleId, line: &Row) {
         let own = self.rows.iter_mut().filter(|row| row.role == line.role && row.kind() != RowKind::Signal);
-        for row in own.filter(|row| row.undone_ms == 0) {
+        for row in own.filter(|row| row.undone_ms == 0 && !row.key.starts_with("undo/")) {
             let is_open_step = row.kind() == RowKind::Step && row.outcome() == Outcome::Running;
             if row.position >= line.position || is_open_step {
                 row.undone_ms = line.time_ms;

@@ -4,10 +4,11 @@
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::apps::journal::{Release, StepOutcome, Verdict};
+use rekindle_statemachine::apps::journal::{Attempt, Release, StepOutcome, Verdict};
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::Change;
 use rekindle_statemachine::apps::rollback::effects::Displaced;
+use rekindle_statemachine::ids::EntryTime;
 
 use super::context::Context;
 use super::failures::Failure;
@@ -30,6 +31,8 @@ pub(super) struct Compensation {
     key: String,
     pub(super) outcome: StepOutcome,
     execution: String,
+    /// The attempt that runs, with its start.
+    running: Option<(Attempt, EntryTime)>,
 }
 
 fn displaced(context: &Context) -> impl Iterator<Item = (RoleId, &String, &Displaced)> {
@@ -55,7 +58,7 @@ pub(super) fn gate(slots: &[Slot], context: &Context) -> Gate {
     // A stopping session may have begun to compensate it under another idempotency key.
     let begun = displaced(context).map(|(.., it)| it).find(|it| it.call.compensates == Some(outcome.order));
     let execution = begun.unwrap_or(step).call.execution.clone();
-    Gate::Only(role, Box::new(Compensation { key: key.clone(), outcome: outcome.clone(), execution }))
+    Gate::Only(role, Box::new(Compensation { key: key.clone(), outcome: outcome.clone(), execution, running: None }))
 }
 
 /// Pauses the session if its next compensation is one that no other instance can run.
@@ -74,7 +77,8 @@ pub(super) fn check(slots: &[Slot], context: &mut Context) {
 
 /// Takes a frame of an instance that runs a compensation.
 pub(super) fn accept(role: &mut Role, track: &Track, context: &mut Context, header: FromWorker) -> Option<Failure> {
-    let Compensation { key, outcome, execution } = role.instance.compensation.as_deref().cloned()?;
+    note_in_timeline(role.instance.compensation.as_deref_mut()?, track, context, &header);
+    let Compensation { key, outcome, execution, .. } = role.instance.compensation.as_deref().cloned()?;
     match header {
         FromWorker::Done { compensations: true, .. } => {
             role.instance.write(ToWorker::Cancel { reason: "the role was rolled back".to_owned() });
@@ -103,6 +107,22 @@ pub(super) fn accept(role: &mut Role, track: &Track, context: &mut Context, head
         _ => {}
     }
     None
+}
+
+fn note_in_timeline(compensation: &mut Compensation, track: &Track, context: &mut Context, header: &FromWorker) {
+    let (timeline, now) = (&mut context.reporter.timeline, context.now);
+    match header {
+        FromWorker::Step { key, name, attempt, preview, .. } => {
+            let attempt = Attempt { key: truncated(key.clone()), name: truncated(name.clone()), number: *attempt };
+            compensation.running = Some(timeline.compensation_started(track, attempt, preview.as_deref(), now));
+        }
+        FromWorker::Complete { outcome, error, .. } => {
+            if let Some(running) = compensation.running.take() {
+                timeline.compensation_ended(track, running, (*outcome, error.as_deref()), now);
+            }
+        }
+        _ => {}
+    }
 }
 
 /// Retries a compensation that has failed. Returns why the session has to pause, if it has.

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::apps::journal::{Message, Record, StepOutcome, Verdict};
+use rekindle_statemachine::apps::journal::{Attempt, Message, Record, StepOutcome, Verdict};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::timeline::{Entry, Kind, cut, preview};
@@ -58,6 +58,31 @@ impl Recorder {
         let duration_ms = step.started.map_or(0, |started| outcome.time.0.saturating_sub(started.0));
         let kind = Kind::StepEnded { attempt: step.attempt.clone(), verdict: outcome.verdict, duration_ms, value };
         self.add(track, outcome.time, kind);
+    }
+
+    /// A rollback's compensation runs outside the journal. Returns what [`Recorder::compensation_ended`] needs.
+    pub(super) fn compensation_started(
+        &mut self,
+        track: &Track,
+        attempt: Attempt,
+        preview: Option<&str>,
+        now: EntryTime,
+    ) -> (Attempt, EntryTime) {
+        let arguments = cut(preview.filter(|_| self.records_arguments).unwrap_or_default(), limits::PREVIEW_BYTES);
+        self.add(track, now, Kind::StepStarted { attempt: attempt.clone(), arguments });
+        (attempt, now)
+    }
+
+    pub(super) fn compensation_ended(
+        &mut self,
+        track: &Track,
+        (attempt, started): (Attempt, EntryTime),
+        (verdict, error): (Verdict, Option<&str>),
+        now: EntryTime,
+    ) {
+        let (duration_ms, value) =
+            (now.0.saturating_sub(started.0), cut(error.unwrap_or_default(), limits::PREVIEW_BYTES));
+        self.add(track, now, Kind::StepEnded { attempt, verdict, duration_ms, value });
     }
 
     /// The `copies` of a multicast share one entry.

@@ -428,14 +428,12 @@ class Instance:
         self.compensations += [Compensation.adopt(*it) for it in self._adopted if it[0]["order"] not in known]
         self._adopted = ()
         if self.start.get("undo") == "only":
+            self._start_span()
             return _NO_VALUE
         self._in_role, self.role_function = True, role.function
         try:
             self.loaded = await self.host.loader.load(role.name)
-            if tracing.has_provider():
-                from .spans import RoleSpan
-
-                self.span = RoleSpan(self)
+            self._start_span()
             if self.recovery is not None and (hook := self.app.recovery_hooks.get(role.name)):
                 await hooks.call(hook, self.recovery)
             self.context = Context(self, role, restored)
@@ -448,6 +446,12 @@ class Instance:
             return codecs.check_size(codecs.encode(value), "it")
         except PayloadError as error:
             raise TerminalError(f"the result of role `{role.name}` cannot be saved: {error}") from None
+
+    def _start_span(self) -> None:
+        if tracing.has_provider():
+            from .spans import RoleSpan
+
+            self.span = RoleSpan(self)
 
     def _stopping(self) -> bool:
         return self.cancelled or bool(self.start.get("stopping"))

@@ -208,5 +208,10 @@ def test_what_a_rollback_undoes_is_marked(cluster, tmp_path):
     tasks = [it for it in entries if it.get("name") == "task"]
     assert [int(it["payload"]) for it in tasks if "undone_ms" not in it] == plans
     assert {it["undone_ms"] for it in tasks if "undone_ms" in it} == {recovery["time_ms"]}
+    undone = [it["result"] for it in entries if it.get("name") == "reserve" and "undone_ms" in it]
+    compensations = [it for it in entries if it.get("name") == "compensate reserve"]
+    assert [(it["arguments"].split(",")[0], it["outcome"]) for it in compensations] == [
+        (plan, "succeeded") for plan in reversed(undone)
+    ]
     assert not [it for it in entries if it.get("role") == "auditor" and "undone_ms" in it]
     assert cluster.metrics(1)['rekindle_app_recoveries_total{app="noisy"}'] == 1

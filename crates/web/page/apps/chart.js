@@ -143,7 +143,7 @@ function event(layout, { entry, count, lane, y }) {
  * @param {Layout} layout
  * @param {Row[]} undone
  * @param {number} y Where it passes a lane that lost nothing.
- * @param {boolean[]} isRestarted By lane.
+ * @param {boolean[]} isRestarted By lane. An external role counts, because it receives each message at once.
  */
 function recoveryLine({ lanes, x, laneWidth, width }, undone, y, isRestarted) {
   const first = (/** @type {number} */ lane) => undone.find((row) => row.lane === lane || (isRestarted[lane] && row.to.includes(lane)));
@@ -167,14 +167,16 @@ function recoveryLine({ lanes, x, laneWidth, width }, undone, y, isRestarted) {
  */
 function band(layout, { entry, y }, number, undone) {
   const [{ lanes, x, width }, cause, restarted] = [layout, entry.error ?? "", entry.restarted ?? []];
-  const isRestarted = lanes.map(({ roles }) => restarted.some((role) => roles.has(role)));
+  const isRestarted = lanes.map(({ roles, external }) => external || restarted.some((role) => roles.has(role)));
   const fates = lanes.map(({ roles, external }, lane) => {
     const hit = restarted.filter((role) => roles.has(role)).length;
-    const fate = undone.some((row) => row.lane === lane || row.to.includes(lane)) ? "rolled back" : "restarted";
+    const first = undone.find((row) => row.lane === lane || row.to.includes(lane));
+    const fate = first ? "rolled back" : "restarted";
+    const isDependant = first !== undefined && first.lane !== lane;
     const text = hit === 0 ? "unaffected" : hit < roles.size ? `${hit} ${fate}` : fate;
     return !external && [
       svg("text", { class: hit > 0 ? "restarted" : "spared", x: x(lane), y: y + 51, "text-anchor": "middle" }, text),
-      hit > 0 && svg("path", { class: "failed", d: `M${x(lane) - 6} ${y + 3}l12 12m0 -12l-12 12` }),
+      hit > 0 && !isDependant && svg("path", { class: "failed", d: `M${x(lane) - 6} ${y + 3}l12 12m0 -12l-12 12` }),
     ];
   });
   return svg(

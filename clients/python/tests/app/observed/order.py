@@ -52,7 +52,8 @@ async def shop(ctx, order: dict):
 @app.role("bank", hosting="process")
 async def bank(ctx):
     order = (await ctx.receive("shop")).payload
-    retry = rekindle.Retry(initial="10ms")
+    # With a delay, the session could be evicted, and the first incarnation would not reach the crash.
+    retry = rekindle.Retry(initial=0)
     receipt = await ctx.step("charge", charge, order["customer"], amount=5, idempotent=True, retry=retry)
     with tracer.start_as_current_span("audit"):
         pass
