@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use rekindle_net::secret::SecretError;
-use rekindle_proto::client::ClientError;
+use rekindle_rpc::ClientError;
 use rekindle_statemachine::command::Rejection;
 use rekindle_statemachine::ids::AgentId;
 

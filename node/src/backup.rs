@@ -243,9 +243,9 @@ mod tests {
     use std::net::TcpListener;
     use std::time::Duration;
 
-    use rekindle_proto::client::Client;
     use rekindle_proto::convert::request;
     use rekindle_proto::v1;
+    use rekindle_rpc::Client;
     use rekindle_statemachine::command::Entry;
     use rekindle_statemachine::ids::EntryTime;
 

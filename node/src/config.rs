@@ -9,7 +9,7 @@ use std::time::Duration;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::server::incoming::ConnectionLimits;
 use rekindle_net::transport::Transport;
-use rekindle_proto::client::{Client, ClientError};
+use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
 

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::PathBuf;
 
-use rekindle_proto::client::ClientError;
+use rekindle_rpc::ClientError;
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
 

@@ -1,14 +1,12 @@
-//! The wire: generated messages and services, conversions between wire and domain, errors and statuses, the client.
+//! The wire: generated messages and services, conversions between wire and domain, errors and statuses.
 //!
 //! * [`v1`]: what is generated from `proto/rekindle/v1`.
 //! * [`codec`]: how its messages are written and read.
 //! * [`convert`]: requests to commands, state to views.
 //! * [`payload`]: the state machine's own values inside `bytes` fields.
 //! * [`status`]: refusals as gRPC statuses, and back.
-//! * [`client`]: finds the leader, retries, watches.
 
 pub mod batches;
-pub mod client;
 pub mod codec;
 pub mod convert;
 pub mod payload;

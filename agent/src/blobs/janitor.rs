@@ -12,10 +12,10 @@ use std::io;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
+use rekindle_rpc::Client;
 use rekindle_session::BlobCleanup;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::saved::BlobName;

@@ -7,7 +7,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use rekindle_files::Links;
-use rekindle_proto::client::normalise;
+use rekindle_rpc::normalise;
 use tokio::task::JoinHandle;
 
 use crate::blocking::blocking;

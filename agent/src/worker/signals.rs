@@ -9,8 +9,8 @@ use std::os::unix::net::{SocketAddr, UnixListener as StdListener, UnixStream as 
 use std::time::Duration;
 
 use rekindle_net::backoff::Backoff;
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use serde::{Deserialize, Serialize};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};

@@ -8,7 +8,7 @@ use std::time::Duration;
 use clap::builder::Resettable;
 use clap::{Arg, Args, Subcommand};
 use rekindle_node::{Level, NodeConfig};
-use rekindle_proto::client::normalise;
+use rekindle_rpc::normalise;
 use rekindle_telemetry::traces;
 
 use super::{ConfigFile, Monitoring, Trust};

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use rekindle_client::terminal::output::Output;
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use serde::Serialize;
 
 use super::{block_on, client};

@@ -18,7 +18,7 @@ use rekindle_net::secret::ClusterSecret;
 use rekindle_net::server::descriptors;
 use rekindle_net::transport::Transport;
 use rekindle_node::{Level, NodeConfig, NodeId};
-use rekindle_proto::client::Client;
+use rekindle_rpc::Client;
 use rekindle_telemetry::{monitoring, traces};
 use rekindle_web::{Access, Site};
 

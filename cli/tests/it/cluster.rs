@@ -4,8 +4,8 @@ use std::fs::File;
 use std::process::Stdio;
 use std::time::Duration;
 
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use tempfile::TempDir;
 
 use crate::support::{Running, TEST_TIMEOUT, free_port, rekindle};

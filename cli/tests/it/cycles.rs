@@ -23,6 +23,7 @@ const CRATES: &[&str] = &[
     "crates/web",
     "node",
     "proto",
+    "crates/rpc",
     "protocol",
     "statemachine",
     "tools/bench",

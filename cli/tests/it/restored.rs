@@ -5,8 +5,8 @@ use std::process::{Output, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 
 use crate::stream::{RECEIVER_SCRIPT, Site};
 use crate::support::{Running, TEST_TIMEOUT, finish, free_port, last_json, rekindle, wait_for};

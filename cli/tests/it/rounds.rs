@@ -12,8 +12,8 @@ use std::time::Duration;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
-use rekindle_proto::client::{Client, find_leader};
 use rekindle_proto::v1;
+use rekindle_rpc::{Client, find_leader};
 use tokio::task::JoinSet;
 
 use crate::cluster::{NODES, Site, ping, until};

@@ -6,8 +6,8 @@ use std::fmt;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
-use rekindle_proto::client::ClientError;
 use rekindle_protocol::diagnostics::Located;
+use rekindle_rpc::ClientError;
 use rekindle_statemachine::printable;
 use serde::Serialize;
 

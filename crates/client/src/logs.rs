@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use tokio::time::{Instant, sleep};
 
 pub use self::merge::LogContent;

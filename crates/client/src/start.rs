@@ -5,7 +5,6 @@ use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::convert::cause;
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::convert::request::{self, DEFAULT_BACKOFF};
@@ -16,6 +15,7 @@ use rekindle_protocol::network::folded;
 use rekindle_protocol::program::Program;
 use rekindle_protocol::recovery::endless::{GcBlockReason, gc_blockers};
 use rekindle_protocol::recovery::policy::Mode;
+use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::limits::history_of;
 use rekindle_statemachine::spec::{Placement, RoleSpec, Secret, SessionSpec, Strategy};
 use serde::Serialize;

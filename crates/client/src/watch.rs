@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::pin::pin;
 use std::time::Duration;
 
-use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::{EnumError, WireEnum};
 use rekindle_proto::v1;
 use rekindle_proto::v1::session_event::Kind;
 use rekindle_protocol::recovery::policy::FailureKind;
+use rekindle_rpc::Client;
 use rekindle_statemachine::command::Outcome;
 use rekindle_statemachine::recovery::Scope;
 use serde::{Deserialize, Serialize, Serializer};

@@ -19,7 +19,7 @@ use rekindle_agent::CrashAt;
 use rekindle_client::runtime::Interrupts;
 use rekindle_client::start::known_role;
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_proto::client::Client;
+use rekindle_rpc::Client;
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::printable;
 use serde::Serialize;

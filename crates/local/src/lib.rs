@@ -15,7 +15,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, bail};
 use rekindle_agent::{Agent, AgentConfig, CrashAt, Limits, LocalEvent, LogSink, RunningAgent};
 use rekindle_net::secret::ClusterSecret;
-use rekindle_proto::client::{Client, ClientError};
+use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::ids::{AgentId, NodeId};
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;

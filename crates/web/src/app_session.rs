@@ -4,8 +4,8 @@
 use axum::extract::Query;
 use futures::TryStreamExt;
 use rekindle_client::apps::views;
-use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1;
+use rekindle_rpc::{Client, ClientError};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 

@@ -30,7 +30,7 @@ use axum::middleware::map_response;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use rekindle_net::secret::Credential;
-use rekindle_proto::client::Client;
+use rekindle_rpc::Client;
 
 pub use self::recorder::Recorder;
 use self::responses::WebError;

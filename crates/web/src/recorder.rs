@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rekindle_proto::client::Client;
+use rekindle_rpc::Client;
 use tokio::time::{Instant, sleep};
 
 use crate::routes::fetch;

@@ -3,8 +3,8 @@
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use rekindle_client::exit::Failure;
-use rekindle_proto::client::ClientError;
 use rekindle_proto::convert::closed::EnumError;
+use rekindle_rpc::ClientError;
 use serde::Serialize;
 
 /// The result of a request handler.

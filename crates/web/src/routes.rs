@@ -11,9 +11,9 @@ use rekindle_client::logs::{LogQuery, Reader};
 use rekindle_client::views::cluster::Status;
 use rekindle_client::views::log::LogRow;
 use rekindle_client::views::session::SessionView;
-use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use rekindle_statemachine::command::Duty;
 use serde::{Deserialize, Serialize};
 

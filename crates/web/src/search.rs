@@ -5,7 +5,7 @@ use std::cmp::Reverse;
 use axum::extract::Query;
 use rekindle_client::apps::views::Summary;
 use rekindle_client::views::session::Row;
-use rekindle_proto::client::ClientError;
+use rekindle_rpc::ClientError;
 use serde::Deserialize;
 use serde_json::json;
 

@@ -10,8 +10,8 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
-use rekindle_proto::client::{Client, ClientError, new_request_id};
 use rekindle_proto::v1;
+use rekindle_rpc::{Client, ClientError, new_request_id};
 use tokio::task::JoinSet;
 
 use crate::checkers::names::{Answer, Call};

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::StreamExt;
-use rekindle_proto::client::ClientError;
 use rekindle_proto::status::COMPACTED;
 use rekindle_proto::v1;
 use rekindle_proto::v1::session_event::Kind;
+use rekindle_rpc::ClientError;
 
 use super::commands::{Clients, FINAL_NAME_PREFIX, PREFIX};
 use crate::checkers::settling::{Change, ChangeKind, Log};

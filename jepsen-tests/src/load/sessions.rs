@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use rekindle_net::secret::ClusterSecret;
-use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
+use rekindle_rpc::{Client, ClientError};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 

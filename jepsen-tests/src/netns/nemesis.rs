@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
 use nix::sys::signal::Signal;
-use rekindle_proto::client::Client;
 use rekindle_proto::v1::GetStatusRequest;
+use rekindle_rpc::Client;
 use tokio::time::sleep;
 
 use super::cuts::{self, Hosts};

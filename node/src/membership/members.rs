@@ -13,8 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use rekindle_proto::client::normalise;
 use rekindle_proto::status::RequestError;
+use rekindle_rpc::normalise;
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
 use tokio::sync::{Mutex, MutexGuard};

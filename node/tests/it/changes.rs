@@ -1,8 +1,8 @@
 //! Watching many sessions, from any revision.
 
 use futures::{Stream, StreamExt, stream};
-use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1;
+use rekindle_rpc::{Client, ClientError};
 use tokio::time::timeout;
 
 use crate::harness::{Cluster, TEST_TIMEOUT, compact_soon, ping, session, wait_until};

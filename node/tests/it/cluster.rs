@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::{StreamExt, stream};
-use rekindle_proto::client::{Client, ClientError, new_request_id};
 use rekindle_proto::v1;
 use rekindle_proto::v1::command_reply::Outcome;
 use rekindle_proto::v1::command_request::Command;
 use rekindle_proto::v1::session_event::Kind;
+use rekindle_rpc::{Client, ClientError, new_request_id};
 
 use crate::harness::{Cluster, ping, session, wait_until};
 

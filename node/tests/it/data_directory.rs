@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 
 use rekindle_node::{NodeConfig, NodeId, RunningNode, StartError};
-use rekindle_proto::client::Client;
+use rekindle_rpc::Client;
 
 use crate::harness::{TEST_TIMEOUT, ping, wait_for};
 

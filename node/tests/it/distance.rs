@@ -5,7 +5,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
 
 use rekindle_node::{NodeConfig, NodeId, RunningNode, Timings};
-use rekindle_proto::client::Client;
+use rekindle_rpc::Client;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

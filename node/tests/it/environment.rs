@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use rekindle_node::clock::Clock;
 use rekindle_node::{Disk, Environment, FreeSpace, NodeConfig, NodeId, RunningNode, Table, WriterMode};
-use rekindle_proto::client::Client;
+use rekindle_rpc::Client;
 use rekindle_statemachine::ids::EntryTime;
 use tonic::transport::server::TcpIncoming;
 

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use rekindle_node::{FreeSpace, NodeConfig, Volume};
-use rekindle_proto::client::ClientError;
 use rekindle_proto::status::DISK_FULL;
 use rekindle_proto::v1;
+use rekindle_rpc::ClientError;
 
 use crate::cuts::Cuts;
 use crate::environment;

@@ -1,9 +1,9 @@
 //! Finished sessions on disk: they reach a node with a snapshot, outlive a restart, and count against a budget.
 
 use rekindle_node::NodeConfig;
-use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1;
 use rekindle_proto::v1::applications_client::ApplicationsClient;
+use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::limits::ENDED_SESSIONS;
 use tonic::transport::Channel;
 use tonic::{Code, Status};

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_node::{FailureCause, NodeConfig, NodeId, Refusal};
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
 use rekindle_proto::v1::identity_client::IdentityClient;
 use rekindle_proto::v1::raft_client::RaftClient;
+use rekindle_rpc::Client;
 use tonic::transport::{Channel, Endpoint};
 
 use crate::disks::Disks;

@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use futures::{StreamExt, stream};
 use rekindle_node::{Compaction, NodeConfig};
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 
 use crate::harness::{Cluster, ping, session, wait_until};
 use crate::stand_in::{Agent, west};

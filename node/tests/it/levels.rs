@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 
 use rekindle_node::{ExitKind, FailureCause, Level, NodeConfig, Refusal};
-use rekindle_proto::client::{Client, ClientError, find_leader};
 use rekindle_proto::v1;
+use rekindle_rpc::{Client, ClientError, find_leader};
 use tonic::Code;
 
 use crate::cluster::same_digest;

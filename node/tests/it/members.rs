@@ -8,9 +8,9 @@ use std::time::Duration;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
 use rekindle_node::{FailureCause, NodeConfig, Refusal};
-use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::convert::closed::{NodeRole, WireEnum};
 use rekindle_proto::v1;
+use rekindle_rpc::{Client, ClientError};
 
 use crate::harness::{Cluster, ping, wait_until};
 use crate::partition::cuttable;

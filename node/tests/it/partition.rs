@@ -5,10 +5,10 @@
 use std::time::{Duration, Instant};
 
 use rekindle_node::{NodeConfig, NodeId, Timings};
-use rekindle_proto::client::{Client, new_request_id};
 use rekindle_proto::{payload, v1};
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;
+use rekindle_rpc::{Client, new_request_id};
 use rekindle_statemachine::command::{AgentReport, Command};
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use tokio::sync::mpsc;

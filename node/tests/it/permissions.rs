@@ -7,9 +7,9 @@ use http_body_util::StreamBody;
 use rekindle_net::relaying::disable_relay;
 use rekindle_net::secret::{ClusterSecret, Credential, Token};
 use rekindle_node::NodeConfig;
-use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1;
 use rekindle_proto::v1::cluster_client::ClusterClient;
+use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::ids::TokenName;
 use tonic::body::Body;
 use tonic::client::GrpcService;
@@ -136,7 +136,7 @@ async fn a_token_is_good_for_what_it_was_made_for() {
     refused(team.remove_node(7).await, Code::PermissionDenied, "needs `admin`");
     // One by one on a stream, too.
     let cancel = |name: &str| v1::CommandRequest {
-        request_id: rekindle_proto::client::new_request_id().0.to_vec(),
+        request_id: rekindle_rpc::new_request_id().0.to_vec(),
         command: Some(v1::command_request::Command::CancelSession(v1::CancelSessionRequest {
             session: name.to_owned(),
             ..Default::default()

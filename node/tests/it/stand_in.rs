@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use rekindle_proto::client::find_leader;
 use rekindle_proto::v1::agent_message::Kind as Say;
 use rekindle_proto::v1::agents_client::AgentsClient;
 use rekindle_proto::v1::node_message::Kind as Heard;
 use rekindle_proto::{payload, v1};
+use rekindle_rpc::find_leader;
 use rekindle_statemachine::command::{Command, Reply};
 use rekindle_statemachine::effect::Order;
 use rekindle_statemachine::features::Level;

@@ -16,10 +16,10 @@ use rekindle_client::start::{prepare, random_session};
 use rekindle_client::terminal::output::{Output, columns};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_local::{LocalSite, SiteConfig};
-use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
 use rekindle_protocol::recovery::policy::Retention;
+use rekindle_rpc::Client;
 use serde::Serialize;
 
 use self::args::BenchMessages;

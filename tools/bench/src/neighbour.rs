@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rekindle_local::LocalSite;
 use rekindle_net::secret::variables;
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 
 /// The name of the second agent; the first is `local`.
 pub(super) const SECOND_AGENT: &str = "second";

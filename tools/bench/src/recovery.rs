@@ -10,8 +10,8 @@ use rekindle_client::runtime::block_on_agent;
 use rekindle_client::start::{prepare, random_session};
 use rekindle_client::terminal::output::{Output, columns};
 use rekindle_local::{LocalSite, SiteConfig};
-use rekindle_proto::client::Client;
 use rekindle_proto::v1::Recovery;
+use rekindle_rpc::Client;
 use serde::Serialize;
 
 use crate::options::Global;

@@ -7,8 +7,8 @@ use anyhow::{Result, anyhow};
 use rekindle_client::exit;
 use rekindle_client::terminal::output::shown;
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use serde_json::json;
 use tokio::sync::mpsc;
 

@@ -12,8 +12,8 @@ use rekindle_client::exit;
 use rekindle_client::runtime::signalled;
 use rekindle_client::terminal::output::{Output, columns, shown};
 use rekindle_client::terminal::progress_bar::ProgressBar;
-use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1::{self, AppAction, AppStatus};
+use rekindle_rpc::{Client, ClientError};
 use serde::Serialize;
 
 use super::{list, rewind, text};

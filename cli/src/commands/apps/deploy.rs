@@ -9,9 +9,9 @@ use rekindle_client::apps::app_file::{self, AppFile};
 use rekindle_client::apps::target::Target;
 use rekindle_client::terminal::output::{Output, shown};
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::status::NO_BLOB_STORE;
 use rekindle_proto::v1;
+use rekindle_rpc::{Client, ClientError};
 use rekindle_statemachine::apps::limits::{BLOB_BYTES, BUNDLE_BYTES};
 use serde_json::json;
 

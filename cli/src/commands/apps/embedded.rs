@@ -7,8 +7,8 @@ use std::path::Path;
 use anyhow::{Context, Result};
 use rekindle_client::apps::app_file::{self, AppFile};
 use rekindle_local::{LocalSite, SiteConfig};
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use tokio::sync::mpsc;
 
 use crate::args::Global;

@@ -7,8 +7,8 @@ use futures::stream::{SelectAll, StreamExt, TryStreamExt};
 use rekindle_client::apps::views;
 use rekindle_client::terminal::output::{Output, shown};
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 
 use super::text;
 use crate::args::{SessionLogs, SessionOutput};

@@ -7,8 +7,8 @@ use rekindle_client::apps::views::{Summary, status_name};
 use rekindle_client::terminal::output::{Output, columns, shown};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_client::views::session::Row;
-use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1;
+use rekindle_rpc::{Client, ClientError};
 use serde::Serialize;
 
 use super::session::Keyed;

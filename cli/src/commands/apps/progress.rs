@@ -4,8 +4,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use rekindle_client::terminal::stderr_log::{has_status_line, say, set_status_line};
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use serde::Deserialize;
 use tokio::time::sleep;
 

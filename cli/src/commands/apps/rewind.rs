@@ -3,8 +3,8 @@
 use anyhow::Result;
 use rekindle_client::apps::rollbacks;
 use rekindle_client::terminal::output::{Output, shown};
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use serde_json::json;
 
 use crate::args::apps::RewindPoint;

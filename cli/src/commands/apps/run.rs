@@ -13,8 +13,8 @@ use rekindle_client::runtime::signalled;
 use rekindle_client::terminal::output::{Output, shell_word, shown};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_local::{LocalSite, SiteConfig};
-use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1::{self, AppAction};
+use rekindle_rpc::{Client, ClientError};
 use rekindle_web::{Access, Site};
 
 use super::answers::Answers;

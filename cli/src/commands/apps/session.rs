@@ -8,9 +8,9 @@ use rekindle_client::apps::views::{self, status_name};
 use rekindle_client::runtime::signalled;
 use rekindle_client::terminal::output::{Output, Tone, shell_word, shown};
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::convert::request::session_id;
 use rekindle_proto::v1::{self, AppAction};
+use rekindle_rpc::{Client, ClientError};
 use serde::Serialize;
 use serde_json::json;
 

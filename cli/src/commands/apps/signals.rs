@@ -3,8 +3,8 @@
 use anyhow::{Result, ensure};
 use rekindle_client::apps::views;
 use rekindle_client::terminal::output::{Output, shown};
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 
 use super::{read_payload, text};
 use crate::args::apps::Request;

@@ -10,8 +10,8 @@ use rekindle_client::apps::{millis, random_id, snapshot};
 use rekindle_client::exit;
 use rekindle_client::terminal::output::{Output, shown};
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use rekindle_statemachine::apps::workflows::qualified;
 use serde_json::json;
 

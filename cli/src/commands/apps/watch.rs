@@ -7,8 +7,8 @@ use anyhow::Result;
 use futures::stream::{SelectAll, StreamExt, TryStreamExt};
 use rekindle_client::apps::views::{self, status_name};
 use rekindle_client::terminal::output::shown;
-use rekindle_proto::client::{Client, Feed};
 use rekindle_proto::v1;
+use rekindle_rpc::{Client, Feed};
 use serde::Serialize;
 use serde_json::json;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 use rekindle_client::terminal::output::{Output, columns};
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_proto::client::{Client, ClientError, normalise};
 use rekindle_proto::convert::closed::{EnumError, NodeRole, WireEnum};
 use rekindle_proto::v1;
+use rekindle_rpc::{Client, ClientError, normalise};
 use serde::Serialize;
 use tokio::time::sleep;
 

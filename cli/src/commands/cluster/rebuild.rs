@@ -9,7 +9,7 @@ use rekindle_client::exit;
 use rekindle_client::terminal::output::{Output, shown};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_node::backup::{Contents, Survivor};
-use rekindle_proto::client::{Client, normalise};
+use rekindle_rpc::{Client, normalise};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 

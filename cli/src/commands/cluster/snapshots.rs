@@ -13,8 +13,8 @@ use rekindle_client::terminal::stderr_log;
 use rekindle_files::AtomicFile;
 use rekindle_net::backoff::Backoff;
 use rekindle_node::backup::{self, Contents, Restoration, Restored};
-use rekindle_proto::client::{Client, normalise};
 use rekindle_proto::v1;
+use rekindle_rpc::{Client, normalise};
 use serde::Serialize;
 use tokio::time::timeout;
 

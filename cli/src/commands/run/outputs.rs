@@ -6,7 +6,7 @@ use anyhow::Result;
 use rekindle_client::outputs::{POLL_INTERVAL, Reader, RoleOutput};
 use rekindle_client::terminal::output::shown;
 use rekindle_client::terminal::queue::Queue;
-use rekindle_proto::client::Client;
+use rekindle_rpc::Client;
 
 use super::NO_TIME;
 

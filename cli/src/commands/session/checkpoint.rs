@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use anyhow::{Result, bail};
 use rekindle_client::terminal::output::{Output, shown};
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 

@@ -6,8 +6,8 @@ use anyhow::{Result, ensure};
 use rekindle_client::outputs::{POLL_INTERVAL, Reader};
 use rekindle_client::terminal::output::{Output, Tone, shown};
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
+use rekindle_rpc::Client;
 
 use crate::args::{Global, SessionOutput};
 use crate::commands::{block_on, client};

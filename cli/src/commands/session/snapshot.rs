@@ -9,8 +9,8 @@ use rekindle_agent::BlobError;
 use rekindle_client::snapshot;
 use rekindle_client::terminal::output::{Output, shown};
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use serde::Serialize;
 
 use super::{block_on, client};

@@ -8,9 +8,9 @@ use anyhow::{Context, Result, ensure};
 use rekindle_agent::WORKING_DIRECTORY_FILE;
 use rekindle_agent::python::{Dependencies, Project, Variables};
 use rekindle_files::format_size;
-use rekindle_proto::client::{Client, ClientError};
 use rekindle_proto::v1;
 use rekindle_protocol::program::load;
+use rekindle_rpc::{Client, ClientError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

@@ -9,8 +9,8 @@ use std::io::{self, IsTerminal, Write};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use terminal_size::{Height, Width, terminal_size_of};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::task::JoinHandle;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::{EnumError, NodeRole, WireEnum};
 use rekindle_proto::v1;
+use rekindle_rpc::Client;
 use rekindle_statemachine::access::Permission;
 use serde::Serialize;
 

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use rekindle_proto::client::Client;
 use rekindle_proto::v1;
 use rekindle_proto::v1::session_event::Kind;
+use rekindle_rpc::Client;
 use tokio::time::timeout;
 
 /// The next event is not to wait longer for that.

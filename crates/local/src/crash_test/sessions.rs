@@ -8,11 +8,11 @@ use anyhow::{Context, Result, bail};
 use rekindle_client::outputs::Reader;
 use rekindle_client::start::{Prepared, prepare_sized};
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_proto::client::Client;
 use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
 use rekindle_protocol::image::Image;
 use rekindle_protocol::recovery::policy::Mode;
+use rekindle_rpc::Client;
 use rekindle_statemachine::spec::{ProcessSpec, RoleSpec};
 use tokio::time::sleep;
 

@@ -6,8 +6,8 @@ use axum::response::{IntoResponse, Response};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
 use rekindle_client::apps::views;
-use rekindle_proto::client::{Client, ClientError, Feed};
 use rekindle_proto::v1;
+use rekindle_rpc::{Client, ClientError, Feed};
 use serde::{Deserialize, Serialize};
 
 use super::error::{ApiError, Reply};

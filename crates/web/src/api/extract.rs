@@ -8,8 +8,8 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use futures::StreamExt;
 use rekindle_client::apps::payload::syntax_error;
-use rekindle_proto::client::Client;
 use rekindle_proto::status::{FORBIDDEN, UNAUTHENTICATED};
+use rekindle_rpc::Client;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
 

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
-use rekindle_proto::client::Client;
+use rekindle_rpc::Client;
 
 use super::super::invariants::broken;
 use super::invariants::CLIENTS;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use rekindle_proto::client::Client;
 use rekindle_proto::v1::{GetStatusRequest, NodeRole};
+use rekindle_rpc::Client;
 use tokio::time::sleep;
 
 use super::network::endpoint;

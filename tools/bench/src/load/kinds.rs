@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Result, bail, ensure};
 use clap::ValueEnum;
 use futures::stream::{self, StreamExt, TryStreamExt};
-use rekindle_proto::client::ClientError;
 use rekindle_proto::v1::Mode;
+use rekindle_rpc::ClientError;
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 

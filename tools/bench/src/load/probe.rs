@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use hdrhistogram::Histogram;
-use rekindle_proto::client::Client;
+use rekindle_rpc::Client;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 

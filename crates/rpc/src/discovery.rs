@@ -10,13 +10,13 @@ use tokio::time::{Instant, timeout};
 
 use super::dial::Dial;
 use super::{ATTEMPT_TIMEOUT, Client, Node, normalise};
-use crate::v1;
+use rekindle_proto::v1;
 
 /// How often a client that keeps calling refreshes the members. It also does so after each redirection.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Default)]
-pub(super) struct Members {
+pub(crate) struct Members {
     endpoints: Vec<String>,
     /// `None` when a refresh is due.
     refreshed: Option<Instant>,
@@ -32,23 +32,23 @@ impl Client {
     }
 
     /// The seeds, then the other members.
-    pub(super) fn candidates(&self) -> Vec<String> {
+    pub(crate) fn candidates(&self) -> Vec<String> {
         let members = self.members();
         let learned = members.endpoints.iter().filter(|endpoint| !self.seeds.contains(*endpoint));
         self.seeds.iter().chain(learned).cloned().collect()
     }
 
-    pub(super) fn candidate_set(&self) -> BTreeSet<String> {
+    pub(crate) fn candidate_set(&self) -> BTreeSet<String> {
         self.candidates().into_iter().collect()
     }
 
     /// Makes the next call refresh the members.
-    pub(super) fn expire_members(&self) {
+    pub(crate) fn expire_members(&self) {
         self.members().refreshed = None;
     }
 
     /// Starts a refresh if one is due. No call waits for it.
-    pub(super) fn refresh_members_if_due(&self, node: &Node) {
+    pub(crate) fn refresh_members_if_due(&self, node: &Node) {
         let mut members = self.members();
         if members.refreshed.is_none_or(|at| at.elapsed() >= REFRESH_INTERVAL) {
             members.refreshed = Some(Instant::now());
@@ -58,7 +58,7 @@ impl Client {
     }
 
     /// Asks one node for the members, in a task that ends within one attempt's timeout. After a failure the old list stays.
-    pub(super) fn spawn_refresh(&self, node: &Node) {
+    pub(crate) fn spawn_refresh(&self, node: &Node) {
         let (client, mut node) = (self.clone(), self.dialer.cluster(node.channel.clone()));
         tokio::spawn(async move {
             let request = v1::GetStatusRequest { stale: true, ..Default::default() };

@@ -17,8 +17,8 @@ use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::{ATTEMPT_TIMEOUT, Client, ClientError, Node, SideEffect, fill, new_request_id, retry};
-use crate::v1;
-use crate::v1::applications_client::ApplicationsClient;
+use rekindle_proto::v1;
+use rekindle_proto::v1::applications_client::ApplicationsClient;
 
 /// One attempt to deploy uploads the code and compiles the protocol.
 const DEPLOY_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,7 +1,7 @@
 //! Calls that change protocols, sessions and agents.
 
 use super::{Client, ClientError, fill};
-use crate::v1;
+use rekindle_proto::v1;
 
 impl Client {
     /// Registers a protocol; returns its id. An empty request id is filled in.

@@ -12,15 +12,15 @@ use tonic::{Code, Response, Status, Streaming};
 
 use super::dial::{ClusterStub, Dial};
 use super::{ATTEMPT_TIMEOUT, Client, ClientError, Node, SideEffect, retry};
-use crate::status::COMPACTED;
-use crate::v1;
-use crate::v1::session_event::Kind;
+use rekindle_proto::status::COMPACTED;
+use rekindle_proto::v1;
+use rekindle_proto::v1::session_event::Kind;
 
 /// How often a watch refreshes the cluster's members.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The request of a watch, which covers all events that it has not received yet.
-pub(super) trait WatchRequest: Clone + Send + Sync {
+pub(crate) trait WatchRequest: Clone + Send + Sync {
     type Item: Send;
     /// Whether each node says something first, also one that has nothing to tell for ever after.
     const SENDS_INITIAL_MESSAGE: bool;
@@ -96,7 +96,7 @@ struct Watch<S: WatchRequest> {
     over: bool,
 }
 
-pub(super) fn follow<S: WatchRequest>(
+pub(crate) fn follow<S: WatchRequest>(
     client: Client,
     subject: S,
 ) -> impl Stream<Item = Result<S::Item, ClientError>> + Send {

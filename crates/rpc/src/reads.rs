@@ -8,7 +8,7 @@ use tonic::{Response, Streaming};
 
 use super::dial::Dial;
 use super::{CONNECT_TIMEOUT, Client, ClientError};
-use crate::v1;
+use rekindle_proto::v1;
 
 /// Timeout for one node's status: a caller that queries all nodes waits for the slowest.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);

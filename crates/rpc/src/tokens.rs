@@ -1,7 +1,7 @@
 //! Tokens of clients.
 
 use super::{Client, ClientError, fill};
-use crate::v1;
+use rekindle_proto::v1;
 
 impl Client {
     /// Makes a token known. An empty request id is filled in.

@@ -8,6 +8,6 @@ const INITIAL_BACKOFF: Duration = Duration::from_millis(10);
 /// An election takes a third of a second: to wait longer than this would be felt.
 const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
-pub(super) const fn backoff() -> Backoff {
+pub(crate) const fn backoff() -> Backoff {
     Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF)
 }

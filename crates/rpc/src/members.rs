@@ -1,7 +1,7 @@
 //! Changing who the nodes of the cluster are. Each of these calls may be repeated, so none has a request id.
 
 use super::{Client, ClientError};
-use crate::v1;
+use rekindle_proto::v1;
 
 impl Client {
     /// Makes a place for a node at an endpoint; returns its number.

@@ -37,8 +37,8 @@ pub use self::apps::Feed;
 use self::dial::{ClusterStub, Dial, RelayPolicy, Route, SearchError};
 pub use self::dial::{Leader, find_leader, normalise};
 pub use self::error::ClientError;
-use crate::status::{REVISION, Verdict, verdict};
-use crate::v1;
+use rekindle_proto::status::{REVISION, Verdict, verdict};
+use rekindle_proto::v1;
 
 /// How long a call may take if nothing else is said.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -187,7 +187,7 @@ impl Client {
     /// Events of all sessions whose names begin with `prefix`, after a revision or from now on. The first item says where it begins.
     ///
     /// Survives the death of any node like [`watch_session`](Client::watch_session). Ends with a refusal
-    /// [`COMPACTED`](crate::status::COMPACTED) if events are forgotten that it has not handed out.
+    /// [`COMPACTED`](rekindle_proto::status::COMPACTED) if events are forgotten that it has not handed out.
     pub fn watch_sessions(
         &self,
         prefix: &str,

@@ -16,9 +16,9 @@ use tonic::{Code, Status};
 
 use super::error::ClientError;
 use super::{Client, retry};
-use crate::status::{FOREIGN_REFUSAL, Verdict, verdict};
-use crate::v1;
-use crate::v1::cluster_client::ClusterClient;
+use rekindle_proto::status::{FOREIGN_REFUSAL, Verdict, verdict};
+use rekindle_proto::v1;
+use rekindle_proto::v1::cluster_client::ClusterClient;
 
 /// A dead node costs at most this in the first round; each round doubles it, for networks that are merely slow.
 const INITIAL_PROBE_TIMEOUT: Duration = Duration::from_millis(90);
@@ -31,7 +31,7 @@ const LEADER_GRACE_PERIOD: Duration = Duration::from_millis(20);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Applies in both directions.
-pub(super) const MAX_MESSAGE_BYTES: usize = 16 << 20;
+pub(crate) const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
 /// A node that led when it was asked.
 #[derive(Clone, Debug)]
@@ -50,7 +50,7 @@ pub struct Leader {
 
 /// The node to which a client sends its calls.
 #[derive(Clone, Debug)]
-pub(super) enum Route {
+pub(crate) enum Route {
     /// The leader.
     Leader(Leader),
     /// A node that follows a leader which cannot be reached from here.
@@ -59,14 +59,14 @@ pub(super) enum Route {
 
 /// Whether a search may settle for a follower that relays calls to the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RelayPolicy {
+pub(crate) enum RelayPolicy {
     Allow,
     Deny,
 }
 
 /// Why a search found no node to call.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum SearchError {
+pub(crate) enum SearchError {
     /// No leader; what each endpoint said last.
     NoLeader(String),
     /// The cluster does not speak to who asks.
@@ -75,7 +75,7 @@ pub(super) enum SearchError {
 
 impl SearchError {
     /// Every endpoint rejected the connection; `errors` has the reason from each.
-    pub(super) fn rejected_by_all(errors: &[String]) -> Self {
+    pub(crate) fn rejected_by_all(errors: &[String]) -> Self {
         let (code, reason) = (Code::Unauthenticated, FOREIGN_REFUSAL.to_owned());
         SearchError::Refused(ClientError::Refused { code, reason, message: errors.join("\n") })
     }
@@ -84,14 +84,14 @@ impl SearchError {
 /// Why a connection attempt failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{text}")]
-pub(super) struct ConnectError {
+pub(crate) struct ConnectError {
     text: String,
     /// One side rejected the other, so a retry will fail too.
-    pub(super) rejected: bool,
+    pub(crate) rejected: bool,
 }
 
 /// The gRPC client of the `Cluster` service, which adds the credential to each call.
-pub(super) type ClusterStub = ClusterClient<InterceptedService<Channel, Credential>>;
+pub(crate) type ClusterStub = ClusterClient<InterceptedService<Channel, Credential>>;
 
 /// Checks an endpoint `host:port`; a leading `http://` is taken off.
 pub fn normalise(endpoint: &str) -> Result<String, ClientError> {
@@ -129,7 +129,7 @@ fn status_text(status: &Status) -> String {
 }
 
 /// Connecting to nodes, and finding the leader, with a transport and a credential.
-pub(super) trait Dial {
+pub(crate) trait Dial {
     /// A connection that stands: an error means that nothing was sent.
     async fn connect(&self, endpoint: &str, time_limit: Duration) -> Result<Channel, ConnectError>;
     fn cluster(&self, channel: Channel) -> ClusterStub;
@@ -268,7 +268,7 @@ pub async fn find_leader(endpoints: &[String], within: Duration) -> Result<Leade
 }
 
 #[derive(Default)]
-pub(super) struct ProbeRound {
+pub(crate) struct ProbeRound {
     leader: Option<Leader>,
     /// One that follows a leader.
     follower: Option<Leader>,
@@ -282,7 +282,7 @@ pub(super) struct ProbeRound {
 }
 
 /// Why a node did not return its status.
-pub(super) struct ProbeError {
+pub(crate) struct ProbeError {
     text: String,
     refusal: Option<ClientError>,
     rejected: bool,
