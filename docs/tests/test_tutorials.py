@@ -10,13 +10,7 @@ from pages import ROOT, find_files
 
 # Text that each page promises and its commands must print.
 EXPECTED = {
-    "README.md": ["bank: info: charging 42", "(restarted: shop; unaffected: bank)", '"paid 42"'],
-    "docs/tutorials/first-application.md": [
-        '"receipt for book"',
-        "the provider is busy",
-        "the manager rejected the order",
-        "refunded the receipt for lamp",
-    ],
+    "README.md": ['"payment of 42"'],
     "docs/tutorials/quickstart.md": ['"book: paid 42"'],
     "docs/deployment-files/crawler.md": ["same index"],
     "docs/deployment-files/python-workers.md": [

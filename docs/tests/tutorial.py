@@ -78,6 +78,8 @@ def run(text: str, directory: Path, rekindle: Path) -> str:
     programs = [rekindle.parent, rekindle.parent / "examples", Path(sys.executable).parent, os.environ["PATH"]]
     environment["PATH"] = os.pathsep.join(map(str, programs))
     environment["REKINDLE_PYTHON"] = sys.executable
+    # The plugins of installed frameworks take longer to import than a page's tests take to run.
+    environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
     # A loaded machine may need longer than the default for an election.
     environment["REKINDLE_TIMEOUT"] = "2m"
     with tempfile.TemporaryDirectory() as scratch:
