@@ -68,18 +68,44 @@ nav:
   - Tutorials:
       - guides/install.md
       - tutorials/quickstart.md
+      - tutorials/first-workflow.md
+      - tutorials/saga.md
       - tutorials/first-application.md
+      - tutorials/rollback.md
       - tutorials/first-cluster.md
+      - tutorials/typescript.md
+      - tutorials/rust.md
       - repository/examples/README.md
   - Concepts:
       - concepts/how-it-works.md
       - concepts/applications.md
+      - concepts/recovery-lines.md
       - concepts/failures.md
       - concepts/glossary.md
   - Tasks:
+      - guides/errors.md
+      - guides/sagas.md
+      - guides/signals.md
+      - guides/outputs.md
+      - guides/child-sessions.md
+      - guides/flow-control.md
+      - guides/map.md
+      - guides/ai-agents.md
       - guides/testing.md
-      - guides/applications.md
+      - guides/existing-service.md
+      - guides/protocols.md
+      - guides/families.md
+      - guides/pools.md
+      - guides/deadlines.md
+      - guides/ai-agents-guardrail.md
       - guides/replication.md
+      - guides/applications.md
+      - guides/projects.md
+      - guides/schedules.md
+      - guides/changing-code.md
+      - guides/rewind.md
+      - guides/bulk-operations.md
+      - guides/observability.md
       - guides/web-ui.md
       - guides/troubleshooting.md
   - Operations:
@@ -107,11 +133,13 @@ nav:
   - Reference:
       - reference/workflows.md
       - reference/python-sdk.md
+      - reference/workflows.md
       - api/python.md
       - reference/typescript-sdk.md
       - api/typescript.md
       - reference/rust-sdk.md
       - api/rust.md
+      - reference/ai-integrations.md
       - reference/http-api.md
       - reference/grpc.md
       - reference/cli.md
