@@ -1,10 +1,10 @@
-//! The whole state of a cluster in a file, and a new cluster that begins with it.
+//! Saves the whole state of a cluster to a file, and restores a new cluster from it.
 //!
 //! Invariants
-//! * what is read is, to the byte, what a node wrote;
-//! * the new cluster has an identity of its own, and no node has a number that one of the old cluster had: nothing that was promised
-//!   there counts here;
-//! * no index of its log stands for something else in the old cluster, so that names made of one mean the same for good.
+//! * a file is accepted only if it is byte for byte what a node wrote;
+//! * the new cluster has its own identity and reuses no node id, so votes and acknowledgements from the old cluster do
+//!   not count in it;
+//! * its log reuses no index of the saved state, so identifiers derived from a log index keep their meaning.
 
 pub(crate) mod file;
 mod survivor;
@@ -34,24 +34,24 @@ use crate::storage::{Disk, Durability, Op, data_dir};
 /// at ten thousand entries per second.
 const INDEX_GAP: u64 = 1 << 35;
 
-/// What is in a file.
+/// A summary of a backup file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Contents {
     /// Name of the cluster.
     pub cluster: String,
-    /// What tells it from every other one, in hex; empty if nothing does.
+    /// The cluster's identity in hex; empty if it has none.
     pub identity: String,
-    /// Index of the last entry that is in it.
+    /// Index of the last included log entry.
     pub index: u64,
-    /// When that was proposed, in milliseconds since the Unix epoch.
+    /// When that entry was proposed, in milliseconds since the Unix epoch.
     pub saved_at_ms: u64,
     /// The release that wrote it.
     pub release: String,
-    /// How many have not ended.
+    /// Number of unfinished sessions.
     pub sessions: usize,
-    /// How many of these have checkpoints in a blob store.
+    /// Number of those sessions that have checkpoints in a blob store.
     pub sessions_with_blobs: usize,
-    /// How many there are.
+    /// Number of registered protocols.
     pub protocols: usize,
     /// The checkpoints that the state refers to and does not contain.
     #[serde(skip)]
@@ -61,14 +61,14 @@ pub struct Contents {
     pub state_end: u64,
 }
 
-/// What the state refers to in a blob store.
+/// An object in a blob store that the state refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StoredBlob {
-    /// Of a deployment file's session.
+    /// A checkpoint of a deployment file's session.
     Checkpoint {
         /// Its session.
         session: (SessionId, Generation),
-        /// The number of its role.
+        /// The index of its role.
         role: u16,
         /// Its name, size and hash.
         blob: Blob,
@@ -87,31 +87,31 @@ impl StoredBlob {
     }
 }
 
-/// A cluster that can begin.
+/// A cluster restored from a backup.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Restored {
     /// Its only node.
     pub node: u64,
     /// Its name.
     pub cluster: String,
-    /// What tells it from every other one, in hex.
+    /// The cluster's identity in hex.
     pub identity: String,
-    /// What it begins with.
+    /// The backup that it starts from.
     pub from: Contents,
 }
 
-/// Why a cluster does not begin with a file.
+/// Why a cluster cannot be restored from a file.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The file is not what a node wrote, or this release does not read it.
+    /// The file is corrupt, or this release cannot read it.
     #[error("{} cannot be used: {reason}", path.display())]
     File {
-        /// The file.
+        /// The backup file.
         path: PathBuf,
-        /// What is wrong.
+        /// What is wrong with it.
         reason: String,
     },
-    /// The folder cannot be that of the new node.
+    /// The directory cannot be used for the new node.
     #[error(transparent)]
     Folder(#[from] StartError),
 }
@@ -260,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_filled_once() {
+    fn restore_rejects_a_directory_that_is_in_use() {
         let place = tempfile::tempdir().expect("a folder");
         let (file, folder) = (place.path().join("saved"), place.path().join("node"));
         std::fs::write(&file, saved(&StateMachine::default(), 0, 0)).expect("written");
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_cluster_begins_with_what_was_saved() {
+    async fn a_restored_cluster_starts_with_the_saved_state() {
         let place = tempfile::tempdir().expect("a folder");
         let (file, folder) = (place.path().join("saved"), place.path().join("node"));
         let command = request::register_protocol(&protocol("Before"), || true).expect("a protocol");

@@ -1,4 +1,4 @@
-//! What a node is told when it starts.
+//! The configuration of a node.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -19,44 +19,42 @@ use crate::storage::Disk;
 use crate::storage::free_space::FreeSpace;
 use crate::storage::writer::WriterMode;
 
-/// A node of a cluster. Every node that the cluster begins with is given the same `cluster` and `peers`, at every start.
+/// The configuration of one node. All initial nodes of a cluster get the same `cluster` and `peers`, at every start.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
     /// This node. One of `peers`.
     pub id: NodeId,
-    /// Name of the cluster. A data folder belongs to one cluster for good.
+    /// Name of the cluster. A data directory belongs to one cluster permanently.
     pub cluster: String,
-    /// Where everything is kept. Made if it does not exist.
+    /// The data directory. Created if it does not exist.
     pub data_dir: PathBuf,
-    /// Every node that the cluster begins with, and its endpoint, `host:port`, this one included. Of a node that joins
-    /// later, itself alone.
+    /// The initial nodes of the cluster, including this one, with their `host:port` endpoints. A node that joins later
+    /// lists only itself.
     pub peers: BTreeMap<NodeId, String>,
-    /// Endpoints of nodes of the cluster that this node joins, or has joined; any of them. Empty for one that the cluster
-    /// begins with.
+    /// Endpoints of any nodes of the cluster that this node joins or has joined. Empty for an initial node.
     pub join: Vec<String>,
-    /// What nodes and agents know each other by; without one, whoever reaches this node may speak for them.
+    /// Authenticates nodes and agents. Without a secret, any client that reaches this node can impersonate them.
     pub secret: Option<ClusterSecret>,
-    /// How connections to this node are made, and those that it makes.
+    /// The transport for incoming and outgoing connections.
     pub transport: Transport,
     /// How long an agent may run its workers after its last renewal.
     pub lease_ttl: Duration,
-    /// How long an agent may owe the position of a frozen role, or its word that it has let go of one that it has lost. Then another
-    /// one gets the role, if one can have it, or the lease is not renewed any more.
+    /// How long an agent may take to report the position of a frozen role, or to confirm that it has released a role
+    /// that it lost. After that, the role moves to another agent if one is eligible; otherwise the lease is revoked.
     pub position_timeout: Duration,
-    /// How long an agent may owe the acknowledgement of a role that it was ordered to restore, before
-    /// another one gets the role, if one can have it.
-    /// A worker that replays takes as long as its program does, so this is for what hangs, not for what is slow.
+    /// How long an agent may take to acknowledge restoring a role before the role moves to another eligible agent.
+    /// Replay takes as long as the program does, so this timeout is meant to catch hangs, not slow workers.
     pub restore_timeout: Duration,
-    /// With less than this many bytes free on its disk the node takes no new work; `None` is what fits the disk.
+    /// The node accepts no new work with fewer free bytes than this on its disk. `None` derives it from the disk size.
     pub keep_free: Option<u64>,
-    /// How long a node that was added must have kept up with the log before it gets a vote.
+    /// How long a new node must keep up with the log before it is promoted to voter.
     pub vote_after: Duration,
-    /// How long all nodes and agents must have spoken a higher feature level before it is raised. Until then the release before can be run
-    /// again.
+    /// How long all nodes and agents must support a higher feature level before the leader raises it. Until then, a
+    /// downgrade to the previous release is possible.
     pub raise_after: Duration,
-    /// The node takes part in no higher feature level, as if it were of an earlier release: so none is raised above it.
+    /// The highest feature level that this node advertises, which caps the cluster's level as an older release would.
     pub highest_level: Level,
-    /// Requests a second that this node answers for each token.
+    /// Requests per second that this node accepts for each token.
     pub token_rate: NonZeroU32,
     /// Bytes of finished sessions on disk above which this node, as the leader, rejects new sessions.
     pub history_budget: u64,
@@ -64,33 +62,33 @@ pub struct NodeConfig {
     pub public_url: String,
     /// Of the connections to this node.
     pub connections: ConnectionLimits,
-    /// Of the consensus.
+    /// Raft timings.
     pub timings: Timings,
-    /// When the log is made into a snapshot.
+    /// When the log is compacted into a snapshot.
     pub compaction: Compaction,
 }
 
-/// Timings of the consensus.
+/// Raft timings.
 ///
 /// The defaults were measured on loopback: the leader's death costs about a third of a second, and full load does not
-/// cause elections. They fit round trips of up to half of `election_min`: a node that stands for election asks twice, and
-/// is to be heard before the next one stands.
+/// cause elections. They fit round trips of up to half of `election_min`: a candidate needs two rounds (pre-vote and
+/// vote), which should finish before the next candidate starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timings {
-    /// How often the leader is heard from.
+    /// The interval between the leader's heartbeats.
     pub heartbeat: Duration,
-    /// A follower that hears nothing for a random time between this …
+    /// Lower bound of the random election timeout.
     pub election_min: Duration,
-    /// … and this asks whether it may lead.
+    /// Upper bound of the random election timeout.
     pub election_max: Duration,
-    /// A replication stream without an answer for this long is opened anew.
+    /// A replication stream is reopened after this long without a response.
     pub replication_timeout: Duration,
     /// A snapshot must be received and installed within this time.
     pub snapshot_timeout: Duration,
     /// A node whose disk has not finished a write within this time accepts no work and does not lead until the write
     /// finishes.
     pub disk_stall_timeout: Duration,
-    /// One whose disk has not finished it within this time ends.
+    /// A node exits if a disk write takes longer than this.
     pub disk_timeout: Duration,
 }
 
@@ -102,15 +100,15 @@ impl Timings {
     }
 }
 
-/// When the log is made into a snapshot, and how much of it is kept. Large entries count as several: see
+/// When the log is compacted into a snapshot, and how much of it is kept. Large entries count as several: see
 /// [`ENTRY_BYTES`](Compaction::ENTRY_BYTES).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Compaction {
-    /// Entries since the last snapshot.
+    /// Number of entries after which a snapshot is due.
     pub snapshot_after: u64,
-    /// A snapshot costs what the whole state does, however little has changed. So one that is due waits while those entries are few bytes
-    /// beside it. But once they took this long to apply, one is made however few they are: a node that starts has to do that again.
-    /// With zero, only their number counts.
+    /// The apply time that forces a snapshot. A snapshot costs as much as the whole state, so one that is due is
+    /// deferred while the new entries are small by comparison. Once they have taken this long to apply, it is built
+    /// anyway, because a restart would have to replay them. With zero, only the number of entries counts.
     pub replay: Duration,
     /// Entries kept behind a snapshot, so that a slow follower need not take the snapshot.
     pub keep: u64,
@@ -121,10 +119,10 @@ pub struct Compaction {
 impl NodeConfig {
     pub const HISTORY_BUDGET: u64 = 16 << 30;
 
-    /// What [`token_rate`](NodeConfig::token_rate) is if nothing else is said: a small part of what a node can do.
+    /// The default [`token_rate`](NodeConfig::token_rate): a small fraction of a node's capacity.
     pub const TOKEN_RATE: NonZeroU32 = NonZeroU32::new(5_000).expect("not 0");
 
-    /// A node with the defaults for everything that can have one.
+    /// A configuration with default values for all optional settings.
     pub fn new(
         id: NodeId,
         cluster: impl Into<String>,
@@ -155,7 +153,7 @@ impl NodeConfig {
         }
     }
 
-    /// A client of other nodes, as which this one comes to them.
+    /// A client for other nodes, with this node's secret and transport.
     pub(crate) fn client<S: AsRef<str>>(&self, nodes: impl IntoIterator<Item = S>) -> Result<Client, ClientError> {
         let client = Client::connect(nodes)?.with_secret(self.secret.as_ref());
         Ok(client.with_transport(self.transport.clone()))
@@ -168,8 +166,7 @@ impl NodeConfig {
 }
 
 impl Timings {
-    /// How long an answer to a heartbeat is waited for: as long as it can be of use, since whoever hears nothing for
-    /// longer stands for election.
+    /// The timeout for a heartbeat's response. Just below the election timeout, after which a response is useless.
     pub(crate) fn answer_timeout(&self) -> Duration {
         self.election_min * 7 / 8
     }
@@ -190,7 +187,7 @@ impl Default for Timings {
 }
 
 impl Compaction {
-    /// Entries count at least as one for each so many bytes that they have together.
+    /// A batch of entries counts as at least one entry per this many bytes.
     pub const ENTRY_BYTES: u64 = 64;
 }
 
@@ -203,14 +200,14 @@ impl Default for Compaction {
 /// The dependencies that a simulation replaces. [`Environment::default`] uses the real ones.
 #[derive(Clone)]
 pub struct Environment {
-    /// Time that passes, and time that is shown.
+    /// Monotonic time and wall-clock time.
     pub clock: Arc<dyn Clock>,
-    /// Where bytes are kept; `None` is `RocksDB` in the data folder.
+    /// The storage backend; `None` means `RocksDB` in the data directory.
     pub disk: Option<Arc<dyn Disk>>,
     /// Reports free disk space. `None` uses the file system of the data directory, or unlimited space if there is no
     /// such directory.
     pub free_space: Option<Arc<dyn FreeSpace>>,
-    /// Who writes them.
+    /// Where disk writes run.
     pub writer: WriterMode,
     /// How other nodes are reached.
     pub connector: Arc<dyn Connector>,

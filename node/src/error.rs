@@ -18,23 +18,22 @@ pub enum StartError {
     /// The configuration contradicts itself.
     #[error("invalid configuration: {0}")]
     Config(String),
-    /// The folder belongs to another node.
+    /// The data directory belongs to another node.
     #[error(
         "{} belongs to node {node} of cluster `{cluster}`: give this node its own directory, or start it as that node",
         path.display()
     )]
     Foreign {
-        /// The data folder.
         path: PathBuf,
-        /// Whose it is.
+        /// The cluster that owns the directory.
         cluster: String,
-        /// Whose it is.
+        /// The node that owns the directory.
         node: String,
     },
-    /// A new cluster is to begin there, and it holds the data of a node, or a part of it.
+    /// The directory for a new cluster already holds a node's data, or part of it.
     #[error("{} already holds a node's data: a new cluster needs an empty directory", path.display())]
     InUse {
-        /// The data folder.
+        /// The data directory.
         path: PathBuf,
     },
     /// A new cluster was rebuilt from the directory.
@@ -45,18 +44,17 @@ pub enum StartError {
         marker.display()
     )]
     Retired {
-        /// The data directory.
         path: PathBuf,
         /// The file that marks it.
         marker: PathBuf,
     },
-    /// The folder is in use.
+    /// Another process has locked the data directory.
     #[error("{} is in use by a running node; stop that node first", path.display())]
     Locked {
-        /// The data folder.
+        /// The data directory.
         path: PathBuf,
     },
-    /// What is in the folder is not what a node left there.
+    /// The data directory is corrupt.
     #[error(
         "{} is damaged: {reason}\n\
          nothing was changed. The other nodes continue while they have a quorum. Keep a copy, and do not start this \
@@ -65,20 +63,20 @@ pub enum StartError {
         path.display()
     )]
     Corrupt {
-        /// The data folder.
+        /// The data directory.
         path: PathBuf,
-        /// What is wrong.
+        /// A description of the corruption.
         reason: String,
     },
-    /// The folder cannot be used.
+    /// The data directory cannot be used.
     #[error("cannot use {}: {source}; check that it is writable and that the disk has free space", path.display())]
     DataDir {
-        /// The data folder.
+        /// The data directory.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// The nodes are others than those of the cluster.
+    /// The configured peers differ from the cluster's members.
     #[error(
         "--peers does not match the members in the log of node {id}: {}\n\
          nothing was changed. Start it with --peers {known}. Use `rekindle cluster add` or `replace` to change the \
@@ -86,26 +84,25 @@ pub enum StartError {
         differences.join("; ")
     )]
     PeersChanged {
-        /// This node.
         id: NodeId,
         /// One sentence for each node that differs.
         differences: Vec<String>,
-        /// As the log has it, in the notation of the command line.
+        /// The members according to the log, in the syntax of `--peers`.
         known: String,
     },
-    /// The cluster that the node is to join gives it no place.
+    /// The request to join the cluster failed.
     #[error("this node cannot join: {source}")]
     Join {
-        /// What the cluster said, or why it cannot be asked.
+        /// The cluster's rejection, or why it is unreachable.
         source: ClientError,
     },
     /// The listener cannot be used.
     #[error("cannot listen: {0}")]
     Listen(#[source] io::Error),
-    /// The system gives no threads.
+    /// Threads cannot be spawned.
     #[error("cannot start threads: {0}; check the limits of this process")]
     Threads(#[source] io::Error),
-    /// Its own folder says that it may not take part.
+    /// The node's own data shows that it must not participate.
     #[error(transparent)]
     Refused(Refusal),
     /// Log and state could not be recovered.
@@ -114,39 +111,37 @@ pub enum StartError {
          hint: if its directory is damaged, keep a copy, and replace the node with `rekindle cluster replace {id}`"
     )]
     Recovery {
-        /// This node.
+        /// This node's ID.
         id: NodeId,
-        /// What is wrong.
+        /// Why the recovery failed.
         reason: String,
     },
 }
 
-/// Why a running node stopped. The process should exit: the node can only go on by being started again.
+/// Why a running node stopped. The process should exit: the node can only resume through a restart.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("node {id} cannot continue: {cause}")]
 pub struct NodeFailure {
-    /// This node.
     pub id: NodeId,
-    /// What happened.
     pub cause: FailureCause,
 }
 
-/// What ended a node.
+/// The cause of a [`NodeFailure`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FailureCause {
-    /// It may not take part. To start it again changes nothing.
+    /// The node must not participate. A restart does not help.
     #[error(transparent)]
     Refused(#[from] Refusal),
-    /// A write hangs, a read fails, or the data folder is gone.
+    /// A write hangs, a read fails, or the data directory is gone.
     #[error("{0}")]
     Disk(String),
-    /// A part of it stopped.
+    /// A component of the node stopped.
     #[error("{0}")]
     Stopped(String),
 }
 
 impl FailureCause {
-    /// How the process should end.
+    /// The exit status for this failure.
     pub fn ending(&self) -> ExitKind {
         match self {
             FailureCause::Refused(Refusal::Removed { .. }) => ExitKind::Removed,
@@ -158,7 +153,7 @@ impl FailureCause {
 }
 
 impl StartError {
-    /// How the process should end, if there is a status for it.
+    /// The exit status for this error, if it has a specific one.
     pub fn ending(&self) -> Option<ExitKind> {
         match self {
             StartError::PeersChanged { .. } | StartError::Refused(_) => Some(ExitKind::NoPart),
@@ -184,10 +179,10 @@ impl StartError {
     }
 }
 
-/// Why a node may not take part in the cluster that its peers are part of.
+/// Why a node must not participate in its peers' cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The folder is empty, and the cluster knows the node.
+    /// The data directory is empty, but the cluster lists the node as a member.
     #[error(
         "the directory {} is empty, but node {node} at {endpoint} has the log of a cluster that node {id} is part \
          of: node {id} has lost entries that it acknowledged, so it must not vote. Nothing was stored\n\
@@ -197,13 +192,10 @@ pub enum Refusal {
         folder.display()
     )]
     Forgotten {
-        /// This node.
         id: NodeId,
-        /// The data folder.
         folder: PathBuf,
-        /// Who said so.
+        /// The peer that reported it.
         node: NodeId,
-        /// Where that is.
         endpoint: String,
     },
     /// The cluster does not know the node.
@@ -214,16 +206,14 @@ pub enum Refusal {
          --peers"
     )]
     NoMember {
-        /// This node.
         id: NodeId,
-        /// Who said so.
+        /// The peer that reported it.
         node: NodeId,
-        /// Where that is.
         endpoint: String,
-        /// The nodes of the cluster, in the notation of the command line.
+        /// The cluster's members, in the syntax of `--peers`.
         members: String,
     },
-    /// The folder is part of another cluster.
+    /// The data directory belongs to another cluster.
     #[error(
         "the directory {} belongs to a different cluster than node {node} at {endpoint}, even if both have the same \
          name\n\
@@ -232,16 +222,13 @@ pub enum Refusal {
         folder.display()
     )]
     OtherCluster {
-        /// This node.
         id: NodeId,
-        /// The data folder.
         folder: PathBuf,
-        /// Who said so.
+        /// The peer that reported it.
         node: NodeId,
-        /// Where that is.
         endpoint: String,
     },
-    /// The folder was put back from a copy.
+    /// The data directory was restored from an outdated copy.
     #[error(
         "the directory {} is older than what node {id} has acknowledged: its log ends with entry {end}, but the \
          leader, node {node} at {endpoint}, has acknowledgements from node {id} up to {acknowledged}. The node has \
@@ -250,20 +237,17 @@ pub enum Refusal {
         folder.display()
     )]
     Older {
-        /// This node.
         id: NodeId,
-        /// The data folder.
         folder: PathBuf,
-        /// Index of the last entry in it.
+        /// Index of the last entry in the directory's log.
         end: u64,
         /// Index of the last entry that the node has acknowledged.
         acknowledged: u64,
-        /// Who said so.
+        /// The leader that reported it.
         node: NodeId,
-        /// Where that is.
         endpoint: String,
     },
-    /// The rules by which the cluster applies its log are others than those that the node knows.
+    /// According to a peer, the cluster is at a feature level that this node does not support.
     #[error(
         "node {id} supports feature levels {} to {highest}, but the cluster is at {level} according to node {node} \
          at {endpoint}: it cannot apply the log, and does not join\n\
@@ -276,46 +260,41 @@ pub enum Refusal {
         }
     )]
     Level {
-        /// This node.
         id: NodeId,
-        /// The highest level that it speaks.
+        /// The highest level that this node supports.
         highest: Level,
-        /// That in force.
+        /// The cluster's level.
         level: Level,
-        /// Who said so.
+        /// The peer that reported it.
         node: NodeId,
-        /// Where that is.
         endpoint: String,
     },
-    /// The same, as its own log says.
+    /// The node's own log is at a feature level that the node does not support.
     #[error(
         "node {id} supports no feature level above {highest}, but the cluster is now at {level}: it cannot apply \
          the log, and does not join\n\
          {LEVEL_HINT}"
     )]
     LevelInLog {
-        /// This node.
         id: NodeId,
-        /// The highest level that it speaks.
+        /// The highest level that this node supports.
         highest: Level,
-        /// That of its log.
+        /// The level in the log.
         level: Level,
     },
-    /// The cluster gives a node that wants to join no place.
+    /// The cluster rejected the node's request to join.
     #[error(
         "node {id} cannot join with the directory {}: {message}\n\
          hint: it holds no data yet; empty it and start the node again, and the cluster assigns a new id",
         folder.display()
     )]
     NoPlace {
-        /// This node.
         id: NodeId,
-        /// The data folder.
         folder: PathBuf,
-        /// What the cluster said.
+        /// The cluster's reason.
         message: String,
     },
-    /// The cluster has taken the node out.
+    /// The node was removed from the cluster.
     #[error(
         "node {id} was removed from the cluster{}\n\
          hint: the directory {} is no longer needed; to rejoin, start a node on an empty directory with --join",
@@ -323,11 +302,9 @@ pub enum Refusal {
         folder.display()
     )]
     Removed {
-        /// This node.
         id: NodeId,
-        /// The data folder.
         folder: PathBuf,
-        /// Who said so, if it was not this node's own log.
+        /// The peer that reported it; `None` if the node's own log did.
         by: Option<NodeId>,
     },
 }

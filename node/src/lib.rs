@@ -1,7 +1,7 @@
 //! A node of the cluster: consensus, the replicated state machine, and the gRPC services on top.
 //!
-//! [`start`] runs a node on a listener and a data folder. Crash-only: a node that is killed at any moment is started
-//! again with the same arguments and goes on.
+//! [`start`] runs a node on a listener and a data directory. Crash-only: a node that is killed at any moment resumes
+//! when it is restarted with the same arguments.
 //!
 //! Modules, each of which uses only those above it in this list:
 //! * `runtime`: the clock, threads and their priorities, process exit, and hooks for the simulation;

@@ -1,4 +1,4 @@
-//! Starting a node, and what is left in the hand of who started it.
+//! Starts a node, and provides the handle to it.
 
 use std::fmt;
 use std::net::SocketAddr;
@@ -78,21 +78,22 @@ const MAX_HEALTH_REQUEST_BYTES: usize = 1 << 10;
 /// How long open calls may take when the node stops.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// A node that runs. Dropping it ends the consensus and leaves the rest to the runtime; [`shutdown`](RunningNode::shutdown) ends them.
+/// A running node. Dropping it stops Raft and leaves the other tasks to the runtime;
+/// [`shutdown`](RunningNode::shutdown) stops them all.
 pub struct RunningNode {
     id: NodeId,
     address: SocketAddr,
     stop: CancellationToken,
     engine: Engine,
-    /// `None` where its disk is somebody else's matter.
+    /// The data directory; `None` with an injected disk.
     folder: Option<PathBuf>,
-    /// Why it may not take part, or no more; nothing comes as long as it may.
+    /// Receives the reason if the node must stop participating.
     refused: mpsc::Receiver<Refusal>,
-    /// What it does before it ends.
+    /// Transfers leadership before shutdown.
     leader_transfer: LeaderTransfer,
-    /// What others may see of it.
+    /// The state behind each [`Observer`].
     observed: Arc<Observed>,
-    /// Of nodes, on the threads of the consensus, and of clients.
+    /// The server for nodes, on Raft's threads, and the one for clients.
     servers: [ServerTask; 2],
     tasks: TaskTracker,
     writer: WriterThread,
@@ -105,28 +106,30 @@ impl fmt::Debug for RunningNode {
     }
 }
 
-/// Starts a node on a listener that is bound already. Must be called in a tokio runtime.
+/// Starts a node on a bound listener. Must be called in a tokio runtime.
 ///
-/// A cluster begins when all its nodes run for the first time; every later start, after whatever end, goes on from the data
-/// folder. A node whose folder is empty though the cluster has begun [fails](RunningNode::failed).
+/// A cluster is bootstrapped when all its nodes run for the first time. Every later start resumes from the data
+/// directory, however the node stopped. A node with an empty directory in an existing cluster
+/// [fails](RunningNode::failed).
 pub async fn start(config: NodeConfig, listener: std::net::TcpListener) -> Result<RunningNode, StartError> {
     let address = listener.local_addr().map_err(StartError::Listen)?;
     listener.set_nonblocking(true).map_err(StartError::Listen)?;
     let threads = Threads::own().map_err(StartError::Threads)?;
     let listener = {
-        // It and the connections of nodes are waited for by those threads, however busy the caller's are.
+        // Register the listener with Raft's threads, so that it and the nodes' connections are polled however busy the
+        // caller's runtime is.
         let _context = threads.handle().enter();
         tokio::net::TcpListener::from_std(listener).map_err(StartError::Listen)?
     };
-    // Connections end with the threads that they are on.
+    // Connections close when their threads end, so no cancellation is needed.
     let incoming = incoming(listener, config.connections, CancellationToken::new());
     let environment = Environment { connector: Arc::new(config.transport.clone()), ..Environment::default() };
     start_on(threads, config, environment, address, incoming).await
 }
 
-/// Starts a node in a world of the caller's: another clock, disk, network.
+/// Starts a node with the caller's clock, disk and network.
 ///
-/// `incoming` are the connections to it, `address` is where they come in.
+/// `incoming` yields the connections to the node, and `address` is where it listens.
 pub async fn start_with<IO, E>(
     config: NodeConfig,
     environment: Environment,
@@ -228,8 +231,8 @@ where
     })
 }
 
-/// Why the log is applied no further, if that is its feature level. A node meets it as it starts, or a moment later if it ended
-/// before it had noted that the entry is committed.
+/// The refusal if applying stopped at an unsupported feature level. That happens during startup, or shortly after if
+/// the node had not yet recorded the entry as committed.
 fn unsupported_level(config: &NodeConfig, replica: &Replica) -> Option<Refusal> {
     replica.stopped_at().map(|level| Refusal::LevelInLog { id: config.id, highest: config.highest_level, level })
 }
@@ -281,14 +284,14 @@ async fn run_membership(discovery: Discovery, connector: Arc<dyn Connector>, ref
         Ok(()) => discovery.run().await,
         Err(refusal) => refusal,
     };
-    // A node that is being shut down has nobody who asks.
+    // During shutdown the receiver is gone.
     let _ = refuse.send(refusal).await;
 }
 
-/// Where a node keeps things.
+/// A node's storage.
 struct Storage {
     disk: Arc<dyn Disk>,
-    /// `None` is as much as is wanted.
+    /// `None` means unlimited space.
     free_space: Option<Arc<dyn FreeSpace>>,
     limits: Limits,
     reserve: Option<Arc<Reserve>>,
@@ -315,7 +318,7 @@ fn open_storage(config: &NodeConfig, environment: &Environment) -> Result<Storag
         reserve.release().map_err(io)?;
     }
     let disk = data_dir::open(folder, &config.cluster, config.id, limits)?;
-    // From here on the folder is this node's alone.
+    // From here on this node holds the directory's lock.
     if let Some(words) = reserve.take_exit_reason().map_err(io)? {
         tracing::warn!(id = %config.id, words, "the previous run of this node exited unexpectedly");
     }
@@ -323,12 +326,12 @@ fn open_storage(config: &NodeConfig, environment: &Environment) -> Result<Storag
     Ok(Storage { disk, free_space: Some(free_space), limits, reserve: Some(Arc::new(reserve)) })
 }
 
-/// What nodes say to each other once both take part.
+/// The Raft service, which `gate` closes until this node belongs to a cluster.
 fn for_nodes(engine: &Engine, gate: Gate) -> Routes {
     Routes::new(InterceptedService::new(engine.service.clone(), gate))
 }
 
-/// Everything that the node offers to clients, with the tasks behind it.
+/// Builds the client-facing services and spawns their tasks.
 fn services(
     engine: &Engine,
     members: &Arc<Members>,
@@ -409,7 +412,7 @@ fn services(
             introductions.max_decoding_message_size(introductions::MESSAGE_LIMIT),
             guard.clone(),
         ))
-        // For who does not say that it is a node.
+        // For nodes whose connections lack the marker setting.
         .add_service(InterceptedService::new(engine.service.clone(), gate))
         .add_service(InterceptedService::new(
             relay.around(ClusterServer::new(cluster).max_decoding_message_size(MESSAGE_LIMIT)),
@@ -448,7 +451,7 @@ fn check(config: &NodeConfig) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Says that this node serves while it knows of a leader: only then can it answer, or say who can.
+/// Reports this node as serving while it knows a leader, since only then can it answer or redirect a request.
 async fn report_health(consensus: Consensus, health: HealthReporter) {
     let mut leadership = consensus.leadership();
     loop {
@@ -467,23 +470,23 @@ impl RunningNode {
         self.id
     }
 
-    /// A look at it, for whoever watches over it.
+    /// A handle for reading the node's metrics and status.
     pub fn observer(&self) -> Observer {
         Observer::of(&self.observed)
     }
 
-    /// Where it listens.
+    /// The address on which the node listens.
     pub fn local_addr(&self) -> SocketAddr {
         self.address
     }
 
-    /// Returns when the node cannot go on; the process should exit then.
+    /// Completes when the node cannot continue; the process should then exit.
     pub async fn failed(&mut self) -> NodeFailure {
         let refusals = &mut self.refused;
         let refused = async move {
             match refusals.recv().await {
                 Some(refusal) => refusal,
-                // It is being shut down.
+                // The node is shutting down.
                 None => std::future::pending().await,
             }
         };
@@ -513,10 +516,10 @@ impl RunningNode {
         NodeFailure { id: self.id, cause }
     }
 
-    /// Stops, and returns when everything is on disk and the data folder is free again. One that leads lets another node
-    /// lead first.
+    /// Stops the node, after transferring leadership if it leads. Returns when everything is on disk and the data
+    /// directory is unlocked.
     ///
-    /// Nothing needs it: a node that is killed goes on from the same state.
+    /// Correctness does not depend on this: a killed node resumes from the same state.
     pub async fn shutdown(self) {
         let RunningNode { stop, engine, servers, tasks, writer, threads, leader_transfer, observed, .. } = self;
         leader_transfer.before_shutdown().await;
@@ -531,8 +534,8 @@ impl RunningNode {
         tasks.close();
         tasks.wait().await;
         engine.stop().await;
-        // The writer ends when the last handle on it is gone; what still holds one was told to stop above.
-        // A panic in it has been reported by its hook.
+        // The writer ends when its last handle is dropped, and all holders were stopped above. The panic hook has
+        // already reported any panic in it.
         let end = move || {
             drop(threads);
             writer.join();

@@ -1,10 +1,9 @@
-//! Work that takes longer the more a client asks for: compiling protocols, computing recovery tables, digests.
+//! Runs work whose cost grows with the request: compiling protocols, computing recovery tables and digests.
 //!
 //! Invariants
-//! * it runs on threads of its own that come after all others, a few at a time; the rest waits;
-//! * what nobody waits for any more is not begun, and if it was, it ends where its next part would begin;
-//! * the same input is worked on once: whoever asks meanwhile, or asks again before it has ended, gets that result, so that
-//!   retries do not add up.
+//! * jobs run on dedicated low-priority threads, a few at a time; the rest are queued;
+//! * a job without waiters does not start, and if it is already running, it stops at its next cancellation check;
+//! * identical requests are coalesced: concurrent callers and retries share one result, so retries add no load.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -19,13 +18,13 @@ fn max_parallelism() -> usize {
     std::thread::available_parallelism().map_or(1, |cores| cores.get().saturating_sub(1).max(1))
 }
 
-/// Results that are kept for whoever asks again.
+/// Number of finished results that are cached for retries.
 const CACHED_RESULTS: usize = 4;
 
-/// What was asked for: a hash of all of the input.
+/// Identifies a job: a hash of its whole input.
 pub(crate) type Key = [u8; 32];
 
-/// Does work of one kind. Cheap to clone.
+/// Runs jobs of one kind. Cheap to clone.
 pub(crate) struct BlockingPool<T> {
     limiter: Arc<Semaphore>,
     jobs: Arc<Mutex<Jobs<T>>>,
@@ -40,7 +39,7 @@ impl<T> Clone for BlockingPool<T> {
 /// Jobs that are waiting, running or recently finished, in request order.
 struct Jobs<T>(VecDeque<(Key, watch::Receiver<Option<T>>)>);
 
-/// Whether anybody waits for what is being worked on. Once nobody did, nobody does: what was left out is missing.
+/// Tracks whether any caller still waits for a job. Cancellation is final, because the job may have skipped work.
 pub(crate) struct Demand<T> {
     result_tx: watch::Sender<Option<T>>,
     ended: AtomicBool,
@@ -48,7 +47,7 @@ pub(crate) struct Demand<T> {
 
 impl<T> Demand<T> {
     pub(crate) fn is_wanted(&self) -> bool {
-        // The workshop itself holds one end.
+        // The pool itself holds one receiver.
         if self.result_tx.receiver_count() <= 1 {
             self.ended.store(true, Ordering::Relaxed);
         }
@@ -72,14 +71,14 @@ impl<T: Clone> Drop for PendingJob<'_, T> {
 }
 
 impl<T: Clone + Send + Sync + 'static> BlockingPool<T> {
-    /// One that shares its room with others.
+    /// Creates a pool that shares the concurrency limit of `limiter` with other pools.
     pub(crate) fn new(limiter: &WorkLimiter) -> Self {
         BlockingPool { limiter: Arc::clone(&limiter.0), jobs: Arc::new(Mutex::new(Jobs(VecDeque::new()))) }
     }
 
     /// The result of `work` for the input with this key. `None` if the work panicked, or the node is stopping.
     ///
-    /// Work that takes long asks now and then whether the demand lasts, and may end with anything once it does not.
+    /// Long-running work should poll [`Demand::is_wanted`], and may return any value once that is false.
     pub(crate) async fn result(&self, key: Key, work: impl FnOnce(&Arc<Demand<T>>) -> T + Send + 'static) -> Option<T> {
         let mut work = Some(work);
         loop {
@@ -94,12 +93,12 @@ impl<T: Clone + Send + Sync + 'static> BlockingPool<T> {
             if let Ok(done) = result_rx.wait_for(Option::is_some).await {
                 return done.clone();
             }
-            // Whoever was to do it has gone, so that it was not begun or not ended; or it panicked, and so would this one.
+            // The job was cancelled because its caller left, so retry. If our own work was already used, it panicked.
             work.as_ref()?;
         }
     }
 
-    /// Where the result will be; or where to put it, for the first who asks.
+    /// Subscribes to the job with this key. If there is none, registers it and returns both channel ends as `Err`.
     #[expect(clippy::type_complexity, reason = "the two ends of one channel")]
     fn ask(
         &self,
@@ -132,7 +131,7 @@ impl<T: Clone + Send + Sync + 'static> BlockingPool<T> {
                 demand.result_tx.send_replace(Some(done));
             }
         };
-        // Not waited for here: others may wait for it when whoever asked first has gone.
+        // Detached: other callers may still wait for the result after the first one has left.
         spawn_low_priority(work).ok()
     }
 }
@@ -144,10 +143,10 @@ impl<T: Clone> BlockingPool<T> {
 }
 
 impl<T> Jobs<T> {
-    /// Drops the oldest results past the limit, and what ended without one.
+    /// Drops the oldest results beyond the limit, and jobs that ended without a result.
     fn evict_old(&mut self) {
         let mut done = 0;
-        // Work ends on other threads meanwhile, so each is looked at once, and first whether it still runs.
+        // Jobs finish concurrently, so check each only once, and check whether it runs before reading its result.
         let stays = |(_, result_rx): &(Key, watch::Receiver<Option<T>>)| {
             let (runs, is_done) = (result_rx.has_changed().is_ok(), result_rx.borrow().is_some());
             done += usize::from(is_done);
@@ -167,7 +166,7 @@ impl WorkLimiter {
         WorkLimiter(Arc::new(Semaphore::new(max_parallelism())))
     }
 
-    /// Does something that nobody else will ask for in the same words.
+    /// Runs a one-off job, without coalescing or caching.
     pub(crate) async fn work<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let limiter = Arc::clone(&self.0).acquire_owned().await.ok()?;
         let work = move || {
@@ -209,7 +208,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_same_input_is_worked_on_once() {
+    async fn identical_requests_run_once() {
         let (pool, runs) = (BlockingPool::new(&one_at_a_time()), Arc::new(AtomicUsize::new(0)));
         let ask = |key: u8| {
             let runs = Arc::clone(&runs);
@@ -227,7 +226,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_asks_again_finds_the_work_that_it_gave_up() {
+    async fn a_retry_joins_the_job_that_it_abandoned() {
         let pool = BlockingPool::new(&one_at_a_time());
         let (let_go, held) = mpsc::channel::<()>();
         let first = pool.result([1; 32], move |_| held.recv().is_ok());
@@ -238,7 +237,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_nobody_waits_for_any_more_ends_and_is_done_anew() {
+    async fn a_job_without_waiters_is_cancelled_and_later_rerun() {
         let pool = BlockingPool::new(&one_at_a_time());
         let (result_tx, result_rx) = mpsc::channel();
         let work = move |demand: &Arc<Demand<u8>>| {
@@ -253,13 +252,13 @@ mod tests {
         assert!(futures::poll!(first.as_mut()).is_pending());
         assert_eq!(result_rx.recv(), Ok("begun"));
         drop(first);
-        // Whoever asks before that keeps the work going.
+        // A request that arrived before the cancellation would keep the job running.
         assert_eq!(result_rx.recv(), Ok("given up"));
         assert_eq!(pool.result([1; 32], |_| 2).await, Some(2), "what it left is no result");
     }
 
     #[tokio::test]
-    async fn what_nobody_waits_for_is_not_begun() {
+    async fn a_job_without_waiters_does_not_start() {
         let pool = BlockingPool::new(&one_at_a_time());
         let (let_go, held) = mpsc::channel::<()>();
         let first = pool.result([1; 32], move |_| held.recv().is_ok());
@@ -272,7 +271,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_that_waits_takes_over_from_one_that_goes() {
+    async fn a_waiter_takes_over_from_a_caller_that_leaves() {
         let pool = BlockingPool::new(&one_at_a_time());
         let (let_go, held) = mpsc::channel::<()>();
         assert!(pool.result([1; 32], move |_| held.recv().is_ok()).now_or_never().is_none());

@@ -1,17 +1,17 @@
-//! Whose commands go to the log next, when more come than it takes in.
+//! Decides whose commands enter the log next when the node is overloaded.
 //!
-//! The log is one line for everybody: what is in it cannot be overtaken. So only so much is let in at a time, and the rest waits
-//! outside, where each caller (a token, else a connection; an agent) has a line of its own, and the one that has had least
-//! goes next. Whoever asks for little waits for what is under way, and neither for a thousand requests nor for the large ones of
-//! others. This is start-time fair queueing (Goyal, Vin, Cheng 1996).
+//! The log is a single FIFO queue, so only a window of commands is admitted at a time. The rest wait in one queue per
+//! caller (a token, otherwise a connection; or an agent), and the caller that has received the least service goes next.
+//! A light caller thus waits only for the commands in flight, not for the backlog or large requests of others. This is
+//! start-time fair queueing (Goyal, Vin, Cheng 1996).
 //!
-//! Whoever waits is let in together with others, once half of what was under way is done: what comes together costs little more
-//! than one command, since it is written, sent and synced in one go.
+//! Waiters are admitted in batches, once half of the window has drained. A batch costs little more than one command,
+//! because it is written, sent and synced together.
 //!
 //! Invariants
-//! * no more than the window is under way, but for the last group that was let in, which may be of any size;
-//! * callers that wait get the same share, counted by commands and bytes, and the commands of one caller keep their order;
-//! * who goes away, before its turn or before its answer, leaves nothing behind.
+//! * the weight in flight stays within the window, except for the last admitted request, which may have any size;
+//! * waiting callers get equal shares, weighted by commands and bytes, and each caller's commands stay in order;
+//! * a caller that cancels, before or after admission, leaks no capacity.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,10 +27,10 @@ const BYTES_PER_COMMAND: usize = 512;
 const BASE_WINDOW: u64 = 96;
 /// Added to the window for each millisecond of round-trip time.
 const WINDOW_PER_RTT_MS: u64 = 40;
-/// Callers that are remembered without a look at whether that matters.
+/// Number of tracked callers below which finish tags are not pruned.
 const PRUNE_THRESHOLD: usize = 1 << 10;
 
-/// Lets callers in. Clones share it.
+/// The admission queue. Clones share it.
 #[derive(Clone)]
 pub(crate) struct FairQueue(Arc<Shared>);
 
@@ -42,15 +42,16 @@ struct Shared {
 #[derive(Default)]
 struct QueueState {
     in_flight: u64,
-    /// The window was full, and half of it is not done yet.
+    /// The window filled up and has not yet drained by half.
     full: bool,
-    /// What whoever was let in last had had before. Who comes anew begins here: nobody saves anything up.
+    /// Virtual time: the start tag of the last admitted request. New and idle callers start here, so they bank no
+    /// credit.
     now: u64,
     /// Each caller's virtual finish time, where it is later than `now`.
     finish_tags: HashMap<Arc<str>, u64>,
     /// The size of `finish_tags` at which stale callers are pruned next.
     prune_at: usize,
-    /// By what their callers had had before them, then by when they came.
+    /// Keyed by start tag, then by arrival order.
     waiting: BTreeMap<(u64, u64), Waiter>,
     arrivals: u64,
 }
@@ -68,7 +69,7 @@ pub(crate) struct AdmissionPermit {
 }
 
 impl FairQueue {
-    /// For nodes that are next to each other, as far as is known.
+    /// Starts with the base window, which assumes a negligible round-trip time between nodes.
     pub(crate) fn new() -> Self {
         FairQueue(Arc::new(Shared { window: AtomicU64::new(BASE_WINDOW), state: Mutex::default() }))
     }
@@ -79,7 +80,7 @@ impl FairQueue {
         self.0.window.store(BASE_WINDOW.saturating_add(more), Ordering::Relaxed);
     }
 
-    /// Requests that wait for their turn.
+    /// Number of queued requests.
     pub(crate) fn waiting(&self) -> usize {
         self.state().waiting.len()
     }
@@ -88,7 +89,7 @@ impl FairQueue {
         self.0.window.load(Ordering::Relaxed)
     }
 
-    /// Returns when so many commands of this caller, of so many bytes together, may go to the log.
+    /// Waits until this caller's `commands`, of `bytes` in total, may enter the log.
     pub(crate) async fn next(&self, caller: &Arc<str>, commands: usize, bytes: usize) -> AdmissionPermit {
         let weight = u64::try_from(commands + bytes / BYTES_PER_COMMAND).unwrap_or(u64::MAX);
         let permit_rx = {
@@ -104,7 +105,7 @@ impl FairQueue {
         };
         match permit_rx.await {
             Ok(permit) => permit,
-            // Invariant: who waits is taken out of the line only to be told, or once it has gone.
+            // Invariant: a waiter leaves the queue only to receive its permit, or after it has cancelled.
             Err(_) => unreachable!("a waiter was dropped from the admission queue"),
         }
     }
@@ -118,7 +119,7 @@ impl FairQueue {
         loop {
             let next = self.state().next(self.window());
             let Some(Waiter { weight, permit_tx, .. }) = next else { return };
-            // Whoever went away this very moment gives its turn back by dropping it.
+            // If the waiter has just cancelled, dropping the permit releases its capacity.
             drop(permit_tx.send(self.permit(weight)));
         }
     }
@@ -129,7 +130,7 @@ impl FairQueue {
 }
 
 impl QueueState {
-    /// The place in the line of somebody's next commands.
+    /// Charges `weight` to the caller and returns the request's queue key: start tag and arrival number.
     fn enter(&mut self, caller: &Arc<str>, weight: u64) -> (u64, u64) {
         if self.finish_tags.len() >= self.prune_at.max(PRUNE_THRESHOLD) {
             self.finish_tags.retain(|_, finish_tags| *finish_tags > self.now);
@@ -152,7 +153,7 @@ impl QueueState {
         self.in_flight += weight;
     }
 
-    /// Takes the next one out of the line, if there is room for it.
+    /// Dequeues the next waiter, if the window has capacity.
     fn next(&mut self, window: u64) -> Option<Waiter> {
         while self.has_capacity(window) {
             let (place, next) = self.waiting.pop_first()?;
@@ -160,7 +161,7 @@ impl QueueState {
                 self.admit(place, next.weight);
                 return Some(next);
             }
-            // It has had nothing.
+            // Refund the cancelled request.
             if let Some(finish_tags) = self.finish_tags.get_mut(&next.caller) {
                 *finish_tags = finish_tags.saturating_sub(next.weight);
             }
@@ -187,14 +188,14 @@ mod tests {
 
     type Asked = (&'static str, BoxFuture<'static, AdmissionPermit>);
 
-    /// Lets four commands in at a time.
+    /// A queue with a window of four commands.
     fn queue() -> FairQueue {
         let queue = FairQueue::new();
         queue.0.window.store(4, Ordering::Relaxed);
         queue
     }
 
-    /// Asks for a turn, and looks once whether it is there.
+    /// Requests a permit and polls the request once.
     fn ask(queue: &FairQueue, caller: &'static str, bytes: usize) -> Asked {
         let (queue, name) = (queue.clone(), Arc::from(caller));
         let mut permit = async move { queue.next(&name, 1, bytes).await }.boxed();
@@ -205,7 +206,7 @@ mod tests {
         (caller, permit)
     }
 
-    /// Ends the turns one by one, the oldest first. Who got them, in order.
+    /// Releases the permits one by one, oldest first. Returns the callers in order of admission.
     fn order(mut asked: Vec<Asked>) -> Vec<&'static str> {
         let (mut order, mut in_flight) = (Vec::new(), VecDeque::new());
         loop {
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn one_request_does_not_wait_for_a_thousand_of_somebody_else() {
+    fn one_request_does_not_wait_for_another_callers_backlog() {
         let queue = queue();
         let mut asked: Vec<Asked> = (0..1_000).map(|_| ask(&queue, "many", 0)).collect();
         asked.push(ask(&queue, "one", 0));
@@ -243,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_take_turns_and_nobody_saves_any_up() {
+    fn callers_alternate_and_idle_callers_bank_no_credit() {
         let queue = queue();
         assert_eq!(order((0..40).map(|_| ask(&queue, "a", 0)).collect()).len(), 40);
         let order = order((0..40).map(|at| ask(&queue, if at < 20 { "a" } else { "b" }, 0)).collect());
@@ -252,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn who_goes_away_leaves_nothing_behind() {
+    fn a_cancelled_request_leaks_no_capacity() {
         let queue = queue();
         let held: Vec<Asked> = (0..4).map(|_| ask(&queue, "a", 0)).collect();
         let gone: Vec<Asked> = (0..4).map(|_| ask(&queue, "b", 0)).collect();
@@ -265,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn callers_are_forgotten_that_had_no_more_than_others() {
+    fn finish_tags_behind_virtual_time_are_pruned() {
         let queue = queue();
         for at in 0..5 * PRUNE_THRESHOLD {
             for name in [Arc::from(at.to_string()), Arc::from("always")] {

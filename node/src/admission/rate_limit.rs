@@ -1,6 +1,6 @@
-//! How often the bearers of a token may ask, over all their connections to this node: the generic cell rate algorithm.
+//! Limits the request rate of each token across all its connections to this node, with the generic cell rate algorithm.
 //!
-//! What a token may ask in a second, it may ask at once. A request that is refused does not count.
+//! The burst size is one second's worth of requests. Rejected requests do not count.
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;
@@ -16,7 +16,7 @@ const BURST: Duration = Duration::from_secs(1);
 
 pub(crate) struct RateLimiter {
     per_second: NonZeroU32,
-    /// When each token would have made its last request, had it kept to its rate.
+    /// The theoretical arrival time of each token's next request.
     due: Mutex<HashMap<TokenName, Instant>>,
 }
 
@@ -25,11 +25,11 @@ impl RateLimiter {
         RateLimiter { per_second, due: Mutex::default() }
     }
 
-    /// Counts a request of a token that the cluster knows, or refuses it.
+    /// Counts a request from a known token, or rejects it if the token exceeds its rate.
     pub(crate) fn admit(&self, token: &TokenName, now: Instant) -> Result<(), RequestError> {
         let mut all = self.due.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() > limits::TOKENS {
-            // Some were revoked.
+            // More entries than tokens can exist, so some belong to revoked tokens.
             all.retain(|_, due| *due > now);
         }
         let due = all.entry(token.clone()).or_insert(now);
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_token_has_its_rate_and_saves_up_a_second_of_it() {
+    fn each_token_has_its_own_rate_and_a_one_second_burst() {
         let (rate_limiter, begin) = (RateLimiter::new(NonZeroU32::new(10).expect("not 0")), Instant::now());
         let admitted = |token: &str, ms| {
             let (token, now) = (TokenName(token.to_owned()), begin + Duration::from_millis(ms));

@@ -42,9 +42,9 @@ const MAX_STATE_BYTES: u64 = 4 << 30;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
     pub(crate) cluster: String,
-    /// `None` for a cluster that a release without identities began.
+    /// `None` for a cluster created by a release that predates identities.
     pub(crate) identity: Option<ClusterIdentity>,
-    /// Of the last entry that is in it.
+    /// Index of the last included log entry.
     pub(crate) index: u64,
     /// The release that wrote it.
     pub(crate) release: String,
@@ -260,7 +260,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn what_was_written_is_read_back() {
+    fn a_backup_round_trips() {
         for (pages, bytes) in files() {
             let mut writes = Vec::new();
             let keep = |page: &[Op]| {
@@ -297,7 +297,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn every_bit_and_every_byte_counts() {
+    fn every_flipped_bit_and_truncation_is_detected() {
         for (_, saved) in files() {
             for at in 0..saved.len() {
                 for bit in 0..8 {
@@ -312,7 +312,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn the_reason_says_what_kind_of_damage_it_is() {
+    fn the_error_names_the_kind_of_damage() {
         assert!(refused(b"{}").contains("not a cluster snapshot,"));
         assert!(refused(b"").contains("not a cluster snapshot,"));
         for (_, saved) in files() {

@@ -19,14 +19,14 @@ use crate::state::history_buffer::{PREFIX, TABLE, on_disk};
 use crate::storage::free_space::Limits;
 use crate::storage::{Disk, Durability, Op, data_dir};
 
-/// Of the history, in one write.
+/// The amount of history that is copied in one write.
 const BATCH_BYTES: usize = 4 << 20;
 
 /// A stopped node. Its directory stays locked, so it cannot start meanwhile.
 pub struct Survivor {
-    /// Its number.
+    /// The node's id.
     pub node: u64,
-    /// The endpoints of the old cluster's voters, by number.
+    /// The endpoints of the old cluster's voters, by node id.
     pub voters: BTreeMap<u64, String>,
     /// The agents that held a lease.
     pub agents: Vec<String>,

@@ -1,7 +1,7 @@
-//! Silent agents whose lease is to end.
+//! Finds the silent agents whose leases should expire.
 //!
-//! They may run most of what there is. So that is looked through while entries are applied, and seldom enough that it takes a
-//! small part of a processor, however much it is and however long they are silent.
+//! Those agents may run most of the cluster's sessions. The scan therefore runs concurrently with applying entries, and
+//! is throttled to a small share of one CPU, however many sessions there are and however long the agents stay silent.
 
 use std::collections::HashSet;
 
@@ -11,17 +11,17 @@ use crate::leases::Holder;
 use crate::runtime::threads::run_blocking;
 use crate::state::replica::Replica;
 
-/// After a look, nobody looks for so many times as long as it took.
+/// The pause after a scan, as a multiple of the scan's duration.
 const IDLE_FACTOR: u32 = 20;
 
-/// When it was looked for them last.
+/// Throttles the scan for leases to expire.
 #[derive(Default)]
 pub(crate) struct LeaseExpiry {
     next: Option<Instant>,
 }
 
 impl LeaseExpiry {
-    /// Those of silent agents whose lease helps nobody any more; none while it is not yet time for another look.
+    /// Returns the silent holders whose leases can expire; none if the next scan is not due yet.
     pub(crate) fn among(&mut self, silent: &HashSet<Holder>, now: Instant, replica: &Replica) -> Vec<Holder> {
         if silent.is_empty() || self.next.is_some_and(|next| now < next) {
             return Vec::new();

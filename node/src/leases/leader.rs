@@ -1,7 +1,7 @@
-//! What a node does while it leads: keeps the leases of agents, and has the work done that they leave when they come or go.
+//! The leader's background work: it tracks agent leases, and drives the work left over when an agent joins or leaves.
 //!
-//! Orders need no work here: applying an entry hands them to the attached agents, and an agent that attaches gets all
-//! that stand. So whatever a leader leaves undone when it dies, the next one does.
+//! Directives need no work here: applying an entry sends them to the attached agents, and an agent that attaches
+//! receives all outstanding ones. The next leader therefore finishes whatever a failed leader left undone.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -39,7 +39,7 @@ pub(crate) struct Leader {
     pub(crate) levels: Arc<Levels>,
     pub(crate) position_timeout: Duration,
     pub(crate) restore_timeout: Duration,
-    /// For so long a leader keeps its agents after it has found that no majority confirms it: it may be none any more.
+    /// How long a leader keeps its agents attached while no quorum confirms it, since it may have been deposed.
     pub(crate) isolated_after: Duration,
     pub(crate) hub: Arc<Hub>,
     /// Whether the log was empty when this node started.
@@ -47,12 +47,12 @@ pub(crate) struct Leader {
 }
 
 impl Leader {
-    /// Runs for as long as the node does.
+    /// Runs for the lifetime of the node.
     pub(crate) async fn run(self) {
         join(self.learn_ttl(), self.follow_leadership()).await;
     }
 
-    /// Learns how long leases run, as soon as the log has it: also if this node never leads.
+    /// Adopts the cluster's lease TTL as soon as the log has it, even if this node never leads.
     async fn learn_ttl(&self) {
         let mut applied = self.replica.applied();
         loop {
@@ -93,9 +93,9 @@ impl Leader {
         self.leases.clear();
     }
 
-    /// Until this node leads no more.
+    /// Runs until this node loses leadership.
     async fn serve(&self) {
-        // Until everything that earlier leaders committed is applied, who holds a lease is not known.
+        // The lease holders are unknown until everything that earlier leaders committed is applied.
         let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         while self.consensus.read_barrier().await.is_err() {
             sleep(backoff.next_wait()).await;
@@ -128,9 +128,9 @@ impl Leader {
             let load = runtime::load();
             let mut silent: HashSet<Holder> = lease_timer.silent(&self.leases, now, holders).into_iter().collect();
             silent.retain(|holder| !self.leases.is_slow(holder, load, now));
-            // Entries would copy what it holds.
+            // While this is held, applying an entry would have to copy the shared data.
             drop(agents);
-            // Not since the look before, which a busy machine may have made long ago.
+            // Count from the first failed check, not from the previous one, which may be long ago on a busy machine.
             if self.consensus.is_confirmed().await {
                 alone_since = None;
             } else if alone_since.get_or_insert_with(Instant::now).elapsed() > self.isolated_after * load.slowdown() {
@@ -153,7 +153,7 @@ impl Leader {
         }
     }
 
-    /// Agrees with every later leader on how long a lease runs.
+    /// Commits the lease TTL, unless it is already set, so that all later leaders use the same one.
     async fn settle_ttl(&self) {
         let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         loop {
@@ -199,7 +199,7 @@ impl Leader {
         }
     }
 
-    /// Goes on with what an agent that came or went left to do, an entry at a time, so that others come in between.
+    /// Drives the work left over when an agent joined or left, one entry at a time, so that other commands interleave.
     async fn catch_up(&self) {
         let mut behind = self.replica.behind();
         let mut backoff = Backoff::new(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
@@ -213,7 +213,7 @@ impl Leader {
     }
 
     async fn expire(&self, mut ended: Vec<Holder>) {
-        // It may take long until that is committed, and whoever comes back meanwhile is not to go on.
+        // The commit may take long, and an agent that returns meanwhile must not renew its lease.
         let now = Instant::now();
         ended.retain(|holder| self.leases.close(holder, now));
         if ended.is_empty() {
@@ -229,7 +229,7 @@ impl Leader {
             return;
         }
         match self.consensus.submit(commands).await {
-            // What fails is still to be done at the next look, here or at the next leader.
+            // Failed commands are retried at the next check, by this leader or the next one.
             Ok(answers) => answers.for_each(|_| std::future::ready(())).await,
             Err(error) => tracing::debug!(%error, "cannot commit the leader's commands about agents"),
         }

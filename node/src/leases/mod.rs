@@ -1,10 +1,10 @@
-//! Leases of agents: when each of them was last heard from. In the leader's memory only; the end of a lease is an entry.
+//! Agent leases: when each agent last renewed. The table lives only in the leader's memory; an expiry is a log entry.
 //!
-//! Invariant: a lease ends here later than the agent believes. The agent counts from when it sent its renewal, this
-//! table from when it was confirmed; and a new leader counts from when it began to lead, which is after the last moment
-//! at which the old one could still confirm a renewal.
+//! Invariant: a lease expires later here than on the agent. The agent counts from when it sent its renewal, and this
+//! table from when the renewal was confirmed. A new leader counts from the start of its leadership, which is after the
+//! last moment at which the old leader could confirm a renewal.
 //!
-//! Whoever leads, a lease runs as long: the first leader of a cluster says it, and the state has it.
+//! All leaders use the same TTL: the cluster's first leader commits it to the replicated state.
 
 mod expiry;
 pub(crate) mod leader;
@@ -22,10 +22,10 @@ use tokio::time::Instant;
 
 const MAX_URL_BYTES: usize = 4 << 10;
 
-/// A run of an agent.
+/// One run of an agent process.
 pub(crate) type Holder = (AgentId, AgentInstance);
 
-/// The table.
+/// The lease table.
 pub(crate) struct Leases {
     ttl_ms: AtomicU64,
     leases: Mutex<HashMap<Holder, Lease>>,
@@ -34,9 +34,9 @@ pub(crate) struct Leases {
 #[derive(Debug)]
 struct Lease {
     end: Instant,
-    /// It is not renewed any more.
+    /// Renewals are refused.
     revoked: bool,
-    /// Of its host, as last reported.
+    /// The last reported load of the holder's host.
     load: Load,
     /// URL of its blob store.
     blobs: String,
@@ -53,8 +53,8 @@ impl Leases {
         Leases { ttl_ms: AtomicU64::new(millis(ttl)), leases: Mutex::default() }
     }
 
-    /// The state says how long a lease runs, if a leader has said it. That never changes: what another node was started with does
-    /// not count, and that is said once.
+    /// Adopts the TTL from the replicated state, if it is set. It never changes and overrides this node's own setting;
+    /// a difference is logged once.
     pub(crate) fn learn(&self, ttl_ms: Option<u64>) {
         if let Some(ttl_ms) = ttl_ms {
             let own_ms = self.ttl_ms.swap(ttl_ms, Ordering::AcqRel);
@@ -67,7 +67,6 @@ impl Leases {
         }
     }
 
-    /// How long a lease runs.
     pub(crate) fn ttl(&self) -> Duration {
         Duration::from_millis(self.ttl_ms.load(Ordering::Acquire))
     }
@@ -77,7 +76,7 @@ impl Leases {
         self.leases().get(holder).is_some_and(|lease| lease.end <= now)
     }
 
-    /// The lease runs from now on. Whether it does.
+    /// Restarts the lease at `now`. Returns `false` if it is revoked.
     pub(crate) fn renew(&self, holder: Holder, now: Instant) -> bool {
         let end = now + self.ttl();
         let mut leases = self.leases();
@@ -120,13 +119,14 @@ impl Leases {
         self.leases().get(holder).map(|lease| lease.blobs.clone()).unwrap_or_default()
     }
 
-    /// The lease is not renewed any more. It runs to its end: so long its holder may believe in it.
+    /// Refuses further renewals. The lease still runs to its end, because the holder may rely on it until then.
     pub(crate) fn revoke(&self, holder: Holder, now: Instant) {
         let end = now + self.ttl();
         self.leases().entry(holder).or_insert_with(|| Lease::new(end)).revoked = true;
     }
 
-    /// An entry is to end the lease: until it is committed, nobody renews it. `false` if its holder was heard from after all.
+    /// Blocks renewals while the entry that expires the lease is being committed. Returns `false` if the holder has
+    /// renewed after all.
     pub(crate) fn close(&self, holder: &Holder, now: Instant) -> bool {
         let mut leases = self.leases();
         let Some(lease) = leases.get_mut(holder).filter(|lease| lease.end <= now) else { return false };
@@ -134,25 +134,25 @@ impl Leases {
         true
     }
 
-    /// Whether the lease is not renewed any more.
+    /// Whether renewals are refused.
     pub(crate) fn is_revoked(&self, holder: &Holder) -> bool {
         self.leases().get(holder).is_some_and(|lease| lease.revoked)
     }
 
-    /// Since each holder was last heard from.
+    /// The time since each holder's last renewal.
     pub(crate) fn ages(&self, now: Instant) -> Vec<(String, Duration)> {
         let ttl = self.ttl();
         let age = |lease: &Lease| (now + ttl).saturating_duration_since(lease.end);
         self.leases().iter().map(|((agent, _), lease)| (agent.0.clone(), age(lease))).collect()
     }
 
-    /// Forgets everything: this node begins to lead, or has ceased to.
+    /// Clears the table, when this node gains or loses leadership.
     pub(crate) fn clear(&self) {
         self.leases().clear();
     }
 
-    /// Holders that have been silent for longer than their lease. One that is not in the table yet gets a whole lease, one
-    /// that holds none is forgotten.
+    /// Returns the holders whose leases have run out. Also syncs the table with `holders`: new ones get a full TTL, and
+    /// others are removed.
     pub(crate) fn over(&self, holders: &[Holder], now: Instant) -> Vec<Holder> {
         let mut leases = self.leases();
         let known: HashSet<&Holder> = holders.iter().collect();
@@ -166,7 +166,7 @@ impl Leases {
             .collect()
     }
 
-    /// When the next lease ends that is not over.
+    /// The earliest end among the leases that are still running.
     pub(crate) fn next_end(&self, now: Instant) -> Option<Instant> {
         self.leases().values().map(|lease| lease.end).filter(|end| *end > now).min()
     }
@@ -176,7 +176,7 @@ impl Leases {
     }
 }
 
-/// In milliseconds.
+/// Converts to milliseconds, saturating.
 pub(crate) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_gives_everybody_a_whole_lease() {
+    fn a_new_leader_gives_every_agent_a_full_ttl() {
         let ttl = Duration::from_secs(3);
         let (leases, start) = (Leases::new(ttl), Instant::now());
         leases.renew(holder("a"), start);

@@ -1,7 +1,7 @@
-//! What agents owe to open recoveries, and for how long.
+//! Tracks the acknowledgements that open recoveries await from agents, and how long each has been pending.
 //!
-//! Counted by this leader's own clock from when it first saw a debt. It looks at some sessions at a time: however many are
-//! open, no entry waits long for the look, and a debt is noticed a little later.
+//! Time is measured on this leader's clock from when it first saw the pending acknowledgement. Sessions are scanned a
+//! page at a time, so a scan never delays an entry for long, at the cost of noticing a timeout slightly later.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -16,7 +16,7 @@ use crate::leases::Holder;
 /// Sessions that are examined while the state is locked.
 const SESSIONS_PER_PAGE: usize = 256;
 
-/// What an agent owes to a recovery.
+/// An acknowledgement that a recovery awaits from an agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PendingAck {
     pub(crate) holder: Holder,
@@ -24,7 +24,7 @@ pub(crate) struct PendingAck {
     pub(crate) generation: Generation,
     pub(crate) recovery: RecoveryNumber,
     pub(crate) what: AckKind,
-    /// A new order is a new debt.
+    /// The directive's revision. A new directive restarts the timeout.
     pub(crate) revision: u64,
     /// How long the session waits for an agent that is silent.
     pub(crate) lost_after: Duration,
@@ -44,13 +44,13 @@ impl From<AwaitedAck> for PendingAck {
     }
 }
 
-/// Sessions with an open recovery, from one name on, and what is owed to each.
+/// One page of sessions with an open recovery, and the acknowledgements that each awaits.
 pub(crate) struct Page {
     after: Bound<SessionId>,
     sessions: Vec<(SessionId, Vec<AwaitedAck>)>,
 }
 
-/// Every debt that was seen.
+/// The pending acknowledgements, with the time at which each was first seen.
 pub(crate) struct PendingAcks {
     known: BTreeMap<SessionId, Vec<(PendingAck, Instant)>>,
     next: Bound<SessionId>,
@@ -61,14 +61,14 @@ impl PendingAcks {
         PendingAcks { known: BTreeMap::new(), next: Bound::Unbounded }
     }
 
-    /// The next sessions, as the state has them now.
+    /// Reads the next page of sessions from the state.
     pub(crate) fn next_page(&self, state: &StateMachine) -> Page {
         let after = self.next.clone();
         let sessions = state.awaited((after.clone(), Bound::Unbounded)).take(SESSIONS_PER_PAGE);
         Page { after, sessions: sessions.map(|(id, owed)| (id.clone(), owed)).collect() }
     }
 
-    /// Takes over what was seen. Gives what has been owed for longer than it may be.
+    /// Merges a page into the table. Returns the acknowledgements that have been pending for longer than their limit.
     pub(crate) fn take(
         &mut self,
         page: Page,
@@ -131,7 +131,7 @@ mod tests {
         (id, vec![awaited])
     }
 
-    /// One look after the other, until all sessions were seen.
+    /// Scans all pages once. Returns the number of overdue acknowledgements.
     fn round(acks: &mut PendingAcks, all: &[(SessionId, Vec<AwaitedAck>)], now: Instant) -> usize {
         let mut late = 0;
         loop {
@@ -146,11 +146,11 @@ mod tests {
     }
 
     #[test]
-    fn a_debt_counts_from_when_it_was_seen_first_on_whatever_page() {
+    fn a_pending_ack_is_timed_from_when_it_was_first_seen_on_any_page() {
         let (mut acks, start) = (PendingAcks::new(), Instant::now());
         let mut all: Vec<_> = (0..SESSIONS_PER_PAGE * 2 + 10).map(|session| owed(session, 1)).collect();
         assert_eq!(round(&mut acks, &all, start), 0);
-        // One is asked for something else, one is settled.
+        // One session gets a new directive, and another is acknowledged.
         all[3] = owed(3, 2);
         all.remove(SESSIONS_PER_PAGE + 1);
         assert_eq!(round(&mut acks, &all, start + LIMIT), 0);

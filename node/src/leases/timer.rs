@@ -1,20 +1,20 @@
-//! When leases are looked at. Nobody's can be over before the one that ends first: until then only those are looked at again that
-//! were over already, however many agents there are.
+//! Schedules scans of the lease table. Until the earliest lease ends, only the leases that have already run out are
+//! rechecked, so the cost does not depend on the number of agents.
 
 use tokio::time::Instant;
 
 use crate::leases::{Holder, Leases};
 
-/// What the last look at all leases found.
+/// The result of the last full scan.
 #[derive(Debug, Default)]
 pub(crate) struct LeaseTimer {
     silent: Vec<Holder>,
-    /// Before that no other lease can be over: whoever comes later has a whole one.
+    /// No other lease can run out before this time, because a new holder gets a full TTL.
     next: Option<Instant>,
 }
 
 impl LeaseTimer {
-    /// Holders that have been silent for longer than their lease. Who holds one is asked only if that may have changed.
+    /// Returns the holders whose leases have run out. Calls `holders` only when a full scan is due.
     pub(crate) fn silent(
         &mut self,
         leases: &Leases,
@@ -30,7 +30,7 @@ impl LeaseTimer {
         self.silent.clone()
     }
 
-    /// Some leases were ended.
+    /// Forces a full scan, after some leases were expired.
     pub(crate) fn start_over(&mut self) {
         self.next = None;
     }
@@ -45,7 +45,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_leases_are_looked_at_only_when_one_may_be_over() {
+    fn all_leases_are_scanned_only_when_one_may_have_run_out() {
         let second = Duration::from_secs(1);
         let (leases, mut looks, start) = (Leases::new(3 * second), LeaseTimer::default(), Instant::now());
         let all = ["a", "b", "c"].map(|name| (AgentId(name.to_owned()), AgentInstance(1)));

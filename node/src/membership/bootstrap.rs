@@ -1,14 +1,14 @@
-//! How a cluster begins, and how a node with an empty folder learns that it already has.
+//! Bootstraps a cluster, and lets a node with an empty data directory detect that the cluster already exists.
 //!
-//! A node without a log asks all its peers who they are. If one of them has a log, the cluster has begun, and this node
-//! either was never part of it or has lost what it acknowledged: it ends, and stores nothing. Only when every peer has
-//! answered, and none has a log, the cluster begins: the node with the lowest id, the founder, gives every node the
-//! identity of the cluster, which each writes to its disk; when all have, the founder writes the first entry of the log.
+//! A node without a log queries all its peers. If one of them has a log, the cluster exists, and this node either was
+//! never a member or has lost entries that it acknowledged: it exits without storing anything. The cluster is created
+//! only when every peer has responded and none has a log. The node with the lowest id, the founder, then sends the
+//! cluster's identity to every node. Once all have persisted it, the founder writes the first log entry.
 //!
 //! Invariants
-//! * there is no first entry before every node has the identity on disk: so a folder without it has lost it, or was never
-//!   part of anything;
-//! * whoever crashes on the way is asked again, and answers the same; an identity that was given is kept.
+//! * the first entry is written only after every node has persisted the identity, so a directory without the identity
+//!   has lost its data or never belonged to a cluster;
+//! * a node that crashes during bootstrap is queried again and gives the same response; an assigned identity is kept.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -41,17 +41,17 @@ const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(30);
 /// The conclusion from the peers' responses.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum BootstrapDecision {
-    /// The cluster has begun without this folder.
+    /// The cluster was created without this data directory.
     Refused(Refusal),
-    /// It has begun, and this folder is part of it.
+    /// The cluster exists, and this data directory belongs to it.
     Begun,
-    /// Every peer is there and empty; what was begun before goes on under its identity.
+    /// Every peer responded and has no log. An interrupted bootstrap resumes with its identity.
     New(Option<ClusterIdentity>),
-    /// Something is missing.
+    /// Bootstrap cannot proceed yet.
     Wait(Vec<Obstacle>),
 }
 
-/// Why a new cluster cannot begin yet.
+/// Why a new cluster cannot be bootstrapped yet.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Obstacle {
     Silent { node: NodeId, endpoint: String },
@@ -83,7 +83,7 @@ impl fmt::Display for Obstacle {
     }
 }
 
-/// As it is written on the command line.
+/// Formats peers in the syntax of `--peers`.
 pub(crate) fn list(peers: &BTreeMap<NodeId, String>) -> String {
     let peers: Vec<String> = peers.iter().map(|(id, endpoint)| format!("{id}={endpoint}")).collect();
     peers.join(",")
@@ -121,7 +121,7 @@ fn decide(config: &NodeConfig, own: Affiliation, said: &BTreeMap<NodeId, Option<
     }
 }
 
-/// One node has a log.
+/// Decides for the case that the peer `node` has a log.
 fn begun(config: &NodeConfig, own: Affiliation, node: NodeId, peer_info: &PeerInfo) -> BootstrapDecision {
     let endpoint = config.peers.get(&node).cloned().unwrap_or_default();
     if own.identity().is_some() && own.identity() == peer_info.identity {
@@ -137,7 +137,7 @@ fn begun(config: &NodeConfig, own: Affiliation, node: NodeId, peer_info: &PeerIn
     })
 }
 
-/// The other nodes, as they are reached before there is a consensus.
+/// Channels to the other nodes, for use before Raft runs.
 struct Peers(BTreeMap<NodeId, Channel>);
 
 impl Peers {
@@ -149,7 +149,7 @@ impl Peers {
         Peers(others.filter_map(channel).collect())
     }
 
-    /// Asks all of them at once.
+    /// Queries all peers concurrently.
     async fn ask(&self, config: &NodeConfig) -> BTreeMap<NodeId, Option<PeerInfo>> {
         let credential = Credential::new(config.secret.as_ref());
         let time_limit = config.timings.connect_timeout();
@@ -158,7 +158,7 @@ impl Peers {
         join_all(others.map(async |id| (id, ask(id).await))).await.into_iter().collect()
     }
 
-    /// Gives all of them the identity; returns those that did not take it.
+    /// Sends the identity to all peers. Returns an obstacle for each that did not accept it.
     async fn found(&self, config: &NodeConfig, identity: ClusterIdentity) -> Vec<Obstacle> {
         let request = v1::FoundRequest {
             cluster: config.cluster.clone(),
@@ -181,7 +181,8 @@ impl Peers {
     }
 }
 
-/// Waits until this node may take part, and begins the cluster if that is up to it. Returns at once with a log.
+/// Waits until this node may participate, and bootstraps the cluster if it is the founder. Returns at once if the node
+/// has a log.
 pub(crate) async fn settle(
     config: NodeConfig,
     connector: Arc<dyn Connector>,
@@ -195,13 +196,14 @@ pub(crate) async fn settle(
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     loop {
         let own = *changes.borrow_and_update();
-        // With a part and without a log a node has just to be written to, unless it is the one that begins.
+        // A node with an identity but no log only has to wait for replication, unless it is the founder.
         if consensus.has_history() || (own != Affiliation::None && !founder) {
             return Ok(());
         }
         let said = peers.ask(&config).await;
         if *changes.borrow() != own {
-            // This node was given its part meanwhile: what the others say is about a cluster that it belongs to.
+            // This node received its identity meanwhile, so the responses may describe a cluster that it now belongs
+            // to.
             continue;
         }
         let obstacles = match decide(&config, own, &said) {
@@ -228,7 +230,7 @@ pub(crate) async fn settle(
     }
 }
 
-/// The founder's part. What is left to wait for, if anything.
+/// Runs the founder's side of the bootstrap. Returns the remaining obstacles, if any.
 async fn found(
     config: &NodeConfig,
     peers: &Peers,

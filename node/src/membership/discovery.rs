@@ -1,15 +1,16 @@
-//! What a node learns of its cluster from the other nodes, where its own log does not say it.
+//! Learns facts about the cluster from other nodes when this node's own log lacks them.
 //!
-//! A node that was away may not know the one that leads now, or its term, and refuses it. One that was removed hears from nobody any
-//! more, and the entry that says so may never reach it. So a node that hears no leader, is called by a stranger, or leads
-//! without a majority, asks those that it knows. And one that was started at another address than before says so.
+//! A node that was offline may not know the current leader or its term, and rejects its calls. A removed node receives
+//! no more entries, possibly not even the one that removes it. So a node queries the peers that it knows when it has no
+//! contact with a leader, is called by an unknown peer, or leads without a quorum. A node that was restarted at a new
+//! address announces that address.
 //!
-//! A folder that was put back from a copy cannot tell that it is old. The leader can, if it has led since: it has the word of
-//! this node for entries that are not there.
+//! A node cannot tell that its data directory was restored from an old copy. A leader that has stayed in office can: it
+//! has acknowledgements from this node for entries that are now missing.
 //!
-//! One that does not speak the feature level of the cluster, because it is of an earlier release, learns it here too.
+//! A node of an older release also learns here that it does not support the cluster's feature level.
 //!
-//! Invariant: what others say counts only if it is newer than what is known here, and of the same cluster.
+//! Invariant: a peer's information is used only if it is newer than this node's and comes from the same cluster.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use crate::membership::peer_info::{PeerInfo, PeerInfoClient};
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::state::replica::{Nodes, Replica};
 
-/// A leader that is not heard for so long may be none for this node.
+/// After this long without a message from the leader, the node queries its peers.
 const DISCOVERY_INTERVAL: Duration = Duration::from_secs(1);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(100);
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
@@ -40,11 +41,11 @@ pub(crate) struct Discovery {
 }
 
 impl Discovery {
-    /// Runs for as long as the node is one of the cluster; returns why it is none any more.
+    /// Runs while the node is a member of the cluster. Returns why it must stop participating.
     pub(crate) async fn run(self) -> Refusal {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         let mut heard = self.consensus.leader_message_count();
-        // A folder changes only while no node runs on it, so it is looked at once.
+        // The directory can only be replaced while the node is stopped, so one successful check is enough.
         let mut has_acked_entries = false;
         loop {
             let strange = tokio::select! {
@@ -75,7 +76,7 @@ impl Discovery {
         }
     }
 
-    /// Whether everything is here that this node has acknowledged to the leader; `None` while that is not known.
+    /// Checks that the log has every entry that this node has acknowledged to the leader; `None` while that is unknown.
     async fn has_acked_entries(&self) -> Option<Result<(), Refusal>> {
         let leader = match &*self.consensus.leadership().borrow() {
             Leadership::Leading { .. } => return Some(Ok(())),
@@ -86,13 +87,13 @@ impl Discovery {
         if let Some(refusal) = self.check_level(std::slice::from_ref(&said)) {
             return Some(Err(refusal));
         }
-        // Under one leader a log loses nothing. What an earlier one was told may have been replaced since.
+        // A log only grows within one term. Entries acknowledged to an earlier leader may have been overwritten.
         if said.term != Some(self.consensus.term()) || said.identity != self.participation.affiliation().identity() {
             return None;
         }
         let acknowledged = said.acknowledged.get(&self.config.id).copied().unwrap_or(0);
         if acknowledged > self.consensus.progress().last_log {
-            // What came a moment ago may not be counted yet.
+            // The local progress may not include the newest entries yet.
             sleep(DISCOVERY_INTERVAL).await;
         }
         let end = self.consensus.progress().last_log;
@@ -122,13 +123,13 @@ impl Discovery {
         Refusal::Removed { id: self.config.id, folder: self.config.data_dir.clone(), by: by.map(|said| said.node) }
     }
 
-    /// Asks everybody who may know. Returns the reason if this node is none of the cluster any more.
+    /// Queries all known peers. Returns the reason if this node must stop participating.
     async fn ask(&self) -> Option<Refusal> {
         let own = self.participation.affiliation().identity()?;
         let known: BTreeSet<String> =
             self.consensus.others().into_values().chain(self.config.join.iter().cloned()).collect();
         let mut said = self.peer_client.ask_all(known.clone()).await;
-        // Those that others know and this node does not.
+        // Also query the nodes that the peers know and this node does not.
         let news = said.iter().filter(|said| said.identity == Some(own)).flat_map(|said| said.peers.values().cloned());
         let news = news.filter(|endpoint| !known.contains(endpoint) && endpoint != self.config.endpoint()).collect();
         said.extend(self.peer_client.ask_all(news).await);
@@ -140,7 +141,7 @@ impl Discovery {
         let newest = said.into_iter().max_by_key(|said| said.peers_at)?;
         let at = newest.peers_at.filter(|at| self.replica.nodes().is_none_or(|nodes| nodes.at < *at))?;
         self.consensus.learn_members(at, newest.peers.keys().copied());
-        // It may have moved before it had applied anything.
+        // This node may have moved before it applied any entry.
         let here = self.config.endpoint();
         if self.moved().is_none() && newest.peers.get(&self.config.id).is_some_and(|known| known != here) {
             self.announce_address(here).await;
@@ -148,7 +149,7 @@ impl Discovery {
         newest.has_removed(self.config.id).then(|| self.removed(Some(&newest)))
     }
 
-    /// Where this node is, if the cluster believes it elsewhere.
+    /// This node's endpoint, if the cluster has recorded a different one.
     fn moved(&self) -> Option<String> {
         let here = self.config.endpoint();
         let nodes = self.replica.nodes()?;

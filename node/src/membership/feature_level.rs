@@ -1,12 +1,12 @@
-//! The feature level of the cluster: who speaks which, and when the leader raises the one in force.
+//! Tracks which feature levels the nodes and agents support, and decides when the leader raises the cluster's level.
 //!
-//! Nodes say what they speak when they introduce themselves, agents when they attach. Once all of them speak more than what is in
-//! force, and have done so for a while, the leader raises it: until then the release before can be run again. A cluster that has just
-//! begun has nothing to go back to, and is raised at once.
+//! Nodes report their highest level in their peer info, and agents when they attach. Once all have supported a higher
+//! level for a while, the leader raises it; until then, a downgrade to the previous release is possible. A new cluster
+//! has no previous release, so its level is raised at once.
 //!
 //! Invariants
-//! * the level is raised only to what every node and every agent that holds a lease speaks, by its own word to this leader;
-//! * from the moment on at which that is decided, no agent gets a lease that speaks less.
+//! * the level is raised only to one that every node and every lease-holding agent has itself reported to this leader;
+//! * once a raise is decided, no agent that lacks the new level gets a lease.
 
 use std::collections::BTreeMap;
 use std::future;
@@ -43,10 +43,10 @@ pub(crate) struct Levels {
     waits_for: Mutex<Vec<String>>,
 }
 
-/// What agents have said to this leader.
+/// The levels that agents have reported to this leader.
 #[derive(Default)]
 struct Agents {
-    /// Whoever speaks less gets no lease, whatever is in force.
+    /// An agent below this level gets no lease, even if the cluster's level is still lower.
     least: Level,
     said: BTreeMap<AgentId, ReportedLevel>,
 }
@@ -60,7 +60,7 @@ struct ReportedLevel {
 /// A node or agent that must support a level before it is raised.
 struct Participant {
     who: String,
-    /// `None` if it has not said it.
+    /// `None` if it has not reported a level.
     highest: Option<Level>,
 }
 
@@ -76,17 +76,17 @@ impl Levels {
         Levels { highest, raise_after, peer_client, consensus, replica, agents, waits_for }
     }
 
-    /// The highest that this node speaks.
+    /// The highest level that this node supports.
     pub(crate) fn highest(&self) -> Level {
         self.highest
     }
 
-    /// That in force, as far as the log is applied here.
+    /// The cluster's level, according to the entries applied on this node.
     pub(crate) fn in_force(&self) -> Level {
         self.replica.state().level()
     }
 
-    /// Why it is not raised: by the leader only.
+    /// What keeps the level from being raised. Only the leader knows.
     pub(crate) fn waits_for(&self) -> Vec<String> {
         self.waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
@@ -99,7 +99,7 @@ impl Levels {
         self.agents.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// This node leads from now on. What a run of an agent has said before still holds.
+    /// Called when this node becomes leader. Levels that agent instances reported earlier remain valid.
     pub(crate) fn start_over(&self) {
         self.agents().least = Level::FIRST;
         self.set_waits_for(Vec::new());
@@ -123,7 +123,7 @@ impl Levels {
         Ok(())
     }
 
-    /// Raises the level when it can be, for as long as this node leads; at once in a cluster that `begins`.
+    /// Raises the level whenever possible while this node leads; without delay if the cluster is new (`begins`).
     pub(crate) async fn keep(&self, begins: bool) {
         let raise_delay = if begins { Duration::ZERO } else { self.raise_after };
         let mut ready: Option<(Level, Instant)> = None;
@@ -158,7 +158,7 @@ impl Levels {
         future::pending::<()>().await;
     }
 
-    /// Raises the level now, because somebody asks for it. Returns the one in force.
+    /// Raises the level immediately, on request. Returns the resulting level.
     pub(crate) async fn raise_now(&self) -> Result<Level, RequestError> {
         self.consensus.leading()?;
         self.consensus.read_barrier().await?;
@@ -178,7 +178,7 @@ impl Levels {
     async fn raise(&self, to: Level) -> Result<(), RequestError> {
         {
             let mut agents = self.agents();
-            // Some may have come since they were looked at.
+            // Agents may have attached since the last check.
             if self
                 .holders(&mut agents)
                 .iter()
@@ -190,7 +190,7 @@ impl Levels {
             agents.least = to;
         }
         let raised = self.consensus.propose(None, Command::RaiseLevel { to }).await;
-        // Where the outcome is not known it may yet be raised.
+        // If the outcome is unknown, the raise may still commit, so the minimum stays.
         if raised.as_ref().is_err_and(|error| !matches!(error, RequestError::OutcomeUnknown { .. })) {
             self.agents().least = Level::FIRST;
         }
@@ -199,7 +199,7 @@ impl Levels {
         Ok(())
     }
 
-    /// A level above that in force which all speak, or who does not.
+    /// Returns a higher level that all nodes and agents support, or descriptions of those that prevent a raise.
     async fn common(&self) -> Result<Level, Vec<String>> {
         let in_force = self.in_force();
         let members = self.consensus.progress().members;
@@ -237,7 +237,7 @@ impl Levels {
     }
 }
 
-/// Why somebody has no part in the cluster.
+/// The error message for a node or agent that does not support the cluster's level.
 pub(crate) fn too_low(who: &str, highest: Level, in_force: Level) -> String {
     format!(
         "{who} supports feature level {highest}, but the cluster is at {in_force}\n\

@@ -1,11 +1,12 @@
-//! How a node becomes part of a cluster that runs.
+//! Joins a node to a running cluster.
 //!
-//! The cluster gives it a number, for which its folder is made, and then the identity of the cluster, with which it takes
-//! part. The leader sends it the log, and gives it a vote once it has kept up for a while.
+//! The cluster first assigns a node id, for which the data directory is created, and then sends its identity, which
+//! lets the node participate. The leader replicates the log to the node, and promotes it to voter once it has kept up
+//! for a while.
 //!
 //! Invariants
-//! * an empty folder always gets a number that no node had before: what another folder promised does not count for it;
-//! * a folder that was given a number and nothing else has promised nothing, and goes on with that number.
+//! * an empty directory always gets an id that was never used, so it inherits no votes or acknowledgements;
+//! * a directory that has an id and nothing else has never voted or acknowledged, and keeps that id.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -32,8 +33,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// The configuration of a node that joins a cluster, or has joined one, with the defaults for everything else.
 ///
-/// Others reach the node at `endpoint`; `through` are any nodes of the cluster. They are asked only for a folder that is
-/// empty.
+/// Others reach the node at `endpoint`; `through` are any nodes of the cluster. They are contacted only if the data
+/// directory is empty.
 pub async fn join(
     data_dir: impl Into<PathBuf>,
     endpoint: &str,
@@ -58,7 +59,7 @@ pub async fn join(
     Ok(NodeConfig { join: through, secret, transport, ..config })
 }
 
-/// Waits until a node that joins has its part in the cluster. One that has it looks whether it is in that cluster.
+/// Waits until a joining node has the cluster's identity. If it already has one, checks that it matches that cluster.
 pub(crate) async fn settle(
     config: &NodeConfig,
     peer_client: &PeerInfoClient,
@@ -108,7 +109,7 @@ async fn request_join(
     let identity = ClusterIdentity::from_wire(&place.identity).ok_or_else(|| {
         wrong("the cluster has no identity: an earlier release created it, and it accepts no new nodes".to_owned())
     })?;
-    // Before anybody is answered: else the leader would be a stranger to this node at first.
+    // Learn the members before serving Raft calls; otherwise the leader would at first be rejected as an unknown peer.
     for said in peer_client.ask_all(config.join.iter().cloned().collect()).await {
         if let Some(at) = said.peers_at.filter(|_| said.identity == Some(identity)) {
             consensus.learn_members(at, said.peers.into_keys());

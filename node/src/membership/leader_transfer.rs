@@ -1,7 +1,7 @@
-//! Letting another node lead: because its disk has room, or it may reach more nodes whose disks have; because this node ends,
-//! or because somebody asks for it.
+//! Transfers leadership to another node: because this node's disk is full, because the other may reach more nodes with
+//! free space, because this node shuts down, or on request.
 //!
-//! Without a node that is fit the leader goes on leading: one whose disk is full serves reads, and refuses every change
+//! Without an eligible successor the leader stays in office. With a full disk, it serves reads and rejects every write
 //! with the reason.
 
 use std::time::Duration;
@@ -15,11 +15,11 @@ use crate::config::NodeConfig;
 use crate::membership::peer_info::PeerInfoClient;
 use crate::raft::consensus::{Consensus, Leadership, Member};
 
-/// From one try to the next: an election is over by then.
+/// The interval between attempts; long enough for an election.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// How long the other node may take to lead. A few milliseconds, if it is fit.
+/// How long the successor may take to become leader. A healthy one needs a few milliseconds.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// An entry that is not committed from one look to the next is worth a question to the others.
+/// If an entry stays uncommitted for this long, the leader queries the other voters.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Transfers this node's leadership to another node.
@@ -31,7 +31,7 @@ pub(crate) struct LeaderTransfer {
 }
 
 impl LeaderTransfer {
-    /// Runs for as long as the node does.
+    /// Transfers leadership whenever this node cannot accept writes. Runs for the lifetime of the node.
     pub(crate) async fn when_unfit(self) {
         loop {
             self.consensus.refuses_work().await;
@@ -47,8 +47,10 @@ impl LeaderTransfer {
         }
     }
 
-    /// Runs for as long as the node does. Nodes without room answer heartbeats and take no entries: a leader whose majority needs them
-    /// commits nothing, and keeps those who hear it from electing one that reaches others.
+    /// Transfers leadership when commits are stuck. Runs for the lifetime of the node.
+    ///
+    /// Nodes with full disks answer heartbeats but accept no entries. A leader whose quorum depends on them commits
+    /// nothing, yet keeps its followers from electing a leader that reaches other nodes.
     pub(crate) async fn when_stuck(self) {
         loop {
             let before = self.consensus.first_uncommitted();
@@ -78,7 +80,7 @@ impl LeaderTransfer {
         }
     }
 
-    /// Lets another node lead; returns the one that does.
+    /// Transfers leadership to `to`. Returns the new leader.
     pub(crate) async fn to(&self, to: NodeId) -> Result<NodeId, RequestError> {
         let mut leadership = self.consensus.leadership();
         self.consensus.hand_over(to).await?;
@@ -87,12 +89,12 @@ impl LeaderTransfer {
         let now = now.map(|now| now.map(|now| Leadership::clone(&now)));
         match now {
             Ok(Ok(Leadership::Following(leader))) => Ok(leader.id),
-            // It may yet: whoever asks again hears who leads.
+            // The transfer may still succeed; a client that retries learns the new leader.
             _ => Err(RequestError::NotLeader { leader: None }),
         }
     }
 
-    /// The voter that takes work and has most of the log.
+    /// The voter that accepts writes and has the longest log.
     pub(crate) async fn successor(&self) -> Option<NodeId> {
         self.voters().await.successor()
     }
@@ -113,7 +115,7 @@ impl LeaderTransfer {
     }
 }
 
-/// The other voters, by whether they say that they take work.
+/// The other voters, grouped by whether they accept writes, refuse them, or do not respond.
 #[derive(Default)]
 struct Voters {
     fit: Vec<Member>,
@@ -126,7 +128,8 @@ impl Voters {
         self.fit.iter().max_by_key(|member| member.matched).map(|member| member.id)
     }
 
-    /// Whether this node has its majority only with those that are unfit, and those that it does not hear would make one as well.
+    /// Whether this node has a quorum only with the unfit voters, while the fit and silent ones would also form a
+    /// quorum.
     fn may_do_better(&self) -> bool {
         let fit = self.fit.len() + 1;
         let is_majority = |count: usize| 2 * count > fit + self.unfit + self.silent;

@@ -1,12 +1,12 @@
-//! Who the nodes of the cluster are: what the leader does about that.
+//! The leader's side of membership changes.
 //!
-//! A node that is added has no vote. It gets one by itself, when it has had all of the log for a while. Whoever asks for a
-//! change is told what stands in its way, and may ask again: what is done already is not done twice.
+//! A new node starts as a learner, and is promoted automatically once it has kept up with the log for a while. A
+//! rejected change names its obstacle, and requests are idempotent, so they can be retried.
 //!
 //! Invariants
-//! * one change at a time;
-//! * no number is given twice: votes and acknowledgements of a folder that is lost never count for another one;
-//! * nobody is taken out without whom too few would be left to decide.
+//! * one change runs at a time;
+//! * node ids are never reused, so the votes and acknowledgements of a lost data directory never count for another;
+//! * a node is not removed if the remaining nodes would lack a quorum.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,9 +29,9 @@ use crate::raft::consensus::{Consensus, Member};
 use crate::raft::membership::{Change, change_in_progress};
 use crate::state::replica::Replica;
 
-/// A node that the leader has not heard from for this long is not there, whatever the heartbeat.
+/// A node that has not responded for this long counts as unreachable, regardless of the heartbeat interval.
 pub(crate) const UNREACHABLE_AFTER: Duration = Duration::from_secs(1);
-/// Between two looks at nodes without a vote.
+/// The interval between checks of the learners.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 pub(crate) struct Members {
@@ -65,9 +65,9 @@ impl Member {
 }
 
 impl Members {
-    /// Runs for as long as the node does: while it leads, it completes what was begun, and gives votes.
+    /// While this node leads, completes interrupted changes and promotes learners. Runs for the lifetime of the node.
     pub(crate) async fn run(self: Arc<Self>) {
-        // Since when each node without a vote has kept up.
+        // Since when each learner has kept up.
         let mut keeps_up: BTreeMap<NodeId, Instant> = BTreeMap::new();
         let mut end = 0;
         loop {
@@ -79,12 +79,12 @@ impl Members {
             }
             if progress.changing {
                 if let Ok(_turn) = self.turn.try_lock() {
-                    // Fails when this node leads no more, or cannot decide; the next look is another try.
+                    // Fails without leadership or a quorum; the next iteration retries.
                     let _ = self.consensus.change(Change::Finish).await;
                 }
                 continue;
             }
-            // Who has all that there was at the last look is never behind for long.
+            // A learner keeps up if it has every entry that existed at the previous check.
             let before = std::mem::replace(&mut end, progress.last_log);
             let fit = |member: &&Member| {
                 !member.voter && member.is_responsive() && member.matched.is_some_and(|index| index >= before)
@@ -104,10 +104,10 @@ impl Members {
         }
     }
 
-    /// Makes a place for a node that is to come to an endpoint.
+    /// Reserves a node id for a node that will join at `endpoint`.
     pub(crate) async fn add(&self, endpoint: &str) -> Result<NodeId, RequestError> {
         let endpoint = checked(endpoint)?;
-        // It may run already and wait for its place.
+        // The node may already be running and waiting to join.
         if let Some(said) = self.peer_client.ask(&endpoint).await {
             self.check_level(&endpoint, said.highest_level)?;
         }
@@ -119,7 +119,7 @@ impl Members {
         }
     }
 
-    /// Gives a node that has an empty folder its number, or one that has its number the rest.
+    /// Assigns an id to a node with an empty data directory, or confirms the id of a node that has one.
     pub(crate) async fn join(&self, endpoint: &str, node: NodeId, highest: Level) -> Result<NodeId, RequestError> {
         let endpoint = checked(endpoint)?;
         let mut turn = self.turn()?;
@@ -141,12 +141,12 @@ impl Members {
                     known.id
                 ),
             )),
-            // The place was made for whoever comes first.
+            // The first node to join at this endpoint gets the reserved id.
             Some(known) if turn.places.get(&endpoint) == Some(&known.id) => {
                 turn.places.remove(&endpoint);
                 Ok(known.id)
             }
-            // Whoever had that number may have written something under it.
+            // An earlier node may have written data under the old id, so assign a new one.
             known => {
                 let id = self.place(&mut turn, endpoint.clone(), known.map(|known| known.id)).await?;
                 turn.places.remove(&endpoint);
@@ -164,7 +164,7 @@ impl Members {
         Err(unfit("LEVEL", too_low(&format!("the node at {endpoint}"), highest, in_force)))
     }
 
-    /// Gives a node its vote at once.
+    /// Promotes a learner to voter immediately.
     pub(crate) async fn promote(&self, node: NodeId) -> Result<(), RequestError> {
         let _turn = self.turn()?;
         let (known, end) = (self.member(node)?, self.consensus.progress().last_log);
@@ -180,7 +180,7 @@ impl Members {
         self.consensus.change(Change::Promote(node)).await
     }
 
-    /// Takes a node out.
+    /// Removes a node from the cluster.
     pub(crate) async fn remove(&self, node: NodeId) -> Result<(), RequestError> {
         let turn = self.turn()?;
         if self.was_removed(node) {
@@ -190,7 +190,7 @@ impl Members {
         self.check_quorum_without(&known).await?;
         if node == self.config.id {
             drop(turn);
-            // Whoever asks goes on to the next leader, which does it.
+            // The leader does not remove itself: it transfers leadership, and the client retries at the successor.
             let Some(to) = self.leader_transfer.successor().await else {
                 return Err(unfit("NO_SUCCESSOR", "no other node is eligible to lead".to_owned()));
             };
@@ -202,7 +202,7 @@ impl Members {
         Ok(())
     }
 
-    /// Takes a node out that is gone, and makes a place for another one.
+    /// Removes an unreachable node, and reserves an id for its replacement.
     pub(crate) async fn replace(&self, node: NodeId, endpoint: &str) -> Result<NodeId, RequestError> {
         let endpoint = checked(endpoint)?;
         let mut turn = self.turn()?;
@@ -228,7 +228,7 @@ impl Members {
         self.place(&mut turn, endpoint, Some(node)).await
     }
 
-    /// A node says where it is.
+    /// Records a node's new endpoint.
     pub(crate) async fn relocate(&self, node: NodeId, endpoint: &str) -> Result<(), RequestError> {
         let endpoint = checked(endpoint)?;
         let _turn = self.turn()?;
@@ -254,7 +254,7 @@ impl Members {
         Ok(())
     }
 
-    /// Lets another node lead; returns the one that does.
+    /// Transfers leadership. Returns the new leader.
     pub(crate) async fn transfer(&self, to: Option<NodeId>) -> Result<NodeId, RequestError> {
         let _turn = self.turn()?;
         let wanted = to;
@@ -277,11 +277,11 @@ impl Members {
                 .ok_or_else(|| unfit("NO_SUCCESSOR", "no other node is eligible to lead".to_owned()))?,
         };
         let leader = self.leader_transfer.to(to).await?;
-        // A third one was faster: whoever asks goes on to that one, which hands over in turn.
+        // If a third node won the election, the client retries there, and that node transfers leadership in turn.
         if wanted.is_none_or(|wanted| wanted == leader) { Ok(leader) } else { Err(self.consensus.not_leading()) }
     }
 
-    /// The right to change something, while this node leads.
+    /// Takes the lock for membership changes. Fails unless this node leads and accepts writes.
     fn turn(&self) -> Result<MutexGuard<'_, ExpectedNodes>, RequestError> {
         let term = self.consensus.leading()?;
         self.consensus.takes_work()?;
@@ -292,17 +292,17 @@ impl Members {
         Ok(turn)
     }
 
-    /// A new number for a node at an endpoint, in place of another one if there was one.
+    /// Assigns a new node id to `endpoint`, replacing the node `out` if given.
     async fn place(
         &self,
         expected: &mut ExpectedNodes,
         endpoint: String,
         out: Option<NodeId>,
     ) -> Result<NodeId, RequestError> {
-        // All that was committed before is applied then, and so the greatest number is known.
+        // After the barrier, all committed entries are applied, so the highest id is known.
         self.consensus.read_barrier().await?;
         let nodes = self.replica.nodes().ok_or_else(change_in_progress)?;
-        // A change goes on when whoever asked for it has gone, and may have come since the caller looked.
+        // A change continues after its client disconnects, and may have completed since the caller checked.
         let is_taken = nodes.endpoints.iter().any(|(id, at)| *at == endpoint && Some(*id) != out);
         if is_taken || self.consensus.members().await? != nodes.endpoints {
             return Err(change_in_progress());
@@ -332,8 +332,8 @@ impl Members {
         node != NodeId::default() && self.replica.nodes().is_some_and(removed)
     }
 
-    /// Whether a node answers, asked now: what was heard of it a moment ago says nothing of one that has just died, and a
-    /// change that needs its vote would never end.
+    /// Probes a node now. A recent heartbeat does not rule out that it has just died, and a change that needs its vote
+    /// would then never finish.
     async fn is_reachable(&self, member: &Member) -> bool {
         if member.id == self.config.id {
             return true;

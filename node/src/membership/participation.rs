@@ -1,12 +1,13 @@
-//! Whether this node may take part in a cluster, and in which.
+//! Whether this node may participate in a cluster, and in which.
 //!
-//! An empty folder neither votes nor counts: it may be that of a node that lost its disk, and would then help to forget
-//! what it had acknowledged. A folder is let in by the identity of its cluster, which is written when the cluster begins.
+//! A node with an empty data directory neither votes nor counts towards a quorum: it may have lost its disk, and could
+//! then cause the loss of entries that it had acknowledged. It may participate once it has stored the cluster's
+//! identity.
 //!
 //! Invariants
-//! * the identity is on disk before anybody hears of it, and before this node answers anything about the log;
-//! * it never changes;
-//! * a folder with a log but without an identity was begun by a release that had none, and goes on without.
+//! * the identity is on disk before the node reports it, and before the node answers any Raft call;
+//! * the identity never changes;
+//! * a directory with a log but no identity comes from a release that predates identities, and continues without one.
 
 use std::fmt;
 use std::io;
@@ -23,10 +24,10 @@ use crate::storage::writer::Writer;
 use crate::storage::{Disk, Op, Table};
 
 const IDENTITY_KEY: &[u8] = b"identity";
-/// Of [`ClusterIdentity`].
+/// The stored format of [`ClusterIdentity`].
 pub(crate) const IDENTITY_FORMAT: Format = Format::disk("cluster's identity", 1);
 
-/// Tells a cluster from every other one, whatever their names.
+/// Distinguishes a cluster from all others, even those with the same name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct ClusterIdentity([u8; 16]);
 
@@ -58,11 +59,11 @@ impl fmt::Display for ClusterIdentity {
 /// The cluster that the data directory belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Affiliation {
-    /// Of nothing yet.
+    /// The node belongs to no cluster yet.
     None,
-    /// Of this cluster.
+    /// The node belongs to this cluster.
     Of(ClusterIdentity),
-    /// Of a cluster that a release without identities began.
+    /// The node belongs to a cluster created by a release that predates identities.
     Unnamed,
 }
 
@@ -75,17 +76,17 @@ impl Affiliation {
     }
 }
 
-/// The part that this node has, on disk and in memory.
+/// This node's cluster affiliation, on disk and in memory.
 pub(crate) struct Participation {
     writer: Writer,
-    /// What this node was started with.
+    /// The peers that this node was started with.
     peers: Peers,
     affiliation: watch::Sender<Affiliation>,
-    /// Held while an identity is written, so that there is never a second one. Guards the order, no data.
+    /// Serializes writes of the identity, so that only one is ever stored.
     joining: Mutex<()>,
 }
 
-/// Why a node does not become part of a cluster that begins.
+/// Why a node cannot accept a cluster's identity.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum JoinError {
     #[error("this node already belongs to another cluster, {0}")]
@@ -97,7 +98,7 @@ pub(crate) enum JoinError {
 }
 
 impl Participation {
-    /// As the disk has it; `history` is whether there is a log.
+    /// Loads the affiliation from disk. `history` is whether the node has a log.
     pub(crate) fn open(disk: &dyn Disk, writer: Writer, peers: Peers, history: bool) -> io::Result<Self> {
         let affiliation = match stored(disk)? {
             Some(identity) => Affiliation::Of(identity),
@@ -111,12 +112,12 @@ impl Participation {
         *self.affiliation.borrow()
     }
 
-    /// Its changes: there is at most one.
+    /// Subscribes to the affiliation, which changes at most once.
     pub(crate) fn changes(&self) -> watch::Receiver<Affiliation> {
         self.affiliation.subscribe()
     }
 
-    /// Becomes part of a cluster that begins. Returns when that is on disk.
+    /// Accepts a cluster's identity. Returns once it is on disk.
     pub(crate) async fn join(&self, identity: ClusterIdentity) -> Result<(), JoinError> {
         let _one_at_a_time = self.joining.lock().await;
         match self.affiliation() {
@@ -140,13 +141,13 @@ pub(crate) fn stored(disk: &dyn Disk) -> io::Result<Option<ClusterIdentity>> {
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-/// Makes a folder part of a cluster.
+/// The write that stores the cluster's identity.
 pub(crate) fn keep(identity: ClusterIdentity) -> Op {
     let value = IDENTITY_FORMAT.encode(&identity).into();
     Op::Put { table: Table::Meta, key: Bytes::from_static(IDENTITY_KEY), value }
 }
 
-/// Keeps the consensus from answering anybody while this node has no part in the cluster.
+/// Rejects Raft calls while this node belongs to no cluster.
 #[derive(Clone)]
 pub(crate) struct Gate(watch::Receiver<Affiliation>);
 

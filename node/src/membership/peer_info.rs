@@ -1,4 +1,4 @@
-//! What nodes say of themselves, asked by other nodes: before they take part in anything, and beside the consensus.
+//! The information that nodes exchange about themselves outside Raft, and before they participate in it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -25,19 +25,19 @@ pub(crate) struct PeerInfo {
     pub(crate) identity: Option<ClusterIdentity>,
     pub(crate) history: bool,
     pub(crate) peers: BTreeMap<NodeId, String>,
-    /// The entry that names these peers; without one they are those that the node was started with.
+    /// Index of the entry that lists these peers; `None` if they are the ones that the node was started with.
     pub(crate) peers_at: Option<u64>,
     pub(crate) last_node: NodeId,
     pub(crate) takes_work: bool,
-    /// Earlier releases do not say it.
+    /// `None` from earlier releases.
     pub(crate) term: Option<u64>,
-    /// Up to where nodes have the log by their own word, if it leads.
+    /// The last index that each node has acknowledged, if this node leads.
     pub(crate) acknowledged: BTreeMap<NodeId, u64>,
-    /// The feature level in force, as far as it has applied the log.
+    /// The cluster's feature level, according to the entries that the node has applied.
     pub(crate) level: Level,
-    /// The highest that it speaks.
+    /// The highest level that the node supports.
     pub(crate) highest_level: Level,
-    /// Empty if it did not say it.
+    /// Empty if the node did not report it.
     pub(crate) release: String,
 }
 
@@ -62,13 +62,13 @@ impl From<v1::Introduction> for PeerInfo {
 }
 
 impl PeerInfo {
-    /// Whether the cluster had this node and has taken it out.
+    /// Whether `node` was once a member and has been removed.
     pub(crate) fn has_removed(&self, node: NodeId) -> bool {
         self.peers_at.is_some() && node <= self.last_node && !self.peers.contains_key(&node)
     }
 }
 
-/// A level as it is sent: whoever says none knows the first one.
+/// Decodes a level from the wire, where a missing value means the first level.
 pub(crate) fn level_from_wire(level: u32) -> Level {
     Level(level).max(Level::FIRST)
 }
@@ -93,7 +93,7 @@ pub(crate) fn peer_channel(connector: &dyn Connector, endpoint: &str, time_limit
 pub(crate) struct PeerInfoClient {
     connector: Arc<dyn Connector>,
     credential: Credential,
-    /// How long one node is given to say who it is.
+    /// The timeout for one query.
     time_limit: Duration,
 }
 
@@ -103,13 +103,13 @@ impl PeerInfoClient {
         PeerInfoClient { connector, credential, time_limit }
     }
 
-    /// What the node at an endpoint says, if it says anything in time.
+    /// Queries the node at `endpoint`; `None` if it does not respond in time.
     pub(crate) async fn ask(&self, endpoint: &str) -> Option<PeerInfo> {
         ask(peer_channel(self.connector.as_ref(), endpoint, self.time_limit)?, self.credential.clone(), self.time_limit)
             .await
     }
 
-    /// Asks all of them at once; returns what was said.
+    /// Queries all endpoints concurrently, and returns the responses that arrived.
     pub(crate) async fn ask_all(&self, endpoints: BTreeSet<String>) -> Vec<PeerInfo> {
         join_all(endpoints.iter().map(|endpoint| self.ask(endpoint))).await.into_iter().flatten().collect()
     }

@@ -1,8 +1,8 @@
-//! `--peers` of a node that has a log.
+//! Validates `--peers` on a node that has a log.
 //!
-//! Nodes come and go while a cluster runs, so the list that its first nodes were started with is soon not that of the
-//! log. The same command starts them again all the same: the list is kept beside the identity of the cluster. Another list
-//! would be ignored, and is refused instead.
+//! Membership changes while a cluster runs, so the initial list soon differs from the members in the log. The original
+//! command must still restart the node, so that list is stored beside the cluster's identity. Any other list is
+//! rejected rather than silently ignored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,18 +19,18 @@ use crate::storage::writer::Writer;
 use crate::storage::{Disk, Op, Table};
 
 const STARTED_WITH_KEY: &[u8] = b"started with";
-/// Of the peers that a node was started with.
+/// The stored format of the peers that a node was started with.
 pub(crate) const STARTED_WITH_FORMAT: Format = Format::disk("list of peers", 1);
 
 pub(crate) type Peers = BTreeMap<NodeId, String>;
 
-/// Keeps what this node was started with.
+/// The write that stores the peers that this node was started with.
 pub(crate) fn keep(peers: &Peers) -> Op {
     let value = STARTED_WITH_FORMAT.encode(peers).into();
     Op::Put { table: Table::Meta, key: Bytes::from_static(STARTED_WITH_KEY), value }
 }
 
-/// Refuses peers that are neither those of the log nor those that it was started with before.
+/// Rejects peers that match neither the log's members nor the list that the node was started with before.
 pub(crate) async fn check(
     config: &NodeConfig,
     consensus: &Consensus,

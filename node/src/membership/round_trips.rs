@@ -1,7 +1,7 @@
-//! How far apart the nodes are, and whether their timings fit that.
+//! Measures round-trip times between nodes, and warns if the Raft timings do not fit them.
 //!
-//! Measured with calls that do nothing, over connections of their own. Of several the fastest counts, and of two
-//! measurements in turn: a machine that is busy, or back after a pause, is not far away.
+//! Probes are no-op calls on dedicated connections. The estimate is the minimum over several calls and over two
+//! consecutive measurements, so that a busy or briefly paused machine does not appear distant.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,14 +18,14 @@ use crate::config::Timings;
 use crate::net::connector::Connector;
 use crate::raft::consensus::Consensus;
 
-/// Between two measurements of one node. Not a retry: what is not answered is measured at the next turn.
+/// The interval between measurements of one node. A failed measurement is not retried sooner.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
-/// Of one call; a node that takes longer is away, which others notice.
+/// The timeout of one probe. A slower node is down, which other components detect.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first call opens the connection.
 const CALLS_PER_MEASUREMENT: usize = 4;
 
-/// Measures the way to each of the other nodes.
+/// Measures the round-trip time to each other node.
 pub(crate) struct RoundTrips {
     pub(crate) consensus: Consensus,
     pub(crate) timings: Timings,
@@ -37,21 +37,21 @@ struct Probe {
     endpoint: String,
     channel: Channel,
     before: Option<Duration>,
-    /// As far as is known.
+    /// The estimated round-trip time, once known.
     estimate: Option<Duration>,
     warned: bool,
 }
 
 impl RoundTrips {
-    /// Runs for as long as the node does. Warns once for each node that is too far away.
+    /// Runs for the lifetime of the node. Warns once for each node that is too far away.
     pub(crate) async fn run(self) {
         let mut probes: BTreeMap<NodeId, Probe> = BTreeMap::new();
         loop {
             let others = self.consensus.others();
-            // Whoever is gone, or lives elsewhere, is not called there any more.
+            // Stop probing nodes that were removed or have moved.
             probes.retain(|id, probe| others.get(id) == Some(&probe.endpoint));
             for (id, endpoint) in others {
-                // One that cannot be parsed is reported by those who need it.
+                // An invalid endpoint is reported by the components that depend on it.
                 let Ok(parsed) = Endpoint::from_shared(format!("http://{endpoint}")) else { continue };
                 probes.entry(id).or_insert_with(|| {
                     let channel = self.connector.connect(parsed.connect_timeout(REQUEST_TIMEOUT).tcp_nodelay(true));
@@ -90,13 +90,13 @@ fn majority_round_trip(mut others: Vec<Option<Duration>>) -> Option<Duration> {
     *others.get(needed.checked_sub(1)?)?
 }
 
-/// The fastest of some calls; `None` if none was answered.
+/// The shortest round trip of several calls; `None` if none succeeded.
 async fn measure(channel: &Channel) -> Option<Duration> {
     let mut fastest = None;
     for _ in 0..CALLS_PER_MEASUREMENT {
         let mut client = HealthClient::new(channel.clone());
         let start = Instant::now();
-        // Any answer is one: what it says is not looked at.
+        // The content of the response is irrelevant.
         let answered = timeout(REQUEST_TIMEOUT, client.check(HealthCheckRequest::default()))
             .await
             .is_ok_and(|answer| answer.is_ok());
@@ -108,12 +108,12 @@ async fn measure(channel: &Channel) -> Option<Duration> {
     fastest
 }
 
-/// What to change, if the timings do not fit nodes that are so far apart.
+/// Suggests settings if the timings are too short for this round-trip time.
 fn advice(round_trip: Duration, timings: &Timings) -> Option<String> {
     if round_trip * 2 <= timings.election_min {
         return None;
     }
-    // Round numbers above what fits.
+    // Round up to multiples of 10 ms.
     let ten = Duration::from_millis(10);
     let ms = |duration: Duration| duration.as_millis().div_ceil(ten.as_millis()) * ten.as_millis();
     Some(format!(
@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_majority_is_as_far_away_as_the_last_of_it() {
+    fn the_majority_round_trip_is_that_of_its_slowest_member() {
         let probes = |ms: &[u64]| ms.iter().map(|ms| (*ms > 0).then(|| Duration::from_millis(*ms))).collect();
         let away = |others: &[u64]| majority_round_trip(probes(others)).map(|probe| probe.as_millis());
         assert_eq!([away(&[]), away(&[9]), away(&[9, 2]), away(&[9, 0, 2, 5])], [None, Some(9), Some(2), Some(5)]);
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_fit_is_said_with_settings_that_do() {
+    fn the_warning_suggests_timings_that_fit() {
         let advice = advice(Duration::from_millis(143), &Timings::default()).expect("too far");
         assert!(advice.contains("takes 143 ms"), "{advice}");
         assert!(advice.contains("--heartbeat 150ms --election-timeout 580ms --lease-ttl 3000ms"), "{advice}");

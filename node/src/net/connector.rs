@@ -5,7 +5,7 @@ use tonic::transport::{Channel, Endpoint};
 
 /// Opens channels to nodes.
 pub trait Connector: Send + Sync + 'static {
-    /// A channel that connects when it is first used, and again whenever it must.
+    /// A channel that connects on first use, and reconnects as needed.
     fn connect(&self, endpoint: Endpoint) -> Channel;
 }
 

@@ -1,9 +1,8 @@
-//! One port for nodes and clients, and threads of their own for each.
+//! Serves nodes and clients on one port, with separate threads for each.
 //!
-//! What a connection is for is in its first bytes: HTTP/2 begins with the client's settings, and a connection between
-//! nodes says there that it takes headers of [`NODE_HEADER_LIST_SIZE`] bytes. Who says so without being a node has its requests
-//! refused as anywhere else, and its place goes to the next who comes if there is no other. Over TLS, these are the first
-//! bytes inside of it.
+//! Connections are classified by their first bytes (after the TLS handshake, if any). HTTP/2 starts with the client's
+//! settings, in which a node sets the maximum header list size to [`NODE_HEADER_LIST_SIZE`]. This marker grants
+//! nothing: an impostor's requests are still rejected, and its connection is evicted when slots run out.
 
 use std::time::Duration;
 use std::{error, io};
@@ -19,27 +18,27 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tonic::transport::server::Connected;
 
-/// The setting by which a connection between nodes is known.
+/// The setting that marks a connection between nodes.
 pub(crate) const NODE_HEADER_LIST_SIZE: u32 = 0x5252;
-/// Connections that are accepted and not taken up yet.
+/// Capacity of the queue of accepted connections that await a server.
 const ACCEPT_QUEUE_CAPACITY: usize = 128;
-/// How long a connection may take to say what it is for.
+/// How long a new connection may take to send its HTTP/2 settings.
 const PREFACE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay after a failed accept.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
-/// What every connection begins with.
+/// The HTTP/2 connection preface.
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER_BYTES: usize = 9;
 const SETTINGS_FRAME_TYPE: u8 = 4;
-/// More settings than there are.
+/// More than all defined HTTP/2 settings need.
 const MAX_SETTINGS_BYTES: usize = 6 * 64;
 const MAX_HEADER_LIST_SIZE: u16 = 6;
 
 /// An accepted connection whose first bytes have been inspected.
 type Classified<IO> = PrefixedStream<AcceptedStream<IO>>;
 
-/// What comes out for a server.
+/// The classified connections for one server.
 pub(crate) type Incoming<IO> = mpsc::Receiver<io::Result<Classified<IO>>>;
 
 /// Incoming connections, split into those of nodes and those of clients.
@@ -48,8 +47,7 @@ pub(crate) struct SplitIncoming<IO> {
     pub(crate) clients: Incoming<IO>,
 }
 
-/// Sorts connections until told to stop, or until there are no more.
-/// The work is done by tasks of the current runtime.
+/// Classifies connections until `stop` is cancelled or `incoming` ends. Spawns its tasks on the current runtime.
 pub(crate) fn sort<IO, E>(
     incoming: impl Stream<Item = Result<IO, E>> + Send + 'static,
     transport: Transport,
@@ -71,11 +69,11 @@ where
             let io = match next {
                 Ok(io) => io,
                 Err(error) => {
-                    // The server says what becomes of a listener that fails.
+                    // The server decides how to handle a listener error.
                     if to_clients.send(Err(io::Error::other(error))).await.is_err() {
                         return;
                     }
-                    // Out of descriptors, most likely: to try at once would be to spin until one is free.
+                    // Most likely out of file descriptors; retrying at once would spin until one is free.
                     sleep(backoff.next_wait()).await;
                     continue;
                 }
@@ -85,13 +83,13 @@ where
             let transport = transport.clone();
             let opening = async move {
                 let Some(io) = transport.accept(io).await else { return };
-                // One that breaks off, or says nothing, is nobody's.
+                // Drop a connection that closes early or sends nothing.
                 let Ok(Ok((purpose, opened))) = timeout(PREFACE_TIMEOUT, open(io)).await else { return };
                 let queue = match purpose {
                     Purpose::Nodes => to_nodes,
                     Purpose::Clients => to_clients,
                 };
-                // A server that is gone takes no more.
+                // Fails only if the server has stopped.
                 let _ = queue.send(Ok(opened)).await;
             };
             each.spawn(over.clone().run_until_cancelled_owned(opening));
@@ -120,8 +118,8 @@ async fn open<IO: AsyncRead + Unpin>(mut io: IO) -> io::Result<(Purpose, Prefixe
     Ok((purpose, PrefixedStream::new(read.into(), io)))
 }
 
-/// What a connection that begins like this is for; `None` as long as its settings are not all there. What is no HTTP/2
-/// is for the server of clients, which knows what to answer.
+/// Classifies a connection by its first bytes; `None` until its settings are complete. Anything other than HTTP/2 goes
+/// to the client server, which can respond to it.
 fn purpose(read: &[u8]) -> Option<Purpose> {
     let common = read.len().min(PREFACE.len());
     if read[..common] != PREFACE[..common] {
@@ -155,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_says_what_it_is_for_in_its_settings() {
+    fn a_connection_is_classified_by_its_settings() {
         let node = beginning(&[(2, 0), (MAX_HEADER_LIST_SIZE, NODE_HEADER_LIST_SIZE)]);
         assert_eq!(purpose(&node), Some(Purpose::Nodes));
         assert_eq!(purpose(&beginning(&[(2, 0), (MAX_HEADER_LIST_SIZE, 16_384)])), Some(Purpose::Clients));
@@ -167,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_http_2_is_left_to_the_server_of_clients() {
+    fn other_protocols_go_to_the_client_server() {
         assert_eq!(purpose(b"GET / HTTP/1.1"), Some(Purpose::Clients));
         let mut other = beginning(&[]);
         other[PREFACE.len() + 3] = 0;
@@ -178,7 +176,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nothing_of_a_connection_is_lost() {
+    async fn classification_consumes_no_bytes() {
         let (mut client, server) = tokio::io::duplex(7);
         let sent = [beginning(&[(MAX_HEADER_LIST_SIZE, NODE_HEADER_LIST_SIZE)]), b"and more".to_vec()].concat();
         let expected = sent.clone();

@@ -1,4 +1,4 @@
-//! The handle on the consensus.
+//! Starts Raft, and provides the handle through which the rest of the node uses it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -60,20 +60,20 @@ use crate::storage::Disk;
 use crate::storage::free_space::Space;
 use crate::storage::writer::Writer;
 
-/// A write or a read that takes longer is answered with doubt: the majority may be gone.
+/// The timeout for writes and reads, after which the quorum may be lost and a write's outcome is unknown.
 pub(super) const QUORUM_TIMEOUT: Duration = Duration::from_secs(5);
 /// This many commands in one batch cost a node as much as a single command in its own call, so they weigh as one in the
 /// admission queue.
 const COMMANDS_PER_WEIGHT: usize = 3;
 
-/// A handle on the consensus. Cheap to clone.
+/// A handle to Raft. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Consensus {
     id: NodeId,
     pub(super) raft: Raft,
     pub(super) log: LogStore,
     history: HistoryStore,
-    /// What this node was started with.
+    /// The peers that this node was started with.
     peers: Arc<BTreeMap<NodeId, String>>,
     peer_reports: PeerReports,
     validator: Arc<MessageValidator>,
@@ -83,20 +83,20 @@ pub(crate) struct Consensus {
     reads: Reads,
     groups: GroupCommitter,
     leadership: watch::Receiver<Leadership>,
-    /// Whether the disk does.
+    /// Whether the disk is stalled.
     hangs: watch::Receiver<bool>,
 }
 
-/// What runs behind a [`Consensus`].
+/// The service and tasks behind a [`Consensus`].
 pub(crate) struct Engine {
     pub(crate) consensus: Consensus,
     pub(crate) service: InterceptedService<RaftServer<RaftService>, TargetCheck>,
-    /// Ends, with the reason, when the node cannot go on.
+    /// Completes with the cause when the node cannot continue.
     pub(crate) failure: JoinHandle<FailureCause>,
     tasks: [JoinHandle<()>; 7],
 }
 
-/// Why the consensus did not start.
+/// Why Raft did not start.
 #[derive(Debug)]
 pub(crate) struct EngineError(String);
 
@@ -118,8 +118,8 @@ impl From<SettingsError> for EngineError {
     }
 }
 
-/// Recovers log and state from the disk. Whether this node may take part, and who begins a cluster, is decided elsewhere.
-/// `clients` are the threads that serve those.
+/// Recovers the log and state from disk. Participation and bootstrap are decided elsewhere. `clients` is the runtime
+/// that serves client requests.
 pub(crate) async fn start(
     config: NodeConfig,
     environment: Environment,
@@ -145,7 +145,7 @@ pub(crate) async fn start(
     );
     let settings = Arc::new(settings(&config)?);
     let received = Received::default();
-    // A node whose disk is replaced has no folder of its own.
+    // A node with an injected disk has no data directory.
     let own_directory = environment.disk.is_none().then(|| config.data_dir.clone());
     let (folder, space) = (own_directory.clone(), log.space());
     let has_free_space = move |bytes: u64| {
@@ -226,10 +226,10 @@ pub(crate) async fn start(
 }
 
 impl Engine {
-    /// Stops taking part. What was acknowledged is on disk.
+    /// Stops Raft. Everything that was acknowledged is on disk.
     pub(crate) async fn stop(self) {
         self.failure.abort();
-        // The core may have stopped by itself; there is nothing to do about that here.
+        // An error only means that the Raft core has already stopped.
         let _ = self.consensus.raft.shutdown().await;
         self.tasks.iter().for_each(JoinHandle::abort);
         let _ = future::join(self.failure, future::join_all(self.tasks)).await;
@@ -247,12 +247,12 @@ impl Consensus {
         &self.history
     }
 
-    /// Whether anything was ever voted or logged here.
+    /// Whether this node has ever stored a vote or an entry.
     pub(crate) fn has_history(&self) -> bool {
         !self.log.is_pristine()
     }
 
-    /// The nodes of the cluster as the log here has them; none while there is no log.
+    /// The members according to the local log; empty while there is no log.
     pub(crate) async fn members(&self) -> Result<BTreeMap<NodeId, String>, RequestError> {
         let effective = self.raft.with_raft_state(|state| endpoints(state.membership_state.effective())).await;
         effective.map_err(|_| stopping())
@@ -263,7 +263,7 @@ impl Consensus {
         endpoints(&self.raft.server_metrics().borrow_watched().membership_config).into_values().collect()
     }
 
-    /// The other nodes, as the log here has them; without a log, those that this node was started with.
+    /// The other members according to the local log or, without a log, the configured peers.
     pub(crate) fn others(&self) -> BTreeMap<NodeId, String> {
         let logged = self.raft.metrics().borrow_watched().membership_config.clone();
         let mut nodes = if logged.log_id().is_some() { endpoints(&logged) } else { BTreeMap::clone(&self.peers) };
@@ -276,7 +276,7 @@ impl Consensus {
         self.peer_reports.learn_members(at, members.into_iter().map(|id| id.0).collect::<BTreeSet<u64>>());
     }
 
-    /// The term in which this node has voted last.
+    /// The term of this node's latest vote.
     pub(crate) fn term(&self) -> u64 {
         self.log.log_status().vote.map_or(0, |vote| vote.leader_id.term)
     }
@@ -298,7 +298,7 @@ impl Consensus {
         self.fair_queue.set_round_trip(round_trip);
     }
 
-    /// How much waits, by where.
+    /// The lengths of the admission, disk and apply queues.
     pub(crate) fn queues(&self) -> [(&'static str, u64); 3] {
         let committed = self.log.log_status().committed.map_or(0, |committed| committed.index);
         let unapplied = committed.saturating_sub(*self.replica.applied().borrow());
@@ -315,7 +315,7 @@ impl Consensus {
         self.leader_activity.committed()
     }
 
-    /// Begins the cluster: the first entry names its nodes. Nothing happens if there is a log already.
+    /// Bootstraps the cluster with a first entry that lists its members. Does nothing if a log exists.
     pub(crate) async fn initialize(&self, peers: &BTreeMap<NodeId, String>) -> Result<(), RequestError> {
         let members: BTreeMap<u64, BasicNode> =
             peers.iter().map(|(id, endpoint)| (id.0, BasicNode::new(endpoint))).collect();
@@ -325,19 +325,19 @@ impl Consensus {
         }
     }
 
-    /// Why this node takes no new work, if it does not: its disk is nearly full, or hangs.
+    /// Fails if this node cannot accept writes because its disk is nearly full or stalled.
     pub(crate) fn takes_work(&self) -> Result<(), RequestError> {
         if let Space::Low { free, needed } | Space::Critical { free, needed } = *self.log.space().borrow() {
             return Err(RequestError::DiskFull { free, needed });
         }
         if *self.hangs.borrow() {
-            // It may have been replaced and not know it: to hear of another term, it has to write that down.
+            // This node may have been deposed without knowing it, because adopting a new term needs a disk write.
             return Err(RequestError::NotLeader { leader: None });
         }
         Ok(())
     }
 
-    /// Returns when it takes none.
+    /// Completes when this node stops accepting writes.
     pub(crate) async fn refuses_work(&self) {
         let (mut space, mut hangs) = (self.log.space(), self.hangs.clone());
         let full = async { space.wait_for(|space| *space != Space::Enough).await.is_ok() };
@@ -345,15 +345,15 @@ impl Consensus {
         tokio::select! {
             true = full => {}
             true = hanging => {}
-            // It is stopping, which ends whoever asks.
+            // The node is stopping, which also cancels the caller.
             else => future::pending().await,
         }
     }
 
-    /// Asks another node to lead. Until it does, or another one, nobody leads.
+    /// Starts a leadership transfer. The cluster has no leader until an election completes.
     pub(crate) async fn hand_over(&self, to: NodeId) -> Result<(), RequestError> {
         if let Ok(term) = self.leading() {
-            // The library tells the others only, and this node's vote may be needed too.
+            // openraft notifies only the other nodes, but this node's vote may be needed too.
             self.validator.announce(to.0, term);
         }
         self.raft.trigger().transfer_leader(to.0).await.map_err(|_| stopping())
@@ -364,18 +364,18 @@ impl Consensus {
         self.leader_activity.suspend_candidacy();
     }
 
-    /// Index of the first entry here that is not committed, if there is one.
+    /// Index of the first uncommitted entry in the local log, if any.
     pub(crate) fn first_uncommitted(&self) -> Option<u64> {
         let next = self.log.log_status().committed.map_or(0, |committed| committed.index + 1);
         Some(next).filter(|next| Some(*next) <= self.raft.metrics().borrow_watched().last_log_index)
     }
 
-    /// Who leads, and its changes.
+    /// Subscribes to changes of leadership.
     pub(crate) fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
 
-    /// The term that this node leads; refused if it does not.
+    /// The current term if this node leads; otherwise an error.
     pub(crate) fn leading(&self) -> Result<u64, RequestError> {
         match &*self.leadership.borrow() {
             Leadership::Leading { term } => Ok(*term),
@@ -383,7 +383,7 @@ impl Consensus {
         }
     }
 
-    /// Where to go instead.
+    /// The error that redirects a client to the leader, if one is known.
     pub(crate) fn not_leading(&self) -> RequestError {
         let leader = match &*self.leadership.borrow() {
             Leadership::Following(leader) => Some(leader.clone()),
@@ -398,7 +398,7 @@ impl Consensus {
         answers.next().await.unwrap_or_else(|| Err(stopping()))
     }
 
-    /// Hands commands over in one go, in order; the answers come in the same order, each when its entry is applied.
+    /// Submits commands as one batch. The replies arrive in the same order, each when its entry is applied.
     pub(crate) async fn submit(
         &self,
         commands: Vec<(Option<RequestId>, Command)>,
@@ -452,7 +452,7 @@ impl Consensus {
         commands.into_iter().map(entry).collect()
     }
 
-    /// What is not in the feature level in force does not get into the log: there may be nodes that cannot read it.
+    /// Rejects commands above the cluster's feature level, because some nodes may be unable to read them.
     fn check_feature_level(&self, commands: &[(Option<RequestId>, Command)]) -> Result<(), RequestError> {
         let mut needs = commands.iter().filter_map(|(_, command)| command.needs()).map(Feature::since);
         let Some(first) = needs.next() else { return Ok(()) };
@@ -495,7 +495,7 @@ impl Consensus {
         }
     }
 
-    /// How the log stands here.
+    /// The local view of the log and its replication.
     pub(crate) fn progress(&self) -> Progress {
         let metrics = self.raft.metrics().borrow_watched().clone();
         let membership = metrics.membership_config.membership();
@@ -571,8 +571,8 @@ fn leadership(metrics: &RaftServerMetrics<TypeConfig>) -> Leadership {
     }
 }
 
-/// openraft's core stops on a storage error but leaves the process as it is; a write that hangs it does not see at all, nor
-/// what others than itself cannot read.
+/// Completes when the node must stop. openraft's core stops on a storage error but leaves the process running, and it
+/// notices neither a stalled write nor read errors outside of Raft.
 async fn watch_for_failure(raft: Raft, writer: Writer, timings: Timings, hang_tx: watch::Sender<bool>) -> FailureCause {
     let mut metrics = raft.metrics();
     let stopped = async {

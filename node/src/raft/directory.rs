@@ -1,9 +1,9 @@
-//! Where the other nodes are, and the connections to them.
+//! The endpoints of the other nodes, and the connections to them.
 //!
-//! A node keeps its number when it moves. The library makes a client for a number once and keeps it, so clients look the
-//! endpoint up here with each call.
+//! A node keeps its id when it moves. openraft creates one client per id and keeps it, so clients look up the endpoint
+//! here on every call.
 //!
-//! Invariant: whoever is no member any more has no connection, and is not called again.
+//! Invariant: a removed node has no connection and is not called again.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -27,7 +27,7 @@ pub(super) enum Purpose {
     Snapshot,
 }
 
-/// Clones share it.
+/// Endpoints and cached connections by node id. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Directory {
     connector: Arc<dyn Connector>,
@@ -39,7 +39,7 @@ pub(crate) struct Directory {
 #[derive(Default)]
 struct State {
     endpoints: BTreeMap<u64, String>,
-    /// Each with the endpoint that it leads to.
+    /// Each channel is stored with the endpoint that it connects to.
     channels: HashMap<(u64, Purpose), (String, Channel)>,
 }
 
@@ -48,12 +48,12 @@ impl Directory {
         Directory { connector, connect_timeout, state: Arc::default() }
     }
 
-    /// A node as the library knows it now.
+    /// Records a node's endpoint as openraft reports it.
     pub(super) fn enter(&self, id: u64, endpoint: &str) {
         self.state().endpoints.insert(id, endpoint.to_owned());
     }
 
-    /// The connection to a node for a purpose, wherever it is now.
+    /// The connection for `purpose` to the node's current endpoint.
     pub(super) fn channel(&self, id: u64, purpose: Purpose) -> Result<Channel, String> {
         let mut state = self.state();
         let State { endpoints, channels } = &mut *state;
@@ -78,7 +78,7 @@ impl Directory {
         Ok(self.connector.connect(endpoint))
     }
 
-    /// Keeps up with the log. Ends with the consensus.
+    /// Follows the membership in the log. Returns when Raft stops.
     pub(super) async fn follow(self, raft: Raft) {
         let mut metrics = raft.server_metrics();
         loop {

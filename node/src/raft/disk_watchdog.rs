@@ -1,8 +1,8 @@
-//! A disk that hangs: a write is under way and does not end.
+//! Detects a stalled disk: a write that does not complete.
 //!
-//! It may come back, and disks that are shared hang together: if that ended nodes, it would end all of them in the same
-//! second. So a node waits, takes no work and does not lead meanwhile. Only one that has waited for so long that nobody can
-//! expect anything of the disk any more ends, so that whoever looks after processes notices.
+//! The disk may recover, and shared storage stalls all nodes together, so exiting at once could take down the whole
+//! cluster. Instead the node waits, accepts no writes and gives up leadership. It exits only after a much longer
+//! timeout, so that its process supervisor notices.
 
 use std::time::Duration;
 
@@ -14,11 +14,11 @@ use crate::storage::writer::Writer;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Says when the disk begins to hang and when it goes on. Returns, with the reason, when there is no point in waiting.
+/// Publishes when a stall starts and ends. Returns the reason once it exceeds the disk timeout.
 pub(crate) async fn watch(writer: Writer, timings: Timings, hang_tx: watch::Sender<bool>) -> String {
     let (mut longest, mut stalled) = (Duration::ZERO, Duration::ZERO);
     loop {
-        // No write can reach a limit sooner.
+        // No write can reach either timeout sooner.
         sleep(timings.disk_stall_timeout.min(timings.disk_timeout).saturating_sub(stalled).max(POLL_INTERVAL)).await;
         stalled = writer.stalled_for();
         if stalled > timings.disk_timeout {

@@ -1,16 +1,17 @@
-//! When a follower may doubt its leader.
+//! Decides when a follower may start an election.
 //!
-//! The library asks how long ago it last took in a message of the leader. On a busy machine that says as much about this node as
-//! about the leader: whoever was late itself finds the leader silent, and so a load became an election, and the election
-//! more load. Here silence is counted in looks of this node's own threads. A look that comes late counts like any other: the
-//! later they come, the longer the leader is waited for.
+//! openraft measures the time since it last processed a message from the leader. On a busy machine, a follower that is
+//! itself late finds the leader silent, so load causes elections, which add load. This module instead counts silence in
+//! polls by this node's own threads. A late poll still counts as one, so the later the polls are, the longer the node
+//! waits for the leader.
 //!
-//! A leader whose connections break is not late but gone. Then this node stands as soon as the others may vote for it, which is when
-//! that leader's lease is over: the library would wait for a whole election timeout more.
+//! If the leader's connections break, it is down rather than late. This node then campaigns as soon as the others may
+//! vote for it, which is when the leader's lease ends. openraft would wait for another full election timeout.
 //!
-//! While the leader is heard, or this node leads, one sleep stands for several looks: they are most of what an idle node does.
+//! While the leader is in contact, or this node leads, one sleep replaces several polls, because polling is most of an
+//! idle node's work.
 //!
-//! Invariant: a node whose disk hangs does not stand for election.
+//! Invariant: a node with a stalled disk does not campaign.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -28,7 +29,7 @@ use super::types::Raft;
 use crate::config::Timings;
 use crate::runtime::simulation::is_simulated;
 
-/// Looks in the shortest election timeout.
+/// Number of polls per minimum election timeout.
 const CHECKS_PER_TIMEOUT: u32 = 12;
 /// Checks that one sleep of a leader spans. It has to notice within an election timeout that it may no longer be a
 /// candidate.
@@ -44,11 +45,11 @@ const OVERLOAD_TIMEOUTS: u32 = 3;
 #[derive(Clone, Default)]
 pub(super) struct LeaderActivity {
     count: Arc<AtomicU64>,
-    /// When the last one came.
+    /// When the leader's last message arrived.
     last: Arc<Mutex<Option<Instant>>>,
-    /// What the last one said is committed.
+    /// The commit index in the leader's last message.
     committed: Arc<AtomicU64>,
-    /// How many there had been when a stream of them broke last.
+    /// The message count at the time when a stream from the leader last broke.
     broken_at: Arc<AtomicU64>,
     /// Looks that are left of [`LeaderActivity::suspend_candidacy`].
     suspended: Arc<AtomicU32>,
@@ -57,7 +58,7 @@ pub(super) struct LeaderActivity {
 }
 
 impl LeaderActivity {
-    /// The leader was heard.
+    /// Records a message from the leader.
     pub(super) fn note(&self, committed: u64) {
         self.committed.store(committed, Ordering::Relaxed);
         *self.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(Instant::now());
@@ -72,18 +73,18 @@ impl LeaderActivity {
         self.committed.load(Ordering::Relaxed)
     }
 
-    /// The connection broke on which a leader was heard.
+    /// Records that a stream from the leader broke.
     pub(super) fn note_break(&self) {
         self.broken_at.store(self.count(), Ordering::Relaxed);
     }
 
-    /// Whether nothing has come since then; says so once.
+    /// Whether a stream broke and no message has arrived since. Clears the flag.
     fn take_break(&self) -> bool {
         let broken_at = self.broken_at.swap(0, Ordering::Relaxed);
         broken_at > 0 && broken_at == self.count()
     }
 
-    /// For a while this node stands for no election, so that another one wins it.
+    /// Keeps this node from campaigning for a while, so that another one wins the election.
     pub(super) fn suspend_candidacy(&self) {
         self.suspended.store(SUSPENSION_CHECKS, Ordering::Relaxed);
     }
@@ -93,12 +94,12 @@ impl LeaderActivity {
         self.suspended.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |checks| checks.checked_sub(1)).is_ok()
     }
 
-    /// Whether this node hears a leader that has a quorum.
+    /// Whether this node is in contact with a leader that has a quorum.
     pub(super) fn is_in_contact(&self) -> bool {
         self.in_contact.load(Ordering::Relaxed)
     }
 
-    /// How often.
+    /// The number of messages received from leaders.
     pub(super) fn count(&self) -> u64 {
         self.count.load(Ordering::Relaxed)
     }
@@ -112,18 +113,18 @@ struct LeaderSilence {
 }
 
 impl LeaderSilence {
-    /// Whether the leader, of whom so many messages have come, has been silent for long enough.
+    /// Counts one poll, given the current message count. Returns whether the leader has been silent for long enough.
     fn look(&mut self, heard: u64) -> bool {
         if heard == self.heard {
             self.checks = self.checks.saturating_add(1);
         } else {
             *self = LeaderSilence { heard, checks: 0 };
         }
-        // Until it hears one, a node knows of no leader to wait for.
+        // Before the first message there is no leader to wait for.
         heard == 0 || self.checks >= CHECKS_PER_TIMEOUT
     }
 
-    /// Counts all but the last of the looks that one sleep stood for. The last message is `age` looks old.
+    /// Counts all but the last of the polls that one sleep replaced. The last message is `age` polls old.
     fn skip(&mut self, heard: u64, slept: u32, age: u32) {
         let skipped = slept - 1;
         if heard == self.heard {
@@ -133,7 +134,7 @@ impl LeaderSilence {
         }
     }
 
-    /// The looks that can pass before the silence is about to matter.
+    /// The number of polls that can be skipped before the silence reaches the timeout.
     fn slack(&self) -> u32 {
         (CHECKS_PER_TIMEOUT - 1).saturating_sub(self.checks).max(1)
     }
@@ -172,7 +173,7 @@ impl Contact {
     }
 }
 
-/// Lets the library call elections when this node may. Ends with the consensus.
+/// Enables openraft's elections whenever this node may campaign. Returns when Raft stops.
 pub(super) async fn run_election_timer(
     raft: Raft,
     heard: LeaderActivity,
@@ -192,7 +193,7 @@ pub(super) async fn run_election_timer(
         let leads = matches!(*leadership.borrow(), Leadership::Leading { .. });
         raft.runtime_config().tick(may && !leads);
         heard.in_contact.store(contact.poll(silence.checks, heard.committed()), Ordering::Relaxed);
-        // By chance, so that not all stand at once.
+        // Randomized, so that the followers do not all campaign at once.
         let is_free = may && look * silence.checks >= timings.election_max && NodeRuntime::thread_rng().random();
         if is_free && heard.take_break() && raft.trigger().elect(true).await.is_err() {
             return;
@@ -205,7 +206,7 @@ pub(super) async fn run_election_timer(
         };
         let begun = Instant::now();
         sleep(look * checks).await;
-        // A sleep that ends late counts as one look.
+        // A sleep that overruns counts as one poll.
         if begun.elapsed() < look * (checks + 2) {
             let age = heard.age().as_micros() / look.as_micros().max(1);
             silence.skip(heard.count(), checks, age.try_into().unwrap_or(u32::MAX));
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn silence_is_counted_in_looks() {
+    fn silence_is_counted_in_polls() {
         let mut silence = LeaderSilence::default();
         assert!(silence.look(0), "there is no leader yet");
         assert!(!silence.look(1));
@@ -243,9 +244,9 @@ mod tests {
     }
 
     #[test]
-    fn long_sleeps_notice_a_silence_as_soon_as_single_looks() {
+    fn long_sleeps_detect_silence_as_early_as_single_polls() {
         for last_message in 0..40 {
-            // A message comes with each of the looks up to `last_message`.
+            // A message arrives with each poll up to `last_message`.
             let heard = |now: u32| u64::from(now.min(last_message)) + 1;
             let (mut silence, mut now, mut sleeps) = (LeaderSilence::default(), 0, 0);
             while !silence.look(heard(now)) {

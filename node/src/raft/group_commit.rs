@@ -1,11 +1,11 @@
-//! Group commit: what clients ask for at about the same time is written, sent and synced together.
+//! Group commit: concurrent client requests are written, sent and synced together.
 //!
-//! The threads of the consensus come before those of clients. Left to themselves they would take up each request the moment it is
-//! decoded, and spend most of their time on rounds of one or two. So groups are made on the threads of the clients.
+//! Raft's threads have priority over those that serve clients. They would pick up each request as soon as it is
+//! decoded, and spend most of their time on batches of one or two. Groups are therefore formed on the client threads.
 //!
 //! Invariants
-//! * entries go to the log in the order in which they came here;
-//! * who asks alone waits for nobody.
+//! * entries enter the log in the order in which they arrived here;
+//! * a lone request is not delayed.
 
 use std::time::Duration;
 
@@ -21,27 +21,27 @@ use super::types::{EntryBytes, Raft};
 
 /// Maximum number of requests in a group; further ones wait.
 pub(super) const MAX_GROUP_SIZE: usize = 4_096;
-/// For so long at most a group waits for the one before: where the others are far away, many are under way at a time.
+/// The longest that a group waits for the previous one. With long round trips, several groups are in flight.
 const LINGER: Duration = Duration::from_millis(2);
-/// How often at most others get their turn on this thread before a group is closed.
+/// How many times to yield to other tasks before closing a group.
 const MAX_YIELDS: usize = 4;
 
 type Answer = Result<Committed, RequestError>;
 type ReplySender = oneshot::Sender<Vec<Answer>>;
 type GroupRequest = (Vec<EntryBytes>, ReplySender);
 
-/// Clones share it.
+/// A handle to the group commit task. Clones share it.
 #[derive(Clone)]
 pub(super) struct GroupCommitter(mpsc::Sender<GroupRequest>);
 
 impl GroupCommitter {
-    /// With what has to run for anybody to be answered.
+    /// Also returns the future that processes requests, which the caller must spawn.
     pub(super) fn new(raft: Raft) -> (Self, impl Future<Output = ()>) {
         let (join, joined) = mpsc::channel(MAX_GROUP_SIZE);
         (GroupCommitter(join), commit(raft, joined))
     }
 
-    /// Gives one answer for each entry, in their order, once the last is applied.
+    /// Returns one result per entry, in order, once the last is applied.
     pub(super) async fn submit(
         &self,
         entries: Vec<EntryBytes>,
@@ -59,7 +59,8 @@ impl GroupCommitter {
     }
 }
 
-/// The next who ask, with those whose requests have arrived and are not decoded yet; `None` once nobody can ask.
+/// Collects the next group, yielding so that requests which have arrived but are not yet decoded can join. `None` once
+/// the channel is closed.
 pub(super) async fn gather<T>(asked: &mut mpsc::Receiver<T>) -> Option<Vec<T>> {
     let mut group = vec![asked.recv().await?];
     for _ in 0..MAX_YIELDS {
@@ -83,7 +84,7 @@ async fn commit(raft: Raft, mut joined: mpsc::Receiver<GroupRequest>) {
         };
         while in_flight.try_join_next().is_some() {}
         in_flight.spawn(answer(submission, members));
-        // Either way it is time for the next.
+        // Start the next group when one completes or the linger time is over.
         drop(timeout(LINGER, in_flight.join_next()).await);
     }
 }
@@ -92,7 +93,7 @@ async fn answer(submission: Submission, members: Vec<(usize, ReplySender)>) {
     let mut answers = submission.answers();
     for (count, reply_tx) in members {
         let own = answers.by_ref().take(count).collect().await;
-        // It may have gone.
+        // The caller may have cancelled.
         drop(reply_tx.send(own));
     }
 }

@@ -1,9 +1,8 @@
-//! How often the leader is heard from, apart from how long it waits to be answered.
+//! Decouples the heartbeat interval from the heartbeat timeout.
 //!
-//! openraft has one setting for both, so an answer that takes longer than the pause between two heartbeats was given
-//! up: with a round trip of more than that no leader could confirm that it leads, though every heartbeat arrived. Here
-//! the library is told how long to wait ([`Timings::answer_timeout`](crate::config::Timings::answer_timeout)) and sends
-//! heartbeats only when it is asked to.
+//! openraft has one setting for both, so with a round trip longer than the interval no leader could confirm its
+//! leadership, although every heartbeat arrives. Here that setting is the timeout
+//! ([`Timings::answer_timeout`](crate::config::Timings::answer_timeout)), and heartbeats are triggered explicitly.
 
 use std::time::Duration;
 
@@ -13,7 +12,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval_at};
 use super::consensus::Leadership;
 use super::types::Raft;
 
-/// Asks for a heartbeat every so often while this node leads. Ends with the consensus.
+/// Triggers a heartbeat at each interval while this node leads. Returns when Raft stops.
 pub(super) async fn beat(raft: Raft, mut leadership: watch::Receiver<Leadership>, every: Duration) {
     loop {
         if leadership.wait_for(leads).await.is_err() {

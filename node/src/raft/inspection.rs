@@ -1,4 +1,4 @@
-//! What a simulation sees of the consensus after each of its steps.
+//! Exposes Raft's state to the simulation, which inspects it after each step.
 
 use std::io;
 
@@ -15,51 +15,48 @@ use super::types::LogEntry;
 /// A term can have several: a node that has voted for one candidate may still vote for one with a greater id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderTerm {
-    /// The term.
     pub term: u64,
-    /// Who leads.
+    /// The leader.
     pub node: NodeId,
 }
 
 /// The Raft state of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RaftStatus {
-    /// The latest leadership that it has voted for, or heard of.
+    /// The term and leader of the node's latest vote.
     pub leader_term: LeaderTerm,
-    /// Whether it is its own, and has begun.
+    /// Whether this node is the established leader.
     pub leads: bool,
     /// Index of the last entry of its log.
     pub last_log: Option<u64>,
     /// Index of the last entry that it has applied.
     pub applied: Option<u64>,
-    /// How many vote, unless that is being changed.
+    /// The number of voters; `None` during a membership change.
     pub voters: Option<usize>,
 }
 
 /// An entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoggedEntry {
-    /// Its place.
     pub index: u64,
-    /// Whose entry it is.
+    /// The term and leader that created the entry.
     pub leader_term: LeaderTerm,
-    /// What is in it.
     pub content: Content,
 }
 
-/// What is in an entry of the log.
+/// The payload of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Content {
-    /// Nothing: a leader has begun.
+    /// The blank entry with which a leader starts its term.
     Nothing,
-    /// An entry of the state machine, in its encoding.
+    /// An encoded state machine entry.
     Command(Bytes),
-    /// Who the nodes are.
+    /// A membership entry.
     Nodes(Vec<NodeId>),
 }
 
 impl Consensus {
-    /// How it stands.
+    /// The current Raft status.
     pub(crate) fn now(&self) -> RaftStatus {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -78,7 +75,7 @@ impl Consensus {
         }
     }
 
-    /// The log from an index on, as far as it is there.
+    /// The available log entries from index `from` on.
     pub(crate) fn logged(&self, from: u64) -> io::Result<Vec<LoggedEntry>> {
         Ok(self.log.read(from, u64::MAX, usize::MAX)?.into_iter().map(logged).collect())
     }

@@ -1,6 +1,6 @@
-//! Entries and snapshots, read only as far as this node speaks their feature level.
+//! Decodes entries and snapshots only if this node supports their feature level.
 //!
-//! Invariant: what a node cannot apply by the rules that are in force it neither takes nor applies.
+//! Invariant: a node neither accepts nor applies anything that it cannot apply by the cluster's current rules.
 
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::codec::{self, DecodeError};

@@ -1,12 +1,13 @@
-//! The log on disk, behind a cache of its end.
+//! The Raft log on disk, with a cache of its tail.
 //!
-//! openraft appends and goes on; the [`Writer`] gathers what many appends left and syncs once. What is not on disk yet is
-//! in the cache, so that readers (replication, apply) see every entry from the moment it is appended.
+//! openraft does not wait for an append; the [`Writer`] batches many appends into one sync. Unwritten entries are in
+//! the cache, so readers (replication, apply) see every entry from the moment it is appended.
 //!
 //! Invariants
-//! * the cache is the end of the log without a gap, and holds every entry that is not written yet;
-//! * vote, append, truncation and purge are on disk before they are reported; the commit mark is not worth a sync, it
-//!   only says how much may be applied again after a restart, and it is never on disk before the entries it covers.
+//! * the cache is a contiguous suffix of the log, and holds every unwritten entry;
+//! * votes, appends, truncations and purges are durable before they are acknowledged;
+//! * the commit mark is not synced, because it only bounds what may be reapplied after a restart; it never reaches the
+//!   disk before the entries that it covers.
 
 use std::collections::VecDeque;
 use std::fmt::Debug;
@@ -34,17 +35,17 @@ use crate::storage::{Disk, Durability, Op, Table};
 const VOTE_KEY: &[u8] = b"vote";
 const PURGED_KEY: &[u8] = b"purged";
 const COMMITTED_KEY: &[u8] = b"committed";
-/// Of an entry of the log: its place, and the bytes of the command in the state machine's own format.
+/// The format of a log entry: its log id, and the command in the state machine's own encoding.
 pub(super) const ENTRY: Format = Format::disk("log entry", 1);
-/// Of the marks beside the log: vote, purged, committed.
+/// The format of the log's metadata: the vote, and the last purged and committed ids.
 pub(super) const MARK: Format = Format::disk("log's mark", 1);
-/// The cache forgets written entries beyond this.
+/// Above this size, the cache evicts entries that are on disk.
 const CACHE_BYTES: usize = 32 << 20;
-/// What a cached entry takes beyond its encoded bytes, which for a small one is as much again.
+/// The memory overhead of a cached entry, which doubles the size of a small one.
 const CACHED_ENTRY_BYTES: usize = 128;
-/// One answer to a reader, and so one message to a follower, stops at the first entry past this.
+/// A read, and thus a message to a follower, stops at the first entry that exceeds this total.
 const READ_BYTES: usize = 1 << 20;
-/// The commit mark is written at most so often: each write would hold up the entries that come next.
+/// The minimum interval between writes of the commit mark, each of which delays the following entries.
 const COMMIT_MARK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The log. Clones share it; each is also a reader.
@@ -57,10 +58,10 @@ pub(crate) struct LogStore {
 
 /// The vote and the purge and commit positions of the log.
 pub(super) struct LogStatus {
-    /// What was promised last.
+    /// The latest vote.
     pub(super) vote: Option<Vote>,
     pub(super) purged: Option<LogId>,
-    /// The last entry that is known to stand for good.
+    /// The last entry known to be committed.
     pub(super) committed: Option<LogId>,
 }
 
@@ -69,10 +70,10 @@ struct Tail {
     vote: Option<Vote>,
     purged: Option<LogId>,
     committed: Option<LogId>,
-    /// Somebody is going to write `committed` down.
+    /// A write of `committed` is already scheduled.
     mark_is_due: bool,
     last: Option<LogId>,
-    /// The first entry that is there; `None` if there is none. Right after the purged ones in a real log.
+    /// The first stored entry, if any. In a real log, it directly follows the purged ones.
     first: Option<u64>,
     cache: VecDeque<Cached>,
     cached_bytes: usize,
@@ -88,7 +89,7 @@ struct Cached {
 }
 
 impl LogStore {
-    /// The log as the disk has it.
+    /// Loads the log from disk.
     pub(crate) fn open(disk: Arc<dyn Disk>, writer: Writer) -> io::Result<Self> {
         let purged: Option<LogId> = mark(disk.as_ref(), PURGED_KEY)?;
         let last = match disk.last(Table::Log)? {
@@ -121,18 +122,18 @@ impl LogStore {
         Ok(LogStore { disk, writer, tail: Arc::new(Mutex::new(tail)) })
     }
 
-    /// Whether there is room for more, and its changes.
+    /// Subscribes to the state of free disk space.
     pub(crate) fn space(&self) -> watch::Receiver<Space> {
         self.writer.space()
     }
 
-    /// What the log says of itself, without a look at the disk.
+    /// The log's metadata, from memory.
     pub(super) fn log_status(&self) -> LogStatus {
         let tail = self.tail();
         LogStatus { vote: tail.vote, purged: tail.purged, committed: tail.committed.max(tail.purged) }
     }
 
-    /// The id of an entry, if it is there.
+    /// The id of an entry, if it exists.
     pub(super) fn log_id(&self, index: u64) -> io::Result<Option<LogId>> {
         let entries = self.read(index, index.saturating_add(1), usize::MAX)?;
         Ok(entries.first().map(|entry| entry.log_id))
@@ -158,7 +159,7 @@ impl LogStore {
             tail.committed
         };
         let ops = committed.iter().map(|committed| put_mark(COMMITTED_KEY, committed)).collect();
-        // A writer that has stopped is noticed by the next append.
+        // If the writer has stopped, the next append reports it.
         drop(self.writer.submit(ops, Durability::Buffered, || ()).await);
     }
 
@@ -166,8 +167,8 @@ impl LogStore {
         self.tail.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Entries of `from..to` as far as there are any, from the disk as far as the cache does not reach; stops after
-    /// `bytes`, never before one.
+    /// Reads the available entries of `from..to`, from the cache or else the disk. Stops after `bytes`, but never
+    /// before the first entry.
     pub(super) fn read(&self, from: u64, to: u64, bytes: usize) -> io::Result<Vec<LogEntry>> {
         loop {
             let view = self.tail().view(from, to, bytes);
@@ -178,14 +179,14 @@ impl LogStore {
                     }
                     return Ok(entries);
                 }
-                // Truncated or purged between the look at the cache and the look at the disk: look again.
+                // The log was truncated or purged between reading the cache and reading the disk: retry.
                 Err(_) if self.tail().removals != view.removals => {}
                 Err(error) => return self.writer.damage.note(Err(error)),
             }
         }
     }
 
-    /// All of `from..to`, or the first `bytes` of it. That they are there is an invariant, so a gap is damage.
+    /// Reads all of `from..to`, or its first `bytes`. The entries must exist, so a gap is corruption.
     fn read_disk(&self, from: u64, to: u64, bytes: usize) -> io::Result<DiskRead> {
         let mut read = DiskRead { entries: Vec::new(), cut: false };
         if from >= to {
@@ -219,11 +220,11 @@ impl LogStore {
 
 struct DiskRead {
     entries: Vec<LogEntry>,
-    /// There is more, but it was enough.
+    /// The read stopped at the byte limit.
     cut: bool,
 }
 
-/// What a reader needs, as of one moment.
+/// A consistent view of the cache for one read.
 struct View {
     from: u64,
     /// The disk is read up to here, the rest is `cached`.
@@ -385,7 +386,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             tail.first = tail.first.filter(|first| *first < from);
         }
         self.writer.commit(vec![delete(from, u64::MAX)]).await?;
-        // Completions of earlier appends, with indices that are gone now, have all run before this one.
+        // The callbacks of earlier appends, whose indexes are now truncated, have all run by now.
         let mut tail = self.tail();
         tail.written = tail.written.min(tail.last.map(|last| last.index));
         Ok(())
@@ -433,7 +434,7 @@ fn delete(from: u64, to: u64) -> Op {
     Op::DeleteRange { table: Table::Log, from: key(from), to: key(to) }
 }
 
-/// What makes an empty log one that ended with this entry, and remembers a vote.
+/// The writes that make an empty log continue after `last`, with this vote.
 pub(super) fn begin(last: &LogId, vote: &Vote) -> Vec<Op> {
     vec![put_mark(PURGED_KEY, last), put_mark(VOTE_KEY, vote)]
 }

@@ -1,9 +1,8 @@
-//! Changes of the members, in the library's terms.
+//! Membership changes, in openraft's terms.
 //!
 //! Invariants
-//! * whoever gets or loses a vote does so through a membership of both groups, old and new: at no moment can two majorities
-//!   decide without each other;
-//! * what a leader leaves half done, between the two, is finished by the next one: [`Change::Finish`].
+//! * voters change through a joint configuration of the old and new sets, so two disjoint quorums never exist;
+//! * the next leader completes a change that was left in the joint configuration: [`Change::Finish`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,14 +15,14 @@ use tokio::time::timeout;
 
 use super::consensus::{Consensus, QUORUM_TIMEOUT, not_leader, stopping};
 
-/// One change.
+/// A membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// Takes one node out, or in, or both. Who comes in has no vote.
+    /// Removes a node, adds a learner, or both.
     Exchange { out: Option<NodeId>, into: Option<(NodeId, String)> },
-    /// Gives a node its vote.
+    /// Promotes a learner to voter.
     Promote(NodeId),
-    /// A node is at another endpoint.
+    /// Changes a node's endpoint.
     Move(NodeId, String),
     /// Completes what an earlier leader began.
     Finish,
@@ -45,7 +44,7 @@ impl Consensus {
             Ok(Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_),
             )))) => Err(change_in_progress()),
-            // Another change came between the look at the members and this one.
+            // Another change happened after the members were read.
             Ok(Err(RaftError::APIError(error @ ClientWriteError::ChangeMembershipError(_)))) => {
                 let message = format!("the membership changed concurrently: {error}");
                 Err(RequestError::Unfit { reason: "NODES_CHANGED", message })
@@ -64,7 +63,7 @@ impl Consensus {
                 let votes = |id: &u64| metrics.membership_config.voter_ids().any(|voter| voter == *id);
                 let out = out.map(|id| {
                     let ids = BTreeSet::from([id.0]);
-                    // Whoever has a vote goes with it.
+                    // Removing a voter also removes the node.
                     if votes(&id.0) { ChangeMembers::RemoveVoters(ids) } else { ChangeMembers::RemoveNodes(ids) }
                 });
                 let into = into.map(|new| ChangeMembers::AddNodes(node(new)));

@@ -1,18 +1,18 @@
-//! Consensus: the only place that knows which library does it.
+//! Consensus: the only module that uses the Raft library, openraft.
 //!
-//! * [`consensus`]: the handle that the rest of the node holds: propose, confirm, watch who leads; behind it
+//! * [`consensus`]: the handle that the rest of the node uses to propose, read and watch leadership; it builds on
 //!   [`submission`] and [`reads`].
 //! * [`log_store`], [`state_store`], [`snapshots`]: openraft's storage on the [`Disk`](crate::storage::Disk).
-//! * [`compaction`]: when a snapshot takes the place of the log.
-//! * [`restore`]: what they hold in a cluster that begins with a saved state; [`replay`]: the state of a stopped node.
-//! * [`network`], [`service`]: openraft's network on gRPC, the two ends of it; [`directory`]: where the other nodes are.
-//! * [`membership`]: who the nodes are, and how that is changed; [`unknown_peers`]: those that the log here does not name yet.
-//! * [`reachability`]: which nodes answer, and when one that does not is tried again;
-//! * [`settings`]: every option of openraft, with its reason;
-//! * [`heartbeat`], [`election_timer`]: how often the leader is heard from, and when it is doubted.
-//! * [`validation`], [`snapshot_receiver`]: what of another node's messages is believed, and how a snapshot of it is received; [`level_check`]:
-//!   whether this node speaks its feature level.
-//! * [`types`], [`runtime`]: openraft's parameters; [`inspection`]: what a simulation sees.
+//! * [`compaction`]: when the log is compacted into a snapshot.
+//! * [`restore`]: the initial storage of a restored cluster; [`replay`]: the state of a stopped node.
+//! * [`network`], [`service`]: the gRPC client and server for openraft; [`directory`]: the other nodes' endpoints.
+//! * [`membership`]: membership changes; [`unknown_peers`]: nodes that the local log does not list yet.
+//! * [`reachability`]: which nodes respond, and backoff for those that do not.
+//! * [`settings`]: every option of openraft, with its reason.
+//! * [`heartbeat`], [`election_timer`]: when the leader sends heartbeats, and when followers campaign.
+//! * [`validation`], [`snapshot_receiver`]: checking other nodes' messages, and receiving their snapshots;
+//!   [`level_check`]: whether this node supports their feature level.
+//! * [`types`], [`runtime`]: openraft's parameters; [`inspection`]: Raft's state for the simulation.
 
 mod compaction;
 pub(crate) mod consensus;
@@ -51,23 +51,23 @@ use rekindle_proto::payload::Format;
 use tonic::metadata::errors::InvalidMetadataValue;
 use tonic::metadata::{Ascii, MetadataValue};
 
-/// Of requests and answers between nodes.
+/// The format of requests and responses between nodes.
 const MESSAGE: Format = Format::wire("message of a node", 1);
-/// Of what comes before the first chunk of a snapshot: the sender's vote, and what the snapshot holds.
+/// The format of a snapshot's header: the sender's vote and the snapshot's metadata.
 const SNAPSHOT_HEADER: Format = Format::wire("snapshot's header", 2);
-/// What the consensus' library writes is left out of the log below this level: it warns of each call that fails. What
-/// there is to say of a node that does not answer, this crate itself says, once. A directive of a log filter.
+/// A log filter directive that suppresses openraft's warning for every failed call. This crate logs an unreachable node
+/// itself, once.
 pub const LIBRARY_LOG: &str = "openraft=error";
 /// Metadata key of every call between nodes: the node that the call is for.
 const TARGET_NODE_HEADER: &str = "rekindle-node";
-/// Of one message between nodes: an append with its entries, or a chunk of a snapshot.
+/// The maximum size of a message between nodes: an append with its entries, or a snapshot chunk.
 const MESSAGE_LIMIT: usize = 32 << 20;
 
-/// Of one entry in its encoding. What the state machine allows in one command is well below.
+/// The maximum size of an encoded entry, well above the state machine's limit for a command.
 const ENTRY_LIMIT: usize = 8 << 20;
-/// No election leads to a later term, and none could follow the last that a number holds.
+/// The highest accepted term. Real elections never reach it, and no election could follow `u64::MAX`.
 const TERM_LIMIT: u64 = 1 << 62;
-/// No log gets that long.
+/// The highest accepted log index, which no real log reaches.
 const INDEX_LIMIT: u64 = 1 << 62;
 
 /// Names a node in calls between nodes.

@@ -1,10 +1,10 @@
-//! The way to the other nodes.
+//! The client side of Raft's RPCs.
 //!
 //! Invariants
-//! * every call has a deadline, a stream one for each answer it waits for: openraft sets none for streams;
-//! * heartbeats and snapshots have connections of their own, so that neither waits behind the log;
-//! * a call names the node that it is meant for, which refuses it if it is another one;
-//! * a node that does not answer is called in turn, see [`reach`](super::reachability).
+//! * every call has a deadline, and a stream has one per awaited response, since openraft sets none for streams;
+//! * heartbeats and snapshots have their own connections, so that neither queues behind the log;
+//! * a call names its target node, and any other node rejects it;
+//! * calls to an unresponsive node back off, see [`reachability`](super::reachability).
 
 mod transfer;
 
@@ -51,12 +51,12 @@ use super::validation::Answer;
 use super::{MESSAGE, MESSAGE_LIMIT, TARGET_NODE_HEADER, target_name};
 use crate::config::{NodeConfig, Timings};
 
-/// How long the news of a commit waits for entries that it can travel with.
+/// How long a commit notification waits for entries to piggyback on.
 const COMMIT_PIGGYBACK_DELAY: Duration = Duration::from_millis(2);
 
 type Error = RPCError<TypeConfig>;
 
-/// Makes clients for the library.
+/// Creates openraft's clients.
 pub(crate) struct Network {
     id: u64,
     cluster: String,
@@ -69,7 +69,7 @@ pub(crate) struct Network {
     peer_reports: PeerReports,
 }
 
-/// One node, for one purpose.
+/// The client for one node and one purpose.
 pub(crate) struct Peer {
     id: u64,
     target: u64,
@@ -77,14 +77,14 @@ pub(crate) struct Peer {
     timings: Timings,
     peer_state: Arc<PeerReachability>,
     quorum_acks: Arc<QuorumAcks>,
-    /// What answers are judged by.
+    /// Used to validate responses.
     log: LogStore,
     history: HistoryStore,
     peer_reports: PeerReports,
     directory: Directory,
     stamp: Result<TargetStamp, String>,
-    /// The stream on which the last heartbeat was answered: a new one for each would cost more than the heartbeat, and each read waits
-    /// for one.
+    /// The stream that carried the last successful heartbeat. It is reused, because opening one costs more than the
+    /// heartbeat, and every read waits for a heartbeat.
     heartbeat_stream: Mutex<Option<(mpsc::Sender<RaftMessage>, Streaming<RaftMessage>)>>,
 }
 
@@ -162,7 +162,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 impl Peer {
-    /// Of the endpoint where the node is now.
+    /// A client for the node's current endpoint.
     fn client(&self) -> Result<RaftClient<InterceptedService<Channel, TargetStamp>>, Error> {
         let unreachable = |reason: String| RPCError::Unreachable(Unreachable::from_string(reason));
         let stamp = self.stamp.clone().map_err(unreachable)?;
@@ -176,7 +176,7 @@ impl Peer {
         RPCError::Unreachable(Unreachable::from_string(reason))
     }
 
-    /// What came of a call, for who called and for those who want to call.
+    /// Records a call's outcome in the node's reachability, and converts it to openraft's result.
     fn outcome<T>(
         &self,
         turn: Call<'_>,
@@ -194,7 +194,7 @@ impl Peer {
                 if matches!(error, RPCError::Unreachable(_)) {
                     turn.failed(status.message());
                 } else if std::error::Error::source(&status).is_none() {
-                    // One with a source was made here, of a connection that broke.
+                    // A status with a source was created locally, from a broken connection.
                     turn.answered();
                 }
                 Err(error)
@@ -206,7 +206,7 @@ impl Peer {
         }
     }
 
-    /// A call with one answer; all of them belong to elections.
+    /// Makes a unary call. All unary calls belong to elections.
     async fn unary<Q, R, F>(
         &self,
         what: RPCTypes,
@@ -225,7 +225,7 @@ impl Peer {
         self.read(self.outcome(turn, what, option.hard_ttl(), answer)?.get_ref())
     }
 
-    /// An answer that may be believed.
+    /// Decodes and validates a response.
     fn read<T: DeserializeOwned + Answer>(&self, message: &RaftMessage) -> Result<T, Error> {
         let mut answer: T =
             MESSAGE.decode(&message.payload).map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
@@ -236,8 +236,8 @@ impl Peer {
             return Err(RPCError::Unreachable(Unreachable::new(&refusal)));
         }
         if vote.leader_id.node_id == self.id && log_status.vote.is_none_or(|own| *vote > own) {
-            // Somebody has spoken to that node in the name of this one, which would take itself for the leader of a term in which
-            // nobody elected it. The term counts all the same: otherwise that node would hear nobody any more.
+            // The peer holds a vote in this node's name that this node never cast, and which would make it the leader
+            // of a term without an election. The term is still adopted; otherwise that peer would reject every leader.
             tracing::warn!(
                 node = self.target,
                 term = vote.leader_id.term,
@@ -248,7 +248,7 @@ impl Peer {
         Ok(answer)
     }
 
-    /// The answer to an append, if any was sent.
+    /// Decodes the response to an append, and records it as an acknowledgement of `sent`.
     fn read_appended(
         &self,
         message: &RaftMessage,
@@ -265,12 +265,12 @@ impl Peer {
         RPCError::Timeout(Timeout { action, id: self.id, target: self.target, timeout })
     }
 
-    /// One heartbeat. One that would have to wait for its turn is late, and another one comes soon.
+    /// Sends one heartbeat. Fails instead of waiting for the backoff, because the next heartbeat follows soon.
     async fn beat(&self, request: AppendEntriesRequest<TypeConfig>) -> Result<StreamAppendResult<TypeConfig>, Error> {
         let turn = self.peer_state.call(self.timings.replication_timeout).ok_or_else(|| self.backing_off())?;
         let (mut client, time_limit) = (self.client()?, self.timings.election_min);
         let heartbeat_stream = || self.heartbeat_stream.lock().unwrap_or_else(PoisonError::into_inner);
-        // It is put back with its answer only: one that comes late is never taken for that to the next heartbeat.
+        // The stream is put back only after its response, so a late response is never matched to the next heartbeat.
         let open = heartbeat_stream().take();
         let sent = self.quorum_acks.sending(request.vote.leader_id.term);
         let exchange = async {
@@ -296,12 +296,12 @@ impl Peer {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
-        // As long as the requests that are under way, which the connection bounds.
+        // Bounded by the number of requests in flight, which the connection limits.
         let (sending, unanswered) = mpsc::unbounded_channel();
         let quorum_acks = Arc::clone(&self.quorum_acks);
         let input = until_stale(input).boxed();
         let requests = with_commits_on_entries(input).map(move |request| {
-            // Nobody may wait for answers any more.
+            // The receiver may have been dropped.
             let _ = sending.send(quorum_acks.sending(request.vote.leader_id.term));
             message(&request)
         });
@@ -311,7 +311,7 @@ impl Peer {
             .call_after_backoff(self.timings.replication_timeout)
             .await
             .ok_or_else(|| self.backing_off())?;
-        // Only now: meanwhile the node may have moved, or be none of the cluster any more.
+        // Resolve the endpoint after the backoff: the node may have moved or been removed meanwhile.
         let mut client = self.client()?;
         let answers = timeout(time_limit, client.append_entries(requests)).await;
         let answers = self.outcome(turn, RPCTypes::AppendEntries, time_limit, answers)?;
@@ -326,7 +326,7 @@ fn with_commits_on_entries(
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
     stream::unfold((requests.fuse(), true), async |(mut requests, is_first)| {
         let mut request = requests.next().await?;
-        // The first one asks where the logs match.
+        // Keep the first request, which probes where the logs match.
         while request.entries.is_empty() && !is_first {
             let Ok(Some(next)) = timeout(COMMIT_PIGGYBACK_DELAY, requests.next()).await else { break };
             request = next;
@@ -335,7 +335,7 @@ fn with_commits_on_entries(
     })
 }
 
-/// Answers of one replication stream.
+/// The responses of one replication stream.
 struct Answers<'a> {
     peer: &'a Peer,
     unanswered: mpsc::UnboundedReceiver<Sent>,
@@ -343,7 +343,7 @@ struct Answers<'a> {
 }
 
 impl Answers<'_> {
-    /// The next answer; late only while a request waits for one.
+    /// The next response. Times out only while a request is outstanding.
     async fn next(&mut self) -> Option<Result<StreamAppendResult<TypeConfig>, Error>> {
         let time_limit = self.peer.timings.replication_timeout * crate::runtime::load().slowdown();
         loop {
@@ -375,7 +375,7 @@ impl NetStreamAppend<TypeConfig> for Peer {
                 return Ok(input.then(move |request| peer.beat(request)).boxed());
             }
             let answers = self.open_stream(input, &option).await?;
-            // Nothing comes after an error.
+            // The stream ends after an error.
             let stream = stream::unfold(Some(answers), |answers| async {
                 let mut answers = answers?;
                 let answer = answers.next().await?;
@@ -429,7 +429,7 @@ fn message<T: Serialize>(value: &T) -> RaftMessage {
     RaftMessage { payload: MESSAGE.encode(value).into() }
 }
 
-/// A node that is not there, or that is another one, is not asked again at once.
+/// Converts a status to openraft's error. `Unreachable`, for a node that is down or the wrong one, makes it back off.
 fn failed(status: &Status) -> Error {
     match status.code() {
         Code::Unavailable | Code::FailedPrecondition | Code::Unauthenticated | Code::Unimplemented => {

@@ -1,8 +1,8 @@
-//! Which nodes have answered a request that was sent after a read began, or within the lease of the leader.
+//! Tracks which nodes have acknowledged a request that was sent after a read began, or within the leader's lease.
 //!
-//! The library keeps such an account too, by what an answer says of the log. So it takes a late answer to entries also for the answer to
-//! the news of their commit, which may have been sent much later: a leader that was deposed in between would answer a read, or
-//! renew a lease. Here an answer counts for its own request alone.
+//! openraft tracks this too, but by the log position in a response. It therefore takes a late response to an append as
+//! also acknowledging the commit notification, which may have been sent much later, and a leader that was deposed in
+//! between would serve a read or renew a lease. Here a response acknowledges only its own request.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 #[derive(Default)]
 pub(super) struct QuorumAcks {
-    /// Reads that have begun.
+    /// The number of reads that have begun.
     reads: AtomicU64,
     /// The newest request that each node has accepted.
     accepted: Mutex<BTreeMap<u64, Sent>>,
@@ -28,9 +28,9 @@ pub(super) struct Sent {
 /// Which requests count towards a quorum, by when they were sent.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum AckWindow {
-    /// The read of this number began.
+    /// Since the read with this number began.
     Read(u64),
-    /// So long ago.
+    /// Within this duration before now.
     Last(Duration),
 }
 
@@ -44,24 +44,24 @@ impl AckWindow {
 }
 
 impl QuorumAcks {
-    /// A read begins.
+    /// Registers a read, and returns the window of requests that can confirm it.
     pub(super) fn begin(&self) -> AckWindow {
         AckWindow::Read(self.reads.fetch_add(1, Ordering::SeqCst) + 1)
     }
 
-    /// Of a request that the leader of `term` is about to send.
+    /// Stamps a request that the leader of `term` is about to send.
     pub(super) fn sending(&self, term: u64) -> Sent {
         Sent { term, reads: self.reads.load(Ordering::SeqCst), at: Instant::now() }
     }
 
-    /// A node has answered a request, and knew of no later leader.
+    /// Records that a node accepted a request, and thus knew of no later leader.
     pub(super) fn accepted(&self, node: u64, sent: Sent) {
         let mut accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
         let newest = accepted.entry(node).or_insert(sent);
         *newest = sent.max(*newest);
     }
 
-    /// Whether most of `voters` have followed `leader` in `term` since then.
+    /// Whether a majority of `voters` has acknowledged `leader` in `term` within the window.
     pub(super) fn confirm(&self, since: AckWindow, (leader, term): (u64, u64), voters: &BTreeSet<u64>) -> bool {
         let accepted = self.accepted.lock().unwrap_or_else(PoisonError::into_inner);
         let follows = |node: &&u64| {
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_runs_from_the_request_and_not_from_its_answer() {
+    fn a_lease_runs_from_the_request_not_from_its_response() {
         let (quorum_acks, voters) = (QuorumAcks::default(), BTreeSet::from([1, 2, 3]));
         let lease = Duration::from_secs(1);
         let at = Instant::now().checked_sub(lease).expect("the machine runs for a second");
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn a_late_answer_to_an_earlier_request_confirms_no_read_nor_does_one_of_a_learner_or_of_another_term() {
+    fn reads_are_not_confirmed_by_earlier_requests_learners_or_other_terms() {
         let (quorum_acks, voters) = (QuorumAcks::default(), BTreeSet::from([1, 2, 3]));
         let early = quorum_acks.sending(7);
         let read = quorum_acks.begin();

@@ -1,13 +1,13 @@
-//! Which of the other nodes answer, and when one that does not is tried again.
+//! Tracks which nodes respond, and backs off from those that do not.
 //!
-//! The library asks for each heartbeat, vote and append anew, and waits between them only where a stream was opened:
-//! with a node down, it would try as fast as connections are refused. So all calls to a node pass here first.
+//! openraft retries every heartbeat, vote and append independently, and backs off only for streams that it could open.
+//! With a node down, it would retry as fast as connections are refused, so all calls pass through here first.
 //!
 //! Invariants
-//! * a node that answers is never kept waiting;
-//! * one that does not is tried at most twice a second after the first second, whoever wants to call it; but an election
-//!   asks everybody: it is no retry, comes once in an election timeout, and may need the node that was away until now;
-//! * people are told once that a node is gone, and once that it is back.
+//! * calls to a responsive node are never delayed;
+//! * an unresponsive node is tried at most twice a second after the first second, across all callers. Elections are
+//!   exempt: they occur once per election timeout, and may need a node that has only just returned;
+//! * an outage is logged once when it starts and once when it ends.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -24,12 +24,12 @@ use super::quorum_acks::QuorumAcks;
 use super::runtime::NodeRuntime;
 
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
-/// Half of it, the shortest that jitter makes of it, is half a second.
+/// Jitter can halve this, which gives at most two attempts per second.
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
 /// A shorter outage is not logged: the node may just be starting or restarting.
 const LOG_OUTAGE_AFTER: Duration = Duration::from_secs(1);
 
-/// Waits between tries of a node that does not answer.
+/// The backoff for an unresponsive node.
 pub(super) const fn backoff() -> Backoff {
     Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF)
 }
@@ -45,11 +45,11 @@ pub(crate) struct Reachability {
 /// The reachability of one node.
 pub(super) struct PeerReachability {
     state: Mutex<State>,
-    /// A node that was away answers.
+    /// Notified when an unreachable node responds again.
     back: Notify,
 }
 
-/// A call of a node that may be called now.
+/// A permit for one call, which records its outcome.
 pub(super) struct Call<'a> {
     peer_state: &'a PeerReachability,
     outcome: Outcome,
@@ -57,7 +57,7 @@ pub(super) struct Call<'a> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Outcome {
-    /// Given up, so far.
+    /// No outcome yet. If dropped in this state, the call was abandoned.
     Open,
     Recorded,
 }
@@ -69,7 +69,7 @@ impl Reachability {
         Arc::clone(peer_state)
     }
 
-    /// A node has called this one: if it was away, it is worth a try at once.
+    /// Records an incoming call from a node. If it was unreachable, it may be retried at once.
     pub(super) fn heard_from(&self, id: u64) {
         let known = self.nodes.lock().unwrap_or_else(PoisonError::into_inner).get(&id).cloned();
         if let Some(peer_state) = known {
@@ -84,24 +84,24 @@ impl PeerReachability {
         PeerReachability { state: Mutex::new(State::new(id)), back: Notify::new() }
     }
 
-    /// A call now, or `None` if the node was tried in vain a moment ago.
+    /// Permits a call now, or returns `None` during the backoff.
     pub(super) fn call(&self, silence: Duration) -> Option<Call<'_>> {
         let admitted = self.state().admit(Instant::now(), silence, draw()).is_ok();
         admitted.then_some(Call { peer_state: self, outcome: Outcome::Open })
     }
 
-    /// A call of an election, which is never kept waiting.
+    /// Permits a call for an election, regardless of the backoff.
     pub(super) fn election_call(&self) -> Call<'_> {
         Call { peer_state: self, outcome: Outcome::Open }
     }
 
-    /// A call now or after one wait, if the node answers by then or it is time for another try.
+    /// Permits a call now, or after waiting once for the backoff to end or the node to return.
     pub(super) async fn call_after_backoff(&self, silence: Duration) -> Option<Call<'_>> {
-        // Before the look at the state: what happens in between is not missed.
+        // Subscribe before checking the state, so that no notification is missed.
         let back = self.back.notified();
         let admitted = self.state().admit(Instant::now(), silence, draw());
         let Err(next) = admitted else { return Some(Call { peer_state: self, outcome: Outcome::Open }) };
-        // Whether it is back or not, the state says below.
+        // The state is checked again below, however the wait ends.
         let _ = timeout_at(next, back).await;
         self.call(silence)
     }
@@ -112,7 +112,7 @@ impl PeerReachability {
 }
 
 impl Call<'_> {
-    /// The node answered, whatever it said.
+    /// Records that the node responded, even if with an error.
     pub(super) fn answered(mut self) {
         self.outcome = Outcome::Recorded;
         let transition = self.peer_state.state().answered(Instant::now());
@@ -122,7 +122,7 @@ impl Call<'_> {
         self.peer_state.back.notify_waiters();
     }
 
-    /// It cannot be reached.
+    /// Records that the node is unreachable.
     pub(super) fn failed(mut self, reason: &str) {
         self.outcome = Outcome::Recorded;
         self.peer_state.failed(reason);
@@ -130,7 +130,7 @@ impl Call<'_> {
 }
 
 impl Drop for Call<'_> {
-    /// Who gives a call up has waited for an answer that did not come.
+    /// During an outage, an abandoned call counts as a failure.
     fn drop(&mut self) {
         if self.outcome == Outcome::Open && self.peer_state.state().outage.is_some() {
             self.peer_state.failed("it does not answer");
@@ -147,7 +147,7 @@ impl PeerReachability {
     }
 }
 
-/// From the source that a simulation can seed.
+/// A random number from the generator that a simulation can seed.
 fn draw() -> f64 {
     NodeRuntime::thread_rng().random()
 }
@@ -161,7 +161,7 @@ enum Transition {
 
 struct State {
     node: u64,
-    /// The first call since the last answer.
+    /// The time of the first call since the last response.
     asked: Option<Instant>,
     outage: Option<Outage>,
 }
@@ -186,14 +186,15 @@ impl State {
         State { node, asked: None, outage: None }
     }
 
-    /// Whether the node may be called now; else, when. Who is let through takes the turn of everybody else.
+    /// Admits a call, or returns when the next one is allowed. During an outage, one call uses the attempt of all
+    /// callers.
     fn admit(&mut self, now: Instant, silence: Duration, drawn: f64) -> Result<(), Instant> {
         let asked = *self.asked.get_or_insert(now);
         if self.outage.is_none() {
             if now.duration_since(asked) <= silence {
                 return Ok(());
             }
-            // Calls that were given up one after the other, as heartbeats are.
+            // Every call for this long was abandoned without a response, as happens with heartbeats.
             self.outage = Some(Outage::new(asked));
         }
         match &mut self.outage {
@@ -238,7 +239,7 @@ mod tests {
     const SILENCE: Duration = Duration::from_secs(1);
     const HEARTBEAT: Duration = Duration::from_millis(40);
 
-    /// What happens to a node that is called at every heartbeat for a while: tries in each second, and news.
+    /// Calls a node at every heartbeat for `seconds`. Returns the attempts in each second, and the transitions.
     fn calls(state: &mut State, from: Instant, seconds: u32, refused: bool, drawn: f64) -> (Vec<u32>, Vec<Transition>) {
         let mut tries = vec![0; seconds as usize];
         let mut transition = Vec::new();
@@ -255,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_refuses_is_tried_at_most_twice_a_second_and_told_of_once() {
+    fn a_refusing_node_is_tried_at_most_twice_a_second_and_logged_once() {
         for drawn in [0.0, 0.3, 1.0] {
             let start = Instant::now();
             let mut state = State::new(2);
@@ -271,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_is_silent_is_away_after_a_while() {
+    fn a_silent_node_becomes_unreachable_after_a_while() {
         let mut state = State::new(2);
         let (tries, transition) = calls(&mut state, Instant::now(), 60, false, 0.5);
         assert_eq!(tries[0], 25, "calls that are only slow are made as ever");
@@ -291,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_absence_is_no_news() {
+    fn a_short_outage_is_not_logged() {
         let start = Instant::now();
         let mut state = State::new(2);
         assert_eq!(state.failed(start, 1.0), None);

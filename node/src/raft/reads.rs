@@ -1,6 +1,6 @@
-//! Linearizable reads that come at about the same time share one question to the majority (`ReadIndex`, Ongaro 6.4).
+//! Batches concurrent linearizable reads into one quorum check (`ReadIndex`, Ongaro 6.4).
 //!
-//! Invariant: nobody is answered by a question that was put before it asked.
+//! Invariant: a read is never confirmed by a check that started before it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +21,7 @@ const NO_LEADER: RequestError = RequestError::NotLeader { leader: None };
 
 type Reader = oneshot::Sender<Result<(), RequestError>>;
 
-/// Clones share it.
+/// A handle to the task that confirms reads. Clones share it.
 #[derive(Clone)]
 pub(super) struct Reads {
     ask: mpsc::Sender<Reader>,
@@ -29,13 +29,13 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// With what has to run for anybody to be answered.
+    /// Also returns the future that confirms reads, which the caller must spawn.
     pub(super) fn new(raft: Raft, quorum_acks: Arc<QuorumAcks>) -> (Self, impl Future<Output = ()>) {
         let (ask, asked) = mpsc::channel(MAX_GROUP_SIZE);
         (Reads { ask, quorum_acks: Arc::clone(&quorum_acks) }, confirm(raft, quorum_acks, asked))
     }
 
-    /// Whether a majority has followed this node so lately that it votes for no other one yet.
+    /// Whether a majority has acknowledged this leader so recently that it cannot vote for another node yet.
     pub(super) async fn has_lease(&self, raft: &Raft) -> bool {
         let lease = AckWindow::Last(Duration::from_millis(raft.config().election_timeout_max));
         let leads = raft.get_read_linearizer(ReadPolicy::LeaseRead).await.is_ok();
@@ -61,13 +61,13 @@ async fn confirm(raft: Raft, quorum_acks: Arc<QuorumAcks>, mut asked: mpsc::Rece
     while let Some(readers) = gather(&mut asked).await {
         let answer = timeout(QUORUM_TIMEOUT, ask(&raft, &quorum_acks)).await.unwrap_or(Err(NO_LEADER));
         for reader in readers {
-            // It may have gone.
+            // The reader may have cancelled.
             drop(reader.send(answer.clone()));
         }
     }
 }
 
-/// Until the library's word is borne out, which it nearly always is at once.
+/// Runs `ReadIndex` until [`QuorumAcks`] confirms openraft's result, which it nearly always does the first time.
 async fn ask(raft: &Raft, quorum_acks: &QuorumAcks) -> Result<(), RequestError> {
     let read = quorum_acks.begin();
     loop {
@@ -76,7 +76,7 @@ async fn ask(raft: &Raft, quorum_acks: &QuorumAcks) -> Result<(), RequestError> 
             Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
                 return Err(not_leader(forward));
             }
-            // No majority confirms it, or it is stopping.
+            // No quorum confirms this leader, or the node is stopping.
             Err(_) => return Err(NO_LEADER),
         };
         if is_acked_by_quorum(raft, quorum_acks, term, read) {

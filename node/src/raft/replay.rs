@@ -1,4 +1,4 @@
-//! The state that a stopped node's snapshot and log lead to, computed without the consensus.
+//! Rebuilds a stopped node's state from its snapshot and log, without running Raft.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -19,9 +19,9 @@ use crate::storage::{Disk, Op};
 
 pub(crate) struct Replayed {
     pub(crate) state: StateMachine,
-    /// Of the last entry.
+    /// Index of the last entry.
     pub(crate) index: u64,
-    /// Of the last entry that the node knew to be committed.
+    /// Index of the last entry that the node knew to be committed.
     pub(crate) committed: u64,
     pub(crate) members: BTreeMap<NodeId, String>,
     pub(crate) voters: BTreeSet<NodeId>,
@@ -29,7 +29,8 @@ pub(crate) struct Replayed {
     pub(crate) history: Vec<Op>,
 }
 
-/// Applies the whole log. An entry that this node did not know to be committed may have been acknowledged to a client all the same.
+/// Applies the whole log. An entry that this node did not know to be committed may still have been acknowledged to a
+/// client.
 pub(crate) fn replay(disk: &dyn Disk) -> io::Result<Replayed> {
     let supported = SupportedLevel(Level::HIGHEST);
     let (mut state, mut membership, in_snapshot) = match snapshots::load(disk)? {

@@ -1,4 +1,4 @@
-//! What is on the disk of the only node of a cluster that begins with a saved state: a snapshot, and behind it a log without entries.
+//! Writes the initial Raft storage of a restored cluster's only node: a snapshot followed by an empty log.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -12,18 +12,18 @@ use super::types::{LogId, Members, Membership, SnapshotMeta, TypeConfig, Vote};
 use super::{log_store, snapshots};
 use crate::storage::{Disk, Op};
 
-/// The node has led in this term, as far as anybody can tell.
+/// The term in which the node appears to have been leader.
 const TERM: u64 = 1;
 const GENERATION: u64 = 1;
 
-/// Writes the state, which is that after the entry at `index`. What is returned makes it count.
+/// Writes `state` as the snapshot at `index`. It takes effect when the returned operations are committed.
 pub(crate) fn write(disk: &dyn Disk, node: NodeId, endpoint: &str, index: u64, state: &Bytes) -> io::Result<Vec<Op>> {
     let last = LogId::new(<TypeConfig as RaftTypeConfig>::LeaderId::new_committed(TERM, node.0), index);
     let members = Members::new(vec![[node.0].into()], BTreeMap::from([(node.0, BasicNode::new(endpoint))]));
     let members = Membership::new(Some(last), members.map_err(io::Error::other)?);
     let meta = SnapshotMeta { last_log_id: Some(last), last_membership: members };
     let (bytes, mut ops) = snapshots::write(disk, GENERATION, |take| take(state))?;
-    // As if it had stood for election and heard no answer: it stands again, for the next term.
+    // Store the vote of a candidate that got no responses, so that the node campaigns again in the next term.
     ops.extend(log_store::begin(&last, &Vote::new(TERM + 1, node.0)));
     ops.push(snapshots::describe(GENERATION, bytes, &meta));
     Ok(ops)

@@ -1,7 +1,7 @@
 //! The runtime that openraft runs on: tokio, with a generator of random numbers that a simulation can seed.
 //!
 //! Elections are spread by random timeouts. A simulation runs all nodes on one thread and seeds that thread; then the
-//! same seed gives the same elections. A thread that nobody seeded draws from the operating system.
+//! same seed gives the same elections. An unseeded thread draws from the operating system.
 
 use std::fmt;
 use std::future::Future;
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn a_seed_repeats_itself_on_its_thread() {
+    fn the_same_seed_repeats_on_its_thread() {
         std::thread::spawn(|| {
             let unseeded = draw();
             seed_thread(7);

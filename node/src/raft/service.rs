@@ -1,4 +1,4 @@
-//! What the other nodes ask of this one.
+//! The server side of Raft's RPCs.
 
 use std::fmt::Display;
 use std::sync::{Arc, OnceLock};
@@ -30,7 +30,7 @@ use super::{MESSAGE, MESSAGE_LIMIT, TARGET_NODE_HEADER};
 use crate::runtime::threads::offload;
 use crate::storage::free_space::Space;
 
-/// Longer messages than this are decoded beside the tasks that serve the consensus.
+/// Larger messages are decoded off the tasks that serve Raft.
 const LARGE_MESSAGE_BYTES: usize = 64 << 10;
 
 /// The service between nodes.
@@ -186,7 +186,7 @@ impl RaftService {
 
     fn check_space_for_snapshot(&self) -> Result<(), Status> {
         if *self.space.borrow() != Space::Enough {
-            // The beginning of one may be what fills it.
+            // A partial snapshot may be what fills the disk.
             self.receiver.discard_partial();
             return Err(Status::unavailable("this node has too little free disk space for a snapshot"));
         }
@@ -211,12 +211,12 @@ struct Appends {
     leader_activity: LeaderActivity,
     validator: Arc<MessageValidator>,
     log_throttle: LogThrottle,
-    /// Why it ended before the leader ended it.
+    /// Why this node ended the stream, if it did.
     refusal: Arc<OnceLock<Status>>,
 }
 
 impl Appends {
-    /// Requests up to the first that is refused or does not arrive: the stream ends there, and the leader opens another.
+    /// Yields requests until one is rejected or the connection breaks. The leader then opens a new stream.
     fn requests(self) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
         stream::unfold(self, |mut appends| async {
             let message =
@@ -224,14 +224,14 @@ impl Appends {
             let validated = decode_and_validate(Arc::clone(&appends.validator), message).await;
             match log_rejection(&appends.log_throttle, "stream of entries", validated) {
                 Ok(request) => {
-                    // One that was deposed meanwhile is answered, but not waited for.
+                    // A deposed leader gets a response, but does not reset the election timer.
                     if appends.validator.newer_vote(&request.vote).is_none() {
                         appends.leader_activity.note(request.leader_commit.map_or(0, |committed| committed.index));
                     }
                     Some((request, appends))
                 }
                 Err(refusal) => {
-                    // The stream ends with its first refusal, so there is no other.
+                    // The stream ends at its first refusal, so this is set only once.
                     let _ = appends.refusal.set(refusal);
                     None
                 }
@@ -277,7 +277,7 @@ fn while_disk_has_space(
     requests.take_while(move |request| {
         let fits = request.entries.is_empty() || !matches!(*space.borrow(), Space::Critical { .. });
         if !fits {
-            // The stream ends with its first refusal, so there is no other.
+            // The stream ends at its first refusal, so this is set only once.
             let _ = refusal.set(Status::unavailable("this node has too little free disk space for entries"));
         }
         std::future::ready(fits)
@@ -292,7 +292,7 @@ fn message<T: Serialize>(value: &T) -> RaftMessage {
     RaftMessage { payload: MESSAGE.encode(value).into() }
 }
 
-/// The consensus answers every call until it stops.
+/// Converts Raft's result to a response. An error means that Raft has stopped.
 fn answer<T: Serialize, E: Display>(result: Result<T, E>) -> Result<Response<RaftMessage>, Status> {
     match result {
         Ok(value) => Ok(Response::new(message(&value))),

@@ -1,11 +1,11 @@
-//! Every option of the consensus, each with its reason.
+//! Every openraft option, each with its reason.
 //!
-//! Nothing is left to the library's defaults: one of them (`enable_leader_restore`) let replicas diverge, and a default
-//! that a new release adds or changes is to be seen here, by whoever updates the library.
+//! No option is left at its default. One default (`enable_leader_restore`) made replicas diverge, and an upgrade of the
+//! library must not add or change one unnoticed.
 //!
 //! Invariants
-//! * a leader that was away is elected again, in another term, before it leads again;
-//! * a leader that no majority answers is silent for longer than the others need to elect another one.
+//! * a restarted leader must be elected in a new term before it leads again;
+//! * a leader without a quorum stays silent for longer than the others need to elect a new one.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,22 +15,22 @@ use openraft::{SnapshotPolicy, StepDownPolicy};
 use crate::config::NodeConfig;
 use crate::runtime::mutants::Mutant;
 
-/// How many of the longest election timeouts a leader without a majority is silent, and then is heard from again.
+/// How many maximum election timeouts a leader without a quorum stays silent before it probes again.
 ///
-/// The library asks for two: the lease of those who heard from it last runs out, and they may stand for election. Twice
-/// that leaves room for a second try, since the first candidate may have the shorter log.
+/// openraft requires two, so that the followers' leases run out and they can campaign. Four allow a second attempt,
+/// since the first candidate may have the shorter log.
 const QUIET_TIMEOUTS: u64 = 4;
-/// Entries in one message to a follower; the log reader ends a message at a mebibyte as well.
+/// Maximum entries per message to a follower. The log reader also ends a message at 1 MiB.
 const ENTRIES_PER_MESSAGE: u64 = 300;
-/// Entries in one write of the log; the writer joins what several of them leave.
+/// Maximum entries per append to the log. The writer merges several appends.
 const ENTRIES_PER_WRITE: u64 = 4096;
-/// Requests from this node's services that wait for the core: beyond that, who asks waits. Bounds memory, not load.
+/// Capacity of the Raft core's request queue; when it is full, callers wait. Bounds memory, not load.
 const API_QUEUE_CAPACITY: u64 = 65_536;
-/// What the core's own tasks have to tell it: beyond that, they wait.
+/// Capacity of the queue of notifications from openraft's own tasks to its core.
 const NOTIFICATION_QUEUE_CAPACITY: u64 = 65_536;
-/// Batches of committed entries that wait to be applied: beyond that, the core waits for the state machine.
+/// Capacity of the queue of committed batches; when it is full, the core waits for the state machine.
 const APPLY_QUEUE_CAPACITY: u64 = 1024;
-/// After so many entries the state store is asked again whether a snapshot is due: few entries may take long to apply.
+/// The number of entries between checks whether a snapshot is due. Small, because a few entries may take long to apply.
 const SNAPSHOT_CHECK_INTERVAL: u64 = 100;
 
 /// The settings contradict each other.
@@ -50,7 +50,7 @@ pub(super) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         return Err(SettingsError(format!("a heartbeat each {heartbeat} ms, and an election after {election} ms")));
     }
     let election_max = millis(timings.election_max);
-    // One of the options is deprecated, and has to be named all the same.
+    // One option is deprecated, but still has to be listed.
     #[expect(deprecated)]
     let settings = openraft::Config {
         // Only for the library's log: calls name their cluster in their metadata.
@@ -62,39 +62,40 @@ pub(super) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         // `heartbeat::beat` sends the heartbeats, so the interval only bounds the wait for an answer.
         enable_heartbeat: false,
         heartbeat_interval: millis(timings.answer_timeout()),
-        // A follower that has just acknowledged entries is sent a heartbeat too: it costs little beside them, and a
-        // heartbeat that is left out comes late by another interval.
+        // Send heartbeats even to a follower that has just acknowledged entries. They cost little by comparison, and
+        // skipping one delays the next by a whole interval.
         heartbeat_min_interval: Some(0),
         election_timeout_min: millis(timings.election_min),
-        // Is also the leader's lease: for so long after a majority answered, it takes requests and nobody is voted for.
+        // Also the leader's lease: for this long after a quorum responded, it accepts requests and no other node gets a
+        // vote.
         election_timeout_max: election_max,
-        // A node that comes back with an old log, or that was cut off, does not depose a leader that a majority hears.
+        // A node that returns with an old log, or from a partition, does not depose a leader that has a quorum.
         enable_pre_vote: Some(true),
-        // A leader that reaches followers, but no majority, keeps them from electing another one as long as they hear
-        // from it (openraft #2080).
+        // A leader that reaches some followers but no quorum would keep them from electing another one for as long as
+        // they receive its heartbeats (openraft #2080).
         quorum_loss_probe_interval: Some(QUIET_TIMEOUTS.saturating_mul(election_max)),
-        // A restarted leader must not go on in its old term. What it appended and had not yet written is lost here but
-        // may be committed by the others: it would give the same places of the same term to other entries.
+        // A restarted leader must not resume its old term. Entries that it appended but had not written are lost here,
+        // yet may be committed by the others, and it would reuse their term and indexes for different entries.
         enable_leader_restore: Some(Mutant::LeaderRestored.is_injected()),
-        // A follower whose log went back has lost its disk. Its acknowledgements counted, so a majority may be none any
-        // more: to take it up again silently would hide that.
+        // A follower whose log shrank has lost its disk. Its acknowledgements counted towards quorums that may no
+        // longer hold, and silently accepting it again would hide that.
         allow_log_reversion: Some(false),
-        // For a change of members: the removed leader stays for this long so that the others hear that it is committed.
+        // A removed leader stays in office this long, so that the others learn that the change is committed.
         removed_leader_step_down: StepDownPolicy::After(election_max),
-        // Who is to take over is brought up to date at once, however long it was not reached.
+        // The target of a leadership transfer is caught up at once, regardless of its backoff.
         reset_backoff_on_transfer_leader: Some(true),
 
-        // The log on its way to followers.
+        // Replication.
         max_payload_entries: ENTRIES_PER_MESSAGE,
         max_append_entries: Some(ENTRIES_PER_WRITE),
-        // Sent with the next batch of the core, not with each append: larger messages, and the core is seldom behind.
+        // Replicate with the core's next batch, not on each append: messages are larger, and the core seldom lags.
         broadcast_submitted_on_append: Some(false),
         // Decides only whether a learner that is being added counts as caught up.
         replication_lag_threshold: config.compaction.snapshot_after,
-        // Not used: `network::Peer` names its own waits.
+        // Unused: `network::Peer` supplies its own backoff.
         backoff: "20ms 40ms ..1s".to_owned(),
 
-        // Requests. A request is never held back to wait for others: under load they meet in the queue anyway.
+        // Requests never linger to form a batch: under load, they accumulate in the queue anyway.
         api_channel_size: Some(API_QUEUE_CAPACITY),
         api_batch_capacity: ENTRIES_PER_WRITE,
         api_batch_linger_ms: 0,
@@ -103,7 +104,7 @@ pub(super) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         // Statistics of the library that are not compiled in.
         log_stage_capacity: None,
 
-        // Snapshots and what they make superfluous.
+        // Snapshots and log purging.
         snapshot_policy: SnapshotPolicy::LogsSinceLast(config.compaction.snapshot_after.min(SNAPSHOT_CHECK_INTERVAL)),
         install_snapshot_timeout: millis(timings.snapshot_timeout),
         // Neither is used: `network::Peer` sends a snapshot as one stream, in chunks of its own, with one deadline.
@@ -134,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn what_safety_rests_on() {
+    fn safety_critical_options_are_set() {
         let settings = of(Timings::default()).expect("the defaults fit");
         assert_eq!(settings.enable_leader_restore, Some(false));
         assert_eq!(settings.allow_log_reversion, Some(false));
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn timings_that_do_not_fit_are_refused() {
+    fn inconsistent_timings_are_refused() {
         let fits = Timings::default();
         let rare = Timings { heartbeat: fits.election_min, ..fits };
         let same = Timings { election_max: fits.election_min, ..fits };

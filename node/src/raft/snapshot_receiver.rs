@@ -1,11 +1,10 @@
-//! Receiving a snapshot of another node.
+//! Receives a snapshot from another node.
 //!
 //! Invariants
-//! * one at a time, within a time, of no more bytes than were announced;
-//! * its data goes to a file without a name, which is gone with this process whatever ends it; it is read into memory
-//!   only when it is whole;
-//! * what has arrived of one that broke off is kept until the next one comes, which may go on there;
-//! * only what is the announced snapshot, and decodes, comes out.
+//! * one transfer runs at a time, with a deadline, and may not exceed its announced size;
+//! * data goes to an unnamed file, which disappears however the process ends, and is loaded only when complete;
+//! * an interrupted transfer is kept until the next one, which may resume it;
+//! * a snapshot is returned only if it matches its header and decodes.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -33,7 +32,7 @@ const MAX_SNAPSHOT_BYTES: u64 = 4 << 30;
 /// How long the next chunk may take.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What is said of a snapshot before its data.
+/// The header that precedes a snapshot's data.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Header {
     pub(super) vote: Vote,
@@ -44,18 +43,18 @@ pub(super) struct Header {
 }
 
 impl Header {
-    /// What a first chunk says.
+    /// Decodes the header from the first chunk.
     pub(super) fn read(first: &SnapshotChunk) -> Result<Self, Status> {
         SNAPSHOT_HEADER.decode(&first.header).map_err(|error| Status::invalid_argument(error.to_string()))
     }
 
-    /// Of these data; reads all of them.
+    /// Builds the header for `data`, which hashes all of it.
     pub(super) fn of(vote: Vote, meta: SnapshotMeta, data: &[u8]) -> Self {
         Header { vote, meta, bytes: data.len() as u64, checksum: *blake3::hash(data).as_bytes() }
     }
 }
 
-/// The state of the snapshot that was received last, until it is installed: it was decoded to see whether it can be.
+/// Holds the state that was decoded to validate the last received snapshot, until that is installed.
 #[derive(Clone, Default)]
 pub(super) struct Received(Arc<Mutex<Option<(LogId, StateMachine)>>>);
 
@@ -64,7 +63,7 @@ impl Received {
         *self.0.lock().unwrap_or_else(PoisonError::into_inner) = received;
     }
 
-    /// The state up to this entry, if it is there.
+    /// Takes the held state, if it ends at this entry.
     pub(super) fn take(&self, last: Option<&LogId>) -> Option<StateMachine> {
         let received = self.0.lock().unwrap_or_else(PoisonError::into_inner).take();
         received.filter(|(of, _)| Some(of) == last).map(|(_, state)| state)
@@ -77,7 +76,7 @@ const MIN_BYTES_PER_SECOND: u64 = 1 << 20;
 /// A partial snapshot that has not grown for this long is discarded.
 const PARTIAL_IDLE_TIMEOUT: Duration = Duration::from_mins(5);
 
-/// How long a snapshot of this size may take, where one of no size may take `least`.
+/// The timeout for a snapshot of `bytes`: `least`, plus the time that it takes at the minimum transfer rate.
 pub(super) fn transfer_timeout(least: Duration, bytes: u64) -> Duration {
     least + Duration::from_secs(bytes / MIN_BYTES_PER_SECOND)
 }
@@ -92,7 +91,7 @@ pub(super) struct SnapshotReceiver {
     supported: SupportedLevel,
 }
 
-/// The beginning of a snapshot.
+/// A partly received snapshot.
 #[derive(Clone)]
 struct Partial {
     checksum: [u8; 32],
@@ -100,7 +99,7 @@ struct Partial {
     bytes: u64,
 }
 
-/// A snapshot that may be installed. The next one is received when this is gone.
+/// A snapshot that is ready to install. No other can be received until this is dropped.
 pub(super) struct VerifiedSnapshot {
     pub(super) data: Bytes,
     received: Received,
@@ -131,7 +130,7 @@ impl SnapshotReceiver {
         }
     }
 
-    /// What is said of the snapshot, and the data that came with it.
+    /// Reads the first chunk and its header.
     pub(super) async fn header(
         &self,
         chunks: &mut Streaming<SnapshotChunk>,
@@ -161,7 +160,7 @@ impl SnapshotReceiver {
         self.partial.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The rest, whole and checked.
+    /// Receives the remaining chunks and verifies the snapshot.
     pub(super) async fn receive(
         &self,
         header: &Header,
@@ -199,7 +198,7 @@ impl SnapshotReceiver {
                     offload(move || file.write_all_at(&data, at)).await.map_err(|error| task_failed(&error))?;
                 written.map_err(|error| storage_error(&error))
             };
-            // Nothing stays of one that is refused, or for which there is no room.
+            // Discard the partial file if the chunk was rejected or could not be written.
             *self.partial() = written.is_ok().then(|| partial.clone());
             written?;
             chunk = next(&mut chunks).await?.map(|chunk| chunk.data);
@@ -211,7 +210,7 @@ impl SnapshotReceiver {
         Ok(partial.file)
     }
 
-    /// Where data go that begin at `offset`.
+    /// Opens the file for a transfer that starts at `offset`: a new one, or the partial one to resume.
     async fn begin(&self, header: &Header, offset: u64) -> Result<Partial, Status> {
         let before = self.partial().take();
         if offset > 0 {
@@ -228,7 +227,7 @@ impl SnapshotReceiver {
     }
 }
 
-/// Frees the room of a file whose rest never comes.
+/// Deletes a partial snapshot whose transfer is never resumed.
 async fn expire(partial: Weak<Mutex<Option<Partial>>>, file: Weak<File>) {
     let mut seen = 0;
     loop {

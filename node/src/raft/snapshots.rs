@@ -3,7 +3,7 @@
 //! Invariants
 //! * the description is written, synced, after all chunks of its generation, so a crash leaves the old snapshot or the
 //!   new one;
-//! * chunks of other generations are rubbish and go with the next snapshot, or the next start.
+//! * chunks of other generations are garbage, and are deleted at the next snapshot or the next start.
 
 use std::io;
 use std::ops::{ControlFlow, Range};
@@ -22,20 +22,21 @@ use crate::storage::{Disk, Op, Table};
 
 const CURRENT_KEY: &[u8] = b"snapshot";
 const CHUNK_BYTES: usize = 256 << 10;
-/// A snapshot of more bytes is not written in line with the log, which would wait for it.
+/// A larger snapshot bypasses the log's writer, which it would block.
 const MAX_INLINE_BYTES: usize = 1 << 20;
-/// Chunks that are in memory at a time, and make a file. While one is deleted, some file systems hold up the log.
+/// Number of chunks that are buffered and written as one file. Deleting a large file stalls the log on some file
+/// systems.
 const CHUNKS_PER_FILE: usize = 64;
 
-/// Of [`Description`].
+/// The stored format of [`Description`].
 pub(super) const DESCRIPTION: Format = Format::disk("snapshot's description", 1);
 
-/// Stores and loads. Clones share the order of stores.
+/// Stores and loads snapshots. Stores are serialized across clones.
 #[derive(Clone)]
 pub(crate) struct Snapshots {
     disk: Arc<dyn Disk>,
     writer: Writer,
-    /// Made to be held while waiting, unlike every other lock here: it guards no data but the order of whole stores.
+    /// Serializes whole stores. It protects no data, and is deliberately held across `.await`.
     storing: Arc<Mutex<()>>,
 }
 
@@ -46,7 +47,7 @@ pub(super) struct Description {
     pub(super) meta: SnapshotMeta,
 }
 
-/// The bytes of a snapshot. The library asks for a snapshot between two entries, so only who needs its bytes reads them.
+/// A snapshot's bytes, loaded lazily because openraft requests the snapshot between two entries.
 #[derive(Clone)]
 pub(crate) enum Data {
     Held(Bytes),
@@ -74,10 +75,10 @@ impl Snapshots {
         Snapshots { disk, writer, storing: Arc::default() }
     }
 
-    /// Makes this the current snapshot, unless the current one is as new: each start installs that once more,
-    /// and on a full disk there is no room for a second copy.
+    /// Makes this the current snapshot, unless the current one is at least as new: every start reinstalls that one, and
+    /// a full disk has no space for a second copy.
     ///
-    /// `show` shows its bytes, in any pieces, on a thread that comes last.
+    /// `show` passes the bytes to its callback in pieces of any size, on a low-priority thread.
     pub(crate) async fn store(
         &self,
         meta: &SnapshotMeta,
@@ -87,7 +88,7 @@ impl Snapshots {
         let current = self.description()?;
         let old = current.as_ref().map_or(0, |current| current.generation);
         let generation = old + 1;
-        // What a crash has left may be why there is no room for another one.
+        // First delete chunks left by a crash, which may be what fills the disk.
         if self.has_chunks_from(generation)? {
             self.writer.commit(vec![clear(generation..generation + 1)]).await?;
             self.reclaim(generation..generation + 1).await?;
@@ -110,7 +111,7 @@ impl Snapshots {
         &self,
         write: impl FnOnce(&dyn Disk) -> T + Send + 'static,
     ) -> io::Result<T> {
-        // A node that stops waits for whoever holds its writer: the database is not free before.
+        // Hold a writer handle: shutdown waits for all of them before it treats the database as closed.
         let held = (Arc::clone(&self.disk), self.writer.clone());
         run_low_priority(move || {
             let written = write(held.0.as_ref());
@@ -139,7 +140,7 @@ impl Snapshots {
         Ok(self.description()?.map(|current| self.stored(current.meta)))
     }
 
-    /// One that was stored.
+    /// A handle to a stored snapshot.
     pub(super) fn stored(&self, meta: SnapshotMeta) -> Snapshot {
         Snapshot { snapshot: Data::Stored { snapshots: self.clone(), last: meta.last_log_id }, meta }
     }
@@ -176,8 +177,8 @@ fn clear(generations: Range<u64>) -> Op {
     Op::DeleteRange { table: Table::Snapshot, from: key(generations.start, 0), to: key(generations.end, 0) }
 }
 
-/// Puts on disk what is shown. Gives its length, and what is left to write with its [description](describe), before which nobody looks
-/// for it.
+/// Writes the bytes that `show` produces. Returns their length and the remaining operations, to be committed with the
+/// [description](describe) that makes the snapshot visible.
 pub(super) fn write(
     disk: &dyn Disk,
     generation: u64,
@@ -209,7 +210,7 @@ pub(super) fn write(
     Ok((length as u64, rest.into_iter().map(|(key, value)| Op::Put { table: Table::Snapshot, key, value }).collect()))
 }
 
-/// Makes it the current snapshot.
+/// The write that makes this generation the current snapshot.
 pub(super) fn describe(generation: u64, bytes: u64, meta: &SnapshotMeta) -> Op {
     let description = Description { generation, bytes, meta: meta.clone() };
     let value = DESCRIPTION.encode(&description).into();
@@ -275,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn large_ones_go_past_the_log_and_do_not_pile_up() {
+    async fn large_snapshots_bypass_the_write_ahead_log_and_do_not_accumulate() {
         let folder = tempfile::tempdir().expect("a folder");
         let (snapshots, thread) = open(folder.path());
         for index in 1..=3 {
@@ -292,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_a_crash_leaves_of_one_is_no_part_of_the_next() {
+    async fn chunks_left_by_a_crash_are_not_part_of_the_next_snapshot() {
         let folder = tempfile::tempdir().expect("a folder");
         let mut before = None;
         for (index, length) in
@@ -309,7 +310,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_that_was_replaced_is_told_from_one_that_is_damaged() {
+    async fn a_replaced_snapshot_is_distinguished_from_a_corrupt_one() {
         let folder = tempfile::tempdir().expect("a folder");
         let (snapshots, thread) = open(folder.path());
         store(&snapshots, 1, 10).await;

@@ -1,11 +1,11 @@
 //! openraft's view of the state machine: applies the log, takes and installs snapshots.
 //!
-//! The state is in memory. What makes it durable is the log and the last snapshot, which is on disk before openraft
-//! hears of it and may purge the log that led to it.
+//! The state is in memory. It is durable through the log and the last snapshot, which is on disk before openraft learns
+//! of it and may purge the entries that it covers.
 //!
 //! Invariants
 //! * state, last applied log id and membership belong to the same index;
-//! * a snapshot on disk never goes back, even if an older one is finished after a newer one was installed.
+//! * the snapshot on disk never regresses, even if an older one is finished after a newer one was installed.
 
 use std::io;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ pub(crate) struct StateStore {
 pub(crate) struct PendingSnapshot {
     snapshots: Snapshots,
     meta: SnapshotMeta,
-    /// Until it is written out.
+    /// `None` once the snapshot is built.
     view: Option<View>,
 }
 
@@ -79,7 +79,7 @@ impl StateStore {
                 Ok(Reply::Done)
             }
             EntryPayload::Normal(bytes) => {
-                // Only a release that writes another format leads here, and to skip the entry would be to diverge.
+                // Decoding fails only for another release's format. Skipping the entry would make this replica diverge.
                 let read = || self.supported.entry(&bytes.0).map_err(|error| self.unreadable(error));
                 run_blocking_if_large(bytes.0.len(), || read().map(|entry| self.replica.apply(index, &entry)))
             }
@@ -121,7 +121,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     }
 
     async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<PendingSnapshot> {
-        // The node ends if the size cannot be read.
+        // A failure to read the size stops the node.
         let is_wanted = force || self.compactor.is_due(|| self.snapshots.size().ok());
         if is_wanted { Some(self.get_snapshot_builder().await) } else { None }
     }
@@ -139,7 +139,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Data) -> io::Result<()> {
         let data =
             run_blocking(|| data.read())?.ok_or_else(|| io::Error::other("the snapshot to install was replaced"))?;
-        // One that came over the network has been decoded already; one from the disk has not.
+        // A snapshot received over the network has been decoded already; one from disk has not.
         let state = match self.received.take(meta.last_log_id.as_ref()) {
             Some(state) => state,
             None => run_blocking_if_large(data.len(), || self.supported.state(&data))
@@ -166,7 +166,7 @@ impl RaftSnapshotBuilder<TypeConfig> for PendingSnapshot {
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
         let view = self.view.take().ok_or_else(|| io::Error::other("a snapshot is built once"))?;
-        // With the view goes what was changed since: that, too, is as large as the load was.
+        // Drop the view on that thread too: it retains the old copy of everything changed since, which grows with load.
         self.snapshots.store(&self.meta, move |take| view.snapshot_in_chunks(take)).await?;
         Ok(self.snapshots.stored(self.meta.clone()))
     }

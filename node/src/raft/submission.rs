@@ -1,11 +1,11 @@
-//! Entries on their way into the log, and the answers to them.
+//! Submits entries to the log and returns their results.
 //!
-//! A leader that no majority has answered for a while takes no entries: another one may be elected. On a busy machine, or
-//! over a link that was gone for a moment, that passes by itself. Whoever asks meanwhile waits for it.
+//! A leader that has had no response from a quorum for a while rejects entries, because another may have been elected.
+//! On a busy machine or after a brief network outage this resolves itself, so submissions wait for it.
 //!
 //! Invariants
-//! * an entry is handed over again only if it was refused, and so is in no log;
-//! * an answer that does not come in time is not waited for any more, nor is any after it: it would be taken for that of the next.
+//! * an entry is resubmitted only if it was rejected, and is therefore in no log;
+//! * after one result times out, no later result is awaited, because it could be matched to the wrong entry.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,32 +23,32 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::consensus::{QUORUM_TIMEOUT, not_leader, stopping};
 use super::types::{EntryBytes, Raft, TypeConfig};
 
-/// An entry that is applied.
+/// The index and reply of an applied entry.
 pub(crate) struct Committed {
     pub(crate) index: u64,
     pub(crate) reply: Reply,
 }
 
-/// Some entries that were handed over in one go.
+/// A batch of submitted entries.
 pub(super) struct Submission {
     raft: Raft,
-    /// Those that are not answered.
+    /// The entries that have no result yet.
     entries: VecDeque<EntryBytes>,
     results: BoxStream<'static, Result<WriteResult<TypeConfig>, RequestError>>,
-    /// When they were handed over first.
+    /// When they were first submitted.
     begun: Instant,
-    /// An answer did not come in time.
+    /// A result timed out.
     given_up: bool,
 }
 
 impl Submission {
-    /// Hands them over, in order.
+    /// Submits the entries, in order.
     pub(super) async fn begin(raft: Raft, entries: Vec<EntryBytes>) -> Result<Self, RequestError> {
         let results = write(&raft, entries.clone()).await?;
         Ok(Submission { raft, entries: entries.into(), results, begun: Instant::now(), given_up: false })
     }
 
-    /// The answers, in the same order, each when its entry is applied.
+    /// The results, in the same order, each when its entry is applied.
     pub(super) fn answers(self) -> impl Stream<Item = Result<Committed, RequestError>> + Send + Unpin + use<> {
         stream::unfold(self, async |mut submission| Some((submission.next().await?, submission))).boxed()
     }
@@ -84,15 +84,16 @@ impl Submission {
         }
     }
 
-    /// Who is sent there before it leads finds no leader, and then waits for longer than the hand-over takes.
+    /// Waits for a leadership transfer to finish. A client redirected earlier would find no leader, and back off for
+    /// longer than the transfer takes.
     async fn wait_for_new_leader(&mut self) {
         let (mut metrics, patience) = (self.raft.server_metrics(), self.raft.config().election_timeout_min);
         let follows = metrics.wait_until(|now| now.current_leader.is_some_and(|leader| leader != now.id));
-        // Whether it leads by then or not, it is the best guess.
+        // Even on a timeout, the transfer's target is the best guess.
         drop(timeout_at(self.begun + Duration::from_millis(patience), follows).await);
     }
 
-    /// Waits for a majority. Entries of one submission are refused together, so the rest of them was, too.
+    /// Waits for a quorum and resubmits all remaining entries, since the entries of a batch are rejected together.
     async fn resubmit(&mut self) -> bool {
         let deadline = self.begun + QUORUM_TIMEOUT;
         let wait = deadline.saturating_duration_since(Instant::now());

@@ -12,7 +12,7 @@ use super::snapshots::Data;
 use super::state_store::StateStore;
 
 openraft::declare_raft_types!(
-    /// The parameters of the one group of nodes.
+    /// The type parameters of the cluster's single Raft group.
     pub(crate) TypeConfig:
         D = EntryBytes,
         R = Reply,

@@ -1,11 +1,12 @@
-//! Members that this node's log does not name yet, and terms that it has not heard of, by the word of others.
+//! Members and terms that the local log does not know yet, as reported by other nodes.
 //!
-//! A node that was away may not know who leads now, and refuses a stranger. So it asks those that it knows, and believes
-//! them as long as their word is newer than its log. It is the same with terms: one that is far ahead is not the work of
-//! elections, unless a majority says that it is there.
+//! A node that was offline may not know the current leader, and rejects it as an unknown peer. It then queries the
+//! peers that it knows, and trusts their member list while that is newer than its own log. Likewise, a term far ahead
+//! of its own is accepted only once a majority reports having reached it.
 //!
-//! Invariant: what one message can make a node promise is within reach for every other node. So a term is measured by what
-//! is committed and by what a majority says, never by what was promised to somebody: a second message would lead further.
+//! Invariant: no single message can move a node to a term that the other nodes would reject. Terms are therefore
+//! checked against the committed term and the majority's reports, never against this node's own vote, which successive
+//! messages could ratchet up.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,8 +19,8 @@ use super::log_store::LogStatus;
 use super::types::{Membership, Vote};
 use super::validation::Refusal;
 
-/// A term so far ahead is not the work of elections: one every 100 ms would take 13 years. A node that was away for long
-/// meets terms that are a little ahead, since nodes ask each other before they raise them.
+/// Elections cannot produce a term this far ahead: one every 100 ms would take 13 years. Because of pre-vote, even a
+/// node that was offline for long finds the term only slightly ahead.
 const MAX_TERMS_AHEAD: u64 = 1 << 32;
 
 /// The latest members and terms that other nodes have reported. Clones share it.
@@ -29,9 +30,9 @@ pub(super) struct PeerReports(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     reported: Mutex<Option<ReportedMembers>>,
-    /// Where a majority is, or was.
+    /// The highest term that a majority has reported reaching.
     term: AtomicU64,
-    /// Somebody called who is no member as far as is known, or of a term out of reach.
+    /// Notified on a call from a non-member, or with an implausible term.
     unknown_peer_seen: Notify,
 }
 
@@ -50,8 +51,8 @@ impl PeerReports {
         }
     }
 
-    /// Whether a node is a member: by the log here, by a newer word of others, or, while there is neither, if it is one
-    /// that this node was started with.
+    /// Whether `node` is a member according to the newer of the local log and the peers' reports or, if neither exists,
+    /// to the configured peers.
     pub(super) fn is_member(&self, node: u64, logged: &Membership, started_with: &BTreeSet<u64>) -> bool {
         let own = logged.log_id().as_ref().map(|log_id| log_id.index);
         let reported = self.0.reported.lock().unwrap_or_else(PoisonError::into_inner);
@@ -66,16 +67,16 @@ impl PeerReports {
         member
     }
 
-    /// These are the terms that nodes say they are at, of so many members.
+    /// Records the terms that nodes report, in a cluster of `members` nodes.
     pub(super) fn learn_terms(&self, mut terms: Vec<u64>, members: usize) {
         terms.sort_unstable_by(|one, other| other.cmp(one));
-        // So many are there or further that they are a majority.
+        // The highest term that a majority has reached.
         if let Some(reached) = terms.get(members / 2) {
             self.0.term.fetch_max(*reached, Ordering::AcqRel);
         }
     }
 
-    /// Whether a vote's term is one that elections can have led to.
+    /// Rejects a vote whose term cannot be the result of elections.
     pub(super) fn check_term(&self, vote: &Vote, log_status: &LogStatus) -> Result<(), Refusal> {
         let committed = log_status.committed.map_or(0, |committed| committed.leader_id.term);
         let (term, known) = (vote.leader_id.term, committed.max(self.0.term.load(Ordering::Acquire)));
@@ -86,7 +87,7 @@ impl PeerReports {
         Ok(())
     }
 
-    /// Returns when somebody has called who is no member, or whose term is out of reach.
+    /// Completes after a call from a non-member, or with an implausible term.
     pub(super) async fn unknown_peer_seen(&self) {
         self.0.unknown_peer_seen.notified().await;
     }
@@ -106,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn a_term_far_ahead_takes_the_word_of_a_majority() {
+    fn a_term_far_ahead_needs_reports_from_a_majority() {
         let peer_reports = PeerReports::default();
         let promised = Vote::new(MAX_TERMS_AHEAD + 5, 2);
         let log_status =
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn the_newest_word_counts() {
+    fn the_newest_member_list_wins() {
         let (peer_reports, started_with) = (PeerReports::default(), BTreeSet::from([1, 2, 3]));
         let is_member = |node, logged: &Membership| peer_reports.is_member(node, logged, &started_with);
         assert!(is_member(3, &Membership::default()) && !is_member(4, &Membership::default()));

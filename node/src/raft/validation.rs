@@ -1,10 +1,11 @@
-//! What must hold of a message of another node before anything of it is believed or stored.
+//! Validates messages from other nodes before any part of them is used or stored.
 //!
 //! Invariants
-//! * a node never stores what it could not start with again: terms and indices stay far from overflow, entries decode;
-//! * nothing that is admitted contradicts what is committed here, or what the library asserts of its input.
+//! * a node never stores data that would keep it from restarting: terms and indexes stay far from overflow, and entries
+//!   decode;
+//! * no accepted message contradicts the locally committed log, or violates openraft's assertions about its input.
 //!
-//! A message that is refused changes nothing, and is answered with the reason.
+//! A rejected message changes nothing, and the response gives the reason.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -76,14 +77,14 @@ impl From<Refusal> for Status {
 /// Validates messages from other nodes against this node's state.
 pub(super) struct MessageValidator {
     own: u64,
-    /// As configured: members before the first entry is there.
+    /// The configured peers, which count as members until the log has its first entry.
     peers: BTreeSet<u64>,
     /// Members that this node's log does not name yet.
     peer_reports: PeerReports,
     log: LogStore,
     raft: Raft,
     supported: SupportedLevel,
-    /// How long an announced transfer of the leadership stands.
+    /// How long an announced leadership transfer stays valid.
     transfer_timeout: Duration,
     announced: watch::Sender<Option<AnnouncedTransfer>>,
 }
@@ -117,13 +118,13 @@ impl MessageValidator {
         }
     }
 
-    /// A candidate's question, or one before it is a candidate.
+    /// Validates a vote or pre-vote request.
     pub(super) fn vote(&self, request: &VoteRequest<TypeConfig>) -> Result<(), Refusal> {
         let log_status = self.log.log_status();
         self.sender(&request.vote, false, &log_status)?;
         if let Some(last) = &request.last_log_id {
             check_log_id(last, &request.vote)?;
-            // A candidate begins a term of its own, so no entry of that term is there yet.
+            // A candidate starts a new term, so it cannot have an entry of that term yet.
             if last.leader_id.term >= request.vote.leader_id.term {
                 return Err(Refusal::Future);
             }
@@ -131,12 +132,13 @@ impl MessageValidator {
         Ok(())
     }
 
-    /// Entries, or a heartbeat.
+    /// Validates an append or a heartbeat.
     pub(super) fn append(&self, request: &AppendEntriesRequest<TypeConfig>) -> Result<(), Refusal> {
         let mut log_status = self.log.log_status();
         self.sender(&request.vote, true, &log_status)?;
         if self.newer_vote(&request.vote).is_some() {
-            // A deposed leader may well have other entries. Nothing is taken from it, and the answer tells it why.
+            // A deposed leader may have conflicting entries. None are accepted, and the response carries the newer
+            // vote.
             log_status.committed = None;
         }
         for known in [&request.prev_log_id, &request.leader_commit].into_iter().flatten() {
@@ -163,7 +165,7 @@ impl MessageValidator {
         Ok(())
     }
 
-    /// A snapshot, by what is said before its data.
+    /// Validates a snapshot's header.
     pub(super) fn snapshot(&self, vote: &Vote, meta: &SnapshotMeta) -> Result<(), Refusal> {
         let log_status = self.log.log_status();
         self.sender(vote, true, &log_status)?;
@@ -181,7 +183,7 @@ impl MessageValidator {
         }
     }
 
-    /// A leader hands its leadership over.
+    /// Validates a leadership transfer, and records it.
     pub(super) fn transfer(&self, request: &TransferLeaderRequest<TypeConfig>) -> Result<(), Refusal> {
         let log_status = self.log.log_status();
         let (from, to) = (request.from_leader(), *request.to_node_id());
@@ -196,7 +198,7 @@ impl MessageValidator {
         Ok(())
     }
 
-    /// The leader of this term, which may be this node, wants another one to lead.
+    /// Records that the leader of `term`, possibly this node, is transferring leadership to `to`.
     pub(super) fn announce(&self, to: u64, term: u64) {
         self.announced.send_replace(Some(AnnouncedTransfer {
             to,
@@ -205,12 +207,13 @@ impl MessageValidator {
         }));
     }
 
-    /// Whether this vote is older than what this node has promised: whoever sends it is to hear of the newer one first.
+    /// This node's own vote if it is newer than `vote`, in which case the sender must learn of it first.
     pub(super) fn newer_vote(&self, vote: &Vote) -> Option<Vote> {
         self.log.log_status().vote.filter(|own| vote < own)
     }
 
-    /// Who sent it: another member, in the role that the message is of, in a term within reach.
+    /// Checks that the sender is another member, that its vote fits the message (leader or candidate), and that its
+    /// term is plausible.
     fn sender(&self, vote: &Vote, leads: bool, log_status: &LogStatus) -> Result<(), Refusal> {
         let node = vote.leader_id.node_id;
         if node == self.own {
@@ -230,7 +233,7 @@ impl MessageValidator {
         self.peer_reports.is_member(node, &logged, &self.peers)
     }
 
-    /// What is committed here stays as it is.
+    /// Rejects a log id that contradicts the locally committed log.
     fn agrees(&self, id: &LogId, log_status: &LogStatus) -> Result<(), Refusal> {
         let Some(committed) = log_status.committed.filter(|committed| id.index <= committed.index) else {
             return Ok(());
@@ -240,7 +243,7 @@ impl MessageValidator {
             return other;
         }
         let known = match log_status.purged {
-            // Only the last of the purged ones is known.
+            // Of the purged entries, only the last one's id is known.
             Some(purged) if id.index < purged.index => return Ok(()),
             Some(purged) if id.index == purged.index => Some(purged),
             _ => self.log.log_id(id.index).map_err(Refusal::Unknown)?,
@@ -248,8 +251,8 @@ impl MessageValidator {
         if known.is_none_or(|known| known == *id) { Ok(()) } else { other }
     }
 
-    /// A vote that goes before the leader's lease has ended needs that leader's word. It is sent to everybody at once, so
-    /// it may come a little after the candidate's question.
+    /// A vote request that bypasses the leader's lease needs a transfer announced by that leader. The announcement goes
+    /// to all nodes at once, so it may arrive shortly after the candidate's request.
     pub(super) async fn transferred(&self, request: &VoteRequest<TypeConfig>) -> Result<(), Refusal> {
         if !request.leadership_transfer {
             return Ok(());
@@ -268,9 +271,9 @@ impl MessageValidator {
     }
 }
 
-/// An answer of another node, which may tell of a newer vote.
+/// A response from another node, which may carry a newer vote.
 pub(super) trait Answer {
-    /// The vote that whoever asked will believe.
+    /// The vote that the caller would adopt from this response.
     fn vote(&mut self) -> Option<&mut Vote>;
 }
 
@@ -297,7 +300,7 @@ impl Answer for StreamAppendResult<TypeConfig> {
 
 impl Answer for TransferLeaderResponse<TypeConfig> {
     fn vote(&mut self) -> Option<&mut Vote> {
-        // Only told to people: the leader that asked goes on by its own vote.
+        // Informational only: the calling leader does not adopt a vote from this response.
         None
     }
 }

@@ -1,22 +1,21 @@
-//! Where the time of entries comes from.
+//! The source of entry timestamps.
 //!
 //! Invariants
-//! * no wall clock decides anything: the time of entries, by which budgets and requests are counted, advances by what has
-//!   passed on the leader's monotonic clock since the last entry;
-//! * the wall clock of the node that proposes the first entry of a cluster says where that time begins, for people who
-//!   read it; nothing depends on where it begins.
+//! * no decision depends on a wall clock: entry time, which drives budgets and request expiry, advances by the time
+//!   elapsed on the leader's monotonic clock since the last entry;
+//! * the wall clock of the node that proposes a cluster's first entry sets the origin, for display only.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use rekindle_statemachine::ids::EntryTime;
 
-/// The two clocks of a machine.
+/// A machine's wall clock and monotonic clock.
 pub trait Clock: Send + Sync + 'static {
-    /// The wall clock. It may jump, and may be years off: it is only shown.
+    /// The wall clock. It may jump or be years off, so it is used only for display.
     fn now(&self) -> EntryTime;
 
-    /// What has passed since some moment that stays the same. Never goes back.
+    /// Monotonic time since a fixed, arbitrary origin.
     fn elapsed(&self) -> Duration;
 }
 
@@ -43,15 +42,16 @@ impl Clock for SystemClock {
     }
 }
 
-/// What time it is in the cluster, as far as this node can tell from the entries that it has applied.
+/// This node's estimate of the cluster's time, from the entries that it has applied.
 ///
-/// Every node keeps it, so that time goes on while nobody leads, and so that it is at hand when this node begins to lead.
+/// Every node keeps one, so that time advances while there is no leader, and is available when this node becomes
+/// leader.
 pub(crate) struct ClusterTime {
     anchor: Mutex<Option<Anchor>>,
 }
 
-/// An entry's time, and when it was applied here. The entry that makes the clock go furthest is kept: one that came late
-/// would set it back.
+/// An entry's timestamp, and when it was applied here. The anchor that yields the latest time is kept, since a delayed
+/// entry would set the clock back.
 #[derive(Clone, Copy)]
 struct Anchor {
     time: EntryTime,
@@ -65,12 +65,11 @@ impl Anchor {
 }
 
 impl ClusterTime {
-    /// Of a node that has applied nothing yet.
     pub(crate) fn new() -> Self {
         ClusterTime { anchor: Mutex::new(None) }
     }
 
-    /// An entry was applied; the state is as of `time`.
+    /// Records that an entry with timestamp `time` was applied.
     pub(crate) fn applied(&self, time: EntryTime, clock: &dyn Clock) {
         let at = clock.elapsed();
         let mut anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner);
@@ -98,7 +97,7 @@ mod tests {
     const YEARS: u64 = 10 * 366 * 24 * 3600 * 1000;
     const NOW: u64 = 50 * 365 * 24 * 3600 * 1000;
 
-    /// Says what it is told.
+    /// A clock that the test sets.
     #[derive(Default)]
     struct FakeClock(Mutex<(u64, u64)>);
 
@@ -119,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn time_advances_by_what_has_passed_whatever_the_wall_clock_says() {
+    fn time_advances_monotonically_regardless_of_the_wall_clock() {
         let (clock, time) = (FakeClock::default(), ClusterTime::new());
         clock.set(NOW, 0);
         assert_eq!(time.now(&clock), EntryTime(NOW), "the first entry says where time begins");
@@ -130,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_goes_on_where_the_last_one_was() {
+    fn a_new_leader_continues_from_the_previous_leaders_time() {
         let (clock, time) = (FakeClock::default(), ClusterTime::new());
         for (at, applied) in [(7, NOW), (107, NOW + 100)] {
             clock.set(NOW - YEARS, at);
@@ -141,21 +140,21 @@ mod tests {
     }
 
     #[test]
-    fn what_was_applied_late_does_not_set_time_back() {
+    fn a_delayed_entry_does_not_set_time_back() {
         let (clock, time) = (FakeClock::default(), ClusterTime::new());
         clock.set(0, 1_000);
         time.applied(EntryTime(NOW), &clock);
-        // A second after it was proposed.
+        // Applied a second after it was proposed.
         clock.set(0, 2_100);
         time.applied(EntryTime(NOW + 100), &clock);
         assert_eq!(time.now(&clock), EntryTime(NOW + 1_100));
-        // One that was on its way for a shorter time than the first shows how late it is really.
+        // An entry with a shorter delay than the first moves the estimate forward.
         clock.set(0, 2_200);
         time.applied(EntryTime(NOW + 1_250), &clock);
         assert_eq!(time.now(&clock), EntryTime(NOW + 1_250));
     }
 
-    /// What an earlier release left, whose leader's clock was years ahead.
+    /// An earlier release may have left such a log, if its leader's clock was years ahead.
     #[test]
     fn a_log_from_the_future_does_not_stop_time() {
         let (clock, time) = (FakeClock::default(), ClusterTime::new());

@@ -1,10 +1,8 @@
-//! How a process ends that cannot go on: never without a word, and with a status that says which kind of end it was.
+//! Exits the process after a fatal error, always with a message and an exit status that identifies the cause.
 //!
-//! The last words go to standard error in one write that cannot block: a reader that has stopped, or a full disk behind it,
-//! must not keep a node alive that can do nothing. They also go to a page of the [`Reserve`] that was allocated beforehand,
-//! and the next start repeats them.
-//!
-//! [`Reserve`]: crate::storage::reserve::Reserve
+//! The message goes to standard error in one non-blocking write, so that a stalled reader or a full disk cannot keep a
+//! failed node alive. It is also written to a preallocated page of the [`Reserve`](crate::storage::reserve::Reserve),
+//! and logged at the next start.
 
 use std::fs::File;
 use std::io;
@@ -27,17 +25,17 @@ static EXIT_REASON_FILE: OnceLock<File> = OnceLock::new();
 /// The reasons for which a node exits, each with its own exit status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExitKind {
-    /// It may not take part with its folder or its peers. To start it again changes nothing.
+    /// The node must not participate with this data directory or these peers. A restart does not help.
     NoPart,
-    /// The disk is full. It can be started again when there is room.
+    /// The disk is full. The node can be restarted once there is free space.
     DiskFull,
     /// A write failed or hangs, or a read failed.
     DiskFailed,
-    /// A part of it stopped.
+    /// A component of the node stopped.
     Stopped,
     /// A defect: a task or thread panicked.
     Panicked,
-    /// The cluster has taken the node out. To start it again changes nothing.
+    /// The node was removed from the cluster. A restart does not help.
     Removed,
 }
 
@@ -54,13 +52,13 @@ impl ExitKind {
         }
     }
 
-    /// How a disk ended it.
+    /// Classifies a write error.
     pub(crate) fn of_write(error: &io::Error) -> Self {
         if is_full(error) { ExitKind::DiskFull } else { ExitKind::DiskFailed }
     }
 }
 
-/// Whether an error means that there is no room. The database passes on only the system's text.
+/// Whether an error means that the disk is full. The database passes on only the OS error's text.
 pub(crate) fn is_full(error: &io::Error) -> bool {
     const TEXTS: [&str; 3] = ["No space left on device", "Disk quota exceeded", "File too large"];
     let kind =
@@ -75,7 +73,7 @@ pub(crate) fn set_exit_reason_file(file: File) {
     let _ = EXIT_REASON_FILE.set(file);
 }
 
-/// Ends the process, saying why.
+/// Exits the process with a message.
 pub fn end(ending: ExitKind, why: &str) -> ! {
     let mut line = format!("rekindle: {}", why.trim_end());
     if line.len() >= PAGE_BYTES {
@@ -83,8 +81,8 @@ pub fn end(ending: ExitKind, why: &str) -> ! {
         line.truncate(cut);
     }
     line.push('\n');
-    // First: whatever follows may wait for the very disk that failed, or for who reads standard error.
-    // Without a thread for it the exit is just not bounded.
+    // Start the watchdog first: the writes below may block on the failed disk or on the reader of standard error. If
+    // the thread cannot be spawned, the exit merely has no deadline.
     let _ = thread::Builder::new().name("exit".to_owned()).spawn(|| {
         thread::sleep(EXIT_TIMEOUT);
         process::abort()
@@ -93,18 +91,18 @@ pub fn end(ending: ExitKind, why: &str) -> ! {
     if let Some(file) = EXIT_REASON_FILE.get() {
         let mut page = vec![0; PAGE_BYTES];
         page[..line.len()].copy_from_slice(line.as_bytes());
-        // There is nobody left to tell.
+        // There is nowhere left to report an error.
         let _ = file.write_all_at(&page, 0);
     }
     rekindle_os::exit(ending.exit_status())
 }
 
-/// One write, if standard error takes it at once.
+/// Writes once to standard error, unless that would block.
 fn write_stderr(line: &[u8]) {
     let stderr = io::stderr();
     let mut ready = [PollFd::new(stderr.as_fd(), PollFlags::POLLOUT)];
     if matches!(poll(&mut ready, PollTimeout::ZERO), Ok(1..)) {
-        // There is nobody left to tell.
+        // There is nowhere left to report an error.
         let _ = nix::unistd::write(stderr.as_fd(), line);
     }
 }
@@ -114,7 +112,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_disk_is_told_from_a_broken_one() {
+    fn a_full_disk_is_distinguished_from_a_broken_one() {
         for full in ["IO error: No space left on device: While appending to file: 000004.log", "Disk quota exceeded"] {
             assert_eq!(ExitKind::of_write(&io::Error::other(full)), ExitKind::DiskFull);
         }

@@ -1,7 +1,7 @@
-//! Gives memory back after a load, or after a large snapshot was written or installed.
+//! Returns memory to the OS after a burst of load, or after a large snapshot was written or installed.
 //!
-//! Both leave the allocator with hundreds of megabytes of free pages. A busy node reuses them, and should not wait for the
-//! allocator, so this happens only at rest.
+//! Both leave the allocator with hundreds of megabytes of free pages. A busy node reuses them, and should not wait for
+//! the allocator, so this happens only when it is idle.
 
 use std::time::{Duration, Instant};
 

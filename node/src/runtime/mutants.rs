@@ -1,39 +1,38 @@
-//! Faults that are put into a node on purpose, to see that the simulation of nodes in `jepsen-tests` finds them.
+//! Deliberate bugs, injected to verify that the node simulation in `jepsen-tests` detects them.
 //!
-//! Invariant: no release has them. They are there with the feature `mutants`, which only tests ask for; without it every
-//! question here is answered with `false` when the product is compiled.
+//! Invariant: no release contains them. They exist only with the `mutants` feature, which only tests enable; without
+//! it, every check here is `false` at compile time.
 
-/// One fault. Each is one line, where the name says.
+/// An injectable bug. Each changes one line of the node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
-    /// A leader that was killed leads on in its old term.
+    /// A restarted leader resumes leading in its old term.
     LeaderRestored,
-    /// Nothing that is written is synced.
+    /// Writes are never synced.
     WritesNotSynced,
-    /// What a node has promised to a candidate is not written down.
+    /// Votes are not persisted.
     VoteForgotten,
-    /// Who believes to lead answers reads without asking whether it still does.
+    /// A leader serves reads without confirming its leadership.
     StaleReads,
 }
 
 impl Mutant {
-    /// All of them.
     pub const ALL: [Mutant; 4] =
         [Mutant::LeaderRestored, Mutant::WritesNotSynced, Mutant::VoteForgotten, Mutant::StaleReads];
 
-    /// Whether this fault is in.
+    /// Whether this bug is injected.
     #[cfg(not(feature = "mutants"))]
     pub(crate) const fn is_injected(self) -> bool {
         false
     }
 
-    /// Whether this thread has this fault in.
+    /// Whether this bug is injected on this thread.
     #[cfg(feature = "mutants")]
     pub(crate) fn is_injected(self) -> bool {
         CHOSEN.get() == Some(self)
     }
 
-    /// Puts this fault in on this thread, for good. `false` if this build can have none.
+    /// Injects this bug on this thread permanently. Returns `false` if this build has no mutants.
     pub fn inject(self) -> bool {
         #[cfg(feature = "mutants")]
         CHOSEN.set(Some(self));

@@ -1,8 +1,7 @@
-//! Which threads come first when the cores are taken.
+//! Thread priorities, which matter only when all cores are busy.
 //!
-//! A leader that is late is replaced, and each election costs all clients more than what made it late. So the consensus
-//! comes before everything else, and what takes longer the more somebody asks for comes last. On a machine with cores to
-//! spare nobody notices.
+//! A late leader is replaced, and an election costs all clients more than the work that delayed it. Raft therefore has
+//! the highest priority, and work whose cost grows with the request has the lowest.
 
 use std::{io, thread};
 
@@ -32,7 +31,7 @@ pub(crate) fn raise_priority() {
 /// Runs `work` on a low-priority thread. `None` if it panicked, or if no thread can be started.
 pub(crate) async fn run_low_priority<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
     let (result_tx, result_rx) = oneshot::channel();
-    // Whoever asked may have gone.
+    // The caller may have cancelled.
     let work = move || drop(result_tx.send(work()));
     spawn_low_priority(work).ok()?;
     result_rx.await.ok()
@@ -58,7 +57,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn long_work_gives_way_and_the_rest_does_not() {
+    async fn only_background_work_runs_at_low_priority() {
         let own = getpriority_process(None).expect("a priority");
         let theirs = run_low_priority(|| getpriority_process(None)).await.expect("no panic").expect("a priority");
         assert_eq!(theirs, (own + LOW_PRIORITY_NICE).min(19));

@@ -1,9 +1,9 @@
-//! The threads that serve the consensus and nothing else: openraft's core, what it sends and receives, apply.
+//! The threads dedicated to Raft: openraft's core, its network traffic, and apply.
 //!
-//! They come before all others, where the system allows it.
+//! They have the highest priority, where the OS allows it.
 //!
-//! Invariant: nothing runs on them that takes longer the more a client asks for, except to apply an entry; and while a
-//! long entry is applied another thread takes over what else was to run on that one.
+//! Invariant: apart from applying an entry, nothing runs on them whose cost grows with a client's request. While a
+//! large entry is applied, another thread takes over that thread's other tasks.
 
 use std::future::Future;
 use std::time::{Duration, Instant};
@@ -22,17 +22,17 @@ const MAX_THREADS: usize = 3;
 const TIME_SLICE: Duration = Duration::from_millis(2);
 /// When the node is dropped, running tasks get this long to reach their next await.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
-/// Entries of fewer bytes are applied in less time than it takes to hand a thread's other work over.
+/// Smaller entries are applied faster than a thread's other tasks can be handed over.
 const LARGE_ENTRY_BYTES: usize = 16 << 10;
-/// Bytes that are given back to the system at a time: meanwhile no thread of this process gets memory from it.
+/// Bytes freed at a time. While memory is being returned to the OS, no thread of this process can get more from it.
 const FREE_CHUNK_BYTES: usize = 8 << 20;
 
-/// Where the consensus runs. Dropping it ends everything there.
+/// The runtime on which Raft runs. Dropping it ends all its tasks.
 pub(crate) struct Threads(Executor);
 
 enum Executor {
     Own(Option<Runtime>),
-    /// In the runtime of whoever starts the node: a simulation has one thread for everything.
+    /// The caller's runtime, for a simulation that runs everything on one thread.
     Caller(Handle),
 }
 
@@ -58,12 +58,12 @@ impl Threads {
         match &self.0 {
             Executor::Own(Some(runtime)) => runtime.handle(),
             Executor::Caller(handle) => handle,
-            // Invariant: taken out by `drop` only.
+            // Invariant: only `drop` takes the runtime.
             Executor::Own(None) => unreachable!("the threads have ended"),
         }
     }
 
-    /// Runs a future there; what it spawns stays there.
+    /// Runs a future on these threads, along with any tasks that it spawns.
     pub(crate) async fn run<F>(&self, future: F) -> Result<F::Output, JoinError>
     where
         F: Future<Output: Send> + Send + 'static,
@@ -77,7 +77,7 @@ impl Drop for Threads {
         if let Executor::Own(runtime) = &mut self.0
             && let Some(runtime) = runtime.take()
         {
-            // A runtime must not be ended from inside of one, and the caller may be.
+            // A runtime cannot be shut down from inside a runtime, where the caller may be.
             let ended = thread::Builder::new()
                 .name("raft-end".to_owned())
                 .spawn(move || runtime.shutdown_timeout(SHUTDOWN_TIMEOUT))
@@ -111,7 +111,7 @@ pub(crate) fn run_blocking_if_large<T>(bytes: usize, work: impl FnOnce() -> T) -
     if bytes >= LARGE_ENTRY_BYTES { run_blocking(work) } else { work() }
 }
 
-/// Does what takes long on a thread that comes last. A simulation, which has one thread for everything, does it at once.
+/// Runs slow work on a low-priority thread, or inline in a single-threaded simulation.
 pub(crate) async fn run_low_priority<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
     if !is_multi_threaded() {
         return Ok(work());
@@ -147,7 +147,7 @@ impl AsRef<[u8]> for BackgroundFreed {
 impl Drop for BackgroundFreed {
     fn drop(&mut self) {
         let mut bytes = std::mem::take(&mut self.0);
-        // Without a thread they are freed here.
+        // If no thread can be spawned, the bytes are freed here.
         drop(priority::spawn_low_priority(move || {
             for length in (0..bytes.len()).step_by(FREE_CHUNK_BYTES).rev() {
                 bytes.truncate(length);

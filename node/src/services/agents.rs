@@ -1,10 +1,10 @@
-//! The stream of an agent.
+//! The stream between an agent and the leader.
 //!
 //! Invariants
-//! * only the leader has such streams, and ends them when it leads no more;
-//! * a lease is granted only while no other node can lead;
-//! * a lease that runs is taken over only by who shows what its holder has shown, whoever leads by now;
-//! * an agent that attaches gets every order that stands, then every new one, in order.
+//! * only the leader has such streams, and it closes them when it loses leadership;
+//! * a lease is granted only while no other node can be leader;
+//! * a running lease can be taken over only with its holder's token, even after a change of leader;
+//! * an agent that attaches receives every outstanding directive, then every new one, in order.
 
 mod attached;
 pub(super) mod exit;
@@ -45,7 +45,7 @@ use crate::state::replica::Replica;
 
 /// How long a new stream may take to send its `hello`.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-/// So that a digest of an agent's token is none of anything else.
+/// Domain separation for the digest of an agent's token.
 const TOKEN_CONTEXT: &str = "rekindle local supervisor's token";
 const MAX_TOKEN_BYTES: usize = 64;
 /// Sessions that an agent may ask about with one renewal.
@@ -65,11 +65,11 @@ pub(crate) struct AgentsService {
     pub(crate) participation: Arc<Participation>,
 }
 
-/// What an agent that attaches gets, in this order, beside its outlet.
+/// The sender for a newly attached agent, and what the agent receives, in this order.
 struct Opened {
     sender: AgentSender,
     granted: v1::Granted,
-    /// Made one by one as the agent takes them, as they stood when it attached.
+    /// The directives outstanding when the agent attached, built lazily as it reads them.
     outstanding: Outstanding,
     later: AgentReceiver,
 }
@@ -107,7 +107,7 @@ async fn hello(inbound: &mut Streaming<v1::AgentMessage>) -> Result<v1::Hello, S
 }
 
 impl AgentsService {
-    /// What an agent hears that has introduced itself.
+    /// Handles an agent's hello, and returns the stream of messages to it.
     async fn admit(&self, mut inbound: Streaming<v1::AgentMessage>) -> Result<BoxStream<'static, Message>, Status> {
         let term = self.consensus.leading()?;
         let hello = hello(&mut inbound).await?;
@@ -119,7 +119,7 @@ impl AgentsService {
         }
         let revoked = self.leases.is_revoked(&(agent.clone(), instance));
         if revoked || (hello.held_instance == hello.instance && !self.holds_lease(&agent, instance)) {
-            // Its workers are stopped, and are not to go on: others may have their roles.
+            // Its workers are frozen and must not resume, because other agents may have their roles by now.
             return Ok(dismissed(None));
         }
         let token = (!hello.token.is_empty()).then(|| TokenDigest(blake3::derive_key(TOKEN_CONTEXT, &hello.token)));
@@ -158,7 +158,7 @@ impl AgentsService {
                 let state = replica.state();
                 (state.session(session).is_some(), state.order(&orders_of, session))
             };
-            // It is made here, while entries are applied.
+            // The directive is built here, after releasing the state, so that entries can be applied meanwhile.
             match order.next() {
                 Some(order) => OrderUpdate::Order(Box::new(order)),
                 None if known => OrderUpdate::Nothing,
@@ -190,7 +190,7 @@ impl AgentsService {
         })
     }
 
-    /// Whether a disk has less than the log knows it to have had.
+    /// Whether the agent's disk lacks data that the log says it had.
     fn is_older(&self, agent: &AgentId, store: StoreId, disk: v1::OnDisk) -> bool {
         let disk = disk::from_wire(disk);
         let state = self.replica.state();
@@ -201,15 +201,15 @@ impl AgentsService {
         missing.is_some()
     }
 
-    /// The process that took over from one that held the lease as `held`, if any did.
+    /// The agent process that took over the lease from the instance `held`, if any.
     fn successor(&self, agent: &AgentId, [instance, held]: [AgentInstance; 2]) -> Option<Agent> {
         let state = self.replica.state();
         let holder = state.agent(agent).filter(|_| held != AgentInstance::NONE)?;
         (holder.instance != instance && holder.instance != held).then(|| holder.clone())
     }
 
-    /// Whether a lease that runs, if there is one, is this process's to take: its own, or that of another process with
-    /// the same data folder. Anybody else waits for its end.
+    /// Checks that this process may take a running lease: its own, or that of another process with the same data
+    /// directory. Any other process must wait for the lease to expire.
     fn may_hold(
         &self,
         agent: &AgentId,
@@ -225,10 +225,10 @@ impl AgentsService {
         let holder = (agent.clone(), known.instance);
         let own = match shown {
             Some(shown) => token.is_some_and(|token| same(&shown.0, &token.0)),
-            // One that has no token, or that attached when they were not kept, is known by its instance, or its data folder.
+            // A holder without a recorded token is identified by its instance or its data directory.
             None => known.instance == instance || (store != StoreId::NONE && known.store == store),
         };
-        // One that is silent is waited for only as long as nobody wants its place.
+        // A lease that has run out is kept only until another process asks for it.
         if own || self.leases.is_over(&holder, Instant::now()) {
             return Ok(());
         }
@@ -241,8 +241,8 @@ impl AgentsService {
         })
     }
 
-    /// Makes sure that this run of the agent is known as the holder of a lease, and by what it shows. What the state refuses does
-    /// not get into the log.
+    /// Commits this agent instance as the lease holder, with its token, if it is not already. A registration that the
+    /// state would reject does not enter the log.
     async fn register(
         &self,
         agent: &AgentId,
@@ -268,7 +268,7 @@ impl AgentsService {
             let mut answers = self.consensus.submit(commands).await?;
             while let Some(answer) = answers.next().await {
                 match answer? {
-                    // Its lease has not begun yet, which is said below.
+                    // The agent has no lease yet, which is reported later.
                     Reply::Rejected(Rejection::UnknownAgent(_)) => {}
                     Reply::Rejected(rejection) => return Err(rejection.into()),
                     _ => {}
@@ -289,7 +289,7 @@ impl AgentsService {
         self.replica.state().agent(agent).is_some_and(|known| known.instance == instance)
     }
 
-    /// Those sessions that were started, as far as this node has applied the log, and are not known any more.
+    /// Filters `sessions` down to those that were started and have since been deleted, according to the applied log.
     fn forgotten(&self, mut sessions: Vec<v1::KeptSession>) -> Vec<v1::KeptSession> {
         sessions.truncate(MAX_SESSIONS_PER_RENEWAL);
         self.replica.with_state(|state, applied| {
@@ -302,13 +302,13 @@ impl AgentsService {
                     .or_else(archived)
                     .is_some_and(|it| it.0 == kept.generation)
             };
-            // A generation is the index of the entry that began it: a node that has not come there knows nothing of it yet.
+            // A generation is the index of the session's first entry. A node that has not applied it cannot judge.
             sessions.retain(|kept| kept.generation <= applied && !stands(kept));
         });
         sessions
     }
 
-    /// Grants the lease. No entry is applied meanwhile, so no order is missed between those that stand and later ones.
+    /// Grants the lease. Holds the state lock, so no directive is missed between the outstanding and the later ones.
     fn open(&self, agent: &AgentId, instance: AgentInstance) -> Result<Opened, RequestError> {
         let state = self.replica.state();
         if state.agent(agent).is_none_or(|known| known.instance != instance) {
@@ -334,7 +334,7 @@ impl AgentsService {
     }
 }
 
-/// All that an agent hears whose lease is over.
+/// The stream for an agent whose lease has ended: only a dismissal.
 fn dismissed(superseded_by: Option<&Agent>) -> BoxStream<'static, Message> {
     dismissed_with(dismissal(superseded_by))
 }

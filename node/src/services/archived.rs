@@ -1,4 +1,4 @@
-//! The history as it concerns sessions of deployment files, and its budget.
+//! Reads finished deployment-file sessions from the history, and enforces the history's size budget.
 
 use std::fmt::Display;
 

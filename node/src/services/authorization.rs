@@ -1,9 +1,9 @@
-//! Who may ask for what, and what the log says of changes.
+//! Authentication, authorization and the audit log.
 //!
 //! Invariants
-//! * nothing is answered, and nothing done, for who has not shown a right to it; a test calls everything that there is;
-//! * a token counts as the state has it at that moment: one that is revoked ends streams, too;
-//! * every change that somebody asks for is a line of the log, whoever that is.
+//! * no request is served without the required permission; a test checks every RPC;
+//! * a token is checked against the current state, so revoking it also ends open streams;
+//! * every requested change is written to the audit log, regardless of the caller.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -29,9 +29,9 @@ use crate::state::replica::Replica;
 
 /// The log target of audit lines.
 const AUDIT_TARGET: &str = "rekindle_audit";
-/// A log filter under which these lines are written.
+/// The log filter directive that enables the audit log.
 pub const AUDIT_LOG: &str = "rekindle_audit=info";
-/// Characters of what somebody else wrote.
+/// The most characters of client-supplied text that are logged.
 const MAX_LOGGED_CHARS: usize = 100;
 const HINT: &str = "hint: pass a token with --token-file (`rekindle cluster token create` creates one), or the cluster secret with \
      --secret-file";
@@ -40,7 +40,7 @@ const HINT: &str = "hint: pass a token with --token-file (`rekindle cluster toke
 pub(crate) trait ClientRequest {
     /// The permission that it requires.
     const PERMISSION: Permission;
-    /// What it changes, in words for the log.
+    /// Describes the change for the audit log; `None` for a read.
     const CHANGE: Option<&'static str>;
 
     fn resource(&self) -> Resource<'_>;
@@ -145,7 +145,7 @@ asked! {
     Admin SaveClusterRequest Some("back up the cluster"), |_asked| named("cluster");
 }
 
-/// Lets clients in.
+/// Authenticates and authorizes client requests.
 pub(crate) struct Admission {
     pub(crate) guard: Guard,
     pub(crate) consensus: Consensus,
@@ -153,12 +153,12 @@ pub(crate) struct Admission {
     pub(crate) rate_limiter: RateLimiter,
 }
 
-/// Somebody who asks.
+/// An authenticated caller.
 #[derive(Clone)]
 pub(crate) struct Caller {
     admission: Arc<Admission>,
     who: Principal,
-    /// Where it comes from: an address, and so a connection.
+    /// The caller's remote address, which identifies its connection.
     from: Arc<str>,
 }
 
@@ -172,7 +172,7 @@ enum Principal {
 }
 
 impl Admission {
-    /// Lets a request in, if whoever makes it may do so.
+    /// Admits a request if its caller has the permission for it.
     pub(crate) async fn admit<T: ClientRequest>(
         self: &Arc<Self>,
         request: Request<T>,
@@ -190,7 +190,7 @@ impl Admission {
         Ok((caller, asked))
     }
 
-    /// Whether a call with these headers shows something that this node knows at this moment.
+    /// Whether these headers carry a credential that this node currently accepts.
     pub(crate) fn is_authenticated(&self, headers: &HeaderMap) -> bool {
         match self.guard.inspect_headers(headers) {
             CallCredential::NotRequired | CallCredential::Secret => true,
@@ -233,7 +233,7 @@ impl Admission {
         Ok(request)
     }
 
-    /// Who makes a request, by what it shows.
+    /// Identifies the caller from the request's credential.
     pub(crate) fn look<T>(self: &Arc<Self>, request: &Request<T>) -> Result<Caller, RequestError> {
         let from: Arc<str> = origin(request).into();
         let who = match self.guard.inspect(request) {
@@ -257,12 +257,12 @@ fn unauthenticated(shown: &str) -> RequestError {
 }
 
 impl Caller {
-    /// The same, if it is somebody whom the cluster knows.
+    /// Returns the caller if the cluster knows its credential.
     pub(crate) async fn known(self) -> Result<Self, RequestError> {
         if self.access().is_ok() {
             return Ok(self);
         }
-        // A token may have been made a moment ago, which this node has not heard of yet.
+        // The token may be so new that this node has not applied it yet.
         self.admission.consensus.read_barrier().await?;
         if let Err(error) = self.access() {
             self.admission.guard.log_rejection(&self.from, UNKNOWN_TOKEN);
@@ -271,7 +271,7 @@ impl Caller {
         Ok(self)
     }
 
-    /// What whoever asks may do at this moment.
+    /// The caller's current permissions.
     pub(crate) fn access(&self) -> Result<Access, RequestError> {
         match &self.who {
             Principal::Anonymous | Principal::SecretHolder => {
@@ -305,7 +305,7 @@ impl Caller {
         self.check_permission(asked)
     }
 
-    /// Refuses who asks too often.
+    /// Applies the token's rate limit.
     fn count(&self) -> Result<(), RequestError> {
         let Principal::Bearer(name, _) = &self.who else { return Ok(()) };
         self.admission.rate_limiter.admit(name, Instant::now())

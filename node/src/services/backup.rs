@@ -1,4 +1,4 @@
-//! `SaveCluster`: the whole state, for a file.
+//! `SaveCluster`: streams a backup of the whole state.
 
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};

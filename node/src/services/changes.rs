@@ -1,8 +1,9 @@
 //! `WatchSessions`: events of many sessions from the [journal](crate::state::journal), on any node.
 //!
 //! Invariants
-//! * a watcher that falls behind holds nothing up, and is told if it has missed something;
-//! * silence means that nothing happens: a node that is cut off from its cluster, or takes no entries, sends its watchers away.
+//! * a slow watcher blocks nothing, and is told if it missed events;
+//! * a quiet stream means that nothing happened: a node that is partitioned, or accepts no entries, disconnects its
+//!   watchers.
 
 use std::time::Duration;
 
@@ -18,10 +19,10 @@ use super::authorization::Caller;
 use super::cluster::ClusterService;
 use crate::state::journal::{Compacted, IndexedEvent, Journal};
 
-/// Where nothing happens for so long, the watcher is told how far the log is: then it can go on at a node that began with a snapshot
-/// since the last event.
+/// After this long without events, the watcher is sent the current log index, so that it can resume at a node that has
+/// started from a later snapshot.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-/// A follower may hear of a revision so much later than whoever was told of it by the leader.
+/// How long a follower waits to reach a revision that the client learned from the leader.
 const FOLLOWER_LAG: Duration = Duration::from_millis(250);
 
 struct Watch {
@@ -29,7 +30,7 @@ struct Watch {
     caller: Caller,
     journal: watch::Receiver<Journal>,
     prefix: String,
-    /// Everything up to here has been told.
+    /// All events up to this index have been sent.
     revision: u64,
 }
 
@@ -40,15 +41,15 @@ pub(super) async fn watch(
 ) -> Result<impl Stream<Item = Result<v1::Changes, Status>> + Send + use<>, RequestError> {
     let own = caller.access()?.sessions;
     if !own.starts_with(&prefix) {
-        // Nothing would ever come otherwise.
+        // Fail rather than open a stream that could never deliver an event.
         caller.check_session_access(&prefix)?;
     }
     let applied = || *service.replica.applied().borrow();
     if let Some(after) = after {
-        // If it does not get there, the leader is asked.
+        // On a timeout, fall back to the leader.
         drop(timeout(FOLLOWER_LAG, service.replica.applied().wait_for(|applied| *applied >= after)).await);
     }
-    // Only the leader can tell what now is.
+    // Only the leader knows the current revision.
     if after.is_none_or(|after| after > applied()) {
         service.consensus.read_barrier().await?;
     }
@@ -94,7 +95,7 @@ impl Watch {
                 return Ok(reply);
             }
             if events.is_empty() {
-                // Either way there is something to look at.
+                // Check again after either a change or the timeout.
                 drop(timeout_at(end, self.journal.changed()).await);
             }
         }

@@ -1,4 +1,4 @@
-//! What clients ask of the cluster.
+//! The `Cluster` gRPC service for clients.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -30,10 +30,10 @@ use crate::services::observer::Observer;
 use crate::state::hub::Hub;
 use crate::state::replica::Replica;
 
-/// How long commands of a client wait for their turn. Shorter than clients wait for an answer: who is told that there is too much
-/// to do knows that nothing has happened, and does not look for another leader.
+/// How long a client's commands may wait in the admission queue. Shorter than the client's timeout, so that it gets an
+/// overload error, knows that nothing happened, and does not look for another leader.
 pub(super) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(1);
-/// Commands of one stream that go to the log in one go.
+/// The most commands of one stream that are submitted together.
 const BATCH: usize = 64;
 /// Maximum number of an external role's messages in one reply.
 const MAX_SIGNALS_PER_REPLY: usize = 16;
@@ -47,13 +47,13 @@ pub(crate) struct ClusterService {
     pub(crate) started: Instant,
     pub(crate) consensus: Consensus,
     pub(crate) replica: Arc<Replica>,
-    /// Compile protocols.
+    /// Compiles protocols.
     pub(crate) compilers: BlockingPool<Compiled>,
     pub(crate) networks: BlockingPool<CompiledNetwork>,
-    /// Compute recovery tables.
+    /// Computes recovery tables.
     pub(crate) tables: BlockingPool<Arc<request::RecoveryTable>>,
     pub(crate) limiter: WorkLimiter,
-    /// For files of the whole state, which may take long: nothing else waits for that.
+    /// A separate limit for backups, which may take long and must not block other work.
     pub(crate) saving: WorkLimiter,
     pub(crate) hub: Arc<Hub>,
     pub(crate) leases: Arc<Leases>,
@@ -83,18 +83,18 @@ impl v1::cluster_server::Cluster for ClusterService {
         let caller = caller.known().await?;
         self.consensus.leading()?;
         let service = Arc::new(self.clone());
-        // A client that goes away ends the stream like one that is done.
+        // A disconnect ends the stream in the same way as a normal close.
         let requests = request.into_inner().take_while(|message| std::future::ready(message.is_ok()));
         let replies = requests
             .filter_map(|message| std::future::ready(message.ok()))
             .ready_chunks(BATCH)
             .map(move |batch| {
                 let (service, caller) = (Arc::clone(&service), caller.clone());
-                // A task of its own: a client that does not take its answers must not keep its turn.
+                // Spawned, so that a client that does not read its replies cannot hold on to its admission permit.
                 tokio::spawn(async move { commands::execute(&service, &caller, batch).await })
             })
             .buffer_unordered(MAX_BATCHES_IN_FLIGHT)
-            // Fails only if it panicked, or the node is stopping: whoever is not answered asks again.
+            // Fails only on a panic or at shutdown; the client retries unanswered requests.
             .flat_map(|replies| stream::iter(replies.unwrap_or_default().into_iter().map(Ok)));
         Ok(Response::new(replies.take_until(self.stop.clone().cancelled_owned()).boxed()))
     }
@@ -299,7 +299,7 @@ impl v1::cluster_server::Cluster for ClusterService {
                 state.session_with_protocol(&SessionId(request.session.clone())).map_err(RequestError::from)?;
             (session.generation, view::session(&state, session, image))
         };
-        // Of one that has ended, agents remember what its roles did last.
+        // Even after a session has ended, its agents remember the last events of its roles.
         if !request.stale && (session.ended_at_ms == 0 || request.events > 0) {
             describe::ask_agents(&self.hub, &request.session, generation, request.events, &mut session).await;
         }
@@ -368,7 +368,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         let access = caller.access()?;
         let service = self.clone();
         let look = move || status::status(&service, access, request.digest);
-        // A digest is of the whole state.
+        // A digest covers the whole state, so compute it in the pool.
         let status = if request.digest { self.limiter.work(look).await.ok_or_else(stopping)? } else { look() };
         Ok(Response::new(status))
     }
@@ -381,7 +381,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         let session = SessionId(request.session);
         let generation = Some(Generation(request.generation)).filter(|named| *named != Generation::UNNAMED);
         let meant = |known: &Session| generation.is_none_or(|named| named == known.generation);
-        // Only the leader can tell that there is no such session; others may just not have heard of it.
+        // Only the leader can tell that a session does not exist; a follower may be lagging.
         if !self.replica.state().session(&session).is_some_and(meant) {
             self.consensus.read_barrier().await?;
         }
@@ -494,7 +494,7 @@ impl v1::cluster_server::Cluster for ClusterService {
 }
 
 impl ClusterService {
-    /// Of the cluster; empty if it has none.
+    /// The cluster's identity; empty if it has none.
     fn identity(&self) -> Vec<u8> {
         self.members.participation.affiliation().identity().map(ClusterIdentity::to_wire).unwrap_or_default()
     }
@@ -530,7 +530,7 @@ fn accepted(reply: Reply) -> Result<Reply, RequestError> {
     }
 }
 
-/// An answer that says which entry gave it.
+/// Builds a response whose metadata carries the index of the entry that produced it.
 fn with_revision<T>(committed: Committed, answer: impl FnOnce(&Reply) -> T) -> Result<Response<T>, Status> {
     let mut answer = accepted(committed.reply).map(|reply| Response::new(answer(&reply))).map_err(Status::from);
     answer.as_mut().map_or_else(Status::metadata_mut, Response::metadata_mut).insert(REVISION, committed.index.into());
@@ -549,7 +549,7 @@ pub(super) fn started(reply: &Reply) -> v1::StartSessionReply {
 pub(super) fn registered(reply: Reply) -> Result<v1::RegisterProtocolReply, RequestError> {
     match reply {
         Reply::Protocol(id) => Ok(v1::RegisterProtocolReply { protocol_id: id.0 }),
-        // Only a request id that was used for something else is answered like this.
+        // These replies occur only if the request id was used for a different request.
         Reply::Done | Reply::AlreadyRunning | Reply::SpecUpdated | Reply::Step(_) | Reply::App(_) => {
             Err(RequestError::invalid("the request id was used for another request"))
         }

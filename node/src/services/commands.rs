@@ -1,4 +1,4 @@
-//! `Execute`: many changes over one stream. What is there is proposed together, and answered one by one.
+//! `Execute`: many commands over one stream. Those that have arrived are proposed together, and answered individually.
 
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;

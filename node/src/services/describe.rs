@@ -1,4 +1,4 @@
-//! How the roles of a session are getting on: what the log knows, and what the agents say that run them.
+//! Describes the progress of a session's roles, from the replicated state and from the agents that run them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ use crate::state::hub::Hub;
 /// A role that is not blocked and has been idle for this long is named as the cause to the roles that wait for it.
 const IDLE_THRESHOLD_MS: u64 = 5_000;
 
-/// Adds what agents say of their roles, as far as they answer: also so many of the newest events of each.
+/// Adds the live status of each role from the agents that respond, including up to `events` of its latest events.
 pub(super) async fn ask_agents(hub: &Hub, id: &str, generation: Generation, events: u32, session: &mut v1::Session) {
     let agents: BTreeSet<String> = session.roles.iter().map(|role| role.agent.clone()).collect();
     let ask = |agent: String| {
@@ -28,12 +28,12 @@ pub(super) async fn ask_agents(hub: &Hub, id: &str, generation: Generation, even
     }
     name_causes(&mut session.roles);
     if session.ended_at_ms > 0 {
-        // Nobody waits any more.
+        // No role of an ended session is waiting.
         session.roles.iter_mut().for_each(|role| role.waiting.clear());
     }
 }
 
-/// What one agent says of its roles; nothing if it does not answer.
+/// Merges one agent's report into its roles. `said` is `None` if it did not respond.
 fn take(roles: &mut [v1::Role], agent: &AgentId, said: Option<Vec<v1::RoleNow>>) {
     let silent = format!(
         "waits for its agent `{agent}`, which does not answer (if it does not come back, run `rekindle agent lost \
@@ -47,7 +47,7 @@ fn take(roles: &mut [v1::Role], agent: &AgentId, said: Option<Vec<v1::RoleNow>>)
             now.sent += role.skipped_questions;
         }
         if role.now.as_ref().is_some_and(|now| now.position > role.trouble_at) {
-            // It has got further since.
+            // The role has made progress since its crash loop.
             (role.trouble, role.failures) = (String::new(), 0);
         }
         if role.waiting.is_empty() && !role.done {
@@ -60,7 +60,7 @@ fn take(roles: &mut [v1::Role], agent: &AgentId, said: Option<Vec<v1::RoleNow>>)
     }
 }
 
-/// Whoever waits for a role that does nothing learns why that is.
+/// For each role that waits for a stalled peer, appends why that peer is stalled.
 fn name_causes(roles: &mut [v1::Role]) {
     let causes: Vec<Option<String>> = roles.iter().map(cause).collect();
     for role in roles {
@@ -72,7 +72,7 @@ fn name_causes(roles: &mut [v1::Role]) {
     }
 }
 
-/// Why a role keeps others waiting, if it is not that it waits itself.
+/// Why a role keeps others waiting, unless it is merely waiting for another role itself.
 fn cause(role: &v1::Role) -> Option<String> {
     let name = &role.name;
     let Some(now) = &role.now else {
@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_waits_for_a_process_that_does_nothing_is_told_why() {
+    fn a_role_that_waits_for_a_stalled_peer_shows_the_cause() {
         let runs =
             |idle_ms, halted: &str| v1::RoleNow { role: 1, idle_ms, halted: halted.to_owned(), ..Default::default() };
         let told_of = |b: v1::Role, of_b: Option<v1::RoleNow>| {
@@ -129,7 +129,7 @@ mod tests {
             told_of(v1::Role { outside: true, ..role("B") }, Some(runs(12_000, ""))),
             "waits for a message: no signal has been sent for `B` (`rekindle session signal`)"
         );
-        // It is no cause of its own that it waits itself.
+        // A peer that is itself waiting is not named as the cause.
         assert_eq!(told(Some(waits(1, &[0]))), "waits for a message");
         assert_eq!(
             told(None),

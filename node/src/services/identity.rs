@@ -1,4 +1,4 @@
-//! Who this node is, for nodes that do not know yet whether they may take part.
+//! Identifies this node to peers that do not know yet whether they may participate.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,10 +14,10 @@ use crate::membership::peer_info::{peers_from_wire, peers_to_wire};
 use crate::raft::consensus::{Consensus, Member};
 use crate::state::replica::Replica;
 
-/// Of one message: the nodes of a cluster with their endpoints.
+/// The maximum message size; a message lists the cluster's nodes and their endpoints.
 pub(crate) const MESSAGE_LIMIT: usize = 64 << 10;
 
-/// Answers other nodes.
+/// The `Identity` gRPC service for other nodes.
 #[derive(Clone)]
 pub(crate) struct IdentityService {
     pub(crate) cluster: String,
@@ -54,7 +54,7 @@ impl v1::identity_server::Identity for IdentityService {
 }
 
 impl IdentityService {
-    /// What other nodes have said that they have.
+    /// The last index that each node has acknowledged, if this node leads.
     fn acknowledged(&self) -> Vec<v1::Acknowledged> {
         if self.consensus.leading().is_err() {
             return Vec::new();
@@ -64,7 +64,7 @@ impl IdentityService {
     }
 
     async fn introduction(&self) -> Result<v1::Introduction, Status> {
-        // Looked at before the identity: that comes first, so no log is reported without it.
+        // Read before the identity, which is written first, so that a log is never reported without its identity.
         let history = self.consensus.has_history();
         let identity = self.participation.affiliation().identity();
         let named = self.replica.nodes();

@@ -1,6 +1,6 @@
-//! `ListLogs` and `ReadLogs`: what workers said, from the agents that keep it.
+//! `ListLogs` and `ReadLogs`: worker logs, fetched from the agents that store them.
 //!
-//! This node holds nothing of it: it passes questions and answers on, one piece at a time.
+//! This node stores none of them. It relays requests and responses, one chunk at a time.
 
 use std::collections::BTreeSet;
 
@@ -13,15 +13,15 @@ use rekindle_statemachine::ids::{AgentId, Generation, SessionId};
 
 use super::cluster::ClusterService;
 
-/// Places in one question.
+/// The most processes that one request may name.
 const MAX_PROCESSES_PER_REQUEST: usize = 256;
 
-/// Which processes have logs, and where.
+/// Lists the processes that have logs, by agent.
 pub(super) async fn list(
     service: &ClusterService,
     request: v1::ListLogsRequest,
 ) -> Result<v1::ListLogsReply, RequestError> {
-    // Only a node that leads has agents to ask, and it may be the first that a client comes to.
+    // Only the leader has agents attached, and the client may have come to any node.
     service.consensus.read_barrier().await?;
     let v1::ListLogsRequest { session, generation, everywhere } = request;
     let mut reply = known(service, &session, Generation(generation))?;
@@ -37,13 +37,13 @@ pub(super) async fn list(
         ask(service, agent, asked).await
     };
     let answers = join_all(asked.into_iter().map(ask)).await;
-    // Of an agent that has no role and does not answer nobody knows whether it has a log.
+    // Omit agents that neither host a role nor reported any logs.
     let counts = |logs: &v1::AgentLogs| !logs.processes.is_empty() || hosts.contains(&AgentId(logs.agent.clone()));
     reply.agents = answers.into_iter().filter(counts).collect();
     Ok(reply)
 }
 
-/// A piece of some logs.
+/// Reads one chunk of the requested logs from an agent.
 pub(super) async fn read(
     service: &ClusterService,
     request: v1::ReadLogsRequest,
@@ -62,7 +62,7 @@ async fn ask(service: &ClusterService, agent: AgentId, asked: v1::AskLogs) -> v1
     v1::AgentLogs { agent: agent.0, silent: processes.is_none(), processes: processes.unwrap_or_default() }
 }
 
-/// What the log of the cluster says of the session.
+/// The session's roles and their agents, from the replicated state.
 fn known(service: &ClusterService, id: &str, generation: Generation) -> Result<v1::ListLogsReply, RequestError> {
     let id = SessionId(id.to_owned());
     let state = service.view_with(&id.0)?;

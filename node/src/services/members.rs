@@ -1,6 +1,6 @@
-//! Who may change the nodes of the cluster, and what they are answered. What is done is in [`Members`].
+//! The RPCs that change the cluster's membership. [`Members`] carries them out.
 //!
-//! Whoever names a node decides to whom the log and the secret of the cluster are sent, so that takes the greatest right.
+//! Adding a node decides where the log and the cluster secret are sent, so it needs the highest permission.
 
 use rekindle_proto::v1;
 use rekindle_statemachine::ids::NodeId;
@@ -14,7 +14,7 @@ use crate::membership::peer_info::level_from_wire;
 
 type Answer<T> = Result<Response<T>, Status>;
 
-/// The request of somebody who may command nodes, and who carries it out.
+/// Authorizes a membership request, and returns it with the [`Members`] that carries it out.
 async fn admitted<T: ClientRequest>(service: &ClusterService, request: Request<T>) -> Result<(&Members, T), Status> {
     let (_, request) = service.admission.admit(request).await?;
     Ok((&service.members, request))

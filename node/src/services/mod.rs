@@ -1,4 +1,4 @@
-//! What a node offers over gRPC, besides the service between nodes.
+//! The node's gRPC services, apart from the Raft service.
 
 pub(crate) mod agents;
 pub(crate) mod apps;
@@ -21,5 +21,6 @@ mod status;
 mod tokens;
 mod watch;
 
-/// Of one message, either way. A compiled protocol, an order with its checkpoint, or the sources of a protocol fit.
+/// The maximum message size in either direction. It fits a compiled protocol, a protocol's sources, or a directive with
+/// its checkpoint.
 pub(crate) const MESSAGE_LIMIT: usize = 16 << 20;

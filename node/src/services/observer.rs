@@ -1,6 +1,6 @@
-//! What others may see of a running node: its metrics, and whether it serves.
+//! A read-only view of a running node: its metrics and readiness.
 //!
-//! Invariant: whoever looks keeps nothing alive. A node that stops waits until nobody holds its log any more.
+//! Invariant: an observer holds only a weak reference, because a stopping node waits until its log is released.
 
 use std::fmt;
 use std::io;
@@ -21,7 +21,7 @@ use crate::state::journal::Compacted;
 use crate::state::metrics::{AppFigures, GaugeValues};
 use crate::state::replica::Replica;
 
-/// A look at a node. Cheap to clone.
+/// A weak handle for observing a node. Cheap to clone.
 #[derive(Clone)]
 pub struct Observer(Weak<Observed>);
 
@@ -31,20 +31,20 @@ pub(crate) struct Observed {
     pub(crate) leases: Arc<Leases>,
 }
 
-/// A recovery after which its session runs again.
+/// A completed recovery, after which the session runs again.
 #[derive(Clone, Debug)]
 pub struct Recovered {
     /// Name of the session.
     pub session: String,
-    /// Which one of that name.
+    /// The session's generation.
     pub generation: u64,
-    /// When the session was started, in milliseconds of cluster time, …
+    /// When the session started, in milliseconds of cluster time.
     pub started_at_ms: u64,
-    /// … and how long ago that is. The times of the recovery count from there.
+    /// The session's age. The recovery's times are relative to the session's start.
     pub age: Duration,
     /// Name of its protocol.
     pub protocol: String,
-    /// What happened.
+    /// The details of the recovery.
     pub recovery: v1::Recovery,
 }
 
@@ -53,7 +53,7 @@ impl Observed {
         if !matches!(emitted.event.kind, SessionEventKind::Resumed { .. }) || self.consensus.leading().is_err() {
             return None;
         }
-        // The launch is told as something else.
+        // A session's initial launch maps to a different kind of event.
         let Kind::Resumed(recovery) = view::emitted(&self.replica.view(), emitted).kind? else { return None };
         (!recovery.forgotten).then(|| Recovered {
             session: emitted.session.0.clone(),
@@ -77,11 +77,11 @@ impl Observer {
         Observer(Arc::downgrade(observed))
     }
 
-    /// Everything that the node measures, in the text format of Prometheus; nothing once it has stopped.
+    /// The node's metrics in the Prometheus text format; empty once it has stopped.
     pub fn metrics(&self) -> String {
         let Some(observed) = self.0.upgrade() else { return String::new() };
         let Observed { consensus, replica, leases } = &*observed;
-        // They are counted while entries are applied.
+        // These metrics are also updated while entries are applied.
         let (now, of_sessions) = (replica.now(), replica.metrics().sessions());
         let (applied, view, apps) = replica.with_state(|state, applied| {
             of_sessions.observe(state, now);
@@ -106,7 +106,8 @@ impl Observer {
         })
     }
 
-    /// The recoveries that come to their end from now on while this node leads, whoever led when they began. Who is too slow misses some.
+    /// Streams the recoveries that complete from now on while this node leads, even if they began under another leader.
+    /// A slow consumer misses some.
     pub fn recoveries(&self) -> impl Stream<Item = Recovered> + Send + use<> {
         let replica = self.0.upgrade().map(|observed| Arc::clone(&observed.replica));
         let begin = replica.map(|replica| (self.clone(), replica.journal(), *replica.applied().borrow()));
@@ -125,23 +126,23 @@ impl Observer {
         some.flatten()
     }
 
-    /// How the consensus stands there; `None` once it has stopped.
+    /// The node's Raft status; `None` once it has stopped.
     pub fn now(&self) -> Option<RaftStatus> {
         self.0.upgrade().map(|observed| observed.consensus.now())
     }
 
-    /// The log of the node from an index on, as far as it is there.
+    /// The node's available log entries from index `from` on.
     pub fn log(&self, from: u64) -> io::Result<Vec<LoggedEntry>> {
         self.0.upgrade().map_or(Ok(Vec::new()), |observed| observed.consensus.logged(from))
     }
 
-    /// The digest of the state, and the index of the last entry that is in it; `None` once it has stopped.
+    /// The last applied index and the digest of the state at it; `None` once the node has stopped.
     pub fn digest(&self) -> Option<(u64, [u8; 32])> {
         let observed = self.0.upgrade()?;
         Some(observed.replica.with_state(|state, applied| (applied, state.digest())))
     }
 
-    /// Why the node serves nobody now, if it does not.
+    /// Fails with the reason if the node cannot serve requests now.
     pub fn ready(&self) -> Result<(), String> {
         let observed = self.0.upgrade().ok_or("it is stopping")?;
         observed.consensus.ready()

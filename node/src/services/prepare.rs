@@ -1,4 +1,5 @@
-//! From what a client asks to the command for the log. What takes long is left to a [workshop](crate::admission::blocking_pool).
+//! Converts client requests to commands for the log. Slow work runs in a [blocking
+//! pool](crate::admission::blocking_pool).
 
 use std::sync::Arc;
 
@@ -15,13 +16,13 @@ use rekindle_statemachine::protocols;
 use super::cluster::{ClusterService, stopping};
 use crate::admission::blocking_pool::{Demand, Key};
 
-/// What a recovery table is computed from; compared within this process only.
+/// Encodes the input of a recovery table, which is compared only within this process.
 const TABLE_INPUT: Format = Format::wire("input of a recovery table", 1);
 
-/// A registration of a protocol, or what is wrong with it.
+/// The command that registers a protocol, or the compile error.
 pub(super) type Compiled = Result<Arc<Command>, RequestError>;
 
-/// A command under its request id, or why there is none.
+/// A command with its request id, or why the request is invalid.
 pub(super) type Prepared = Result<(RequestId, Command), RequestError>;
 
 impl ClusterService {
@@ -44,7 +45,7 @@ impl ClusterService {
         let id = request::request_id(&request.request_id)?;
         self.check_history_budget(&request.session)?;
         let protocol = ProtocolId(request.protocol_id.clone());
-        // A copy of it takes as long as it is large.
+        // Copy from a view, without holding the lock, because the image may be large.
         let known = |service: &Self| service.replica.view().protocol(&protocol).cloned();
         let image = if let Some(image) = known(self) {
             image
@@ -63,7 +64,7 @@ impl ClusterService {
     }
 }
 
-/// What the state would refuse does not get into the log.
+/// Compiles a protocol, and rejects one that the state machine would, so that it never enters the log.
 fn compile(request: &v1::RegisterProtocolRequest, demand: Arc<Demand<Compiled>>) -> Result<Command, RequestError> {
     let command = request::register_protocol(request, move || demand.is_wanted())?;
     if let Command::RegisterProtocol { image } = &command {

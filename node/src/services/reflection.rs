@@ -1,4 +1,4 @@
-//! gRPC reflection: tools such as `grpcurl` ask a node what it offers.
+//! gRPC reflection, through which tools such as `grpcurl` discover the services.
 
 use rekindle_proto::v1;
 use tonic::service::Routes;
@@ -7,7 +7,7 @@ use tonic_reflection::server::Builder;
 /// Requests need no authentication: the responses are the published `.proto` files.
 const MAX_REQUEST_BYTES: usize = 1 << 10;
 
-/// Adds both versions of it; tools differ in which they ask for.
+/// Adds both versions of the reflection service, because tools differ in which they use.
 pub(crate) fn add(routes: Routes) -> Routes {
     let described = || {
         Builder::configure()

@@ -1,12 +1,12 @@
-//! Calls that only the leader can answer, passed on to it.
+//! Forwards calls that only the leader can answer.
 //!
-//! Whoever reaches any node of a majority is served. A node that does not lead sends such a call to the leader as it came,
-//! and the answer back, byte by byte: deadline, secret and request id are in it.
+//! A client can use any node of the majority. A follower forwards such a call and its response unchanged, including the
+//! deadline, secret and request id.
 //!
 //! Invariants
-//! * a call is passed on once at most;
-//! * the leader looks at nothing but whether it leads: a relay costs nothing for those who reach it;
-//! * what a node can answer from its own state is not passed on.
+//! * a call is forwarded at most once;
+//! * the leader only checks whether it leads, so relaying costs nothing for clients that reach it directly;
+//! * a call that a node can answer from its own state is not forwarded.
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -37,14 +37,15 @@ use crate::raft::consensus::Leadership;
 const LEADER_HEADER: &str = "rekindle-leader";
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// A connection carries so many calls at once and no more, and agents hold theirs for long.
+/// Number of connections to the leader. Each carries a limited number of concurrent calls, and agents' calls are
+/// long-lived.
 const CONNECTIONS: usize = 4;
 /// Size limit of a request that is decoded to decide which node serves it.
 const MAX_INSPECTED_BYTES: usize = 64 << 10;
-/// Flag and length come before every message.
+/// The compression flag and length that precede every gRPC message.
 const GRPC_PREFIX_BYTES: usize = 5;
 
-/// The way to the leader. Clones share it.
+/// The connections to the leader. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Relay {
     leadership: watch::Receiver<Leadership>,
@@ -64,7 +65,7 @@ struct LeaderChannels {
     channels: Vec<Channel>,
 }
 
-/// A service of which the leader answers what others cannot.
+/// Wraps a service, and forwards to the leader the calls that this node cannot answer.
 #[derive(Clone)]
 pub(crate) struct Relayed<S> {
     inner: S,
@@ -113,7 +114,7 @@ impl Relay {
         Relay { leadership, connector, connect_timeout, pool: Arc::default(), round_robin: Arc::default() }
     }
 
-    /// Lets the leader answer what `inner` cannot.
+    /// Wraps `inner` in the relay.
     pub(crate) fn around<S>(&self, inner: S) -> Relayed<S> {
         Relayed { inner, relay: self.clone() }
     }
@@ -139,7 +140,7 @@ impl Relay {
     }
 }
 
-/// The answer of the leader, or why there is none.
+/// Forwards a request, and returns the leader's response or an error status.
 async fn forward(Leader { channel: mut leader, endpoint }: Leader, mut request: Request<Body>) -> Response<Body> {
     let from = request.extensions().get::<TcpConnectInfo>().and_then(TcpConnectInfo::remote_addr);
     mark(request.headers_mut(), from);
@@ -152,7 +153,7 @@ async fn forward(Leader { channel: mut leader, endpoint }: Leader, mut request: 
             answer
         }
         Err(error) if was_never_sent(&error) => Status::from(RequestError::NotLeader { leader: None }).into_http(),
-        // It may have arrived: whoever asked has to ask again with the same request id.
+        // The call may have arrived, so the client must retry with the same request id.
         Err(error) => Status::unavailable(format!("the leader did not answer a forwarded call: {error}")).into_http(),
     }
 }

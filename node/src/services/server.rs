@@ -1,4 +1,4 @@
-//! One listener, and two servers behind it: for nodes, on the threads of the consensus, and for clients.
+//! Two servers behind one listener: one for nodes, on Raft's threads, and one for clients.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,10 +31,10 @@ pub(crate) struct ServerSecurity {
     pub(crate) admission: Arc<Admission>,
 }
 
-/// One server, until it ends.
+/// The task of one server.
 pub(crate) type ServerTask = JoinHandle<Result<(), tonic::transport::Error>>;
 
-/// Serves nodes on the threads of the consensus, and clients here.
+/// Serves nodes on Raft's threads, and clients on the current runtime.
 pub(crate) fn serve<IO, E>(
     threads: &Threads,
     (incoming, ServerSecurity { transport, admission }): (
@@ -70,7 +70,7 @@ where
     [threads.handle().spawn(for_nodes), tokio::spawn(for_clients)]
 }
 
-/// What every server of this node has.
+/// The settings shared by both servers.
 fn server() -> Server {
     Server::builder()
         .http2_keepalive_interval(Some(KEEP_ALIVE_INTERVAL))

@@ -17,7 +17,7 @@ use crate::leases::millis;
 use crate::membership::members::UNREACHABLE_AFTER;
 use crate::raft::consensus::{Leadership, Member, Progress};
 
-/// What the node that answers believes of a member.
+/// A member's role, as this node sees it.
 fn role(member: &Member, own: NodeId, leader: Option<NodeId>) -> NodeRole {
     let unheard = member.heard.is_some_and(|heard| heard > UNREACHABLE_AFTER);
     match leader {
@@ -30,7 +30,7 @@ fn role(member: &Member, own: NodeId, leader: Option<NodeId>) -> NodeRole {
     }
 }
 
-/// As who may do so much sees it.
+/// The cluster's status, as visible to a caller with `access`.
 pub(super) fn status(service: &ClusterService, access: Access, digest: bool) -> v1::Status {
     let ClusterService { cluster, started, consensus, replica, .. } = service;
     let Progress { term, leader, last_log, snapshot, members, .. } = consensus.progress();
@@ -78,7 +78,7 @@ pub(super) fn status(service: &ClusterService, access: Access, digest: bool) -> 
     }
 }
 
-/// An agent with the roles that it runs, of the sessions that may be shown.
+/// An agent and the roles that it runs, limited to the sessions that `shown` accepts.
 pub(super) fn agent(
     service: &ClusterService,
     id: &AgentId,
@@ -109,7 +109,7 @@ fn app_roles<'a>(
 }
 
 fn known(service: &ClusterService, state: &View, agent: &Agent, now: Instant) -> v1::Agent {
-    // Only the leader hears of them.
+    // Only the leader tracks lease renewals.
     let holder = (agent.id.clone(), agent.instance);
     let live = !service.leases.is_over(&holder, now);
     let roles = state.load(&agent.id) + app_roles(service, state, agent).count() as u64;

@@ -1,4 +1,4 @@
-//! Tokens of clients: made, revoked, listed.
+//! The RPCs that create, revoke and list client tokens.
 
 use rekindle_proto::convert::{request, token};
 use rekindle_proto::status::RequestError;

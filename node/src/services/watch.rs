@@ -1,6 +1,6 @@
-//! `WatchSession`: events from the state as it is applied here, on any node.
+//! `WatchSession`: streams a session's events from the locally applied state, on any node.
 //!
-//! A watcher that falls behind holds nothing up: events are read from the state when there is room in its stream.
+//! A slow watcher blocks nothing: events are read from the state only when its stream has capacity.
 
 use std::collections::VecDeque;
 
@@ -24,8 +24,8 @@ struct Watch {
     caller: Caller,
     applied: watch::Receiver<u64>,
     session: SessionId,
-    /// Of the session that is watched, if the watcher named it, or once it was seen: another one of its name is none of
-    /// this watch's business.
+    /// The generation of the watched session, as requested or first seen. A later session with the same name is not
+    /// followed.
     generation: Option<Generation>,
     next: u64,
     ready: VecDeque<v1::SessionEvent>,
@@ -58,7 +58,7 @@ impl Watch {
             if self.over {
                 return None;
             }
-            // Before the look, so that whatever is applied after it is noticed.
+            // Mark before reading, so that any entry applied afterwards wakes the watch.
             self.applied.mark_unchanged();
             if let Err(error) = self.look() {
                 self.over = true;
@@ -79,7 +79,7 @@ impl Watch {
             return Err(unknown().into());
         }
         let image = state.protocol(&session.protocol).ok_or_else(unknown)?;
-        // Numbers have no gaps, so where to begin is a subtraction.
+        // Sequence numbers are contiguous, so the offset is a subtraction.
         let first = session.events.front().map_or(1, |event| event.sequence);
         let skip = usize::try_from(self.next.saturating_sub(first)).unwrap_or(usize::MAX);
         let new = session.events.iter().skip(skip).take(BATCH);

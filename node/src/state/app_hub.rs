@@ -31,14 +31,14 @@ pub(crate) struct AppHub {
     pub(crate) stores: Stores,
 }
 
-/// What has changed for one agent since its stream last looked. It is bounded by the agent's sessions.
+/// What has changed for one agent since its stream last read this. It is bounded by the agent's sessions.
 #[derive(Default)]
 pub(crate) struct Mailbox {
     changes: Mutex<Changes>,
     notify: Notify,
-    /// Set once the agent has said that it is not draining.
+    /// Set once the agent has reported that it is not draining.
     takes_sessions: AtomicBool,
-    /// Declared before that.
+    /// The agent's declared resources, set before `takes_sessions`.
     resources: Mutex<Option<Arc<Resources>>>,
     trials: Mutex<Trials>,
 }

@@ -12,9 +12,9 @@ use rekindle_statemachine::apps::payload::Payload;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tokio::time::Instant;
 
-/// Values that are on their way between this node and the store at a time.
+/// The most concurrent transfers between this node and the blob store.
 const MAX_CONCURRENT_TRANSFERS: usize = 4;
-/// An upload whose outcome stays unknown is protected for so long. A transfer times out far sooner.
+/// How long an upload with an unknown outcome is protected from garbage collection. A transfer times out far sooner.
 const UPLOAD_LIFETIME: Duration = Duration::from_mins(30);
 
 type Answer = oneshot::Sender<Result<Payload, String>>;

@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use rekindle_statemachine::apps::directive::StreamEvent;
 use rekindle_statemachine::ids::{EntryTime, Generation};
 
-/// The oldest events of a session, and then those of the oldest sessions, make room.
+/// The buffer size per session. The oldest events of a session are evicted first, then those of the oldest sessions.
 const SESSION_BYTES: usize = 8 << 20;
 const TOTAL_BYTES: usize = 64 << 20;
 

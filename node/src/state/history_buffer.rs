@@ -8,8 +8,8 @@ use rekindle_statemachine::apps::command::HistoryWrite;
 
 use crate::storage::{Op, Table};
 
-/// The history shares a table with the node's marks: a release that does not know a table cannot open the database, which would
-/// prevent rolling an upgrade back.
+/// The history shares a table with the node's metadata: a release that does not know a table cannot open the database,
+/// which would prevent rolling an upgrade back.
 pub(crate) const TABLE: Table = Table::Meta;
 pub(crate) const PREFIX: &[u8] = b"history/";
 

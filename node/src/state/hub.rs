@@ -1,12 +1,12 @@
-//! Agents that are attached to this node, and their way to them. Empty on a node that does not lead.
+//! The agents attached to this node, and the queues to them. Empty on a node that does not lead.
 //!
 //! Invariants
-//! * one stream per agent: a newer one takes the place of an older one and ends it;
-//! * a stream that does not take its orders in time is ended, and the agent gets all that stand when it comes back;
-//! * an order is made when its stream takes it, of the state as it is then: however slow an agent is, nothing of the size of a
-//!   session waits for it;
-//! * the lease overtakes them: there may be many, and they may be long;
-//! * one piece of a log at a time is on its way from an agent: its lease does not wait behind others.
+//! * each agent has one stream: a new one replaces and closes the old one;
+//! * a stream whose queue overflows is closed, and the agent receives all outstanding directives when it reattaches;
+//! * a directive is built from the current state when its stream is ready for it, so a slow agent never has
+//!   session-sized data queued;
+//! * lease grants overtake directives, which may be many and large;
+//! * each agent has at most one log chunk in flight, so that its lease renewals do not queue behind them.
 
 mod requests;
 
@@ -32,19 +32,20 @@ use self::requests::PendingRequests;
 
 /// Messages queued for one agent.
 const QUEUE_CAPACITY: usize = 1024;
-/// Bytes of an order in one message. Agents take 64 MiB, and those of earlier releases no pieces.
+/// The most bytes of a directive in one message. Agents accept 64 MiB, and those of earlier releases cannot reassemble
+/// pieces.
 const PIECE_BYTES: usize = 60 << 20;
 /// Lease renewals queued for one agent.
 const GRANT_QUEUE_CAPACITY: usize = 8;
 
-/// What comes out at an agent's stream; nothing comes after an error.
+/// An item of an agent's stream. An error is the last item.
 pub(crate) type Message = Result<v1::NodeMessage, Status>;
 
 /// An item queued for an agent.
 pub(crate) enum Outbound {
-    /// One that stood when it attached.
+    /// A directive that was outstanding when the agent attached.
     Order(Box<Order>),
-    /// Its order for this session is another one than before.
+    /// The agent's directive for this session has changed.
     Changed(SessionId),
     Other(v1::node_message::Kind),
     Error(Status),
@@ -53,13 +54,13 @@ pub(crate) enum Outbound {
 /// What is sent to an agent for a session in which its order has changed.
 pub(crate) enum OrderUpdate {
     Order(Box<Order>),
-    /// It has no part in it any more. So its lease is over, which it hears next.
+    /// The agent no longer takes part in the session. That means its lease has ended, and the dismissal follows.
     Nothing,
-    /// The session is not known any more, and with it the order to end it.
+    /// The session was deleted, along with the directive to stop it.
     Forgotten,
 }
 
-/// Sessions whose new orders an agent has not taken yet.
+/// Sessions whose new directives have not been sent to the agent yet.
 type Changed = Arc<Mutex<HashSet<SessionId>>>;
 
 /// Every attached agent.
@@ -70,9 +71,9 @@ pub(crate) struct Hub {
     read: PendingRequests<Vec<v1::ProcessLog>>,
 }
 
-/// An agent that is asked says at once how its roles are getting on, or is too busy to.
+/// An agent describes its roles at once unless it is overloaded, so this is short.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_millis(500);
-/// What workers said comes from a disk. Shorter than clients wait for a node.
+/// Allows for reading worker logs from disk, yet is shorter than a client's timeout.
 const LOG_READ_TIMEOUT: Duration = Duration::from_millis(1_500);
 
 /// The sending end of the queue to an agent.
@@ -82,7 +83,7 @@ pub(crate) struct AgentSender {
     queue: mpsc::Sender<Outbound>,
     changed: Changed,
     grants: mpsc::Sender<v1::Granted>,
-    /// Held by who waits for a piece of a log.
+    /// Held while a log chunk is requested.
     reading: Arc<Semaphore>,
     /// Ends the stream after what is queued.
     over: CancellationToken,
@@ -96,7 +97,7 @@ impl Hub {
         }
     }
 
-    /// Forgets the agent's stream, if it is still this one.
+    /// Removes the agent's stream, unless a newer one has replaced it.
     pub(crate) fn detach(&self, agent: &AgentId, sender: &AgentSender) {
         let mut attached = self.attached();
         if attached.get(agent).is_some_and(|current| current.queue.same_channel(&sender.queue)) {
@@ -104,7 +105,7 @@ impl Hub {
         }
     }
 
-    /// Passes effects on to those who are attached.
+    /// Delivers effects to the attached agents.
     pub(crate) fn deliver(&self, effects: Vec<Effect>) {
         if effects.is_empty() {
             return;
@@ -133,19 +134,19 @@ impl Hub {
         }
     }
 
-    /// Asks an agent how the roles of a session are getting on. `None` if it does not answer in time.
+    /// Asks an agent for the status of a session's roles. `None` if it does not respond in time.
     pub(crate) async fn ask(&self, agent: &AgentId, describe: v1::Describe) -> Option<Vec<v1::RoleNow>> {
         let sender = self.attached().get(agent).cloned()?;
         let ask = |number| sender.send_message(v1::node_message::Kind::Describe(v1::Describe { number, ..describe }));
         self.described.ask(DESCRIBE_TIMEOUT, ask).await
     }
 
-    /// An agent answers.
+    /// Completes a pending [`Hub::ask`].
     pub(crate) fn answered(&self, description: v1::Description) {
         self.described.answered(description.number, description.roles);
     }
 
-    /// Asks an agent what workers said. `None` if it does not answer in time.
+    /// Reads worker logs from an agent. `None` if it does not respond in time.
     pub(crate) async fn read_logs(&self, agent: &AgentId, asked: v1::AskLogs) -> Option<Vec<v1::ProcessLog>> {
         let sender = self.attached().get(agent).cloned()?;
         let read = async {
@@ -156,7 +157,7 @@ impl Hub {
         timeout(LOG_READ_TIMEOUT, read).await.ok()?
     }
 
-    /// An agent answers.
+    /// Completes a pending [`Hub::read_logs`].
     pub(crate) fn read(&self, logs: v1::Logs) {
         self.read.answered(logs.number, logs.processes);
     }
@@ -166,7 +167,7 @@ impl Hub {
         self.attached().keys().cloned().collect()
     }
 
-    /// Ends every stream: its agent looks for another leader.
+    /// Closes every stream, so that the agents look for another leader.
     pub(crate) fn refuse_all(&self) {
         for (_, sender) in self.attached().drain() {
             sender.refuse(RequestError::NotLeader { leader: None });
@@ -178,7 +179,7 @@ impl Hub {
     }
 }
 
-/// What a stream whose lease is over ends with.
+/// The final message to an agent whose lease has ended.
 pub(crate) fn dismissal(superseded_by: Option<&Agent>) -> v1::Dismissed {
     let reason = if superseded_by.is_some() { "another run of this agent took over" } else { "the lease expired" };
     let successor = |agent: &Agent| v1::Successor { instance: agent.instance.0, address: agent.address.clone() };
@@ -205,12 +206,12 @@ impl AgentReceiver {
             stream::iter(match item {
                 Outbound::Order(order) => in_pieces(&order, PIECE_BYTES),
                 Outbound::Changed(session) => {
-                    // First: if it changes once more from here on, that is sent, too.
+                    // Clear the flag first, so that any later change is queued again.
                     lock(&changed).remove(&session);
                     match order_update(&session) {
                         OrderUpdate::Order(order) => in_pieces(&order, PIECE_BYTES),
                         OrderUpdate::Nothing => Vec::new(),
-                        // An agent that attaches again hears which sessions stand, so that the others are over.
+                        // On reattaching, the agent learns which sessions exist, and thus that this one has ended.
                         OrderUpdate::Forgotten => {
                             vec![Err(Status::unavailable(
                                 "a session was deleted before it was stopped on this agent: attach again",
@@ -230,7 +231,7 @@ fn message(kind: v1::node_message::Kind) -> v1::NodeMessage {
     v1::NodeMessage { kind: Some(kind) }
 }
 
-/// An order as messages that agents take, each of so many bytes at most.
+/// Splits a directive into messages with at most `most` bytes of it each.
 fn in_pieces(order: &Order, most: usize) -> Vec<Message> {
     let mut whole = payload::encode_order(order);
     let order = std::mem::take(&mut whole.order);
@@ -246,7 +247,7 @@ fn lock(changed: &Changed) -> MutexGuard<'_, HashSet<SessionId>> {
 }
 
 impl AgentSender {
-    /// An outlet, and where what is put into it comes out.
+    /// Creates the sender and receiver for one agent's stream.
     pub(crate) fn new(instance: AgentInstance) -> (Self, AgentReceiver) {
         let ((queue, items), (grants, granted)) = (mpsc::channel(QUEUE_CAPACITY), mpsc::channel(GRANT_QUEUE_CAPACITY));
         let (reading, over) = (Arc::new(Semaphore::new(1)), CancellationToken::new());
@@ -255,13 +256,13 @@ impl AgentSender {
         (AgentSender { instance, queue, changed, grants, reading, over }, receiver)
     }
 
-    /// The lease runs on.
+    /// Queues a lease grant.
     pub(crate) fn grant(&self, granted: v1::Granted) {
-        // Whoever takes none has others to take.
+        // If the queue is full, the agent still has earlier grants to read.
         let _ = self.grants.try_send(granted);
     }
 
-    /// The agent's order for a session is another one. One that it has not taken yet is not sent any more.
+    /// Notes that the agent's directive for a session has changed. An unsent earlier one is superseded.
     fn order(&self, session: SessionId) {
         if lock(&self.changed).insert(session.clone()) {
             self.push(Outbound::Changed(session));
@@ -273,12 +274,12 @@ impl AgentSender {
         self.push(Outbound::Other(kind));
     }
 
-    /// Says whether roles are to leave the agent.
+    /// Tells the agent whether it is being drained.
     pub(crate) fn assign(&self, duty: Duty) {
         self.send_message(v1::node_message::Kind::Assignment(v1::Assignment { draining: duty == Duty::Draining }));
     }
 
-    /// Says that the lease is over, or has gone to another run of the agent, and ends the stream.
+    /// Tells the agent that its lease expired or passed to another instance, and closes the stream.
     pub(crate) fn dismiss(&self, superseded_by: Option<&Agent>) {
         self.send_message(v1::node_message::Kind::Dismissed(dismissal(superseded_by)));
         self.over.cancel();
@@ -286,19 +287,19 @@ impl AgentSender {
 
     /// Ends the stream with an error.
     pub(crate) fn refuse(&self, error: RequestError) {
-        // A stream with no room left ends all the same.
+        // The stream is closed even if its queue is full.
         let _ = self.queue.try_send(Outbound::Error(error.into()));
         self.over.cancel();
     }
 
-    /// Queues without waiting: a stream with no room left is ended.
+    /// Queues without waiting, and closes the stream if the queue is full.
     fn push(&self, item: Outbound) {
         if self.queue.try_send(item).is_err() {
             self.over.cancel();
         }
     }
 
-    /// Whether the stream is to end.
+    /// Cancelled when the stream should close.
     pub(crate) fn over(&self) -> &CancellationToken {
         &self.over
     }
@@ -330,7 +331,7 @@ mod tests {
         }
     }
 
-    /// The order in messages, put together as agents do.
+    /// Reassembles a directive from its messages, as an agent does.
     fn heard(messages: impl IntoIterator<Item = Message>) -> Order {
         let mut bytes = Vec::new();
         for message in messages {
@@ -344,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_order_comes_in_pieces() {
+    fn a_long_directive_is_sent_in_pieces() {
         let order = order(&SessionId("s".repeat(50)), 1);
         let length = payload::encode_order(&order).order.len();
         for most in [1, 7, length - 1, length, length + 1] {
@@ -355,7 +356,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_agent_that_is_slow_gets_the_last_order_only() {
+    async fn a_slow_agent_gets_only_the_latest_directive() {
         let (sender, receiver) = AgentSender::new(AgentInstance(1));
         let revision = Arc::new(std::sync::atomic::AtomicU64::new(0));
         let now = Arc::clone(&revision);
@@ -372,7 +373,7 @@ mod tests {
             revision.store(to, std::sync::atomic::Ordering::SeqCst);
             sender.order(SessionId(session.to_owned()));
         };
-        // More often than there is room for.
+        // More changes than the queue can hold.
         (1..=2 * QUEUE_CAPACITY as u64).for_each(|revision| change("s", revision));
         assert!(!sender.over().is_cancelled());
         let next = messages.next().now_or_never().flatten().expect("an order");

@@ -1,9 +1,9 @@
-//! The newest events of all sessions, in the order of the log.
+//! The latest events of all sessions, in log order.
 //!
-//! It is no part of the replicated state, and yet the same on all nodes as far back as it reaches: each writes down what its entries
-//! did. A node that begins with a snapshot knows nothing of what came before that.
+//! The journal is not replicated, but is the same on all nodes as far back as it reaches, because each records the
+//! events of the entries that it applies. A node that starts from a snapshot has no earlier events.
 //!
-//! Invariant: of each entry after `complete_after`, every event is here.
+//! Invariant: it holds every event of every entry after `complete_after`.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,9 +12,9 @@ use std::sync::Arc;
 use rekindle_statemachine::events::EmittedEvent;
 use rekindle_statemachine::limits::PROTOCOLS;
 
-/// Events that are kept.
+/// The most events that are kept.
 const MAX_EVENTS: usize = 16_384;
-/// Events that are read at once, and the rest of the last one's entry.
+/// Events per read. A read is extended to include all events of its last entry.
 const BATCH_SIZE: usize = 64;
 
 /// An event with the index of its entry.
@@ -23,22 +23,22 @@ pub(crate) type IndexedEvent = (u64, Arc<EmittedEvent>);
 #[derive(Default)]
 pub(crate) struct Journal {
     events: VecDeque<IndexedEvent>,
-    /// How many of them keep each protocol in memory, which may be deleted by now.
+    /// The number of events that keep each protocol image in memory, even if the protocol has been deleted.
     images: BTreeMap<usize, usize>,
     complete_after: u64,
 }
 
-/// Events are forgotten, up to those of this entry.
+/// The events up to and including this entry have been discarded.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Compacted(pub(crate) u64);
 
-/// The address of its protocol.
+/// The memory address of the event's protocol image.
 fn image_of(event: &EmittedEvent) -> usize {
     std::ptr::from_ref(event.image()).addr()
 }
 
 impl Journal {
-    /// Of a state that holds the entries up to `index`.
+    /// An empty journal for a state that includes the entries up to `index`.
     pub(crate) fn beginning_after(index: u64) -> Self {
         Journal { complete_after: index, ..Journal::default() }
     }
@@ -60,7 +60,7 @@ impl Journal {
         }
     }
 
-    /// The events of the next entries after `index` that have any.
+    /// The next batch of events after the entry at `index`.
     pub(crate) fn after(&self, index: u64) -> Result<Vec<IndexedEvent>, Compacted> {
         if index < self.complete_after {
             return Err(Compacted(self.complete_after));

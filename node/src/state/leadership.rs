@@ -5,21 +5,21 @@ use std::time::Duration;
 use rekindle_proto::status::LeaderHint;
 use rekindle_statemachine::ids::NodeId;
 
-/// Who leads, as far as this node knows.
+/// The current leader, as far as this node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Leadership {
-    /// This node, in this term.
+    /// This node leads.
     Leading {
         /// The term.
         term: u64,
     },
-    /// Another one.
+    /// Another node leads.
     Following(LeaderHint),
-    /// Nobody, or nobody that this node has heard of.
+    /// This node knows of no leader.
     Unknown,
 }
 
-/// How the log stands here.
+/// This node's view of the log and the members.
 #[derive(Clone, Debug)]
 pub(crate) struct Progress {
     pub(crate) term: u64,
@@ -27,7 +27,7 @@ pub(crate) struct Progress {
     pub(crate) last_log: u64,
     pub(crate) snapshot: u64,
     pub(crate) members: Vec<Member>,
-    /// A change of those who vote is half done.
+    /// A membership change is in its joint configuration.
     pub(crate) changing: bool,
 }
 
@@ -37,8 +37,8 @@ pub(crate) struct Member {
     pub(crate) id: NodeId,
     pub(crate) endpoint: String,
     pub(crate) voter: bool,
-    /// Known to the leader only.
+    /// The last index replicated to the member. Known only to the leader.
     pub(crate) matched: Option<u64>,
-    /// How long ago the leader heard from it.
+    /// The time since its last response to the leader.
     pub(crate) heard: Option<Duration>,
 }

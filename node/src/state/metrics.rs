@@ -1,7 +1,7 @@
-//! What a node counts and measures, for Prometheus.
+//! The node's Prometheus metrics.
 //!
-//! Invariant: what all nodes see alike, such as recoveries, is counted by the one that leads at that moment: sums over all
-//! nodes are right.
+//! Invariant: events that all nodes see, such as recoveries, are counted only by the current leader, so sums over all
+//! nodes are correct.
 
 use std::fmt;
 use std::io;
@@ -46,7 +46,7 @@ const PHASES: [&str; 4] = ["detect", "decide", "restore", "total"];
 type Labels = [(&'static str, String); 1];
 type FloatGauge = Gauge<f64, AtomicU64>;
 
-/// Clones share it.
+/// The metrics registry. Clones share it.
 #[derive(Clone)]
 pub(crate) struct Metrics(Arc<Inner>);
 
@@ -95,7 +95,7 @@ pub(crate) struct GaugeValues {
     pub(crate) apps: AppFigures,
     pub(crate) takes_work: bool,
     pub(crate) queues: [(&'static str, u64); 3],
-    /// Since each agent renewed its lease; only the leader knows.
+    /// The time since each agent's last lease renewal. Known only to the leader.
     pub(crate) lease_ages: Vec<(String, Duration)>,
 }
 
@@ -184,7 +184,7 @@ impl Metrics {
         }))
     }
 
-    /// Counts changes of the leader. Ends with the consensus.
+    /// Counts leader changes. Returns when Raft stops.
     pub(crate) async fn follow(self, mut leadership: watch::Receiver<Leadership>) {
         let mut last = None;
         loop {
@@ -242,17 +242,17 @@ impl Metrics {
         }
     }
 
-    /// Whether recoveries are this node's to count.
+    /// Whether this node counts recoveries, which only the leader does.
     pub(crate) fn counts_recoveries(&self) -> bool {
         self.0.leads.load(Ordering::Relaxed)
     }
 
-    /// A recovery is over, of a session with so many roles.
+    /// Records a finished recovery of a session with `roles` roles.
     pub(crate) fn recovered(&self, recovery: &Record<'_>, roles: usize) {
         let (Some(decision), Some((resumed, _)), Stage::Resumed) =
             (recovery.decision, recovery.resumed, recovery.stage)
         else {
-            // One that was given up, or taken up into the next, is counted there.
+            // Only a recovery that resumed the session counts; an abandoned or superseded one does not.
             return;
         };
         let opening = recovery.opening;
@@ -272,7 +272,7 @@ impl Metrics {
         self.0.unaffected.inc_by(roles.saturating_sub(restarted) as u64);
     }
 
-    /// Everything, in the text format of Prometheus.
+    /// All metrics in the Prometheus text format.
     pub(crate) fn text(&self, values: GaugeValues) -> String {
         let (gauges, progress) = (&self.0.gauges, values.progress);
         gauges.term.set(gauge(progress.term));
@@ -293,7 +293,7 @@ impl Metrics {
         for (queue, length) in values.queues {
             gauges.queues.get_or_create(&[("queue", queue.to_owned())]).set(gauge(length));
         }
-        // Those that are gone are not shown for ever.
+        // Drop the series of agents that are gone.
         gauges.lease_age.clear();
         for (agent, age) in values.lease_ages {
             gauges.lease_age.get_or_create(&[("agent", agent)]).set(age.as_secs_f64());

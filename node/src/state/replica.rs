@@ -1,6 +1,6 @@
-//! The applied state, shared by those who read it.
+//! The applied state, shared with its readers.
 //!
-//! Invariant: the lock is held for the length of one entry or one look, never across an await.
+//! Invariant: the lock is held for one entry or one read, never across an `.await`.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
@@ -20,23 +20,23 @@ use crate::state::hub::Hub;
 use crate::state::journal::Journal;
 use crate::state::metrics::Metrics;
 
-/// Who the nodes of the cluster are, as of an entry that is applied.
+/// The cluster's members, as of an applied entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Nodes {
-    /// Index of the entry that names them.
+    /// Index of the membership entry.
     pub(crate) at: u64,
     pub(crate) endpoints: BTreeMap<NodeId, String>,
-    /// The greatest number that a node ever had.
+    /// The highest node id ever assigned.
     pub(crate) last: NodeId,
 }
 
-/// The state machine, how far it is, and who is to hear of its effects.
+/// The state machine, its applied index, and the receivers of its effects.
 pub(crate) struct Replica {
     state: RwLock<StateMachine>,
     /// Changes only while `state` is held for writing.
     nodes: Mutex<Option<Nodes>>,
     applied: watch::Sender<u64>,
-    /// Has the events of an entry before `applied` says that it is.
+    /// Receives an entry's events before `applied` advances to that entry.
     journal: watch::Sender<Journal>,
     /// Whether sessions wait for [`CatchUp`](rekindle_statemachine::command::Command::CatchUp).
     behind: watch::Sender<bool>,
@@ -45,7 +45,7 @@ pub(crate) struct Replica {
     hub: Arc<Hub>,
     apps: Arc<AppHub>,
     metrics: Metrics,
-    /// A feature level that was met in the log and is not spoken here.
+    /// A feature level found in the log that this node does not support.
     unsupported_level: OnceLock<Level>,
 }
 
@@ -67,13 +67,13 @@ impl Replica {
         }
     }
 
-    /// The log goes on at a feature level that this node does not speak.
+    /// Records that the log continues at a feature level that this node does not support.
     pub(crate) fn stop_at(&self, level: Level) {
-        // The first one is the reason.
+        // Keep the first such level.
         let _ = self.unsupported_level.set(level);
     }
 
-    /// The feature level at which the log goes on without this node.
+    /// The unsupported feature level at which applying stopped, if any.
     pub(crate) fn stopped_at(&self) -> Option<Level> {
         self.unsupported_level.get().copied()
     }
@@ -82,7 +82,6 @@ impl Replica {
         &self.apps
     }
 
-    /// What this node measures.
     pub(crate) fn metrics(&self) -> &Metrics {
         &self.metrics
     }
@@ -92,17 +91,17 @@ impl Replica {
         self.time.now(self.clock.as_ref())
     }
 
-    /// The state as of now.
+    /// Read-locks the current state.
     pub(crate) fn state(&self) -> RwLockReadGuard<'_, StateMachine> {
         self.state.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The state as it is now, to be read at leisure.
+    /// A view of the current state that can be read without holding the lock.
     pub(crate) fn view(&self) -> View {
         self.state().view()
     }
 
-    /// The state together with the index of the last entry that is in it.
+    /// Calls the closure with the state and the index of its last applied entry.
     pub(crate) fn with_state<T>(&self, with_state: impl FnOnce(&StateMachine, u64) -> T) -> T {
         let state = self.state();
         with_state(&state, *self.applied.borrow())
@@ -113,12 +112,12 @@ impl Replica {
         self.applied.subscribe()
     }
 
-    /// The newest events of all sessions, and their changes.
+    /// Subscribes to the latest events of all sessions.
     pub(crate) fn journal(&self) -> watch::Receiver<Journal> {
         self.journal.subscribe()
     }
 
-    /// Whether there is something left to do for agents that came or went, and its changes.
+    /// Subscribes to whether work is left over from agents that joined or left.
     pub(crate) fn behind(&self) -> watch::Receiver<bool> {
         self.behind.subscribe()
     }
@@ -158,13 +157,13 @@ impl Replica {
         applied.reply
     }
 
-    /// Passes over an entry that the state machine does not see.
+    /// Advances the applied index past an entry that is not for the state machine.
     pub(crate) fn pass(&self, index: u64) {
         let _state = self.exclusive();
         self.applied.send_replace(index);
     }
 
-    /// An entry that names the nodes of the cluster.
+    /// Applies a membership entry.
     pub(crate) fn name_nodes(&self, index: u64, endpoints: BTreeMap<NodeId, String>) {
         let mut state = self.exclusive();
         state.note_nodes(endpoints.keys().copied());
@@ -172,7 +171,7 @@ impl Replica {
         self.applied.send_replace(index);
     }
 
-    /// Who the nodes are; `None` before the first entry.
+    /// The cluster's members; `None` before the first entry.
     pub(crate) fn nodes(&self) -> Option<Nodes> {
         let _no_change_meanwhile = self.state();
         self.nodes.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -182,14 +181,14 @@ impl Replica {
         *self.nodes.lock().unwrap_or_else(PoisonError::into_inner) = Some(nodes);
     }
 
-    /// Replaces the state by that of a snapshot, up to which the entry at `named_at` was the last to name the nodes.
+    /// Replaces the state with a snapshot's. `named_at` is the index of its last membership entry.
     pub(crate) fn install(&self, index: u64, state: StateMachine, named_at: u64, endpoints: BTreeMap<NodeId, String>) {
         let before = self.state().apps().clone();
         let obsolete = run_blocking(|| before.obsolete_in(state.apps()));
         let old = {
             let mut current = self.exclusive();
             let old = std::mem::replace(&mut *current, state);
-            // A snapshot of a release that did not note them.
+            // Snapshots of earlier releases do not record the nodes.
             current.note_nodes(endpoints.keys().copied());
             self.keep_nodes(Nodes { at: named_at, endpoints, last: current.last_node() });
             self.time.applied(current.time(), self.clock.as_ref());
@@ -199,12 +198,12 @@ impl Replica {
             self.apps.replaced(index, obsolete);
             (old, journal, before)
         };
-        // To forget it takes as long as it is large.
+        // Dropping the old state takes time proportional to its size.
         run_blocking(|| drop(old));
     }
 
-    /// For apply, which runs on the threads of the consensus: while it waits for who is looking, another thread takes
-    /// over what else was to run on this one.
+    /// Write-locks the state. Apply runs on Raft's threads, so while it waits for readers, another thread takes over
+    /// this one's other tasks.
     fn exclusive(&self) -> RwLockWriteGuard<'_, StateMachine> {
         match self.state.try_write() {
             Ok(state) => state,

@@ -1,4 +1,4 @@
-//! The metrics that say whether sessions need attention: how they finish, and how long they queue.
+//! The metrics that show whether sessions need attention: how they finish, and how long they queue.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;

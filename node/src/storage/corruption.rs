@@ -1,7 +1,7 @@
-//! What is on disk and cannot be read.
+//! Reports unreadable data on disk.
 //!
-//! Invariant: a node that has met damage ends, whoever has read. One that went on would refuse its leader for ever, or keep from others
-//! what another leader could give them.
+//! Invariant: a node exits after any failed read, whichever component made it. Otherwise it would reject its leader
+//! forever or, as leader, withhold entries that another leader could supply.
 
 use std::io;
 
@@ -12,7 +12,7 @@ use tokio::sync::watch;
 pub(crate) struct Damage(watch::Sender<Option<String>>);
 
 impl Damage {
-    /// Passes on what came of a read.
+    /// Returns the result of a read, and records it if it is the first error.
     pub(crate) fn note<T>(&self, read: io::Result<T>) -> io::Result<T> {
         if let Err(error) = &read {
             self.0.send_modify(|first| _ = first.get_or_insert_with(|| error.to_string()));
@@ -20,10 +20,10 @@ impl Damage {
         read
     }
 
-    /// Returns, with the reason, when a read has failed.
+    /// Completes with the reason once a read has failed.
     pub(crate) async fn met(&self) -> String {
         let mut first = self.0.subscribe();
-        // The sender is here, so this ends in no other way.
+        // `self` holds the sender, so the channel cannot close.
         let error = first.wait_for(Option::is_some).await.ok().and_then(|first| first.clone()).unwrap_or_default();
         format!(
             "cannot read its data: {error}\n\

@@ -1,7 +1,7 @@
-//! To whom a data folder belongs.
+//! Ownership of a data directory.
 //!
-//! `IDENTITY` names cluster and node, and is the last thing written when a folder is first used: a folder with it has a
-//! database that must be there whole, a folder without it has nothing that anybody was told of.
+//! The `IDENTITY` file names the cluster and node, and is written last when a directory is first used. A directory with
+//! it must have an intact database; one without it holds nothing that was ever acknowledged.
 
 use std::io;
 use std::path::Path;
@@ -20,16 +20,16 @@ use crate::storage::rocks::{Create, OpenError, RocksDisk};
 use crate::storage::{Disk, Durability, Op, Table};
 
 const IDENTITY: &str = "IDENTITY";
-/// Many times what it has.
+/// The size limit of the identity file, many times its real size.
 const IDENTITY_BYTES: u64 = 4 << 10;
 const DATABASE: &str = "db";
 /// No node starts in a directory that has this file.
 const RETIRED: &str = "RETIRED";
 const FORMAT: &str = "rekindle data 1";
-/// Between two looks whether the folder is still there.
+/// The interval between checks that the directory still exists.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The cluster and the number that a folder was made for; `None` for one that was never used.
+/// The cluster name and node id that a directory belongs to; `None` if it was never used.
 pub(crate) fn known(folder: &Path) -> Result<Option<(String, NodeId)>, StartError> {
     let Some(text) = read(folder)? else { return Ok(None) };
     match parse(&text).and_then(|(cluster, node)| Some((cluster.to_owned(), NodeId(node.parse().ok()?)))) {
@@ -38,12 +38,12 @@ pub(crate) fn known(folder: &Path) -> Result<Option<(String, NodeId)>, StartErro
     }
 }
 
-/// Makes the folder for this user alone, before anything is written in it.
+/// Creates the directory with access for this user only, before anything is written to it.
 pub(crate) fn claim(folder: &Path) -> io::Result<()> {
     rekindle_files::ensure_private_dir(folder, &[IDENTITY, DATABASE], Links::Followed)
 }
 
-/// Opens the database of a data folder, or makes one in a folder that was never used.
+/// Opens the database in a data directory, or creates one if the directory was never used.
 pub(crate) fn open(folder: &Path, cluster: &str, id: NodeId, limits: Limits) -> Result<Arc<dyn Disk>, StartError> {
     let io = |source| StartError::DataDir { path: folder.to_owned(), source };
     claim(folder).map_err(io)?;
@@ -68,9 +68,10 @@ pub(crate) fn open(folder: &Path, cluster: &str, id: NodeId, limits: Limits) -> 
     Ok(Arc::new(disk))
 }
 
-/// Makes the data folder of a node with what `write` puts there: first as it likes, then what it returns, all at once.
+/// Creates a node's data directory. `write` may write to the disk directly; the operations that it returns are then
+/// applied atomically.
 ///
-/// Whatever ends this before everything is on disk leaves a folder on which no node starts.
+/// If this is interrupted, no node starts on the resulting directory.
 pub(crate) fn fill(
     folder: &Path,
     cluster: &str,
@@ -83,7 +84,7 @@ pub(crate) fn fill(
     claim(folder).map_err(io)?;
     let limits = Limits::of(rekindle_files::volume(folder).map_err(io)?.total, None);
     let disk = RocksDisk::open(&database, Create::IfMissing, limits).map_err(|error| refused(folder, error))?;
-    // A database with this in it, and without an identity beside it, is none that a node would begin with.
+    // This marker makes the database non-empty, so no node adopts it while the identity file is missing.
     let begun = Bytes::from_static(b"unfinished");
     let end = Bytes::from_static(b"unfinished\0");
     disk.write(&[Op::Put { table: Table::Meta, key: begun.clone(), value: Bytes::new() }], Durability::Synced)
@@ -112,7 +113,7 @@ pub(crate) fn check_unused(folder: &Path) -> Result<(), StartError> {
     Ok(())
 }
 
-/// Refuses what is no name of a cluster.
+/// Rejects an invalid cluster name.
 pub(crate) fn check_cluster(name: &str) -> Result<(), StartError> {
     let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if name.is_empty() || name.len() > 64 || !name.bytes().all(plain) {
@@ -143,7 +144,7 @@ fn check(folder: &Path, known: &str, own: &str) -> Result<(), StartError> {
     Err(StartError::Foreign { path: folder.to_owned(), cluster: cluster.to_owned(), node: node.to_owned() })
 }
 
-/// Cluster and node.
+/// Parses the identity file into cluster name and node id.
 fn parse(text: &str) -> Option<(&str, &str)> {
     let mut lines = text.lines();
     lines.next().filter(|format| *format == FORMAT)?;
@@ -173,12 +174,13 @@ fn is_empty(disk: &dyn Disk) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Under its name only when it is complete and on disk.
+/// Writes the identity file atomically and durably.
 fn write_identity(folder: &Path, own: &str) -> io::Result<()> {
     rekindle_files::replace(&folder.join(IDENTITY), own.as_bytes())
 }
 
-/// Returns when a folder that was opened is gone. Files that are open can still be written and synced then, and are lost with the process.
+/// Completes when the data directory has been deleted. Open files can still be written and synced after that, but are
+/// lost when the process exits.
 pub(crate) async fn removed(folder: &Path) {
     loop {
         sleep(POLL_INTERVAL).await;

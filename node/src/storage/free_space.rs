@@ -1,8 +1,8 @@
-//! How much room there is on the disk, and what is done when there is little.
+//! Monitors free disk space.
 //!
-//! Below one limit a node takes no new work and gives its leadership away, below a second one it takes no entries of
-//! others either. Votes and marks, which are small, are written to the end: so it stays a member that can be asked. All of it
-//! ends by itself when there is room again.
+//! Below the low limit, a node accepts no new work and transfers its leadership. Below the critical limit, it also
+//! rejects the leader's entries. Votes and log metadata are small and still written, so the node remains a responsive
+//! member. It recovers automatically once space is freed.
 
 use std::io;
 use std::path::PathBuf;
@@ -16,16 +16,16 @@ use tokio::time::sleep;
 use super::reserve::Reserve;
 use crate::runtime::threads::offload;
 
-/// How often it looks.
+/// The interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// With so much free space, the disk cannot fill within the longer interval.
 const AMPLE_FREE_BYTES: u64 = 16 << 30;
 const AMPLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MIB: u64 = 1 << 20;
 
-/// Says how much room there is.
+/// Reports free disk space.
 pub trait FreeSpace: Send + Sync + 'static {
-    /// As of now. May block.
+    /// The volume's current size and free space. May block.
     fn look(&self) -> io::Result<Volume>;
 }
 
@@ -38,22 +38,22 @@ impl FreeSpace for DirectorySpace {
     }
 }
 
-/// What fits a disk of some size: a small one is filled by what a large one does not feel.
+/// Limits scaled to the disk's size, since sizes that suit a large disk would fill a small one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Limits {
-    /// With less than this free, no new work.
+    /// With fewer free bytes, the node accepts no new work.
     pub(crate) low: u64,
-    /// With less than this free, no entries of the leader either.
+    /// With fewer free bytes, it also rejects the leader's entries.
     pub(crate) critical: u64,
     pub(crate) reserve: u64,
-    /// Of each table of the database, in memory, and so of the files that it writes.
+    /// The size of each table's write buffer, and thus of the files that it is flushed to.
     pub(crate) write_buffer: u64,
-    /// Of the database's own log.
+    /// The size limit of the database's write-ahead log.
     pub(crate) write_ahead_log: u64,
 }
 
 impl Limits {
-    /// `low` is what whoever starts the node wants to be left free.
+    /// Derives the limits for a disk of `total` bytes. `low` is the configured free space to keep, if any.
     pub(crate) fn of(total: u64, low: Option<u64>) -> Self {
         let unit = (total / 32).clamp(MIB, 64 * MIB);
         let low = low.unwrap_or(unit * 2);
@@ -67,16 +67,16 @@ impl Limits {
     }
 }
 
-/// Whether there is room.
+/// The state of free disk space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Space {
     Enough,
-    /// For no new work.
+    /// Too little for new work.
     Low {
         free: u64,
         needed: u64,
     },
-    /// For no entries either.
+    /// Too little for the leader's entries as well.
     Critical {
         free: u64,
         needed: u64,
@@ -84,7 +84,7 @@ pub(crate) enum Space {
 }
 
 impl Space {
-    /// A limit is left again with a quarter more than it, so that nobody is sent to and fro.
+    /// The next state. Leaving a state needs a quarter more than its limit, to prevent flapping.
     fn judge(self, free: u64, limits: Limits) -> Self {
         let (low, critical) = match self {
             Space::Enough => (limits.low, limits.critical),
@@ -110,7 +110,7 @@ impl Space {
     }
 }
 
-/// Looks for as long as anybody cares, says changes, and keeps the reserve.
+/// Polls free space while there are subscribers, publishes changes, and maintains the reserve.
 pub(crate) async fn watch(
     source: Arc<dyn FreeSpace>,
     limits: Limits,
@@ -134,7 +134,7 @@ pub(crate) async fn watch(
     }
 }
 
-/// Takes the reserve if that leaves enough.
+/// Allocates the reserve if enough space would remain.
 fn take(reserve: Option<&Arc<Reserve>>, volume: Volume, limits: Limits) -> bool {
     let Some(reserve) = reserve else { return true };
     if volume.free < limits.low.saturating_mul(2).saturating_add(limits.reserve) {
@@ -175,7 +175,7 @@ mod tests {
     fn a_small_disk_has_small_limits() {
         let small = Limits::of(64 * MIB, None);
         assert_eq!((small.low, small.critical, small.reserve), (4 * MIB, 2 * MIB, 2 * MIB));
-        // Three tables with a buffer in memory and one that is being written, and the log, fit beside what is kept free.
+        // Three tables with two write buffers each, and the write-ahead log, fit beside the space that is kept free.
         assert!(small.write_buffer * 6 + small.write_ahead_log + small.low + small.reserve < 32 * MIB, "{small:?}");
         let large = Limits::of(1 << 40, None);
         assert_eq!((large.low, large.write_buffer, large.write_ahead_log), (128 * MIB, 32 * MIB, 256 * MIB));
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_is_left_with_more_than_it_is_reached() {
+    fn free_space_limits_have_hysteresis() {
         let limits = Limits::of(64 * MIB, Some(4000));
         let mut space = Space::Enough;
         let mut ranks = Vec::new();

@@ -1,12 +1,12 @@
-//! Durable bytes: ordered tables of keys and values behind the [`Disk`] trait.
+//! Durable storage: ordered tables of keys and values behind the [`Disk`] trait.
 //!
-//! Production uses [`rocks`]; a simulation puts a model with synced and unsynced writes in its place. Everything above
-//! (log, vote, snapshots) is written against the trait.
+//! Production uses [`rocks`]; a simulation substitutes a model with synced and unsynced writes. Everything above (log,
+//! vote, snapshots) is written against the trait.
 //!
 //! Invariants
 //! * writes happen in the order in which they are given to the [`Writer`](writer::Writer), those of one job atomically;
 //! * after a write with [`Durability::Synced`] has returned, it and everything before it survives a crash;
-//! * a write that failed is never tried again: nobody knows what it left behind.
+//! * a failed write is never retried, because its effect on the disk is unknown.
 
 pub(crate) mod corruption;
 pub(crate) mod data_dir;
@@ -22,7 +22,7 @@ use std::ops::ControlFlow;
 use bytes::Bytes;
 use futures::future::{self, BoxFuture};
 
-/// A table of its own key space.
+/// A table with its own key space.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Table {
     /// Vote, purge and commit marks, the current snapshot's description, and the history of finished sessions.
@@ -33,23 +33,20 @@ pub enum Table {
     Snapshot,
 }
 
-/// One change.
+/// A write operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
     /// Sets a key.
     Put {
-        /// Where.
+        /// The table to write to.
         table: Table,
-        /// Key.
         key: Bytes,
-        /// Value.
         value: Bytes,
     },
     /// Removes a key.
     Delete { table: Table, key: Bytes },
     /// Removes every key in `from..to`.
     DeleteRange {
-        /// Where.
         table: Table,
         /// First key removed.
         from: Bytes,
@@ -67,7 +64,7 @@ pub enum Durability {
     Synced,
 }
 
-/// Is shown a key and its value, and says whether to go on.
+/// Receives a key and its value, and returns whether to continue.
 pub type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
 
 /// A store of ordered tables.
@@ -77,19 +74,20 @@ pub trait Disk: Send + Sync + 'static {
     /// Applies all of `ops`, in order, or none of them.
     fn write(&self, ops: &[Op], durability: Durability) -> io::Result<()>;
 
-    /// Sets many keys, given in order, which nobody else writes meanwhile, and syncs them. Other writes go on beside it.
+    /// Writes and syncs many keys, which must be sorted and must not be written concurrently. Other writes continue
+    /// meanwhile.
     fn ingest(&self, table: Table, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
         let puts: Vec<Op> = pairs.iter().cloned().map(|(key, value)| Op::Put { table, key, value }).collect();
         self.write(&puts, Durability::Synced)
     }
 
-    /// Gives back the room of keys in `from..to`, which are removed, without waiting for the store to come across them.
+    /// Frees the space of the deleted keys in `from..to` without waiting for background compaction.
     fn reclaim(&self, _table: Table, _from: &[u8], _to: &[u8]) -> io::Result<()> {
         Ok(())
     }
 
-    /// Returns when what was written as [`Durability::Synced`] survives a crash: at once, unless `write` cannot wait for it,
-    /// as on the one thread of a simulation. Asked by [`WriterMode::Task`](writer::WriterMode::Task) only.
+    /// Completes when all [`Durability::Synced`] writes are durable. That is immediate unless `write` cannot block, as
+    /// in a single-threaded simulation. Only [`WriterMode::Task`](writer::WriterMode::Task) calls this.
     fn settled(&self) -> BoxFuture<'static, ()> {
         Box::pin(future::ready(()))
     }
@@ -97,7 +95,7 @@ pub trait Disk: Send + Sync + 'static {
     /// The value of a key.
     fn get(&self, table: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>>;
 
-    /// Shows the pairs with keys in `from..to`, in order, until told to stop.
+    /// Visits the pairs with keys in `from..to`, in order, until `visit` breaks.
     fn scan(&self, table: Table, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()>;
 
     /// The pair with the greatest key.

@@ -1,11 +1,12 @@
-//! Room that a node keeps for itself on its disk, and the page for its last words.
+//! A file that reserves disk space for the node, and holds the reason for its last exit.
 //!
-//! A database needs room to be opened: on a disk that others have filled, it would not even start, and nobody could ask it
-//! anything. The reserve is given back to the disk for that, and taken again when there is room.
+//! Opening the database needs free space, so a node could not even start on a disk that other programs have filled. The
+//! reserve is released for that, and allocated again when there is space.
 //!
-//! Shape: one page for the last words of the last run, text and then zeros; the rest is never read.
+//! Layout: one page with the last run's exit reason, padded with zeros; the rest is never read.
 //!
-//! After a failed write, the node records the reason in that page and exits. It aborts if the shutdown takes more than two seconds.
+//! After a failed write, the node records the reason in that page and exits. It aborts if the shutdown takes more than
+//! two seconds.
 
 use std::fs::File;
 use std::io;
@@ -25,7 +26,7 @@ pub(crate) struct Reserve {
 }
 
 impl Reserve {
-    /// Opens or makes the file. Takes no room yet.
+    /// Opens or creates the file, without allocating its space.
     pub(crate) fn open(folder: &Path, bytes: u64) -> io::Result<Self> {
         let file = rekindle_files::open_private(&folder.join(NAME), File::options().read(true).write(true))?;
         Ok(Reserve { file, bytes })
@@ -48,7 +49,7 @@ impl Reserve {
         Ok(Some(String::from_utf8_lossy(reason).trim().to_owned()))
     }
 
-    /// Takes its room.
+    /// Allocates the reserved space.
     pub(crate) fn take(&self) -> io::Result<()> {
         let length = off_t::try_from(self.bytes.max(PAGE_BYTES as u64)).map_err(io::Error::other)?;
         Ok(posix_fallocate(&self.file, 0, length)?)
@@ -59,7 +60,7 @@ impl Reserve {
         self.file.set_len(PAGE_BYTES as u64)
     }
 
-    /// Another handle, for the last words.
+    /// A second handle to the file, for writing the exit reason.
     pub(crate) fn handle(&self) -> io::Result<File> {
         self.file.try_clone()
     }
@@ -70,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn words_are_said_once_and_room_is_taken_and_given() {
+    fn the_exit_reason_is_read_once_and_space_is_reserved_and_released() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join(NAME);
         let reserve = Reserve::open(folder.path(), 1 << 20).expect("writable");

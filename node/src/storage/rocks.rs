@@ -1,8 +1,8 @@
-//! The disk of a real node: `RocksDB`.
+//! The production disk: `RocksDB`.
 //!
-//! Its own default for its write-ahead log drops synced records silently after a flipped bit. Here a torn tail, as
-//! a crash leaves it, is accepted and any other damage refused; a tail that is missing though it was synced is told from
-//! a torn one by the [`Mark`] beside the database.
+//! By default, it silently drops synced records from its write-ahead log after a flipped bit. Here a torn tail from a
+//! crash is accepted, and any other corruption is refused. The [`Mark`] beside the database distinguishes a torn tail
+//! from a synced tail that is missing.
 
 use std::fs::{self, File};
 use std::io;
@@ -21,24 +21,24 @@ use super::free_space::Limits;
 use super::sync_mark::Mark;
 use super::{Disk, Durability, Op, Table, Visit};
 
-/// It keeps this many of the logs that it writes for people.
+/// The number of `RocksDB` info log files that are kept.
 const INFO_LOGS: usize = 4;
 const INFO_LOG_SIZE: usize = 1 << 20;
-/// Bytes that are written to a file of a table between two syncs: a sync of the log waits behind no more.
+/// Bytes written to a table file between syncs, which bounds how long a sync of the log waits behind one.
 const BYTES_PER_SYNC: u64 = 1 << 20;
-/// Buffers are emptied at most so often before they are full: each time costs a few syncs.
+/// The minimum interval between forced flushes of the write buffers, each of which costs a few syncs.
 const MIN_FLUSH_INTERVAL: Duration = Duration::from_secs(10);
-/// Of blocks that were read, for all tables together. The kernel caches the files too.
+/// The size of the block cache that all tables share. The kernel caches the files too.
 const CACHE_BYTES: usize = 8 << 20;
 const HISTORY_BUFFER_BYTES: u64 = 16 << 20;
 
-/// Why a folder could not be opened.
+/// Why a database could not be opened.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum OpenError {
     /// Another process, or another node of this one, has it open.
     #[error("{0}")]
     Locked(String),
-    /// What is there is not a database as it was left.
+    /// The database is corrupt or incomplete.
     #[error("{0}")]
     Corrupt(String),
     /// Anything else, a full disk for example.
@@ -46,7 +46,7 @@ pub(crate) enum OpenError {
     Io(String),
 }
 
-/// Whether a database is to be made where none is.
+/// Whether to create the database if it does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Create {
     IfMissing,
@@ -56,7 +56,7 @@ pub(crate) enum Create {
 pub(crate) struct RocksDisk {
     db: DB,
     mark: Mark,
-    /// When the buffers were emptied last.
+    /// When the write buffers were last flushed.
     flushed: Mutex<Instant>,
 }
 
@@ -106,8 +106,8 @@ impl RocksDisk {
         }
     }
 
-    /// What is removed stays in the buffers, and in the write-ahead log, until those of all tables are written out. Where little is
-    /// written, they would grow for hours.
+    /// Flushes the write buffers. Deleted data stays in them and in the write-ahead log until all tables are flushed,
+    /// which could take hours under a light load.
     fn empty_buffers(&self) -> io::Result<()> {
         {
             let mut flushed = self.flushed.lock().unwrap_or_else(PoisonError::into_inner);
@@ -126,12 +126,12 @@ impl RocksDisk {
     }
 }
 
-/// Where a file is made before it is ingested.
+/// The path of a file that is being written for ingestion.
 fn unfinished(db: &DB) -> PathBuf {
     db.path().join("ingesting")
 }
 
-/// Writes a file of a table.
+/// Writes an SST file.
 fn write_file(path: &Path, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
     let options = Options::default();
     let mut writer = SstFileWriter::create(&options);
@@ -198,10 +198,11 @@ impl Disk for RocksDisk {
         if sync { self.mark.set(self.db.latest_sequence_number()) } else { Ok(()) }
     }
 
-    /// Past the write-ahead log and the buffers, which would write everything twice more and stop all writes when they are full.
+    /// Bypasses the write-ahead log and the write buffers, which would write everything twice more and stall all writes
+    /// when full.
     fn ingest(&self, table: Table, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
         let (family, path) = (self.family(table)?, unfinished(&self.db));
-        // Otherwise the database does this later, while nobody may write.
+        // Otherwise the database flushes during ingestion, while writes are blocked.
         self.db.flush_cf(family).map_err(io_error)?;
         let mut options = IngestExternalFileOptions::default();
         options.set_move_files(true);
@@ -252,7 +253,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_removed_does_not_stay_until_the_buffers_are_full() {
+    fn deleted_data_is_freed_before_the_write_buffers_fill() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("db");
         let disk = RocksDisk::open(&path, Create::IfMissing, Limits::of(1 << 40, None)).expect("it opens");
@@ -264,7 +265,7 @@ mod tests {
         *disk.flushed.lock().expect("no panic") -= MIN_FLUSH_INTERVAL;
         disk.reclaim(Table::Snapshot, b"a", b"b").expect("reclaimed");
         assert_eq!(disk.get(Table::Log, b"b").expect("readable"), Some(vec![7]));
-        // Its own threads remove files, and have ended now.
+        // Closing waits for the background threads that delete files.
         drop(disk);
         let files = fs::read_dir(&path).expect("a folder").flatten();
         let bytes: u64 = files.map(|file| file.metadata().expect("a file").len()).sum();
@@ -328,7 +329,7 @@ mod tests {
         let first = open().expect("it opens");
         assert!(matches!(open(), Err(OpenError::Locked(_))));
         drop(first);
-        // A mode would not stop root.
+        // File permissions would not stop root.
         fs::remove_file(path.join("LOCK")).and_then(|()| fs::create_dir(path.join("LOCK"))).expect("replaced");
         assert!(matches!(open(), Err(OpenError::Io(_))));
     }

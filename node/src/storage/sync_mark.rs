@@ -1,10 +1,10 @@
-//! How far the database was synced, remembered beside it.
+//! A file beside the database that records how far it was synced.
 //!
-//! A write-ahead log that ends early looks like a crash in the middle of a write: the database opens without a word, and
-//! what was acknowledged is gone. The mark tells one from the other. It is written after each sync and not synced itself,
-//! so after a power loss it may be behind the log, and never ahead of it.
+//! A truncated write-ahead log looks like a crash during a write: the database opens without error, and acknowledged
+//! data is gone. The mark distinguishes the two. It is written after each sync but not synced itself, so after a power
+//! loss it may be behind the log, but never ahead.
 //!
-//! Shape: the sequence number in little-endian order, then its complement, 16 bytes in all.
+//! Layout: the little-endian sequence number, then its complement, 16 bytes in all.
 
 use std::fs::File;
 use std::io;
@@ -19,7 +19,7 @@ pub(super) struct Mark {
 }
 
 impl Mark {
-    /// Opens or makes the file, and reads what it says; `None` if it says nothing, or was torn by a power loss.
+    /// Opens or creates the file, and reads its sequence number; `None` if it is empty or was torn by a power loss.
     pub(super) fn open(path: &Path) -> io::Result<(Self, Option<u64>)> {
         let file = rekindle_files::open_private(path, File::options().read(true).write(true))?;
         let mut bytes = [0; MARK_BYTES];
@@ -31,7 +31,7 @@ impl Mark {
         Ok((Mark { file }, said))
     }
 
-    /// Everything up to this sequence number is synced.
+    /// Records that everything up to this sequence number is synced.
     pub(super) fn set(&self, sequence: u64) -> io::Result<()> {
         self.file.write_all_at(&encode(sequence), 0)
     }
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_mark_is_read_back_and_a_torn_one_says_nothing() {
+    fn the_mark_is_read_back_and_a_torn_one_is_ignored() {
         let folder = tempfile::tempdir().expect("a folder");
         let path = folder.path().join("SYNCED");
         let (mark, said) = Mark::open(&path).expect("writable");

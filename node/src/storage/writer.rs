@@ -1,10 +1,10 @@
-//! The one writer: takes what is queued, writes it in one batch with one sync, then tells everybody.
+//! The single disk writer: it writes the queued jobs as one batch with one sync, then calls their completions.
 //!
 //! Invariants
 //! * jobs are written, and their completions called, in the order in which they were queued;
-//! * a completion is called only once its job is as durable as it asked for;
-//! * a failed write ends the process before anybody can hear of it: to go on would be to lead, or to follow, without a
-//!   log. It says why on the way out, in a way that a full disk or a reader that has stopped cannot hold up.
+//! * a completion is called only once its job is as durable as requested;
+//! * a failed write exits the process before any caller sees the result, because the node would otherwise lead or
+//!   follow without a log. Neither a full disk nor a stalled reader of the exit message can block the exit.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,28 +21,28 @@ use crate::runtime::exit::{self, ExitKind};
 use crate::runtime::mutants::Mutant;
 use crate::runtime::priority::raise_priority;
 
-/// Jobs waiting; the log's core waits for room beyond that.
+/// The capacity of the job queue; when it is full, the Raft core waits.
 const QUEUE_CAPACITY: usize = 4096;
-/// A batch takes no more jobs than this, or than make up this many bytes.
+/// The most jobs in one batch, which is also limited by [`BATCH_BYTES`].
 const BATCH_JOBS: usize = 2048;
 const BATCH_BYTES: usize = 8 << 20;
 
 type Completion = Box<dyn FnOnce() + Send>;
 
-/// Changes that belong together.
+/// Operations that are written atomically.
 struct Job {
     ops: Vec<Op>,
     durability: Durability,
     done: Completion,
 }
 
-/// Who carries writes out.
+/// Where writes run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WriterMode {
-    /// A thread of its own.
+    /// On a dedicated thread.
     #[default]
     Thread,
-    /// A task of the runtime in which the node is started: for a simulation, where threads would break determinism.
+    /// In a task of the node's runtime, for a simulation, where threads would break determinism.
     Task,
 }
 
@@ -52,17 +52,17 @@ pub(crate) struct Writer {
     queue: mpsc::Sender<Job>,
     stall: Arc<Stall>,
     space: watch::Receiver<Space>,
-    /// Of the disk that it writes to, as readers find it.
+    /// Records read errors of this writer's disk.
     pub(crate) damage: Damage,
 }
 
 /// Joins the writer's thread.
 pub(crate) struct WriterThread(Option<JoinHandle<()>>);
 
-/// Since when a write has been under way.
+/// When the write in progress started.
 struct Stall {
     origin: Instant,
-    /// Milliseconds after `origin`, plus one; 0 while nothing is under way.
+    /// Milliseconds after `origin`, plus one; 0 while no write is in progress.
     since: AtomicU64,
 }
 
@@ -78,7 +78,7 @@ impl Stall {
 }
 
 impl Writer {
-    /// `space` says how much room there is for what is written.
+    /// Starts the writer. `space` reports the disk's free space.
     pub(crate) fn start(
         disk: Arc<dyn Disk>,
         mode: WriterMode,
@@ -121,7 +121,7 @@ impl Writer {
     /// Writes, and returns when that is done.
     pub(crate) async fn write(&self, ops: Vec<Op>, durability: Durability) -> io::Result<()> {
         let (tell, told) = oneshot::channel();
-        // Whoever asked may have gone.
+        // The caller may have cancelled.
         let done = move || {
             let _ = tell.send(());
         };
@@ -129,12 +129,12 @@ impl Writer {
         told.await.map_err(|_| stopped())
     }
 
-    /// Whether there is room on the disk, and its changes.
+    /// Subscribes to the state of free disk space.
     pub(crate) fn space(&self) -> watch::Receiver<Space> {
         self.space.clone()
     }
 
-    /// For how long the write that is under way has been.
+    /// How long the write in progress has taken so far.
     pub(crate) fn stalled_for(&self) -> Duration {
         match self.stall.since.load(Ordering::Relaxed) {
             0 => Duration::ZERO,
@@ -165,7 +165,7 @@ struct Batch {
 }
 
 impl Batch {
-    /// What is queued, as far as it goes together.
+    /// Collects queued jobs up to the batch limits.
     fn gather(first: Job, jobs: &mut mpsc::Receiver<Job>) -> Self {
         let mut bytes = size(&first.ops);
         let mut batch = Batch { ops: first.ops, durability: first.durability, done: vec![first.done] };

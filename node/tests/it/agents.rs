@@ -1,4 +1,4 @@
-//! Agents on their stream.
+//! The stream between an agent and the cluster.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,7 +24,7 @@ use tonic::Request;
 use crate::harness::{Cluster, TEST_TIMEOUT, ping, session, wait_until};
 use crate::stand_in::{Agent, speaker, west};
 
-/// Where the log of the leader ends.
+/// The leader's last log index.
 async fn log_end(cluster: &Cluster) -> u64 {
     let leader = cluster.leader().await;
     let status = cluster.client_of(leader).get_status(v1::GetStatusRequest::default()).await.expect("a status");
@@ -59,7 +59,7 @@ fn short_leases(config: NodeConfig) -> NodeConfig {
 }
 
 #[tokio::test]
-async fn an_agent_is_given_orders_and_reports() {
+async fn an_agent_receives_directives_and_sends_reports() {
     let cluster = Cluster::start(3, |config| config);
     let (mut agent, granted) = Agent::attach(&cluster, 1).await;
     assert_eq!((granted.number, granted.ttl_ms, granted.outstanding), (0, 3000, 0));
@@ -69,7 +69,7 @@ async fn an_agent_is_given_orders_and_reports() {
     let Goal::Restore(restore) = &launch.goal else { panic!("{launch:?}") };
     assert!(restore.secret.is_some(), "its agents know each other by nothing");
     acknowledge(&mut agent, &launch).await;
-    // Two replies and one order: it runs.
+    // Expect two replies and the directive that says the session is running.
     let (mut replies, mut running) = (Vec::new(), None);
     while replies.len() < 2 || running.is_none() {
         match agent.hear().await.expect("no error") {
@@ -86,7 +86,7 @@ async fn an_agent_is_given_orders_and_reports() {
 }
 
 #[tokio::test]
-async fn the_next_leader_gives_every_order_again() {
+async fn a_new_leader_resends_every_directive() {
     let mut cluster = Cluster::start(3, |config| config);
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
     start_session(&cluster).await;
@@ -102,7 +102,7 @@ async fn the_next_leader_gives_every_order_again() {
 #[tokio::test]
 async fn an_agent_that_is_silent_loses_its_lease() {
     let cluster = Cluster::start(3, short_leases);
-    // The session waits for the agent, so that its order stands when the lease begins: that may end soon after.
+    // Start the session first, so that its directive exists when the short lease is granted.
     start_session(&cluster).await;
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
     agent.order().await;
@@ -130,16 +130,16 @@ async fn an_agent_that_is_silent_loses_its_lease() {
 }
 
 #[tokio::test]
-async fn a_newer_run_of_an_agent_ends_the_older() {
+async fn a_newer_agent_instance_supersedes_the_older() {
     let cluster = Cluster::start(3, |config| config);
     let (mut older, _) = Agent::attach(&cluster, 1).await;
     let (_newer, _) = Agent::attach(&cluster, 2).await;
     older.is_superseded_by(2).await;
 }
 
-/// Its sessions are more than one entry deals with.
+/// The agent has more sessions than one entry processes.
 #[tokio::test]
-async fn a_newer_run_of_a_busy_agent_gets_the_lease_and_all_that_the_older_had() {
+async fn a_newer_instance_of_a_busy_agent_takes_over_its_lease_and_sessions() {
     const SESSIONS: usize = limits::SESSIONS_AT_ONCE * 2 + 1;
     let cluster = Cluster::start(1, |config| config);
     let (mut older, _) = Agent::attach(&cluster, 1).await;
@@ -152,7 +152,7 @@ async fn a_newer_run_of_a_busy_agent_gets_the_lease_and_all_that_the_older_had()
     let (mut newer, granted) = Agent::attach(&cluster, 2).await;
     older.is_superseded_by(2).await;
     let mut given = BTreeSet::new();
-    // Those that stood when it attached, and those that come in the entries after that.
+    // Some directives exist when it attaches; the rest follow from later entries.
     assert!(granted.outstanding as usize <= SESSIONS);
     while given.len() < SESSIONS {
         given.insert(newer.order().await.session);
@@ -160,12 +160,12 @@ async fn a_newer_run_of_a_busy_agent_gets_the_lease_and_all_that_the_older_had()
 }
 
 #[tokio::test]
-async fn a_lease_is_not_taken_over_without_its_folder() {
+async fn taking_over_a_lease_requires_the_holders_data_directory() {
     let cluster = Cluster::start(1, |config| config);
     let (mut holder, _) = Agent::attach(&cluster, 1).await;
     let end = log_end(&cluster).await;
     let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
-    // As another process, and as the holder itself.
+    // Try both as another instance and as the holder's.
     for (instance, token) in [(2, Vec::new()), (2, b"another folder".to_vec()), (1, b"another folder".to_vec())] {
         let hello = v1::Hello { token, ..west(instance) };
         let refused = Agent::greet(leader.channel.clone(), hello).await.err().expect("a refusal");
@@ -186,7 +186,7 @@ async fn a_lease_is_not_taken_over_without_its_folder() {
 }
 
 #[tokio::test]
-async fn the_next_leader_knows_the_holder_of_a_lease_too() {
+async fn a_new_leader_also_authenticates_the_lease_holder() {
     let mut cluster = Cluster::start(3, |config| NodeConfig { lease_ttl: 2 * TEST_TIMEOUT, ..config });
     let holder = || v1::Hello { store: 7, ..west(1) };
     let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
@@ -194,7 +194,7 @@ async fn the_next_leader_knows_the_holder_of_a_lease_too() {
     let leader = cluster.leader().await;
     cluster.kill(leader);
     let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
-    // Whoever was dismissed has heard which instance took over, and where it is.
+    // A dismissed agent knows its successor's instance and address, so those prove nothing.
     for (instance, token) in [(1, b"another folder".to_vec()), (2, b"another folder".to_vec()), (1, Vec::new())] {
         let hello = v1::Hello { instance, token, ..holder() };
         let refused = Agent::greet(leader.channel.clone(), hello).await.err().expect("a refusal");
@@ -202,33 +202,33 @@ async fn the_next_leader_knows_the_holder_of_a_lease_too() {
     }
     let mut again = Agent::greet(leader.channel.clone(), holder()).await.expect("a stream");
     assert_eq!(again.granted().await.number, 0);
-    // Another process on its folder.
+    // Another process with the same data directory.
     let next = v1::Hello { instance: 2, address: west(2).address, ..holder() };
     assert_eq!(Agent::greet(leader.channel, next).await.expect("a stream").granted().await.number, 0);
 }
 
 #[tokio::test]
-async fn a_process_that_missed_its_end_does_not_take_the_name_back() {
+async fn a_superseded_process_cannot_take_its_name_back() {
     let cluster = Cluster::start(1, |config| config);
     drop(Agent::attach(&cluster, 1).await);
     let (_newer, _) = Agent::attach(&cluster, 2).await;
     let end = log_end(&cluster).await;
     let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
-    // Under the instance that it had, and as a new one.
+    // Try both its old instance and a new one.
     for instance in [1, 3] {
         let hello = v1::Hello { held_instance: 1, ..west(instance) };
         let mut older = Agent::greet(leader.channel.clone(), hello).await.expect("a stream");
         older.is_superseded_by(2).await;
     }
     assert_eq!(log_end(&cluster).await, end);
-    // Its own predecessor is no obstacle.
+    // A process may supersede its own previous instance.
     let hello = v1::Hello { held_instance: 2, ..west(4) };
     let mut again = Agent::greet(leader.channel, hello).await.expect("a stream");
     assert_eq!(again.granted().await.number, 0);
 }
 
 #[tokio::test]
-async fn an_agent_that_is_refused_leaves_nothing_in_the_log() {
+async fn a_rejected_agent_adds_nothing_to_the_log() {
     let cluster = Cluster::start(1, |config| config);
     let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     let end = log_end(&cluster).await;
@@ -256,7 +256,7 @@ async fn an_agent_belongs_to_one_cluster() {
 }
 
 #[tokio::test]
-async fn the_log_stands_still_while_agents_only_keep_their_leases() {
+async fn lease_renewals_do_not_grow_the_log() {
     let cluster = Cluster::start(1, |config| config);
     let (mut west, _) = Agent::attach(&cluster, 1).await;
     let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
@@ -283,7 +283,7 @@ async fn agents_may_only_report() {
     assert_eq!(error.message(), "an agent may only report about its roles");
 }
 
-/// The next order that says this.
+/// The next directive that satisfies `wanted`.
 async fn order_with(agent: &mut Agent, wanted: impl Fn(&Order) -> bool) -> Order {
     loop {
         if let Some(Heard::Order(order)) = agent.hear().await.expect("no error") {
@@ -295,8 +295,8 @@ async fn order_with(agent: &mut Agent, wanted: impl Fn(&Order) -> bool) -> Order
     }
 }
 
-/// It holds its lease and takes its orders, and yet nothing comes of them: the roles go to whoever can have them, and that is all.
-/// Only if it does not let go of them either, its lease is not renewed any more.
+/// An agent that holds its lease but never acts on its directives only loses its roles to other agents. Its lease stops
+/// being renewed only if it also fails to release them.
 #[tokio::test]
 async fn an_agent_that_never_answers_loses_its_roles_and_then_its_lease() {
     let impatient = |config| NodeConfig {
@@ -316,7 +316,7 @@ async fn an_agent_that_never_answers_loses_its_roles_and_then_its_lease() {
     let order = order_with(&mut east, is_in_the_east).await;
     agent.say(Say::Renew(v1::Renew { number: 1, ..v1::Renew::default() })).await;
     while !matches!(agent.hear().await, Ok(Some(Heard::Granted(_)))) {}
-    // Its messages cannot be had there, so its word is needed.
+    // The role's messages are not available there, so the agent's acknowledgement is required.
     let failure = Command::Report(AgentReport::ReportFailure {
         session: order.session,
         generation: order.generation,
@@ -330,7 +330,7 @@ async fn an_agent_that_never_answers_loses_its_roles_and_then_its_lease() {
     });
     east.report(1, &failure).await;
     while !matches!(agent.hear().await.expect("no error"), Some(Heard::Dismissed(_))) {}
-    // It has killed its workers when it comes again.
+    // It reattaches after killing its workers.
     let (_again, _) = Agent::attach(&cluster, 2).await;
     order_with(&mut east, is_in_the_east).await;
 }
@@ -353,7 +353,7 @@ async fn a_report_without_a_generation_is_refused() {
     assert_eq!(agent.hear().await.expect_err("refused").message(), "a report names no generation");
 }
 
-/// That the first role of a launch is done.
+/// A report that the first role of a launch has finished.
 fn finish(launch: &Order) -> Command {
     let Goal::Restore(restore) = &launch.goal else { panic!("{launch:?}") };
     Command::Report(AgentReport::FinishRole {
@@ -367,7 +367,7 @@ fn finish(launch: &Order) -> Command {
 }
 
 #[tokio::test]
-async fn an_answer_that_was_lost_is_given_again() {
+async fn a_lost_reply_is_repeated() {
     let cluster = Cluster::start(3, |config| config);
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
     start_session(&cluster).await;
@@ -379,7 +379,7 @@ async fn an_answer_that_was_lost_is_given_again() {
 }
 
 #[tokio::test]
-async fn a_follower_sends_agents_to_the_leader() {
+async fn a_follower_redirects_agents_to_the_leader() {
     let cluster = Cluster::start(3, |config| config);
     let leader = cluster.leader().await;
     let follower = cluster.follower().await;
@@ -388,7 +388,7 @@ async fn a_follower_sends_agents_to_the_leader() {
     let refused = wait_until("the follower to know the leader", async || {
         let hello = v1::AgentMessage { kind: Some(Say::Hello(west(1))) };
         let mut request = Request::new(stream::iter([hello]));
-        // Without that it passes the stream on.
+        // Otherwise the follower would relay the stream.
         disable_relay(&mut request);
         let status = AgentsClient::new(channel.clone()).attach(request).await.expect_err("it does not lead");
         match rekindle_proto::status::verdict(&status) {
@@ -409,7 +409,7 @@ async fn a_cluster_of_one_grants_leases() {
 }
 
 #[tokio::test]
-async fn agents_are_asked_what_workers_said_until_the_session_is_forgotten() {
+async fn agents_are_asked_for_worker_logs_until_the_session_is_deleted() {
     let cluster = Cluster::start(1, |config| config);
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
     start_session(&cluster).await;
@@ -437,7 +437,7 @@ async fn agents_are_asked_what_workers_said_until_the_session_is_forgotten() {
 
     let kept = |generation| v1::KeptSession { session: "s".into(), generation };
     let renew = |number| {
-        // It also knows a session that this node has not come to yet.
+        // The agent also lists a session that this node has not applied yet.
         let kept = vec![kept(generation), kept(1 << 40)];
         Say::Renew(v1::Renew { number, kept, load: 0 })
     };

@@ -1,4 +1,4 @@
-//! A node whose own threads are taken: by clients, as far as it can tell.
+//! A node whose own threads are all busy, as if saturated by clients.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::{Cluster, ping};
 
-/// Long enough for a busy machine; what is tested lasts longer still.
+/// Long enough for a loaded machine. The test blocks the node for longer still.
 const TIMINGS: Timings = Timings {
     heartbeat: Duration::from_millis(200),
     election_min: Duration::from_secs(2),
@@ -25,13 +25,13 @@ async fn term(cluster: &Cluster, id: u64) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_leader_whose_clients_take_all_of_its_threads_leads_on() {
+async fn a_leader_stays_leader_while_clients_occupy_all_its_threads() {
     let cluster = Cluster::start(3, |config| NodeConfig { timings: TIMINGS, ..config });
     cluster.client().register_protocol(ping("Before")).await.expect("registered");
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let before = term(&cluster, follower).await;
     let busy = cluster.occupy(leader);
-    // The others would have elected another one by then.
+    // Without heartbeats, the others would have elected a new leader by then.
     let end = Instant::now() + TIMINGS.election_max * 2;
     while Instant::now() < end {
         assert_eq!(term(&cluster, follower).await, before, "the leader is not heard from");

@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use crate::harness::{Cluster, TEST_TIMEOUT, compact_soon, ping, session, wait_until};
 use crate::partition::cuttable;
 
-/// Two events: it starts, and it ends. Then it is forgotten.
+/// Starts, cancels and deletes a session, which produces two events.
 async fn come_and_go(client: &Client, name: &str, protocol: &str) {
     client.start_session(session(name, protocol)).await.expect("started");
     let session = || name.to_owned();
@@ -22,7 +22,7 @@ async fn come_and_go(client: &Client, name: &str, protocol: &str) {
         .expect("deleted");
 }
 
-/// The next so many events, as `session/number`.
+/// The next `count` events, as `session/number`.
 pub(crate) async fn next(watch: impl Stream<Item = Result<v1::Changes, ClientError>>, count: usize) -> Vec<String> {
     let changes = watch.flat_map(|changes| stream::iter(changes.expect("it goes on").changes));
     let told = changes.map(|change| format!("{}/{}", change.session, change.event.expect("an event").number));
@@ -38,7 +38,7 @@ async fn refusal(client: &Client, after: u64) -> (String, String) {
 }
 
 #[tokio::test]
-async fn each_event_comes_once_though_the_node_dies_and_the_session_is_forgotten() {
+async fn each_event_is_delivered_once_despite_a_node_crash_and_session_deletion() {
     let mut cluster = Cluster::start(3, |config| config);
     let client = cluster.client();
     let protocol = client.register_protocol(ping("Ping")).await.expect("registered");
@@ -58,7 +58,7 @@ async fn each_event_comes_once_though_the_node_dies_and_the_session_is_forgotten
 }
 
 #[tokio::test]
-async fn a_node_that_is_cut_off_sends_its_watchers_on() {
+async fn a_partitioned_node_sends_its_watchers_elsewhere() {
     let (cluster, cuts) = cuttable(3);
     let protocol = cluster.client().register_protocol(ping("Ping")).await.expect("registered");
     let mut watch = Box::pin(cluster.client().watch_sessions("", None));
@@ -70,7 +70,7 @@ async fn a_node_that_is_cut_off_sends_its_watchers_on() {
 }
 
 #[tokio::test]
-async fn who_asks_for_what_is_forgotten_is_told_where_to_go_on() {
+async fn watching_from_a_compacted_revision_reports_where_to_resume() {
     let mut cluster = Cluster::start(1, compact_soon);
     let client = cluster.client();
     let protocol = client.register_protocol(ping("Ping")).await.expect("registered");

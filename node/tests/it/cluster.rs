@@ -38,7 +38,7 @@ async fn writes_survive_the_leader() {
     assert_eq!(same_digest(&cluster).await.len(), 3);
 }
 
-/// Waits until every node has applied the same and returns what they say then.
+/// Waits until all nodes have applied the same entries, and returns their statuses.
 pub(crate) async fn same_digest(cluster: &Cluster) -> Vec<v1::Status> {
     let client = cluster.client();
     wait_until("the same digest everywhere", async || {
@@ -56,7 +56,7 @@ pub(crate) async fn same_digest(cluster: &Cluster) -> Vec<v1::Status> {
 }
 
 #[tokio::test]
-async fn a_cluster_that_was_killed_whole_goes_on() {
+async fn a_cluster_recovers_after_all_nodes_are_killed() {
     let mut cluster = Cluster::start(3, |config| config);
     cluster.client().register_protocol(ping("Kept")).await.expect("registered");
     for id in 1..=3 {
@@ -72,7 +72,7 @@ async fn a_cluster_that_was_killed_whole_goes_on() {
 async fn a_follower_redirects() {
     let cluster = Cluster::start(3, |config| config);
     let follower = cluster.follower().await;
-    // This client is told of the follower alone, so every write finds the leader through it.
+    // This client only knows the follower, so every write finds the leader through it.
     let client = cluster.client_of(follower);
     client.register_protocol(ping("Redirected")).await.expect("registered");
     assert_eq!(names(&client).await, BTreeSet::from(["Redirected".to_owned()]));
@@ -87,7 +87,7 @@ async fn a_repeated_request_is_answered_once() {
     start.request_id = new_request_id().0.to_vec();
     client.start_session(start.clone()).await.expect("started");
     client.start_session(start.clone()).await.expect("the first answer again");
-    // Another leader knows the answer too.
+    // A new leader has the cached reply too.
     let leader = cluster.leader().await;
     cluster.kill(leader);
     client.start_session(start.clone()).await.expect("the first answer again");
@@ -97,7 +97,7 @@ async fn a_repeated_request_is_answered_once() {
     assert!(matches!(&error, ClientError::Refused { reason, .. } if reason == "SESSION_EXISTS"), "{error}");
 }
 
-/// A name belongs to its session for as long as that is remembered.
+/// A session keeps its name until it is deleted.
 #[tokio::test]
 async fn a_name_is_free_again_when_its_session_is_deleted() {
     let cluster = Cluster::start(1, |config| config);
@@ -151,7 +151,7 @@ async fn refusals_are_final_and_say_why() {
 }
 
 #[tokio::test]
-async fn without_a_majority_nothing_is_changed_and_it_is_said_so() {
+async fn without_a_majority_writes_fail_and_change_nothing() {
     let mut cluster = Cluster::start(3, |config| config);
     cluster.client().register_protocol(ping("Before")).await.expect("registered");
     let last = cluster.follower().await;
@@ -195,7 +195,7 @@ async fn a_watch_survives_the_leader() {
 }
 
 #[tokio::test]
-async fn a_watch_of_nothing_ends_with_a_refusal() {
+async fn watching_an_unknown_session_is_rejected() {
     let cluster = Cluster::start(3, |config| config);
     let events: Vec<_> = cluster.client().watch_session("nothing", 0).collect().await;
     let [Err(ClientError::Refused { reason, .. })] = events.as_slice() else { panic!("{events:?}") };

@@ -1,7 +1,7 @@
-//! A network between nodes that can be cut, link by link.
+//! A network between nodes that can be partitioned link by link.
 //!
-//! What runs over a link when it is cut is never heard of again, in either direction, as on a cable that is pulled: no
-//! error, no end of the stream. Connections over the link can be made once it is whole again.
+//! Cutting a link silently drops its traffic in both directions, like a pulled cable: no error, no end of stream. New
+//! connections succeed once the link is restored.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::{Future, pending};
@@ -22,25 +22,25 @@ use tonic::transport::{Channel, Endpoint};
 /// Two nodes, the smaller id first.
 type Pair = (u64, u64);
 
-/// The links between the nodes of a cluster. Clones are the same network.
+/// The links between a cluster's nodes. Clones share the same network.
 #[derive(Clone, Default)]
 pub(crate) struct Cuts(Arc<Mutex<State>>);
 
 #[derive(Default)]
 struct State {
-    /// Who listens where.
+    /// Node IDs by address.
     addresses: BTreeMap<String, u64>,
     cut: BTreeSet<Pair>,
-    /// What runs over each link.
+    /// The connections on each link.
     streams: BTreeMap<Pair, Vec<CancellationToken>>,
-    /// How often a node tried to connect to another one over a link that is cut.
+    /// Connection attempts over a cut link, by (from, to).
     vain: BTreeMap<(u64, u64), u64>,
-    /// How often it tried at all, by endpoint.
+    /// All connection attempts, by node and endpoint.
     tries: BTreeMap<(u64, String), u64>,
 }
 
 impl Cuts {
-    /// The world of one node.
+    /// The environment for one node.
     pub(crate) fn environment(&self, id: u64, peers: &BTreeMap<NodeId, String>) -> Environment {
         self.state().addresses = peers.iter().map(|(id, endpoint)| (endpoint.clone(), id.0)).collect();
         Environment {
@@ -61,7 +61,7 @@ impl Cuts {
         broken.iter().for_each(CancellationToken::cancel);
     }
 
-    /// How often a node has tried in vain to reach another one.
+    /// How often a node has failed to connect to another one.
     pub(crate) fn vain_tries(&self, from: u64, to: u64) -> u64 {
         self.state().vain.get(&(from, to)).copied().unwrap_or(0)
     }
@@ -76,7 +76,7 @@ impl Cuts {
         let mut state = self.state();
         let token = CancellationToken::new();
         *state.tries.entry((from, endpoint.to_owned())).or_default() += 1;
-        // One that has just been given its place is not part of the network yet.
+        // A node that has just been added is not part of the simulated network yet.
         let Some(to) = state.addresses.get(endpoint).copied() else { return Some(token) };
         if state.cut.contains(&pair(from, to)) {
             *state.vain.entry((from, to)).or_default() += 1;
@@ -95,7 +95,7 @@ fn pair(one: u64, other: u64) -> Pair {
     (one.min(other), one.max(other))
 }
 
-/// How one node reaches the others.
+/// A node's connector.
 #[derive(Clone)]
 struct CuttableConnector {
     from: u64,

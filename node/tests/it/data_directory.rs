@@ -1,4 +1,4 @@
-//! Data folders: whose they are, and what is done about damage.
+//! Data directories: ownership checks and handling of corruption.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -10,10 +10,10 @@ use rekindle_rpc::Client;
 
 use crate::harness::{TEST_TIMEOUT, ping, wait_for};
 
-/// Where the log has the node, which nobody calls: it listens on another port at each start.
+/// The node's advertised address, which is never dialled: it listens on a new port at each start.
 const ENDPOINT: &str = "127.0.0.1:1";
 
-/// A cluster of one.
+/// Starts a single-node cluster.
 async fn start(folder: &Path, cluster: &str, id: u64) -> Result<RunningNode, StartError> {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let peers = BTreeMap::from([(NodeId(id), ENDPOINT.to_owned())]);
@@ -31,7 +31,7 @@ async fn names(node: &RunningNode) -> Vec<String> {
     protocols.into_iter().map(|protocol| protocol.name).collect()
 }
 
-/// A node on its own that has stored something and was shut down.
+/// The data directory of a single node that stored some entries and was shut down.
 async fn used_folder() -> tempfile::TempDir {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let node = start(folder.path(), "one", 1).await.expect("started");
@@ -43,7 +43,7 @@ async fn used_folder() -> tempfile::TempDir {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_goes_on_where_it_was() {
+async fn a_restarted_node_keeps_its_state() {
     let folder = used_folder().await;
     let node = start(folder.path(), "one", 1).await.expect("started again");
     assert_eq!(names(&node).await, ["First", "Second", "Third"]);
@@ -51,7 +51,7 @@ async fn a_node_goes_on_where_it_was() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_folder_of_another_node_is_refused() {
+async fn the_data_directory_of_another_node_is_refused() {
     let folder = used_folder().await;
     for (cluster, id) in [("one", 2), ("two", 1)] {
         let error = start(folder.path(), cluster, id).await.expect_err("it belongs to node 1 of `one`");
@@ -62,7 +62,7 @@ async fn the_folder_of_another_node_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_folder_in_use_is_refused() {
+async fn a_data_directory_in_use_is_refused() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let node = start(folder.path(), "one", 1).await.expect("started");
     let error = start(folder.path(), "one", 1).await.expect_err("it runs");
@@ -71,7 +71,7 @@ async fn a_folder_in_use_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_lost_database_is_not_begun_anew() {
+async fn a_lost_database_is_not_recreated() {
     let folder = used_folder().await;
     fs::remove_dir_all(folder.path().join("db")).expect("removed");
     let error = start(folder.path(), "one", 1).await.expect_err("the database is gone");
@@ -95,11 +95,11 @@ fn log_file(folder: &Path) -> PathBuf {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_torn_tail_is_what_a_crash_leaves() {
+async fn a_torn_log_tail_is_tolerated() {
     let folder = used_folder().await;
     let path = log_file(folder.path());
     let mut bytes = fs::read(&path).expect("the log");
-    // As if the machine had died in the middle of a write that nobody was told of.
+    // Simulate a crash in the middle of an unacknowledged write.
     let half = bytes[..64].to_vec();
     bytes.extend_from_slice(&half[..17]);
     fs::write(&path, bytes).expect("written");
@@ -138,7 +138,7 @@ async fn a_log_that_ends_before_what_was_synced_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn shutdown_frees_folder_and_port() {
+async fn shutdown_frees_the_data_directory_and_port() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let node = start(folder.path(), "one", 1).await.expect("started");
     let address = node.local_addr();

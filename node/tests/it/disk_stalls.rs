@@ -1,4 +1,4 @@
-//! A disk that does not finish a write, for a while or for good.
+//! Disks that stall, temporarily or permanently.
 
 use std::time::Duration;
 
@@ -33,15 +33,15 @@ async fn a_leader_whose_disk_hangs_lets_another_one_lead_and_catches_up_later() 
     assert_eq!(same_digest(&cluster).await.len(), 3, "it is a node like any other again");
 }
 
-/// Shared disks hang together. That ended all nodes in the same second.
+/// Nodes on shared storage stall together. This used to make them all exit at once.
 #[tokio::test]
-async fn nodes_whose_disks_hang_together_wait_and_go_on() {
+async fn nodes_whose_disks_hang_together_wait_and_resume() {
     let disks = Disks::default();
     let cluster = cluster(&disks);
     let client = cluster.client();
     client.register_protocol(ping("Before")).await.expect("registered");
     (1..=3).for_each(|id| disks.of(id).hold());
-    // Longer than it takes each of them to notice.
+    // Longer than each node takes to notice the stall.
     let impatient = client.clone().with_timeout(Duration::from_secs(1));
     assert!(impatient.register_protocol(ping("Never")).await.is_err(), "nothing can be written");
     (1..=3).for_each(|id| disks.of(id).go_on());
@@ -50,7 +50,7 @@ async fn nodes_whose_disks_hang_together_wait_and_go_on() {
 }
 
 #[tokio::test]
-async fn a_node_whose_disk_does_not_come_back_ends() {
+async fn a_node_whose_disk_stays_hung_exits() {
     let disks = Disks::default();
     let mounts = disks.clone();
     let soon = |config: NodeConfig| {

@@ -1,4 +1,4 @@
-//! Disks in memory: one that forgets nothing, and one whose writes can be held back and lost.
+//! In-memory disks: a reliable one, and one whose writes can be delayed and lost.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -7,11 +7,11 @@ use std::sync::{Arc, Condvar, Mutex};
 
 use rekindle_node::{Disk, Durability, Environment, Op, Table, Visit};
 
-/// Entries, as they are stored, by their index.
+/// Encoded entries by index.
 pub(crate) type Log = BTreeMap<u64, Vec<u8>>;
 type Pairs = BTreeMap<(Table, Vec<u8>), Vec<u8>>;
 
-/// Forgets nothing, for as long as the test runs.
+/// A disk that never loses data.
 #[derive(Default)]
 pub(crate) struct MemoryDisk(Mutex<Pairs>);
 
@@ -54,14 +54,14 @@ impl Disk for MemoryDisk {
 }
 
 impl Clone for MemoryDisk {
-    /// A copy of what is there at this moment.
+    /// Copies the current contents.
     fn clone(&self) -> Self {
         MemoryDisk(Mutex::new(self.0.lock().expect("no panic").clone()))
     }
 }
 
 impl MemoryDisk {
-    /// Removes one pair; whether it was there.
+    /// Removes one pair. Returns whether it existed.
     pub(crate) fn forget(&self, table: Table, key: &[u8]) -> bool {
         self.0.lock().expect("no panic").remove(&(table, key.to_vec())).is_some()
     }
@@ -79,13 +79,13 @@ impl MemoryDisk {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Gate {
     Open,
-    /// They wait.
+    /// Writes block.
     Held,
-    /// Its node was killed: those that waited never happened.
+    /// The node was killed, and blocked writes are discarded.
     Lost,
 }
 
-/// A disk that can be slow, in front of what it has stored.
+/// Wraps a `MemoryDisk` so that its writes can be delayed.
 pub(crate) struct SlowDisk {
     stored: Arc<MemoryDisk>,
     gate: Mutex<Gate>,
@@ -93,22 +93,22 @@ pub(crate) struct SlowDisk {
 }
 
 impl SlowDisk {
-    /// As fast as memory for now.
+    /// Initially, writes are not delayed.
     pub(crate) fn new(stored: Arc<MemoryDisk>) -> Self {
         SlowDisk { stored, gate: Mutex::new(Gate::Open), moved: Condvar::new() }
     }
 
-    /// From now on writes wait.
+    /// Blocks all further writes.
     pub(crate) fn hold(&self) {
         self.set(Gate::Held);
     }
 
-    /// Those that wait happen now, and others at once.
+    /// Unblocks writes.
     pub(crate) fn go_on(&self) {
         self.set(Gate::Open);
     }
 
-    /// From now on writes are lost, those that wait among them. Its node must be gone.
+    /// Discards all blocked and further writes. The node must have been killed.
     pub(crate) fn lose(&self) {
         self.set(Gate::Lost);
     }
@@ -139,7 +139,7 @@ impl Disk for SlowDisk {
     }
 }
 
-/// What a node stored, and the disk that its last start got in front of it.
+/// A node's stored data, and the wrapper from its latest start.
 type Mounted = (Arc<MemoryDisk>, Arc<SlowDisk>);
 
 /// The disks of a cluster: what is stored outlives the nodes, each start of a node gets a new [`SlowDisk`] in front of it.
@@ -147,7 +147,7 @@ type Mounted = (Arc<MemoryDisk>, Arc<SlowDisk>);
 pub(crate) struct Disks(Arc<Mutex<BTreeMap<u64, Mounted>>>);
 
 impl Disks {
-    /// The world of a node that starts.
+    /// The environment for a starting node.
     pub(crate) fn mount(&self, id: u64) -> Environment {
         let mut disks = self.0.lock().expect("no panic");
         let stored = disks.get(&id).map_or_else(Arc::default, |(stored, _)| Arc::clone(stored));
@@ -156,7 +156,7 @@ impl Disks {
         Environment { disk: Some(slow as Arc<dyn Disk>), ..Environment::default() }
     }
 
-    /// The disk of a node since its last start.
+    /// The disk from a node's latest start.
     pub(crate) fn of(&self, id: u64) -> Arc<SlowDisk> {
         Arc::clone(&self.0.lock().expect("no panic")[&id].1)
     }
@@ -166,7 +166,7 @@ impl Disks {
         MemoryDisk::clone(&self.0.lock().expect("no panic")[&id].0)
     }
 
-    /// The next start of a node finds this instead of what it has stored.
+    /// Replaces a node's stored data for its next start.
     pub(crate) fn put_back(&self, id: u64, copy: MemoryDisk) {
         self.0.lock().expect("no panic").get_mut(&id).expect("a known node").0 = Arc::new(copy);
     }

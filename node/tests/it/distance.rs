@@ -1,4 +1,4 @@
-//! Nodes that are far apart: what is sent to one of them arrives a while later.
+//! Nodes with high network latency between them.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
@@ -16,7 +16,7 @@ use crate::harness::{TEST_TIMEOUT, ping, session};
 
 const ONE_WAY_DELAY: Duration = Duration::from_millis(100);
 
-/// An address at which `target` is reached after a while.
+/// Starts a proxy to `target` that adds latency, and returns its address.
 fn far_from(target: SocketAddr) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("its address");
@@ -33,7 +33,7 @@ fn far_from(target: SocketAddr) -> SocketAddr {
     address
 }
 
-/// Carries bytes, each of them late, until one end closes.
+/// Forwards bytes with a delay until one end closes.
 async fn carry(mut from: tokio::net::tcp::OwnedReadHalf, mut to: tokio::net::tcp::OwnedWriteHalf) {
     let (delay, mut delayed) = mpsc::unbounded_channel::<(Instant, Vec<u8>)>();
     let read = async move {
@@ -69,8 +69,8 @@ async fn start(timings: Timings) -> (Vec<(RunningNode, TempDir)>, Client) {
     (nodes, client)
 }
 
-/// A round trip is longer than a heartbeat, as 50 ms are than the default; all times are longer here, so that a busy
-/// machine elects no other leader.
+/// The round trip exceeds the heartbeat interval, as 50 ms would with the default. All timings are scaled up, so that a
+/// loaded machine does not cause an election.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_round_trip_may_be_longer_than_a_heartbeat() {
     let timings = Timings {
@@ -82,7 +82,7 @@ async fn a_round_trip_may_be_longer_than_a_heartbeat() {
     let (nodes, client) = start(timings).await;
     let protocol = client.register_protocol(ping("Far")).await.expect("registered");
     client.start_session(session("s", &protocol)).await.expect("started");
-    // A read is confirmed by heartbeats, which carry nothing else.
+    // A read is confirmed by empty heartbeats.
     assert_eq!(client.list_sessions(false).await.expect("a list").len(), 1);
     for (node, _folder) in nodes {
         node.shutdown().await;

@@ -1,4 +1,4 @@
-//! A node in a world of the caller's: another disk, another clock, no thread for writes.
+//! A node in a caller-supplied environment: a custom disk and clock, and no writer thread.
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;
@@ -31,7 +31,7 @@ async fn start(disk: &Arc<MemoryDisk>) -> (RunningNode, Client) {
     start_on(disk, None).await
 }
 
-/// A node on its own, on a disk with as much room as is said.
+/// Starts a single node whose free disk space is reported by `free_space`.
 pub(crate) async fn start_in(free_space: Arc<dyn FreeSpace>) -> (RunningNode, Client) {
     start_on(&Arc::default(), Some(free_space)).await
 }
@@ -41,7 +41,7 @@ async fn start_on(disk: &Arc<MemoryDisk>, free_space: Option<Arc<dyn FreeSpace>>
     let address = listener.local_addr().expect("its address");
     listener.set_nonblocking(true).expect("nonblocking");
     let incoming = TcpIncoming::from(tokio::net::TcpListener::from_std(listener).expect("a listener"));
-    // It listens on another port at each start; nobody calls it by this name.
+    // It listens on a new port at each start; this address is never dialled.
     let peers = BTreeMap::from([(NodeId(1), "127.0.0.1:1".to_owned())]);
     let config = NodeConfig::new(NodeId(1), "environment", PathBuf::from("/nonexistent"), peers);
     let environment = Environment {
@@ -71,7 +71,7 @@ async fn a_node_runs_on_another_disk_and_clock() {
 }
 
 #[tokio::test]
-async fn a_folder_of_a_release_without_identities_goes_on() {
+async fn a_data_directory_from_a_release_without_identities_still_works() {
     let disk = Arc::new(MemoryDisk::default());
     let (node, client) = start(&disk).await;
     client.register_protocol(ping("Old")).await.expect("registered");

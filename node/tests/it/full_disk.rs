@@ -1,4 +1,4 @@
-//! Disks that are nearly full, and have room again.
+//! Disks that fill up and are freed again.
 
 use std::io;
 use std::sync::Arc;
@@ -30,12 +30,12 @@ fn is_full(error: &ClientError) -> bool {
 }
 
 #[tokio::test]
-async fn a_node_without_room_refuses_changes_and_takes_them_again() {
+async fn a_node_rejects_writes_while_its_disk_is_full() {
     let free_space = Arc::new(FakeFreeSpace(AtomicU64::new(1 << 30)));
     let (node, client) = environment::start_in(Arc::clone(&free_space) as Arc<dyn FreeSpace>).await;
     client.register_protocol(ping("First")).await.expect("there is room");
     free_space.0.store(1, Ordering::Relaxed);
-    // A call asks again until its time is over; on a slow machine that may be before the first answer.
+    // A call retries until its deadline, which on a slow machine may come before the first reply.
     let impatient = client.clone().with_timeout(std::time::Duration::from_millis(500));
     let refused =
         wait_until("a refusal", async || impatient.register_protocol(ping("Second")).await.err().filter(is_full)).await;
@@ -48,7 +48,7 @@ async fn a_node_without_room_refuses_changes_and_takes_them_again() {
 }
 
 #[tokio::test]
-async fn a_leader_without_room_lets_another_node_lead() {
+async fn a_leader_with_a_full_disk_hands_over_leadership() {
     let full = Arc::new(AtomicBool::new(true));
     let is_full = Arc::clone(&full);
     let mut cluster = Cluster::start(3, move |config| {
@@ -71,7 +71,7 @@ async fn a_leader_without_room_lets_another_node_lead() {
     .await;
 }
 
-/// The leader reaches a node without room, and a bridge to the two others.
+/// The leader reaches a node with a full disk, and a bridge node that reaches the two others.
 #[tokio::test]
 async fn a_leader_whose_majority_needs_a_full_disk_lets_another_node_lead() {
     const FULL: u64 = 5;

@@ -1,4 +1,4 @@
-//! Random bytes, and messages that are nearly right, at every call of a node's port.
+//! Sends random bytes and almost valid messages to every RPC of a node.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -26,7 +26,7 @@ const ROUNDS: usize = 12;
 /// A call that takes garbage for the start of a request may wait for more of it.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// Messages as they are.
+/// A codec that passes bytes through unchanged.
 #[derive(Clone, Copy, Default)]
 struct Raw;
 
@@ -64,7 +64,7 @@ impl Decoder for Raw {
     }
 }
 
-/// A message: noise, or one that begins as it should.
+/// Random bytes, or a message with a valid prefix.
 fn forged(random: &mut SmallRng) -> Bytes {
     let mut noise = vec![0; random.random_range(0..200)];
     random.fill_bytes(&mut noise);
@@ -100,7 +100,7 @@ async fn call(channel: &Channel, id: u64, call: &str, messages: Vec<Bytes>) {
         while let Ok(Some(_)) = answers.message().await {}
         Some(())
     };
-    // Whatever it says, and whether or not it says anything.
+    // Any response is fine, and so is none.
     let _ = timeout(RESPONSE_TIMEOUT, said).await;
 }
 
@@ -153,7 +153,7 @@ async fn garbage_at_every_call_changes_nothing() {
     }
 }
 
-/// Requests that decode, and so get past the door. `ROUNDS` sets how many of each call.
+/// Sends well-formed requests, which get past decoding. `ROUNDS` sets the number per RPC.
 #[allow(clippy::print_stdout, reason = "a test says its seed")]
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_request_of_a_client_breaks_a_node() {
@@ -165,7 +165,7 @@ async fn no_request_of_a_client_breaks_a_node() {
     let client = cluster.client();
     let channel = client.find_leader().await.expect("a leader").channel;
     let calls = schema.calls().into_iter().filter(|(name, _)| name.starts_with("Cluster/"));
-    // These have the node call whatever address they name.
+    // Skip RPCs that make the node connect to an arbitrary address.
     let calls: Vec<_> = calls.filter(|(_, input)| !schema.has_field(input, "endpoint")).collect();
     tokio::spawn(Agent::attach(&cluster, 1).await.0.stand_by());
     for round in 0..setting("ROUNDS").unwrap_or(60) {
@@ -175,14 +175,14 @@ async fn no_request_of_a_client_breaks_a_node() {
         for (called, input) in &calls {
             let mut message = schema.message(input, &words, &mut random);
             if called.ends_with("/StartSession") {
-                // Later fields count before earlier ones: this is a request that was right until some were changed.
+                // Later fields override earlier ones, so this yields a valid request with some fields changed.
                 message.splice(..0, prost::Message::encode_to_vec(&session(&name, &protocol)));
             }
             let mut grpc = Grpc::new(channel.clone());
             grpc.ready().await.expect("the node is there");
             let path = format!("/rekindle.v1.{called}").parse().expect("a path");
             let answer = grpc.server_streaming(tonic::Request::new(Bytes::from(message)), path, Raw);
-            // The agent answers no questions. A task that panics resets its stream.
+            // The fake agent never answers, so timeouts are expected. A task that panics resets its stream.
             if let Ok(Err(status)) = timeout(RESPONSE_TIMEOUT / 10, answer).await {
                 assert!(!status.details().is_empty(), "{called}, round {round}: no refusal of ours: {status}");
             }

@@ -1,4 +1,4 @@
-//! Clusters in this process, each node in a runtime of its own, so that killing one is sudden.
+//! In-process clusters. Each node has its own runtime, so that it can be killed abruptly.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpListener};
@@ -32,7 +32,7 @@ pub(crate) struct Node {
     pub(crate) address: SocketAddr,
     /// Bound before the first start.
     listener: Option<TcpListener>,
-    /// Of one that joined.
+    /// The configuration of a node that joined.
     joined: Option<NodeConfig>,
     running: Option<(RunningNode, Runtime)>,
 }
@@ -43,7 +43,7 @@ impl Cluster {
         Self::start_in(count, config, |_, _| Environment::default())
     }
 
-    /// Starts `count` nodes in a world of the test's choice, which it is asked for at each start of a node.
+    /// Starts `count` nodes. `world` supplies the environment each time a node starts.
     pub(crate) fn start_in(
         count: u64,
         config: impl Fn(NodeConfig) -> NodeConfig + 'static,
@@ -56,7 +56,7 @@ impl Cluster {
         cluster
     }
 
-    /// A cluster before its first start.
+    /// Creates a cluster without starting it.
     pub(crate) fn stopped(count: u64, config: impl Fn(NodeConfig) -> NodeConfig + 'static) -> Self {
         Self::stopped_in(count, config, |_, _| Environment::default())
     }
@@ -87,7 +87,7 @@ impl Cluster {
         (self.config)(NodeConfig { timings: calm(), ..config })
     }
 
-    /// In a thread of its own, since a test may be inside of a runtime.
+    /// Starts a node from a separate thread, because the test may be inside a runtime.
     fn run(&mut self, id: u64, listener: &TcpListener) {
         let config = self.config(id);
         let environment = (self.world)(id, &self.addresses());
@@ -96,20 +96,20 @@ impl Cluster {
         self.nodes.get_mut(&id).expect("a known node").running = Some(running);
     }
 
-    /// Ends a node without a word: its connections break, its tasks never run again.
+    /// Kills a node: its connections break and its tasks never run again.
     pub(crate) fn kill(&mut self, id: u64) {
         let (running, runtime) = self.nodes.get_mut(&id).and_then(|node| node.running.take()).expect("a running node");
         drop(running);
-        // From outside of any runtime: a test may be inside of one.
+        // Shut down on another thread, because the test may be inside a runtime.
         std::thread::spawn(move || runtime.shutdown_timeout(TEST_TIMEOUT)).join().expect("the runtime ends");
     }
 
-    /// Takes the only thread that a node was started on, until what is returned is dropped.
+    /// Blocks a node's only worker thread until the returned sender is dropped.
     pub(crate) fn occupy(&self, id: u64) -> std::sync::mpsc::Sender<()> {
         let (_, runtime) = self.nodes[&id].running.as_ref().expect("a running node");
         let (busy, done) = std::sync::mpsc::channel();
         runtime.spawn(async move {
-            // Ends with an error, when the other end is dropped.
+            // Returns an error when the sender is dropped.
             let _ = done.recv();
         });
         busy
@@ -124,7 +124,7 @@ impl Cluster {
         self.run(id, &listener);
     }
 
-    /// Starts a killed node again, which does not go on: at once, or when it hears from the others. Says why.
+    /// Restarts a killed node that is expected to fail, at once or on contact with its peers. Returns the cause.
     pub(crate) fn refuses_to_restart(&mut self, id: u64) -> FailureCause {
         let (config, environment) = (self.config(id), (self.world)(id, &self.addresses()));
         let address = self.nodes[&id].address;
@@ -148,13 +148,13 @@ impl Cluster {
         self.nodes.iter().map(|(id, node)| (NodeId(*id), node.address.to_string())).collect()
     }
 
-    /// Starts a new node that joins the others; returns its number.
+    /// Starts a new node that joins the others, and returns its ID.
     pub(crate) fn join(&mut self) -> u64 {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
         self.join_at(&listener, tempfile::tempdir().expect("a temporary folder"))
     }
 
-    /// Starts a node on a folder, at an address, with the others to help it.
+    /// Starts a node on this listener and data directory, joining through the other nodes.
     pub(crate) fn join_at(&mut self, listener: &TcpListener, folder: TempDir) -> u64 {
         let address = listener.local_addr().expect("its address");
         let (path, endpoint, through) = (folder.path().to_owned(), address.to_string(), self.endpoints());
@@ -176,7 +176,7 @@ impl Cluster {
         assert_eq!(self.join_at(&listener, node.folder), id, "its folder says who it is");
     }
 
-    /// Ends a node as SIGTERM does.
+    /// Shuts a node down gracefully, as SIGTERM does.
     pub(crate) fn shutdown(&mut self, id: u64) {
         let (running, runtime) = self.nodes.get_mut(&id).and_then(|node| node.running.take()).expect("a running node");
         let end = move || {
@@ -186,16 +186,16 @@ impl Cluster {
         std::thread::spawn(end).join().expect("it ends");
     }
 
-    /// A node that does not run loses its disk.
+    /// Wipes the disk of a stopped node.
     pub(crate) fn wipe(&mut self, id: u64) {
         let node = self.nodes.get_mut(&id).expect("a known node");
         assert!(node.running.is_none(), "node {id} runs");
         let old = std::mem::replace(&mut node.folder, tempfile::tempdir().expect("a temporary folder"));
-        // The writer of a killed node ends, and lets go of its files, a moment after the node.
+        // A killed node's writer thread releases its files slightly later.
         wait_for("the folder to be free", || std::fs::remove_dir_all(old.path()).ok());
     }
 
-    /// Waits until a node cannot go on, and says why. It is to be killed after that like any other.
+    /// Waits until a node fails and returns the cause. The node must still be killed afterwards.
     pub(crate) fn failure(&mut self, id: u64) -> FailureCause {
         let (node, runtime) = self.nodes.get_mut(&id).and_then(|node| node.running.as_mut()).expect("a running node");
         let failed = || runtime.block_on(async { tokio::time::timeout(TEST_TIMEOUT, node.failed()).await });
@@ -211,7 +211,7 @@ impl Cluster {
         self.nodes[&id].address.to_string()
     }
 
-    /// A client that may do everything.
+    /// A client with full permissions.
     pub(crate) fn client(&self) -> Client {
         self.client_at(self.endpoints())
     }
@@ -227,12 +227,12 @@ impl Cluster {
         self.client_at(vec![self.endpoint(id)])
     }
 
-    /// The node that leads.
+    /// The leader's ID.
     pub(crate) async fn leader(&self) -> u64 {
         self.client().find_leader().await.expect("a leader").node_id
     }
 
-    /// A node that runs and does not lead.
+    /// The ID of a running follower.
     pub(crate) async fn follower(&self) -> u64 {
         let leader = self.leader().await;
         *self.nodes.iter().find(|(id, node)| **id != leader && node.running.is_some()).expect("a follower").0
@@ -249,13 +249,13 @@ impl Drop for Cluster {
     }
 }
 
-/// Runs a future outside of every runtime: a test may be inside of one.
+/// Runs a future on its own thread and runtime, because the test may be inside a runtime.
 fn aside<T: Send + 'static>(future: impl Future<Output = T> + Send + 'static) -> T {
     let run = move || tokio::runtime::Runtime::new().expect("a runtime").block_on(future);
     std::thread::spawn(run).join().expect("no panic")
 }
 
-/// Many clusters share few cores here, so a leader is given more time than by default before it is doubted.
+/// Longer election timeouts than the default, because many clusters share few cores in tests.
 pub(crate) fn calm() -> Timings {
     Timings {
         heartbeat: Duration::from_millis(100),
@@ -265,7 +265,7 @@ pub(crate) fn calm() -> Timings {
     }
 }
 
-/// Waits while the folder is in use: the writer of a killed node ends a moment after the node.
+/// Starts a node, retrying while its data directory is in use: a killed node's writer thread exits slightly later.
 fn run(config: &NodeConfig, environment: &Environment, listener: &TcpListener) -> (RunningNode, Runtime) {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
@@ -288,7 +288,7 @@ async fn start(config: NodeConfig, environment: Environment, listener: TcpListen
     rekindle_node::start_with(config, environment, address, incoming).await
 }
 
-/// Waits for a condition, on whatever machine; fails loudly if it never comes.
+/// Polls until `look` returns a value. Panics after `TEST_TIMEOUT`.
 pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + TEST_TIMEOUT;
     loop {
@@ -300,7 +300,7 @@ pub(crate) fn wait_for<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T 
     }
 }
 
-/// The same for a condition that must be asked for.
+/// The async version of `wait_for`.
 pub(crate) async fn wait_until<T>(what: &str, mut look: impl AsyncFnMut() -> Option<T>) -> T {
     let deadline = Instant::now() + TEST_TIMEOUT;
     loop {

@@ -108,7 +108,7 @@ async fn a_full_history_rejects_new_sessions_and_keeps_the_old_ones() {
 async fn a_session_of_a_deployment_file_is_kept_after_many_others_and_a_restart() {
     let mut cluster = Cluster::start(1, compact_soon);
     let client = cluster.client();
-    // Waits for the feature level.
+    // This waits until the feature level is raised.
     deploy(&client).await;
     let protocol = client.register_protocol(ping("Ping")).await.expect("registered");
     for number in 0..ENDED_SESSIONS + 30 {

@@ -1,5 +1,5 @@
-//! One request on its way: from a client to a node that does not lead, from there to the leader, and to an agent. The
-//! last hop, to the worker, is in `cli/tests/it/effects.rs`.
+//! Follows one request from a client to a follower, on to the leader, and to an agent. The last hop, to the worker, is
+//! tested in `cli/tests/it/effects.rs`.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ async fn a_request_keeps_its_deadline_and_its_name_at_each_hop() {
     let follower = follower(&cluster).await;
     let mut node = ClusterClient::new(channel(&cluster, follower).await);
 
-    // Whoever is to do the work is told by when it is wanted.
+    // The deadline reaches the agent that does the work.
     let protocol = cluster.client().register_protocol(ping("Ping")).await.expect("registered");
     let mut request = session("s", &protocol);
     for role in request.spec.iter_mut().flat_map(|spec| &mut spec.roles) {
@@ -32,7 +32,7 @@ async fn a_request_keeps_its_deadline_and_its_name_at_each_hop() {
     let Goal::Restore(launch) = agent.order().await.goal else { panic!("no launch") };
     assert!(launch.spec.roles.iter().all(|role| role.wanted_by_ms() == Some(1_766_522_400_000)), "{launch:?}");
 
-    // A silent supervisor takes none of the time that the client has.
+    // An unresponsive agent does not use up the client's deadline.
     let most = Duration::from_secs(2);
     let session = wait_until("an answer in time", async || {
         let mut question = Request::new(v1::GetSessionRequest { session: "s".into(), ..Default::default() });
@@ -46,7 +46,7 @@ async fn a_request_keeps_its_deadline_and_its_name_at_each_hop() {
     .await;
     assert!(session.roles[0].waiting.contains("does not answer"), "{session:?}");
 
-    // The same request twice, as a client repeats it that has not heard the answer, happens once.
+    // A retried request, as after a lost reply, is executed once.
     let cancel = v1::CancelSessionRequest { request_id: vec![9; 16], session: "s".into(), ..Default::default() };
     node.cancel_session(cancel.clone()).await.expect("cancelled");
     node.cancel_session(cancel).await.expect("the same answer");
@@ -55,7 +55,7 @@ async fn a_request_keeps_its_deadline_and_its_name_at_each_hop() {
     node.delete_session(request.clone()).await.expect("deleted");
     node.delete_session(request).await.expect("the same answer, though there is no such session any more");
 
-    // Whoever is refused hears when to try again.
+    // A rejection says when to retry.
     let mut itself = Request::new(v1::ListSessionsRequest { stale: false });
     disable_relay(&mut itself);
     let refused = node.list_sessions(itself).await.expect_err("it does not lead");

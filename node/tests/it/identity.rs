@@ -1,4 +1,4 @@
-//! Empty folders: of a cluster that begins, and of nodes that lost what they had acknowledged.
+//! Empty data directories: at bootstrap, and on nodes that lost acknowledged data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ async fn names(client: &Client) -> BTreeSet<String> {
     client.list_protocols(false).await.expect("a list").into_iter().map(|protocol| protocol.name).collect()
 }
 
-/// It ends with a refusal that names a way out, each time, and stores nothing.
+/// Checks that each start fails with an error that suggests a remedy, and stores nothing.
 async fn is_refused(cluster: &mut Cluster, id: u64) {
     for _ in 0..2 {
         cluster.restart(id);
@@ -38,7 +38,7 @@ async fn is_refused(cluster: &mut Cluster, id: u64) {
     }
 }
 
-/// Waits until every node that is named has applied what the leader has.
+/// Waits until the given nodes have caught up with the leader.
 async fn caught_up(cluster: &Cluster, ids: &[u64]) {
     let end = cluster.client().get_status(v1::GetStatusRequest::default()).await.expect("a status").last_log_index;
     for id in ids {
@@ -52,7 +52,7 @@ async fn caught_up(cluster: &Cluster, ids: &[u64]) {
 }
 
 #[tokio::test]
-async fn a_node_that_lost_its_disk_decides_nothing() {
+async fn a_node_that_lost_its_disk_takes_no_part_in_consensus() {
     let mut cluster = Cluster::start(3, |config| config);
     let client = cluster.client();
     client.register_protocol(ping("First")).await.expect("registered");
@@ -73,7 +73,7 @@ async fn a_node_that_lost_its_disk_decides_nothing() {
 }
 
 #[tokio::test]
-async fn a_folder_that_was_put_back_from_a_copy_is_found_out() {
+async fn a_data_directory_restored_from_a_copy_is_detected() {
     let disks = Disks::default();
     let mounts = disks.clone();
     let mut cluster = Cluster::start_in(3, |config| config, move |id, _| mounts.mount(id));
@@ -92,7 +92,7 @@ async fn a_folder_that_was_put_back_from_a_copy_is_found_out() {
 }
 
 #[tokio::test]
-async fn two_nodes_that_lost_their_disks_do_not_begin_anew() {
+async fn two_nodes_that_lost_their_disks_do_not_bootstrap_a_new_cluster() {
     let mut cluster = Cluster::start(3, |config| config);
     cluster.client().register_protocol(ping("Only")).await.expect("registered");
     for id in [1, 2] {
@@ -101,7 +101,7 @@ async fn two_nodes_that_lost_their_disks_do_not_begin_anew() {
     }
     is_refused(&mut cluster, 1).await;
     is_refused(&mut cluster, 2).await;
-    // Without the third they know too little, and wait.
+    // Without the third node they cannot tell, so they wait.
     cluster.kill(3);
     cluster.restart(1);
     cluster.restart(2);
@@ -116,7 +116,7 @@ async fn two_nodes_that_lost_their_disks_do_not_begin_anew() {
 }
 
 #[tokio::test]
-async fn a_leader_that_lost_its_disk_is_not_let_in() {
+async fn a_leader_that_lost_its_disk_cannot_rejoin() {
     let mut cluster = Cluster::start(3, |config| config);
     let client = cluster.client();
     client.register_protocol(ping("First")).await.expect("registered");
@@ -128,7 +128,7 @@ async fn a_leader_that_lost_its_disk_is_not_let_in() {
 }
 
 #[tokio::test]
-async fn a_cluster_begins_when_all_its_nodes_are_there() {
+async fn a_cluster_bootstraps_once_all_its_nodes_are_up() {
     let mut cluster = Cluster::stopped(3, |config| config);
     cluster.restart(1);
     cluster.restart(2);
@@ -136,7 +136,7 @@ async fn a_cluster_begins_when_all_its_nodes_are_there() {
         let said = introduction(&cluster, id).await;
         assert!(said.identity.is_empty() && !said.history, "{said:?}");
     }
-    // A disk that is lost before then had nothing that anybody was told of.
+    // A disk that is lost before bootstrap held no acknowledged data.
     cluster.kill(2);
     cluster.wipe(2);
     cluster.restart(2);
@@ -153,7 +153,7 @@ async fn a_cluster_begins_when_all_its_nodes_are_there() {
 }
 
 #[tokio::test]
-async fn an_empty_folder_answers_no_call_of_the_consensus() {
+async fn a_node_with_an_empty_data_directory_rejects_raft_calls() {
     let mut cluster = Cluster::stopped(3, |config| config);
     cluster.restart(2);
     let mut node = RaftClient::new(channel(&cluster, 2).await);
@@ -163,7 +163,7 @@ async fn an_empty_folder_answers_no_call_of_the_consensus() {
 }
 
 #[tokio::test]
-async fn whoever_would_begin_another_cluster_is_refused() {
+async fn bootstrapping_a_different_cluster_is_refused() {
     let mut cluster = Cluster::stopped(3, |config| config);
     cluster.restart(2);
     let mut node = IdentityClient::new(channel(&cluster, 2).await);

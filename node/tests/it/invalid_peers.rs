@@ -1,7 +1,7 @@
-//! What strangers, buggy peers and other releases may say to a node's port: it is refused with a reason, nothing is
-//! stored, nobody else notices, and every node starts again.
+//! Invalid messages from non-members, buggy peers and other releases. Each is rejected with a reason, nothing is
+//! stored, other nodes are unaffected, and every node can restart.
 //!
-//! The consensus library's values are written out here as tuples: their encoding has no names.
+//! The consensus library's types are written as tuples here, because their encoding has no field names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ const HEADER: Format = Format::wire("snapshot's header", 2);
 
 /// Term and node.
 type LeaderId = (u64, u64);
-/// Whose it is, and whether it leads.
+/// The candidate, and whether the vote is committed.
 type Vote = (LeaderId, bool);
 type LogId = (LeaderId, u64);
 type Members = (Vec<BTreeSet<u64>>, BTreeMap<u64, String>);
@@ -53,7 +53,7 @@ fn append(vote: Vote, previous: Option<LogId>, entries: Entries) -> RaftMessage 
     message(&(vote, previous, entries, None::<LogId>))
 }
 
-/// The node's port, as a peer reaches it.
+/// A Raft client for a node, as a peer would use.
 async fn peer(cluster: &Cluster, id: u64) -> RaftClient<Channel> {
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", cluster.endpoint(id)));
     RaftClient::new(endpoint.expect("an endpoint").connect().await.expect("connected"))
@@ -82,7 +82,7 @@ async fn used() -> Cluster {
     cluster
 }
 
-/// Waits until a node has applied so many registrations.
+/// Waits until a node has applied `count` registrations.
 async fn has_protocols(cluster: &Cluster, id: u64, count: usize) {
     let client = cluster.client_of(id);
     wait_until("a node to have every protocol", async || {
@@ -92,7 +92,7 @@ async fn has_protocols(cluster: &Cluster, id: u64, count: usize) {
     .await;
 }
 
-/// Goes on with a term that elections have led to; and again after all nodes were killed.
+/// Checks that the cluster works and has no forged term, including after all nodes are restarted.
 async fn goes_on(cluster: &mut Cluster) {
     cluster.client().register_protocol(ping("After")).await.expect("registered");
     for id in 1..=3 {
@@ -114,7 +114,7 @@ fn refused(error: &Status, reason: &str) {
 }
 
 #[tokio::test]
-async fn no_vote_is_given_to_a_stranger_or_for_a_forged_term() {
+async fn no_vote_is_granted_to_a_non_member_or_for_a_forged_term() {
     let mut cluster = used().await;
     let term = status(&cluster, cluster.leader().await).await.term;
     for id in 1..=3 {
@@ -149,7 +149,7 @@ async fn no_vote_is_given_to_a_stranger_or_for_a_forged_term() {
         }
         let garbage = RaftMessage { payload: vec![1, 0xff, 0xff, 0xff].into() };
         assert_eq!(peer.vote(to(id, garbage)).await.expect_err("garbage").code(), Code::InvalidArgument);
-        // Handing over a leadership that the sender does not have.
+        // Transfer a leadership that the sender does not hold.
         let transfer: (Vote, u64, Option<LogId>) = (((u64::MAX, 99), true), id, None);
         refused(&peer.transfer_leader(to(id, message(&transfer))).await.expect_err("a stranger"), "node 99");
         let transfer: (Vote, u64, Option<LogId>) = (((term + 1, other), true), id, None);
@@ -196,7 +196,7 @@ async fn a_term_that_is_just_within_reach_leaves_no_node_behind() {
         let leader = cluster.leader().await;
         let term = status(&cluster, leader).await.term + (1 << 32);
         let follower = leader % 3 + 1;
-        // In the name of the one that leads: it must not believe that it was elected.
+        // Forged in the leader's name. The leader must not conclude that it was elected in that term.
         let forged = append(((term, leader), true), None, vec![]);
         let answers = peer(&cluster, follower).await.append_entries(to(follower, stream::iter([forged]))).await;
         let end = ending(answers.expect("a stream").into_inner()).await;
@@ -208,14 +208,14 @@ async fn a_term_that_is_just_within_reach_leaves_no_node_behind() {
     }
 }
 
-/// What a connection between nodes begins with.
+/// The preamble of a connection between nodes.
 fn announcement() -> Vec<u8> {
     let settings = [0, 6, 0, 0, 0x52, 0x52];
     [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", &[0, 0, 6, 4, 0, 0, 0, 0, 0][..], &settings].concat()
 }
 
 #[tokio::test]
-async fn strangers_do_not_keep_the_places_of_nodes_and_clients() {
+async fn unauthenticated_connections_do_not_crowd_out_nodes_and_clients() {
     let (secret, places) = (ClusterSecret::generate(), 64);
     let mut cluster = Cluster::start(3, move |config| {
         let connections = ConnectionLimits { connections: places, ..ConnectionLimits::default() };
@@ -227,7 +227,7 @@ async fn strangers_do_not_keep_the_places_of_nodes_and_clients() {
         for beginning in [announcement(), b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec()] {
             for _ in 0..2 * places {
                 let mut stranger = TcpStream::connect(cluster.endpoint(id)).await.expect("connected");
-                // One that had to make room already cannot be written to.
+                // The write fails if the node has already evicted this connection.
                 let _ = stranger.write_all(&beginning).await;
                 strangers.push(stranger);
             }
@@ -267,7 +267,7 @@ async fn nothing_is_logged_that_could_not_be_applied_or_does_not_fit() {
             ),
             "earlier term",
         ),
-        // Another entry where one is committed.
+        // Conflicts with a committed entry.
         (append(((term + 1, leader), true), None, vec![(((term + 1, leader), 0), Payload::Blank)]), "committed entry"),
     ];
     for (forged, reason) in forged {
@@ -279,7 +279,7 @@ async fn nothing_is_logged_that_could_not_be_applied_or_does_not_fit() {
     goes_on(&mut cluster).await;
 }
 
-/// How a stream of answers ends, if with an error.
+/// The error that ends a response stream, if any.
 async fn ending(mut answers: tonic::Streaming<RaftMessage>) -> Option<Status> {
     loop {
         match answers.message().await {
@@ -300,7 +300,7 @@ fn header(vote: Vote, last: LogId, members: &[u64], data: &[u8], announced: u64)
 }
 
 #[tokio::test]
-async fn a_snapshot_is_judged_before_it_is_taken_in_and_checked_before_it_is_installed() {
+async fn a_snapshot_is_validated_before_it_is_received_and_before_it_is_installed() {
     let mut cluster = used().await;
     let (follower, leader) = (cluster.follower().await, cluster.leader().await);
     let term = status(&cluster, follower).await.term;
@@ -357,10 +357,10 @@ async fn one_snapshot_is_received_at_a_time() {
         (chunks, tokio::spawn(async move { peer.install_snapshot(to(follower, held)).await }))
     };
     let (mut chunks, mut waiting) = start().await;
-    // Whether the first has its turn is seen by the second being refused for it.
+    // The first transfer has started once the second is rejected because of it.
     wait_until("the first to have its turn", async || {
         if waiting.is_finished() {
-            // The second was before it.
+            // The second transfer won the race.
             (chunks, waiting) = start().await;
         }
         let mut second = peer(&cluster, follower).await;
@@ -374,7 +374,7 @@ async fn one_snapshot_is_received_at_a_time() {
 }
 
 #[tokio::test]
-async fn a_snapshot_that_broke_off_goes_on_there() {
+async fn an_interrupted_snapshot_transfer_resumes() {
     let mut cluster = used().await;
     let (follower, leader) = (cluster.follower().await, cluster.leader().await);
     let term = status(&cluster, follower).await.term;
@@ -391,7 +391,7 @@ async fn a_snapshot_that_broke_off_goes_on_there() {
         async |of| node.clone().find_snapshot(to(follower, part(of, 0, 0))).await.expect("an answer").get_ref().bytes;
     send(part(b"uvwxyz", 0, 4)).await;
     assert_eq!((found(b"uvwxyz").await, found(b"other!").await), (4, 0));
-    // It is whole and has its checksum, or nobody would try to read it.
+    // Decoding is only attempted if the snapshot is complete and its checksum matches.
     refused(&send(part(b"uvwxyz", 4, 6)).await, "cannot be read");
     assert_eq!(found(b"uvwxyz").await, 0);
     assert_eq!(send(part(b"uvwxyz", 4, 6)).await.code(), Code::Aborted);

@@ -1,5 +1,6 @@
-//! A node with a large state: how long commits wait while it is saved, and how soon the node is back. Long, and only to be looked
-//! at: `cargo test -p rekindle-node --test it -- --ignored --nocapture large_state`.
+//! Measures commit latency while a large state is saved, and restart time.
+//!
+//! Slow, and run by hand: `cargo test -p rekindle-node --test it -- --ignored --nocapture large_state`.
 
 #![allow(clippy::print_stdout, reason = "how long it takes is what somebody looks for")]
 
@@ -14,7 +15,7 @@ use rekindle_rpc::Client;
 use crate::harness::{Cluster, ping, session, wait_until};
 use crate::stand_in::{Agent, west};
 
-/// MiB of protocols; `REKINDLE_STATE` sets another number.
+/// Total size of the protocols in MiB; `REKINDLE_STATE` overrides it.
 const STATE_MIB: usize = 1_000;
 /// Entries between two snapshots.
 const SNAPSHOT_AFTER: u64 = 3_000;
@@ -43,7 +44,7 @@ pub(crate) fn long(number: usize) -> v1::RegisterProtocolRequest {
     request
 }
 
-/// The least that goes through the log: a command that is refused after it was committed.
+/// Times the cheapest log write: a command that is committed and then rejected.
 pub(crate) async fn commit(client: &Client) -> Duration {
     let begin = Instant::now();
     let nobody = v1::CancelSessionRequest { session: "nobody".to_owned(), ..Default::default() };
@@ -53,7 +54,7 @@ pub(crate) async fn commit(client: &Client) -> Duration {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "a measurement; run with --ignored --nocapture"]
-async fn commits_go_on_while_a_large_state_is_saved() {
+async fn commits_continue_while_a_large_state_is_saved() {
     let state = std::env::var("REKINDLE_STATE").map_or(STATE_MIB, |state| state.parse().expect("a number"));
     let cluster = Cluster::start(1, compacts);
     let client = cluster.client();
@@ -116,7 +117,7 @@ async fn a_node_with_ten_thousand_sessions_of_a_hundred_roles_restarts() {
     println!("started again in {started:.1?}; knows all sessions and leads after {:.1?}", begin.elapsed());
 }
 
-/// MiB of this process: the node, and the stand-ins for its agents.
+/// Resident memory of this process in MiB, including the node and its fake agents.
 fn resident() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("readable");
     let kib =

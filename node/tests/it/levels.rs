@@ -1,4 +1,4 @@
-//! The feature level: raised when everybody speaks a higher one, and what becomes of those who do not.
+//! The feature level is raised once all members support a higher one. Also covers members that do not.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
@@ -35,7 +35,7 @@ async fn a_new_cluster_is_at_the_highest_level() {
     assert!(statuses.iter().all(|status| (status.level, status.highest_level) == (Level::HIGHEST.0, Level::HIGHEST.0)));
 }
 
-/// One node speaks only the first level at first, as one of the release before does.
+/// One node initially supports only the first level, like a node of the previous release.
 #[tokio::test]
 async fn the_level_is_raised_when_all_speak_it_and_never_falls() {
     let (old, speaks) = (Arc::new(AtomicU64::new(3)), Arc::new(AtomicU32::new(Level::FIRST.0)));
@@ -49,7 +49,7 @@ async fn the_level_is_raised_when_all_speak_it_and_never_falls() {
     client.register_protocol(ping("Before")).await.expect("registered");
     let (agent, _) = Agent::attach(&cluster, 1).await;
     let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
-    // It has the same data folder as the one before, and its release is older.
+    // An older release with the same data directory as the previous agent.
     let of_old = v1::Hello { highest_level: 0, ..west(2) };
     let _of_old = Agent::greet(leader.channel, of_old.clone()).await.expect("it is let in at the first level");
     drop(agent);

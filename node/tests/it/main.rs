@@ -1,4 +1,4 @@
-//! A node as its users see it: a real database, real gRPC, three nodes on loopback.
+//! Integration tests of the node, with a real database, real gRPC and three nodes on loopback.
 
 mod agents;
 mod busy;

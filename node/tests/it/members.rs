@@ -1,4 +1,4 @@
-//! Nodes that come, go, move, and are replaced, while the cluster runs.
+//! Adding, removing, moving and replacing nodes in a running cluster.
 
 use std::net::TcpListener;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use rekindle_rpc::{Client, ClientError};
 use crate::harness::{Cluster, ping, wait_until};
 use crate::partition::cuttable;
 
-/// Nodes get their votes soon.
+/// Promotes learners to voters quickly.
 fn quick(config: NodeConfig) -> NodeConfig {
     NodeConfig { vote_after: Duration::from_millis(300), ..config }
 }
@@ -78,7 +78,7 @@ impl Load {
         Load { over, written, task }
     }
 
-    /// No write failed.
+    /// Stops the load, checks that no write failed, and returns the number of writes.
     async fn stop(self) -> u64 {
         self.over.store(true, Ordering::Relaxed);
         self.task.await.expect("every write is answered");
@@ -102,14 +102,14 @@ async fn one_node_becomes_three_and_five_under_load() {
     }
     let client = cluster.client();
     client.register_protocol(ping("Without")).await.expect("registered by three of five");
-    // The first node is started as at the beginning, when it was alone.
+    // Restart the first node with its original single-node configuration.
     cluster.restart(1);
     catches_up(&cluster, 1).await;
     assert_eq!(cluster.client_of(1).list_protocols(true).await.expect("a list").len(), 2);
 }
 
 #[tokio::test]
-async fn a_removed_node_knows_it_and_is_left_alone() {
+async fn a_removed_node_learns_of_its_removal_and_is_no_longer_contacted() {
     let (mut cluster, cuts) = cuttable(3);
     let client = cluster.client();
     client.register_protocol(ping("Kept")).await.expect("registered");
@@ -126,19 +126,19 @@ async fn a_removed_node_knows_it_and_is_left_alone() {
     all_vote(&cluster, &others).await;
     let tries = || others.iter().map(|id| cuts.tries(*id, &gone)).sum::<u64>();
     let before = tries();
-    // Writes, heartbeats and an election, each of which asks everybody.
+    // Cause writes, heartbeats and an election, each of which contacts every member.
     client.transfer_leader(None).await.expect("another leader");
     for number in 0..20 {
         client.register_protocol(ping(&format!("After{number}"))).await.expect("registered");
     }
     assert_eq!(tries(), before, "nobody calls it any more");
-    // It is told again if it is started again; and its folder is of no more use.
+    // After a restart it learns of its removal again, and its data directory cannot be reused.
     cluster.restart(removed);
     is_told(cluster.failure(removed));
 }
 
 #[tokio::test]
-async fn a_node_that_lost_its_disk_is_replaced_under_another_number() {
+async fn a_node_that_lost_its_disk_is_replaced_under_a_new_id() {
     let mut cluster = Cluster::start(3, quick);
     let client = cluster.client();
     client.register_protocol(ping("Kept")).await.expect("registered");
@@ -148,7 +148,7 @@ async fn a_node_that_lost_its_disk_is_replaced_under_another_number() {
     assert_eq!(code, "NODE_RUNS", "{message}");
     cluster.kill(lost);
     cluster.wipe(lost);
-    // An empty folder does not take the place of a node that has a vote.
+    // A node with an empty data directory cannot take a voter's place.
     let folder = tempfile::tempdir().expect("a folder");
     let refused = rekindle_node::join(folder.path(), &endpoint, cluster.endpoints(), None, Transport::default()).await;
     let refused = refused.expect_err("no place");
@@ -161,7 +161,7 @@ async fn a_node_that_lost_its_disk_is_replaced_under_another_number() {
     assert_eq!(cluster.join_at(&listener, folder), 4);
     let mut ids: Vec<u64> = (1..=4).filter(|id| *id != lost).collect();
     all_vote(&cluster, &ids).await;
-    // A majority with the new node has everything.
+    // A majority that includes the new node has all the data.
     let leader = cluster.leader().await;
     ids.retain(|id| *id != 4 && *id != leader);
     cluster.kill(ids[0]);
@@ -185,7 +185,7 @@ async fn a_node_moves_and_the_others_find_it() {
         nodes(&client).await.into_iter().any(|node| node.id == moved && node.endpoint == after).then_some(())
     })
     .await;
-    // With one of the others gone, nothing is decided without it.
+    // With one of the others down, every quorum needs the moved node.
     let leader = cluster.leader().await;
     let other = (1..=3).find(|id| *id != moved && *id != leader).expect("a third");
     cluster.kill(other);
@@ -193,9 +193,9 @@ async fn a_node_moves_and_the_others_find_it() {
     catches_up(&cluster, moved).await;
 }
 
-/// Whoever was away while all that it knew were replaced still finds its way.
+/// A node that was down while all the members it knew were replaced can still rejoin.
 #[tokio::test]
-async fn a_node_that_was_away_follows_a_leader_that_it_has_not_heard_of() {
+async fn a_returning_node_follows_a_leader_that_it_does_not_know() {
     let mut cluster = Cluster::start(3, quick);
     let client = cluster.client();
     client.register_protocol(ping("Before")).await.expect("registered");
@@ -214,7 +214,7 @@ async fn a_node_that_was_away_follows_a_leader_that_it_has_not_heard_of() {
 }
 
 #[tokio::test]
-async fn what_cannot_be_done_is_refused_with_the_reason() {
+async fn invalid_membership_changes_are_rejected_with_a_reason() {
     let mut cluster = Cluster::start(3, quick);
     let client = cluster.client();
     client.register_protocol(ping("Kept")).await.expect("registered");
@@ -231,7 +231,7 @@ async fn what_cannot_be_done_is_refused_with_the_reason() {
         assert_eq!(code, "UNKNOWN_NODE");
         assert_eq!(message, "node 9 is not known: the cluster has the nodes 1, 2, 3");
     }
-    // A place for a node that never comes: it is no burden, and cannot lead.
+    // A node that is added but never starts does no harm, and cannot become leader.
     let free = "127.0.0.1:1";
     let expected = client.add_node(free).await.expect("there is a place");
     assert_eq!(client.add_node(free).await.expect("the same place"), expected);
@@ -268,12 +268,12 @@ async fn the_leader_can_be_removed_down_to_the_last_node() {
 }
 
 #[tokio::test]
-async fn a_leader_that_is_told_to_end_hands_over_first() {
+async fn a_leader_hands_over_before_it_shuts_down() {
     let mut cluster = Cluster::start(3, |config| config);
     cluster.client().register_protocol(ping("Kept")).await.expect("registered");
     let leader = cluster.leader().await;
     cluster.shutdown(leader);
-    // The others would believe in the old leader for half a second at least.
+    // Without a handover, the others would still name the old leader for at least half a second.
     for id in (1..=3).filter(|id| *id != leader) {
         let status = cluster.client_of(id).get_status(v1::GetStatusRequest { stale: true, digest: false }).await;
         assert_ne!(status.expect("a status").leader_id, leader);
@@ -281,7 +281,7 @@ async fn a_leader_that_is_told_to_end_hands_over_first() {
 }
 
 #[tokio::test]
-async fn only_who_knows_the_secret_changes_the_nodes() {
+async fn membership_changes_require_the_secret() {
     let secret = ClusterSecret::generate();
     let cluster = Cluster::start(1, move |config| NodeConfig { secret: Some(secret.clone()), ..config });
     let client = cluster.client();

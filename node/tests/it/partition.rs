@@ -1,6 +1,6 @@
-//! Networks of which only some links work.
+//! Partial network partitions.
 //!
-//! The bridge in network namespaces: `jepsen-tests/regressions/bridge.txt`.
+//! For the bridge topology in network namespaces, see `jepsen-tests/regressions/bridge.txt`.
 
 use std::time::{Duration, Instant};
 
@@ -41,8 +41,8 @@ pub(crate) async fn term(cluster: &Cluster, id: u64) -> u64 {
     statuses[0].1.as_ref().expect("a node that runs").term
 }
 
-/// The old leader reaches one follower, the bridge, which reaches two others; the fifth reaches nobody. The majority
-/// around the bridge must come to have a leader, though the bridge hears the old one (openraft #2080).
+/// The old leader reaches one follower, the bridge, which reaches two others; the fifth node is isolated. The majority
+/// around the bridge must elect a leader, although the bridge still hears from the old one (openraft #2080).
 #[tokio::test]
 async fn a_connected_majority_elects_a_leader() {
     let (cluster, cuts) = cuttable(5);
@@ -69,7 +69,7 @@ async fn two_leaves_that_see_only_the_hub_change_nothing() {
         let (hub, leaf) = if leader_is_hub { (leader, others[0]) } else { (others[0], others[1]) };
         let far = if leader_is_hub { others[1] } else { leader };
         cuts.leave(&[(hub, leaf), (hub, far)]);
-        // Long enough for the leaf to want to lead, again and again, if it hears nobody.
+        // Give a leaf that is cut off from the leader time for repeated election attempts.
         let (cut_at, mut written) = (Instant::now(), 0);
         wait_until("the leaf to have tried", async || {
             if written < 20 {
@@ -93,7 +93,7 @@ async fn a_leader_votes_for_the_node_that_it_hands_over_to() {
     let client = cluster.client();
     client.register_protocol(ping("Before")).await.expect("registered");
     cluster.kill(cluster.follower().await);
-    // Without that vote the first election is always lost; with it, only on a machine that stands still.
+    // Without that vote the first election always fails; with it, only if the machine stalls.
     wait_until("a hand-over in one election", async || {
         let old = cluster.leader().await;
         let before = term(&cluster, old).await;
@@ -105,10 +105,10 @@ async fn a_leader_votes_for_the_node_that_it_hands_over_to() {
 }
 
 const ALL_LINKS: [(u64, u64); 3] = [(1, 2), (1, 3), (2, 3)];
-/// Of node 1 in [`waiting_for_the_first`].
+/// The leader lease of node 1 in [`waiting_for_the_first`].
 const LEASE: Duration = Duration::from_millis(500);
 
-/// The others wait for node 1 for longer than any test takes.
+/// A cluster in which only node 1 has an election timeout that expires during a test.
 fn waiting_for_the_first() -> (Cluster, Cuts) {
     cuttable_with(3, |config| {
         let election_max = if config.id == NodeId(1) { LEASE } else { 20 * TEST_TIMEOUT };
@@ -122,7 +122,7 @@ fn waiting_for_the_first() -> (Cluster, Cuts) {
     })
 }
 
-/// All links work, and node 1 leads and has been answered by a majority.
+/// Restores all links, and waits until node 1 leads and has heard from a majority.
 async fn let_the_first_lead(cluster: &Cluster, cuts: &Cuts) {
     cuts.leave(&ALL_LINKS);
     let handed_over = async || cluster.client().transfer_leader(Some(1)).await.ok().filter(|leader| *leader == 1);
@@ -130,7 +130,7 @@ async fn let_the_first_lead(cluster: &Cluster, cuts: &Cuts) {
     cluster.client().register_protocol(ping("Before")).await.expect("registered");
 }
 
-/// For how long node 1 has heard nobody, once that is longer than its lease. `None` if it leads no more.
+/// Waits until node 1 has been isolated for longer than its lease, and returns for how long. `None` if it stepped down.
 async fn alone(cluster: &Cluster) -> Option<Duration> {
     wait_until("the leader to be alone", async || {
         let status = cluster.client_of(1).statuses(false).await.remove(0).1.ok()?;
@@ -140,10 +140,10 @@ async fn alone(cluster: &Cluster) -> Option<Duration> {
     .await
 }
 
-/// A leader that no majority has answered for a while takes no entries. It ended the streams of its agents for that, each time
-/// that the machine was busy.
+/// A leader that has not heard from a majority for a while accepts no entries. It used to close its agents' streams as
+/// well, whenever the machine was busy.
 #[tokio::test]
-async fn a_leader_that_is_alone_keeps_its_agents_for_another_lease() {
+async fn an_isolated_leader_keeps_its_agents_for_another_lease() {
     let (cluster, cuts) = waiting_for_the_first();
     let unknown = Command::Report(AgentReport::FinishRole {
         session: SessionId("s".into()),
@@ -155,7 +155,7 @@ async fn a_leader_that_is_alone_keeps_its_agents_for_another_lease() {
     });
     let command = payload::encode_command(&unknown);
     let kind = Some(v1::agent_message::Kind::Command(v1::AgentCommand { request_id: vec![5; 16], command }));
-    // Again if a machine that stood still has ended its stream or its lease before the cut.
+    // Retry if a machine stall ended the stream or the lease before the partition.
     wait_until("an agent that is kept", async || {
         let_the_first_lead(&cluster, &cuts).await;
         let (mut agent, _) = Agent::attach(&cluster, 1).await;
@@ -169,9 +169,9 @@ async fn a_leader_that_is_alone_keeps_its_agents_for_another_lease() {
 }
 
 #[tokio::test]
-async fn what_a_leader_is_asked_while_it_is_alone_is_done_when_its_majority_is_back() {
+async fn requests_to_an_isolated_leader_complete_when_its_majority_returns() {
     let (cluster, cuts) = waiting_for_the_first();
-    // Again if a busy machine brings the majority back later than a leader waits for it.
+    // Retry if a busy machine restores the majority later than the leader waits for it.
     wait_until("a request that is not refused", async || {
         let_the_first_lead(&cluster, &cuts).await;
         let (ask, asked) = mpsc::channel(1);

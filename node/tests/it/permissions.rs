@@ -1,4 +1,4 @@
-//! Who may ask for what, in a cluster that has a secret.
+//! Authorisation in a cluster that has a secret.
 
 use bytes::Bytes;
 use futures::StreamExt;
@@ -55,7 +55,7 @@ async fn channel(cluster: &Cluster, id: u64) -> Channel {
     endpoint.connect().await.expect("connected")
 }
 
-/// The code that a call is answered with before anything is read of it.
+/// The status code that a call gets before its message is read.
 async fn call(channel: &mut Channel, name: &str) -> Option<Code> {
     let request = http::Request::post(format!("http://node/rekindle.v1.Cluster/{name}"))
         .header("content-type", "application/grpc")
@@ -68,7 +68,7 @@ async fn call(channel: &mut Channel, name: &str) -> Option<Code> {
 }
 
 #[tokio::test]
-async fn whatever_a_cluster_offers_takes_a_right() {
+async fn every_rpc_requires_a_permission() {
     let cluster = guarded(1);
     cluster.leader().await;
     let calls = SERVICE.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
@@ -80,9 +80,9 @@ async fn whatever_a_cluster_offers_takes_a_right() {
     }
 }
 
-/// A message that is announced and never comes takes of what others need.
+/// A message that is announced but never sent would tie up shared resources.
 #[tokio::test]
-async fn whoever_shows_nothing_is_refused_before_its_message_comes() {
+async fn an_unauthenticated_call_is_rejected_before_its_message_arrives() {
     let cluster = guarded(1);
     cluster.leader().await;
     let mut channel = channel(&cluster, 1).await;
@@ -114,7 +114,7 @@ async fn a_limited_token_neither_sees_nor_deletes_the_protocols_of_others() {
 }
 
 #[tokio::test]
-async fn a_token_is_good_for_what_it_was_made_for() {
+async fn a_token_grants_only_its_own_permissions() {
     let cluster = guarded(1);
     let protocol = cluster.client().register_protocol(ping("Ping")).await.expect("registered");
     for name in ["a-1", "b-1"] {
@@ -134,7 +134,7 @@ async fn a_token_is_good_for_what_it_was_made_for() {
     let status = team.get_status(v1::GetStatusRequest::default()).await.expect("a status");
     assert_eq!((status.right(), status.sessions.as_str()), (v1::Right::Operate, "a-"), "it is told what it may do");
     refused(team.remove_node(7).await, Code::PermissionDenied, "needs `admin`");
-    // One by one on a stream, too.
+    // Each command on a stream is authorised too.
     let cancel = |name: &str| v1::CommandRequest {
         request_id: rekindle_rpc::new_request_id().0.to_vec(),
         command: Some(v1::command_request::Command::CancelSession(v1::CancelSessionRequest {
@@ -154,7 +154,7 @@ async fn a_token_is_good_for_what_it_was_made_for() {
 }
 
 #[tokio::test]
-async fn only_a_token_of_this_cluster_that_stands_is_one() {
+async fn only_unrevoked_tokens_of_this_cluster_are_accepted() {
     let cluster = guarded(1);
     let made = token(&cluster, "ops", v1::Right::Admin, "").await;
     client(&cluster, &made).list_sessions(false).await.expect("a list");
@@ -166,7 +166,7 @@ async fn only_a_token_of_this_cluster_that_stands_is_one() {
     ] {
         let client = Client::connect(cluster.endpoints()).expect("good endpoints").with_timeout(TEST_TIMEOUT);
         let client = client.with_credential(stranger);
-        // At once, and not as if nobody were there.
+        // The call fails at once, rather than as if the cluster were unreachable.
         refused(client.list_sessions(false).await, Code::Unauthenticated, says);
         refused(client.get_session("s", true).await, Code::Unauthenticated, "--token-file");
     }
@@ -183,7 +183,7 @@ async fn a_watch_at_any_node_ends_when_its_token_is_revoked() {
     let token = token(&cluster, "guest", v1::Right::Read, "").await;
     let follower = cluster.follower().await;
     let mut node = ClusterClient::with_interceptor(channel(&cluster, follower).await, Credential::bearer(&token));
-    // What only the leader can answer is passed on with the token.
+    // A call that only the leader can answer is relayed with the token.
     node.list_sessions(v1::ListSessionsRequest { stale: false }).await.expect("the leader's answer");
     let watched = wait_until("the follower to know the token and the session", async || {
         let mut request = Request::new(v1::WatchSessionRequest { session: "s".to_owned(), from: 1, generation: 0 });
@@ -205,7 +205,7 @@ async fn a_watch_at_any_node_ends_when_its_token_is_revoked() {
 }
 
 #[tokio::test]
-async fn a_cluster_that_believes_everybody_makes_no_tokens() {
+async fn a_cluster_without_a_secret_creates_no_tokens() {
     let cluster = Cluster::start(1, |config| config);
     let request = v1::CreateTokenRequest {
         name: "ops".to_owned(),
@@ -217,7 +217,7 @@ async fn a_cluster_that_believes_everybody_makes_no_tokens() {
 }
 
 #[tokio::test]
-async fn a_watch_of_all_sessions_shows_a_token_its_own_while_it_stands() {
+async fn a_watch_of_all_sessions_is_limited_to_the_tokens_scope_and_lifetime() {
     let cluster = guarded(1);
     let team = client(&cluster, &token(&cluster, "team", v1::Right::Read, "a-").await);
     let protocol = cluster.client().register_protocol(ping("Ping")).await.expect("registered");
@@ -236,12 +236,12 @@ async fn a_watch_of_all_sessions_shows_a_token_its_own_while_it_stands() {
 }
 
 #[tokio::test]
-async fn a_token_that_floods_is_refused_and_nobody_else_is() {
+async fn rate_limiting_one_token_does_not_affect_others() {
     let (secret, token_rate) = (Some(ClusterSecret::generate()), 2.try_into().expect("not 0"));
     let cluster = Cluster::start(1, move |config| NodeConfig { secret: secret.clone(), token_rate, ..config });
     let (loud, quiet) =
         (token(&cluster, "loud", v1::Right::Read, "").await, token(&cluster, "quiet", v1::Right::Read, "").await);
-    // Each time over another connection.
+    // Use a new connection each time.
     let ask = async |token: &Token| {
         let mut node = ClusterClient::with_interceptor(channel(&cluster, 1).await, Credential::bearer(token));
         node.list_sessions(v1::ListSessionsRequest { stale: true }).await

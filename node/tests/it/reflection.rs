@@ -1,4 +1,4 @@
-//! A node says what it offers to who has no `.proto` files.
+//! gRPC server reflection, for clients without the `.proto` files.
 
 use futures::{StreamExt, stream};
 use prost::Message;

@@ -1,7 +1,6 @@
 //! Clients and agents that reach every node but the leader.
 //!
-//! The nodes know each other by names that only they can resolve: whoever is told where the leader is, and is no node,
-//! finds nobody there.
+//! The nodes know each other by addresses that only they can resolve, so a client cannot follow a redirect.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -24,12 +23,12 @@ use tonic::{Code, Request};
 use crate::harness::{Cluster, TEST_TIMEOUT, ping, wait_until};
 use crate::stand_in::{Agent, west};
 
-/// What the nodes call each other. Nobody listens there.
+/// A node's advertised address. Nothing listens there.
 fn name(id: u64) -> String {
     format!("127.0.0.1:{id}")
 }
 
-/// Leads from those names to where the nodes are.
+/// Maps advertised addresses to real ones.
 #[derive(Clone, Default)]
 struct Names(Arc<Mutex<BTreeMap<String, String>>>);
 
@@ -77,7 +76,7 @@ pub(crate) async fn channel(cluster: &Cluster, id: u64) -> Channel {
     endpoint.connect().await.expect("connected")
 }
 
-/// A node that knows who leads, and does not lead itself.
+/// A follower that knows the current leader.
 pub(crate) async fn follower(cluster: &Cluster) -> u64 {
     wait_until("a follower that knows its leader", async || {
         for id in 1..=3 {
@@ -98,7 +97,7 @@ async fn a_client_that_cannot_reach_the_leader_is_served_through_another_node() 
     let client = Client::connect([cluster.endpoint(follower)]).expect("an endpoint").with_timeout(TEST_TIMEOUT);
     let protocol = client.register_protocol(ping("Relayed")).await.expect("registered");
     assert_eq!(client.list_protocols(false).await.expect("a list").len(), 1);
-    // Refusals of the leader arrive as they are.
+    // The leader's rejections are relayed unchanged.
     let error = client.get_session("nobody", false).await.expect_err("no such session");
     assert!(
         matches!(&error, ClientError::Refused { code: Code::NotFound, reason, .. } if reason == "UNKNOWN_SESSION"),
@@ -111,7 +110,7 @@ async fn a_client_that_cannot_reach_the_leader_is_served_through_another_node() 
 }
 
 #[tokio::test]
-async fn a_call_is_passed_on_once_and_only_if_it_may_be() {
+async fn a_call_is_relayed_once_and_only_if_allowed() {
     let cluster = hidden();
     let follower = follower(&cluster).await;
     let mut node = ClusterClient::new(channel(&cluster, follower).await);
@@ -130,7 +129,7 @@ async fn a_call_is_passed_on_once_and_only_if_it_may_be() {
 }
 
 #[tokio::test]
-async fn a_local_supervisor_holds_its_lease_through_another_node() {
+async fn an_agent_holds_its_lease_through_another_node() {
     let cluster = hidden();
     let follower = follower(&cluster).await;
     let mut agent = Agent::greet(channel(&cluster, follower).await, west(1)).await.expect("attached");

@@ -9,14 +9,14 @@ use crate::cluster::{names, same_digest};
 use crate::disks::{Disks, Log};
 use crate::harness::{Cluster, ping};
 
-/// Whatever an election timeout may be: no disk here is slow enough to be given up.
+/// Raises the disk timeouts so that they never expire, whatever the election timeout.
 fn patient_disk(config: NodeConfig) -> NodeConfig {
     let (disk_stall_timeout, disk_timeout) = (Duration::from_mins(10), Duration::from_mins(10));
     NodeConfig { timings: Timings { disk_stall_timeout, disk_timeout, ..config.timings }, ..config }
 }
 
 #[tokio::test]
-async fn a_leader_that_lost_its_last_writes_does_not_write_their_places_again() {
+async fn a_leader_that_lost_its_last_writes_does_not_reuse_their_indexes() {
     let disks = Disks::default();
     let mounts = disks.clone();
     let mut cluster = Cluster::start_in(3, patient_disk, move |id, _| mounts.mount(id));
@@ -26,7 +26,7 @@ async fn a_leader_that_lost_its_last_writes_does_not_write_their_places_again() 
     disks.of(old).hold();
     client.register_protocol(ping("Acknowledged")).await.expect("registered by the other two");
     let others: Vec<u64> = (1..=3).filter(|id| *id != old).collect();
-    // The leader last, so that nobody else leads in between.
+    // Kill the leader last, so that no other node is elected in between.
     for id in others.iter().copied().chain([old]) {
         cluster.kill(id);
     }
@@ -43,7 +43,7 @@ async fn a_leader_that_lost_its_last_writes_does_not_write_their_places_again() 
     no_term_has_two_logs(&disks.logs());
 }
 
-/// Entries of one term at one index are the same entry, on whatever node.
+/// Checks that entries with the same term and index are identical on all nodes.
 fn no_term_has_two_logs(logs: &BTreeMap<u64, Log>) {
     let mut known: BTreeMap<(u64, u64), &Vec<u8>> = BTreeMap::new();
     for log in logs.values() {
@@ -55,7 +55,7 @@ fn no_term_has_two_logs(logs: &BTreeMap<u64, Log>) {
     }
 }
 
-/// An entry begins with a version, its term, its leader and its index.
+/// Decodes an entry's term. The encoding starts with the version, term, leader and index.
 fn term(index: u64, entry: &[u8]) -> u64 {
     let mut rest = &entry[1..];
     let (term, _leader, own) = (varint(&mut rest), varint(&mut rest), varint(&mut rest));

@@ -1,4 +1,4 @@
-//! Random messages that fit the `.proto` files: a call that is added there is tried without anybody listing it.
+//! Generates random messages from the `.proto` files, so that new RPCs are tested automatically.
 
 use prost::Message;
 use prost::encoding::{bytes, uint64};
@@ -18,7 +18,7 @@ impl Schema {
         Schema(FileDescriptorSet::decode(rekindle_proto::v1::DESCRIPTORS).expect("descriptors"))
     }
 
-    /// `Service/Method`, and the type of its request.
+    /// Each RPC as `Service/Method`, with its request type.
     pub(crate) fn calls(&self) -> Vec<(String, String)> {
         let services = self.0.file.iter().flat_map(|file| &file.service);
         let methods = services.flat_map(|service| service.method.iter().map(move |method| (service, method)));
@@ -37,7 +37,7 @@ impl Schema {
         &all.find(|known| message.rsplit('.').next() == Some(known.name())).expect("a known type").field
     }
 
-    /// Fields that have a word in `words` mostly say that.
+    /// Encodes a random message. Fields listed in `words` usually get the value given there.
     pub(crate) fn message(&self, message: &str, words: &[(&str, &str)], random: &mut SmallRng) -> Vec<u8> {
         let mut encoded = Vec::new();
         for field in self.fields(message) {

@@ -1,4 +1,4 @@
-//! Snapshots: when they are made, and a node that was away for longer than the log reaches back.
+//! Snapshots: when they are taken, and catching up a node whose missing entries were compacted.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ async fn a_node_that_lags_gets_the_snapshot() {
     })
     .await;
     assert!(status.snapshot_index > 20, "it has the leader's snapshot: {status:?}");
-    // And starts from it.
+    // It also restarts from that snapshot.
     cluster.kill(away);
     cluster.restart(away);
     let returned = cluster.client_of(away);
@@ -75,7 +75,7 @@ async fn a_large_state_is_not_saved_again_for_a_few_small_entries() {
 }
 
 #[tokio::test]
-async fn few_entries_that_take_long_to_apply_are_not_left_to_the_next_start() {
+async fn a_few_slow_entries_trigger_a_snapshot() {
     let compaction = Compaction { snapshot_after: 1 << 40, replay: Duration::from_nanos(1), ..Compaction::default() };
     let cluster = Cluster::start(1, move |config| NodeConfig { compaction, ..config });
     let client = cluster.client();

@@ -1,4 +1,4 @@
-//! What stands in for an agent.
+//! A fake agent.
 
 use std::time::Duration;
 
@@ -23,7 +23,7 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    /// Attaches to whoever leads; returns with the lease.
+    /// Attaches to the leader and returns once the lease is granted.
     pub(crate) async fn attach(cluster: &Cluster, instance: u64) -> (Self, v1::Granted) {
         wait_until("an agent to be attached", async || {
             let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
@@ -61,7 +61,7 @@ impl Agent {
         Ok(next?.map(|message| message.kind.expect("a kind")))
     }
 
-    /// Holds its lease and does nothing of what it is ordered, until the stream ends.
+    /// Renews its lease and ignores all directives, until the stream ends.
     pub(crate) async fn stand_by(mut self) {
         let mut renewing = tokio::time::interval(Duration::from_millis(500));
         loop {
@@ -77,7 +77,7 @@ impl Agent {
         }
     }
 
-    /// It is told who took over, and its stream ends.
+    /// Expects a dismissal that names this successor, followed by the end of the stream.
     pub(crate) async fn is_superseded_by(&mut self, instance: u64) {
         let successor = v1::Successor { instance, address: west(instance).address };
         match self.hear().await {
@@ -87,7 +87,7 @@ impl Agent {
         assert_eq!(self.hear().await.expect("no error"), None);
     }
 
-    /// It is asked what workers said, and answers this.
+    /// Expects a request for worker logs, and replies with `processes`.
     pub(crate) async fn tells(&mut self, processes: Vec<v1::ProcessLog>) -> v1::AskLogs {
         match self.hear().await {
             Ok(Some(Heard::AskLogs(asked))) => {
@@ -105,7 +105,7 @@ impl Agent {
         }
     }
 
-    /// It is asked how its roles are getting on, and says nothing.
+    /// Expects a request for its roles' status, and does not reply.
     pub(crate) async fn asked(&mut self) -> v1::Describe {
         match self.hear().await {
             Ok(Some(Heard::Describe(asked))) => asked,
@@ -128,7 +128,7 @@ impl Agent {
     }
 }
 
-/// An agent of this build.
+/// The `Hello` of an agent of this build.
 pub(crate) fn speaker() -> v1::Hello {
     v1::Hello { highest_level: Level::HIGHEST.0, ..v1::Hello::default() }
 }

@@ -40,7 +40,7 @@ fn with_log(node: u64, identity: Option<ClusterIdentity>) -> PeerInfo {
     PeerInfo { identity, history: true, ..empty(node) }
 }
 
-/// What node 2 makes of what 1 and 3 say.
+/// The decision of node 2, given the responses of nodes 1 and 3.
 fn judged(own: Affiliation, one: Option<PeerInfo>, three: Option<PeerInfo>) -> BootstrapDecision {
     decide(&config(), own, &BTreeMap::from([(NodeId(1), one), (NodeId(3), three)]))
 }
@@ -56,7 +56,7 @@ fn waits_for(finding: &BootstrapDecision) -> String {
 }
 
 #[test]
-fn a_cluster_is_new_only_if_every_peer_says_so() {
+fn a_cluster_is_new_only_if_every_peer_reports_no_log() {
     assert_eq!(judged(Affiliation::None, Some(empty(1)), Some(empty(3))), BootstrapDecision::New(None));
     let silent = judged(Affiliation::None, Some(empty(1)), None);
     assert_eq!(waits_for(&silent), "node 3 at host-3:71 does not answer");
@@ -65,7 +65,7 @@ fn a_cluster_is_new_only_if_every_peer_says_so() {
 }
 
 #[test]
-fn an_empty_folder_is_refused_as_soon_as_one_peer_has_a_log_with_it() {
+fn an_empty_directory_is_refused_once_a_peers_log_lists_the_node() {
     for three in [None, Some(empty(3)), Some(with_log(3, Some(IDENTITY)))] {
         for identity in [None, Some(IDENTITY)] {
             let finding = judged(Affiliation::None, Some(with_log(1, identity)), three.clone());
@@ -80,14 +80,14 @@ fn an_empty_folder_is_refused_as_soon_as_one_peer_has_a_log_with_it() {
 }
 
 #[test]
-fn a_node_that_the_log_does_not_name_is_refused_otherwise() {
+fn a_node_that_the_log_does_not_list_is_refused_as_a_non_member() {
     let log = PeerInfo { peers: peers(&[1, 3, 4]), ..with_log(1, None) };
     let finding = judged(Affiliation::None, Some(log), None);
     assert!(matches!(finding, BootstrapDecision::Refused(Refusal::NoMember { .. })), "{finding:?}");
 }
 
 #[test]
-fn a_beginning_that_broke_off_goes_on_under_its_identity() {
+fn an_interrupted_bootstrap_resumes_with_its_identity() {
     let known = BootstrapDecision::New(Some(IDENTITY));
     assert_eq!(judged(Affiliation::None, Some(empty(1)), Some(founded(3, IDENTITY))), known);
     assert_eq!(judged(Affiliation::Of(IDENTITY), Some(founded(1, IDENTITY)), Some(empty(3))), known);
@@ -98,18 +98,18 @@ fn a_beginning_that_broke_off_goes_on_under_its_identity() {
 }
 
 #[test]
-fn what_was_begun_elsewhere_is_not_mixed() {
+fn identities_of_different_clusters_are_not_mixed() {
     let mixed = judged(Affiliation::Of(IDENTITY), Some(founded(1, OTHER)), Some(empty(3)));
     assert!(waits_for(&mixed).contains("different clusters"), "{mixed:?}");
     let foreign = judged(Affiliation::Of(IDENTITY), Some(with_log(1, Some(OTHER))), None);
     assert!(matches!(foreign, BootstrapDecision::Refused(Refusal::OtherCluster { .. })), "{foreign:?}");
-    // A log without an identity is older than every identity.
+    // A log without an identity predates identities, so it belongs to another cluster.
     let older = judged(Affiliation::Of(IDENTITY), Some(with_log(1, None)), None);
     assert!(matches!(older, BootstrapDecision::Refused(Refusal::OtherCluster { .. })), "{older:?}");
 }
 
 #[test]
-fn strangers_and_other_peers_are_named() {
+fn obstacles_name_foreign_nodes_and_different_peer_lists() {
     let stranger = PeerInfo { cluster: "prod".into(), history: true, ..empty(1) };
     let finding = judged(Affiliation::None, Some(stranger), Some(empty(3)));
     assert_eq!(waits_for(&finding), "node 1 of cluster `prod` answers at host-1:71, where node 1 should be");

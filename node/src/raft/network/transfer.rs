@@ -1,4 +1,5 @@
-//! A snapshot on its way to a node that the log does not reach back for; [`receiver`](crate::raft::snapshot_receiver) is the other end.
+//! Sends a snapshot to a node whose next entries have been purged.
+//! [`snapshot_receiver`](crate::raft::snapshot_receiver) is the other end.
 
 use std::pin::pin;
 
@@ -55,7 +56,7 @@ impl Peer {
             .call_after_backoff(self.timings.replication_timeout)
             .await
             .ok_or_else(|| self.backing_off())?;
-        // Not read and hashed anew at each try for a node that is away, or has no room.
+        // Probe first, so that the snapshot is not read and hashed on every retry for a node that is down or full.
         let (mut client, soon) = (self.client()?, self.timings.replication_timeout);
         let nothing: Bytes = SNAPSHOT_HEADER.encode(&Header::of(vote, meta.clone(), &[])).into();
         self.outcome(turn, RPCTypes::InstallSnapshot, soon, timeout(soon, find(&mut client, nothing.clone())).await)?;
@@ -100,17 +101,17 @@ impl Peer {
     }
 }
 
-/// Bytes that a node has of the snapshot with this header.
+/// Asks a node how many bytes it already has of the snapshot with this header.
 async fn find(client: &mut RaftClient<InterceptedService<Channel, TargetStamp>>, header: Bytes) -> Result<u64, Status> {
     match client.find_snapshot(SnapshotChunk { header, ..Default::default() }).await {
         Ok(found) => Ok(found.into_inner().bytes),
-        // The release before keeps nothing of a snapshot that broke off.
+        // The previous release cannot resume an interrupted transfer.
         Err(status) if status.code() == Code::Unimplemented => Ok(0),
         Err(status) => Err(status),
     }
 }
 
-/// A snapshot without the first bytes, which its receiver has `found`.
+/// Splits a snapshot into chunks, skipping the `found` bytes that the receiver already has.
 fn chunks(header: Bytes, data: &Bytes, found: u64) -> Vec<SnapshotChunk> {
     let from = usize::try_from(found).unwrap_or(usize::MAX).min(data.len());
     let first = SnapshotChunk { header, data: Bytes::new(), offset: from as u64 };

@@ -1,4 +1,4 @@
-//! What each format of a node looks like, in recorded bytes.
+//! Checks each of the node's formats against recorded bytes.
 
 use std::fmt::Debug;
 
@@ -58,14 +58,14 @@ fn the_snapshot_on_disk() {
 }
 
 #[test]
-fn what_a_node_is_part_of() {
+fn the_cluster_identity_and_peers_on_disk() {
     check("cluster_identity", participation::IDENTITY_FORMAT, &ClusterIdentity::of_byte(7));
     let peers = [(1, "a:1"), (300, "[::1]:7070")].map(|(id, endpoint)| (NodeId(id), endpoint.to_owned()));
     check("started_with", peers::STARTED_WITH_FORMAT, &peers::Peers::from(peers));
 }
 
 #[test]
-fn a_cluster_in_a_file() {
+fn the_backup_header() {
     let (cluster, release) = ("test".to_owned(), "0.1.0".to_owned());
     let header =
         backup::file::Header { cluster, identity: Some(ClusterIdentity::of_byte(7)), index: 41, release, bytes: 5 };

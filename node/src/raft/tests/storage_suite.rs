@@ -1,4 +1,4 @@
-//! openraft's own storage suite on the real disk, and what the log must survive besides.
+//! Runs openraft's storage test suite on the real disk.
 
 use std::path::Path;
 use std::sync::{Arc, mpsc};

@@ -1,4 +1,4 @@
-//! What an agent says once it holds its lease: renewals, and reports on their way to the log.
+//! Handles the messages of an agent that holds a lease: renewals, and reports to be committed.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,13 +23,12 @@ use crate::leases::millis;
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::state::hub::AgentSender;
 
-/// Reports of one agent that go to the log together, and bytes of them: as many as have arrived, and no more than others would
-/// notice.
+/// The most reports of one agent that are submitted together; small enough not to delay other callers.
 const BATCH_SIZE: usize = 64;
 const BATCH_BYTES: usize = 32 << 10;
 /// Further reports wait in the stream.
 const MAX_BATCHES_IN_FLIGHT: usize = 16;
-/// How long a report waits for one before it that was refused for a moment, and how often it is tried.
+/// How long a report is retried while an earlier one, which was temporarily rejected, is missing.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 const INITIAL_BACKOFF: Duration = Duration::from_millis(5);
 const MAX_BACKOFF: Duration = Duration::from_millis(200);
@@ -45,32 +44,32 @@ pub(super) struct Attached {
     pub(super) sender: AgentSender,
 }
 
-/// What an agent reports.
+/// A report from an agent.
 struct Report {
-    /// As it wrote it.
+    /// The request id as the agent sent it.
     request_id: Vec<u8>,
     id: RequestId,
     command: Command,
     bytes: usize,
 }
 
-/// What came of a report.
+/// The result of a report.
 struct Answered {
     request_id: Vec<u8>,
     answer: Result<Reply, RequestError>,
-    /// Only these are refused where one before them is missing, and then tried again.
+    /// Kept for a retry. Only outputs are rejected when their predecessor is missing.
     again: Option<(RequestId, Command)>,
 }
 
 type Answers = BoxFuture<'static, Vec<Answered>>;
-/// Ends when the turn of some reports has come, with what will be answered.
+/// Completes when a batch of reports is admitted, with the future of their results.
 type Submitting = BoxFuture<'static, Result<Answers, RequestError>>;
 
 impl Attached {
-    /// Until the agent goes, its lease is over, this node leads no more, or stops.
+    /// Runs until the agent disconnects, its lease ends, or this node loses leadership or stops.
     pub(super) async fn serve(self, mut inbound: Streaming<v1::AgentMessage>) {
         let mut answers: FuturesUnordered<Answers> = FuturesUnordered::new();
-        // Reports whose turn has not come. The next ones wait behind them, answers to earlier ones do not.
+        // The batch that awaits admission. It blocks later reports, but not the replies to earlier ones.
         let mut next: Option<Submitting> = None;
         let mut leadership = self.service.consensus.leadership();
         let term = self.term;
@@ -110,7 +109,7 @@ impl Attached {
         self.service.hub.detach(&self.agent, &self.sender);
     }
 
-    /// Takes a message, and behind a report all that have arrived by now: they go to the log together.
+    /// Handles a message. After a report, also takes those that have already arrived, to submit them as one batch.
     async fn take(
         &self,
         first: v1::AgentMessage,
@@ -134,7 +133,7 @@ impl Attached {
             }
             let bytes: usize = reports.iter().map(|report: &Report| report.bytes).sum();
             let is_enough = reports.is_empty() || reports.len() >= BATCH_SIZE || bytes >= BATCH_BYTES;
-            // The end of the stream is met again by who reads it next.
+            // The next read sees the end of the stream again.
             let arrived = if is_enough { None } else { inbound.message().now_or_never() };
             message = arrived.and_then(Result::ok).flatten();
         }
@@ -163,7 +162,7 @@ impl Attached {
         }
     }
 
-    /// Grants the lease again; silent if this node may not lead any more, or if the lease is over.
+    /// Renews the lease. Sends no grant if this node's leadership is unconfirmed, or the lease has ended.
     async fn renew(&self, v1::Renew { number, kept, load }: v1::Renew) -> bool {
         let service = &self.service;
         service.leases.note_load(&(self.agent.clone(), self.instance), Load(load));
@@ -192,7 +191,7 @@ impl Attached {
         let Command::Report(report) = &command else {
             return Err(RequestError::invalid("an agent may only report about its roles"));
         };
-        // Only logs of earlier releases leave open which session of a name is meant.
+        // Only the logs of earlier releases contain reports without a generation.
         if report.session().1 == Generation::UNNAMED {
             return Err(RequestError::invalid("a report names no generation"));
         }
@@ -202,7 +201,7 @@ impl Attached {
         Ok(Report { request_id: said.request_id, id, command, bytes: said.command.len() })
     }
 
-    /// Hands reports over when their turn comes, in the order of the stream.
+    /// Submits reports through the admission queue, in stream order.
     fn submit(&self, reports: Vec<Report>) -> Submitting {
         let (consensus, queue_key) = (self.service.consensus.clone(), Arc::clone(&self.queue_key));
         let submitting = async move {
@@ -224,7 +223,8 @@ impl Attached {
         submitting.boxed()
     }
 
-    /// An answer that is no reply ends the stream: the agent asks the next leader, with the same request id.
+    /// Sends a report's reply. An error closes the stream, and the agent retries at the next leader with the same
+    /// request id.
     fn reply(&self, answered: Answered, answers: &FuturesUnordered<Answers>) -> bool {
         let Answered { request_id, answer, again } = answered;
         match (answer, again) {
@@ -246,7 +246,7 @@ impl Attached {
         }
     }
 
-    /// Ends the stream with the reason; the agent goes on elsewhere.
+    /// Closes the stream with an error; the agent then reconnects.
     fn refuse(&self, error: RequestError) -> bool {
         tracing::info!(agent = %self.agent, %error, "an agent's stream closed");
         self.sender.refuse(error);
@@ -254,7 +254,8 @@ impl Attached {
     }
 }
 
-/// A leader without a majority refuses a report and takes it later, and may have taken the next one meanwhile: that waits for it.
+/// Retries a report that overtook its predecessor. A leader that briefly lacks a quorum resubmits a rejected report
+/// later, and may accept the next one first.
 async fn retry_until_in_order(consensus: &Consensus, id: RequestId, report: Command) -> Result<Reply, RequestError> {
     let end = Instant::now() + REPORT_TIMEOUT;
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);

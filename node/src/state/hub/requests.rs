@@ -1,4 +1,4 @@
-//! Questions to agents that are not answered yet.
+//! Requests to agents that await a response.
 
 use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,7 +11,7 @@ use tokio::time::timeout;
 pub(super) struct PendingRequests<A>(Mutex<RequestTable<A>>);
 
 struct RequestTable<A> {
-    /// How many there ever were.
+    /// The number of the latest request.
     count: u64,
     by_number: HashMap<u64, oneshot::Sender<A>>,
 }
@@ -23,7 +23,7 @@ impl<A> Default for PendingRequests<A> {
 }
 
 impl<A> PendingRequests<A> {
-    /// Asks with a new number, and waits for the answer no longer than this.
+    /// Calls `ask` with a new request number, and waits up to `time_limit` for the response.
     pub(super) async fn ask(&self, time_limit: Duration, ask: impl FnOnce(u64)) -> Option<A> {
         let (answer, answered) = oneshot::channel();
         let number = {
@@ -38,10 +38,10 @@ impl<A> PendingRequests<A> {
         timeout(time_limit, answered).await.ok()?.ok()
     }
 
-    /// The answer to a question came.
+    /// Delivers the response to a request.
     pub(super) fn answered(&self, number: u64, answer: A) {
         let asked = self.asked().by_number.remove(&number);
-        // Who asked may wait no longer.
+        // The requester may have timed out.
         drop(asked.map(|asked| asked.send(answer)));
     }
 
