@@ -1,4 +1,4 @@
-//! What a client may do.
+//! Client permissions.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
@@ -7,20 +7,19 @@ use crate::tagged::Head;
 /// A client's permission level. Each level includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Permission {
-    /// To see sessions, protocols, nodes and local supervisors, and what workers say.
+    /// View sessions, protocols, nodes, agents and worker logs.
     Read,
-    /// To register protocols, and to do with sessions whatever can be done, so to have programs run.
+    /// Register protocols and manage sessions, which includes running programs.
     Operate,
-    /// To command nodes and local supervisors, and to make tokens.
+    /// Manage nodes and agents, and create tokens.
     Admin,
 }
 
 /// What somebody may do, and with which sessions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {
-    /// What.
     pub permission: Permission,
-    /// How the names of those sessions begin. Empty for all of them.
+    /// The prefix of the permitted session names. Empty for all sessions.
     pub sessions: String,
     /// The prefix of the apps that it may deploy and start, also as children, and whose sessions it may reach. Empty for all of them.
     pub apps: String,
@@ -46,7 +45,7 @@ impl<'de> Deserialize<'de> for Access {
     }
 }
 
-/// Of a token, which nobody can tell from it.
+/// A one-way digest of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenDigest(pub [u8; 32]);
 

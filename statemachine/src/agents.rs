@@ -1,10 +1,11 @@
-//! The data of agents (local supervisors) and their leases.
+//! Agents and their leases.
 //!
 //! A lease begins with [`Command::RegisterAgent`](crate::command::Command::RegisterAgent) and ends with
-//! [`Command::ExpireAgent`](crate::command::Command::ExpireAgent) or with another instance of the same agent. How long
-//! it lasts is the leader's business, in its memory. An agent whose lease is over has stopped its workers and forgotten
-//! its sessions, so every role that it ran has failed. If it ran more than one entry can deal with, it stays here without a
-//! lease, and no other run of it gets one, until [`Command::CatchUp`](crate::command::Command::CatchUp) has done the rest.
+//! [`Command::ExpireAgent`](crate::command::Command::ExpireAgent) or with another instance of the same agent. The
+//! leader times it in memory. An agent whose lease has ended has stopped its workers and dropped its sessions, so every
+//! role that it ran has failed. If it ran more sessions than one entry can process, it stays in the state without a
+//! lease, and no new instance gets one, until [`Command::CatchUp`](crate::command::Command::CatchUp) has processed the
+//! rest.
 
 use std::collections::BTreeMap;
 
@@ -22,15 +23,15 @@ use crate::{labels, limits};
 pub struct Agent {
     /// Its name.
     pub id: AgentId,
-    /// Its run.
+    /// Identifies this run of the agent process.
     pub instance: AgentInstance,
     /// Where other agents reach it, `host:port`.
     pub address: String,
-    /// Since when.
+    /// When it registered.
     pub registered: EntryTime,
-    /// What it has on disk.
+    /// Identifies its on-disk store.
     pub store: StoreId,
-    /// What it is good for.
+    /// Its labels and capacity, for placement.
     pub traits: AgentProfile,
 }
 
@@ -67,7 +68,7 @@ pub fn check_label(label: &str) -> Result<(), Rejection> {
 }
 
 impl Agent {
-    /// Whether its lease runs. One whose lease is over is kept until each of its sessions has been told.
+    /// Whether it holds a lease. After the lease ends, the agent is kept until all its sessions have been updated.
     pub(crate) fn holds_lease(&self) -> bool {
         self.instance != AgentInstance::NONE
     }
@@ -79,30 +80,25 @@ pub type DiskProgress = BTreeMap<(SessionId, Generation, RoleId), RoleProgress>;
 /// A role's progress. Further progress compares as greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RoleProgress {
-    /// Its last process.
+    /// The role's last incarnation.
     pub incarnation: Incarnation,
-    /// The events that it had done then.
+    /// The number of events that it had completed.
     pub position: u64,
 }
 
 /// A response that an open recovery awaits from an agent. The leader expires the agent if it takes too long.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AwaitedAck {
-    /// Who owes it.
+    /// The agent that must respond.
     pub agent: AgentId,
-    /// Which run of it.
     pub instance: AgentInstance,
-    /// Of which session.
     pub session: SessionId,
-    /// Which one of that name.
     pub generation: Generation,
-    /// To which recovery.
     pub recovery: RecoveryNumber,
-    /// Under which order of the session.
+    /// The revision of the directive that asks for it.
     pub revision: u64,
-    /// Of which roles.
+    /// The roles that it concerns.
     pub roles: Vec<RoleId>,
-    /// What.
     pub what: AckKind,
     /// Entry time at which it was first asked for.
     pub since: EntryTime,
@@ -113,9 +109,9 @@ pub struct AwaitedAck {
 /// The kind of response that a recovery awaits from an agent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AckKind {
-    /// Where frozen roles stand.
+    /// The positions of frozen roles.
     Positions,
-    /// That an order to restore is carried out.
+    /// Confirmation that a restore directive was carried out.
     Acknowledgements,
     /// Confirmation that the agent has no process left of a role that has moved away.
     Release,

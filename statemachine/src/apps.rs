@@ -1,8 +1,8 @@
 //! Applications: revisions, their sessions, and the index of finished sessions.
 //!
-//! One agent runs an application session, although its workers may be [`spread`] over others. Every role is in mode `replay`, and
-//! messages stay in that agent's memory. What the log holds is each role's [`Journal`](journal::Journal): enough for any agent to bring
-//! the roles back to where they were.
+//! One agent runs an application session, although its workers may be [`spread`] over others. Every role is in mode
+//! `replay`, and messages stay in that agent's memory. The log holds each role's [`Journal`](journal::Journal): enough
+//! for any agent to bring the roles back to where they were.
 //!
 //! Invariants
 //! * an entry changes at most one session, apart from its parent and children, its successors in queues, and expiring history;

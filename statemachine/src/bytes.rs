@@ -1,6 +1,6 @@
-//! Bytes of values: a version where they are kept, then postcard.
+//! The binary encoding: postcard, preceded by a version byte for stored values.
 //!
-//! Decoding refuses what it does not know, and allocates no more than a small multiple of what it reads.
+//! Decoding rejects unknown versions, and allocates at most a small multiple of the input size.
 
 use std::io::{self, BufWriter, Write};
 
@@ -23,30 +23,30 @@ pub enum DecodeError {
         /// The version that this program writes.
         known: u8,
     },
-    /// Of a feature level that is not spoken here.
+    /// The data is at a feature level that this build does not support.
     #[error("it has feature level {found}, and the highest supported level is {highest}")]
     Level {
         /// The level found.
         found: Level,
-        /// The highest that is spoken.
+        /// The highest supported level.
         highest: Level,
     },
-    /// Not what an encoder wrote.
+    /// The data is corrupt.
     #[error("damaged: {0}")]
     Damaged(String),
 }
 
-/// A value's bytes without a version.
+/// Encodes a value without a version byte.
 pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     write(Vec::new(), value)
 }
 
-/// A version, then the value.
+/// Encodes a version byte followed by the value.
 pub(crate) fn versioned<T: Serialize>(version: u8, value: &T) -> Vec<u8> {
     write(vec![version], value)
 }
 
-/// BLAKE3 of what [`versioned`] gives.
+/// The BLAKE3 hash of the output of [`versioned`].
 pub(crate) fn digest<T: Serialize>(version: u8, value: &T) -> [u8; 32] {
     let mut hasher = blake3::Hasher::new();
     in_chunks(version, value, |piece| _ = hasher.update(piece));
@@ -56,7 +56,7 @@ pub(crate) fn digest<T: Serialize>(version: u8, value: &T) -> [u8; 32] {
 /// Passes the bytes of [`versioned`] to `take`, in chunks of at most [`CHUNK_BYTES`].
 pub(crate) fn in_chunks<T: Serialize>(version: u8, value: &T, mut take: impl FnMut(&[u8])) {
     let mut pieces = BufWriter::with_capacity(CHUNK_BYTES, ChunkWriter(&mut take));
-    // Invariant: a taker takes everything, and postcard writes every type of this crate.
+    // Invariant: the callback cannot fail, and postcard can encode every type of this crate.
     pieces.write_all(&[version]).expect("everything is taken");
     postcard::to_io(value, &mut pieces).expect("a value of the state has bytes");
     pieces.flush().expect("everything is taken");
@@ -76,22 +76,22 @@ impl Write for ChunkWriter<'_> {
 }
 
 fn write<T: Serialize>(start: Vec<u8>, value: &T) -> Vec<u8> {
-    // Invariant: postcard writes every type of this crate, and a vector takes what fits into memory.
+    // Invariant: postcard can encode every type of this crate, and writing to a vector cannot fail.
     postcard::to_extend(value, start).expect("a value of the state has bytes")
 }
 
-/// The version that bytes begin with, and the rest.
+/// Splits off the version byte.
 pub(crate) fn split(bytes: &[u8]) -> Result<(u8, &[u8]), DecodeError> {
     let (&version, body) = bytes.split_first().ok_or_else(|| DecodeError::Damaged("no bytes".to_owned()))?;
     Ok((version, body))
 }
 
-/// Reads a value, and gives the bytes after it.
+/// Decodes a value, and returns it with the remaining bytes.
 pub(crate) fn decode_first<T: DeserializeOwned>(body: &[u8]) -> Result<(T, &[u8]), DecodeError> {
     postcard::take_from_bytes(body).map_err(|error| DecodeError::Damaged(error.to_string()))
 }
 
-/// Reads a value that takes all of the bytes.
+/// Decodes a value that must consume all of the bytes.
 pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, DecodeError> {
     let (value, rest) = decode_first(body)?;
     if !rest.is_empty() {

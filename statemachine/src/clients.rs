@@ -1,6 +1,6 @@
-//! Requests that were answered, so that a repeated request gets its first answer and changes nothing.
+//! Deduplicates requests: a repeated request gets its first reply and changes nothing.
 //!
-//! What a repeat does not bring back are the effects of the first: those are outstanding until they have done their work.
+//! The first request's effects are not emitted again; they stay outstanding until they are acknowledged.
 
 use rekindle_protocol::mutants::Mutant;
 use serde::ser::SerializeStruct;
@@ -16,14 +16,14 @@ const MAX_EXPIRED_PER_ENTRY: usize = 8;
 
 /// The client table.
 ///
-/// Invariants: `order` holds each key of `answers` once, at its place and in the order of time; no more than
+/// Invariants: `order` holds each key of `answers` once, under its `place` and in time order; no more than
 /// [`limits::REQUESTS`].
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(try_from = "Stored")]
 pub(crate) struct Clients {
     answers: SharedMap<RequestId, Answer>,
     order: SharedMap<u64, (EntryTime, RequestId)>,
-    /// Of the next answer. Only the order of places means something.
+    /// The `order` key of the next reply. Only the relative order of these keys matters.
     next_place: u64,
 }
 
@@ -33,7 +33,7 @@ struct Answer {
     reply: Reply,
 }
 
-/// What the table is in a snapshot.
+/// The table's representation in a snapshot.
 #[derive(Deserialize)]
 struct Stored {
     answers: SharedMap<RequestId, Reply>,
@@ -41,14 +41,14 @@ struct Stored {
 }
 
 impl Clients {
-    /// The first answer to this request, if it is not too old.
+    /// The first reply to this request, unless it has expired.
     pub(crate) fn answer(&self, request: RequestId, now: EntryTime) -> Option<Reply> {
         let answer = self.answers.get(&request).filter(|_| !Mutant::AnswersForgotten.is_injected())?;
         let (time, _) = self.order.get(&answer.place)?;
         is_fresh(*time, now).then(|| answer.reply.clone())
     }
 
-    /// Forgets some of the answers that are too old.
+    /// Removes a bounded number of expired replies.
     pub(crate) fn expire(&mut self, now: EntryTime) {
         for _ in 0..MAX_EXPIRED_PER_ENTRY {
             if self.oldest().is_none_or(|(time, _)| is_fresh(time, now)) {
@@ -58,7 +58,7 @@ impl Clients {
         }
     }
 
-    /// Keeps the first answer to a request.
+    /// Stores the first reply to a request.
     pub(crate) fn remember(&mut self, request: RequestId, now: EntryTime, reply: Reply) {
         let place = self.next_place;
         self.next_place += 1;
@@ -87,7 +87,7 @@ fn is_fresh(time: EntryTime, now: EntryTime) -> bool {
     now.0.saturating_sub(time.0) < limits::REQUEST_TTL_MS
 }
 
-/// Places are numbered anew when a snapshot is read.
+/// Ignores the `order` keys, which are renumbered when a snapshot is read.
 impl PartialEq for Clients {
     fn eq(&self, other: &Self) -> bool {
         let answers = |clients: &'_ Self| -> Vec<(RequestId, Reply)> {

@@ -1,10 +1,12 @@
-//! Bytes of entries and snapshots, each with a version of its own.
+//! The encoding of entries and snapshots, each versioned separately.
 //!
-//! What earlier releases wrote is read: see [`v1`], which is read as [`v2`], and that. Decoding refuses what it does not know.
+//! The formats of earlier releases are still read: [`v1`] is converted to [`v2`], and that to the current one. Unknown
+//! versions are rejected.
 //!
-//! A snapshot is in the format of its feature level, so that a build that does not speak that level can read it as long as it is in
-//! force. At the first one it ends with what agents have shown, unless none has: the first builds that wrote version 5 had no such
-//! end. From [`Feature::Levels`] on it begins with its level, and parts that came with later levels have their place at its end.
+//! A snapshot uses the format of its feature level, so older builds can read it while that level is in force. At the
+//! first level, it ends with the agents' token digests, unless there are none, because the first builds that wrote
+//! version 5 lacked that part. From [`Feature::Levels`] on, it begins with its level, and the parts of later levels are
+//! appended.
 
 mod extensions;
 mod v1;
@@ -28,21 +30,21 @@ use crate::view::View;
 
 pub use crate::bytes::DecodeError;
 
-/// Version of the bytes of an entry.
+/// The format version of entries.
 const ENTRY_VERSION: u8 = 5;
-/// Version of the bytes of a snapshot at the first feature level.
+/// The format version of snapshots at the first feature level.
 const SNAPSHOT_VERSION: u8 = 5;
-/// At later ones.
+/// The format version of snapshots that begin with their level.
 const LEVELLED_SNAPSHOT_VERSION: u8 = 6;
 /// From level 5 on: the same, followed by the parts that came with that level.
 const EXTENDED_SNAPSHOT_VERSION: u8 = 7;
 
-/// The bytes of an entry.
+/// Encodes an entry.
 pub fn encode_entry(entry: &Entry) -> Vec<u8> {
     bytes::versioned(ENTRY_VERSION, entry)
 }
 
-/// Reads an entry back.
+/// Decodes an entry of any supported version.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     match bytes::split(bytes)? {
         (v1::VERSION, body) => bytes::decode::<v1::Entry>(body).map(|old| v2::Entry::from(old).into()),
@@ -149,7 +151,7 @@ impl View {
         bytes::in_chunks(whole.version(), &whole, take);
     }
 
-    /// BLAKE3 of the snapshot's bytes, which need no room for that.
+    /// The BLAKE3 hash of the snapshot, computed without holding it in memory.
     pub fn digest(&self) -> [u8; 32] {
         FullState(&self.state).digest()
     }
@@ -161,7 +163,7 @@ impl StateMachine {
         FullState(&self.state).bytes()
     }
 
-    /// The state that [`snapshot`](StateMachine::snapshot) was taken of.
+    /// Restores a state from the output of [`snapshot`](StateMachine::snapshot).
     pub fn restore(bytes: &[u8]) -> Result<Self, DecodeError> {
         let state: State = match bytes::split(bytes)? {
             (v1::VERSION, body) => {

@@ -1,4 +1,4 @@
-//! What the log holds: entries and their commands, grouped by sender.
+//! Log entries and their commands, grouped by sender.
 
 mod agent;
 mod arguments;
@@ -35,11 +35,10 @@ pub use self::{
 pub struct Entry {
     /// The proposer's clock; the state machine takes `max(previous, time)`.
     pub time: EntryTime,
-    /// The leader that proposed it. Recorded with recoveries, decides nothing.
+    /// The leader that proposed the entry. Recorded with recoveries, for information only.
     pub proposer: NodeId,
-    /// Repeating an id repeats the first answer and changes nothing.
+    /// A repeated id gets the first reply again, and changes nothing.
     pub request: Option<RequestId>,
-    /// What to do.
     pub command: Command,
 }
 
@@ -50,7 +49,7 @@ tagged::tagged! {
     #[derive(Clone, Debug, PartialEq, Eq)]
     pub enum Command {
         // From clients.
-        /// Makes a compiled protocol known.
+        /// Registers a compiled protocol.
         RegisterProtocol { image: Image } = 0,
         /// Starts a session of a registered protocol.
         StartSession {
@@ -61,22 +60,22 @@ tagged::tagged! {
             spec: SessionSpec,
             /// The recovery table for the spec's modes and retention.
             table: RecoveryTable,
-            /// `None`: the index of this entry, which nobody knows who proposes it. Logs of format 1 say
+            /// `None` stands for the index of this entry, which the proposer cannot know. Logs of format 1 have
             /// [`Generation::LEGACY`].
             generation: Option<Generation>,
-            /// What its agents will know each other by. `None` only in logs from before sessions had secrets.
+            /// Authenticates the session's agents to each other. `None` only in logs from before sessions had secrets.
             secret: Option<SessionSecret>,
-            /// One per role, in the protocol's order, if it goes on from where another session stood; empty if it begins at the
-            /// start.
+            /// The saved state of each role, in the protocol's order, to continue from another session; empty to start
+            /// from the beginning.
             from: Vec<SavedRole>,
         } = 1,
         /// Stops a session permanently.
         CancelSession { session: SessionId, generation: Generation } = 2,
-        /// Forgets a session that has ended, and frees its name.
+        /// Deletes a session that has ended, and frees its name.
         DeleteSession { session: SessionId, generation: Generation } = 10,
-        /// Forgets a protocol that no session uses.
+        /// Deletes a protocol that no session uses.
         DeleteProtocol { protocol: ProtocolId } = 11,
-        /// An operator says that an agent does not come back, and that its disk is lost.
+        /// An operator declares that an agent will not return, and that its disk is lost.
         LoseAgent { agent: AgentId } = 14,
         /// An operator holds every role of a session until `ResumeSession`.
         PauseSession { session: SessionId, reason: String } = 41,
@@ -89,51 +88,52 @@ tagged::tagged! {
         } = 15,
         /// Restarts a role at a position where no work is repeated; at once if a restart is already pending.
         RestartRole { session: SessionId, generation: Generation, role: RoleId } = 16,
-        /// An operator says whether an agent is given roles.
+        /// An operator sets whether an agent is assigned roles.
         CordonAgent {
             agent: AgentId,
-            /// What it is to be from now on.
+            /// The agent's new duty.
             duty: Duty,
         } = 17,
-        /// Has roles of a session save their state at the same border, which none of them should have come to yet.
+        /// Makes a session's roles checkpoint at the same border, which none of them should have reached yet.
         SaveSession {
             session: SessionId,
             generation: Generation,
-            /// Its number.
+            /// The border's number.
             border: u64,
-            /// Only this one, and those that it talks to, directly or through others; all if it is `None`.
+            /// Only this role and those that it communicates with, directly or indirectly; all roles if `None`.
             role: Option<RoleId>,
         } = 21,
         /// A client sends the next message of an external role.
         SendSignal {
             session: SessionId,
             generation: Generation,
-            /// Who is to say it.
+            /// The external role that sends the message.
             role: RoleId,
             signal: ExternalMessage,
         } = 22,
-        /// An operator has a role go to another agent, once it stands where nothing of its work is done twice.
+        /// An operator moves a role to another agent, once it reaches a position where no work is repeated.
         MoveRole {
             session: SessionId,
             generation: Generation,
             role: RoleId,
-            /// Where to; any other agent if `None`.
+            /// The target; any other agent if `None`.
             to: Option<AgentId>,
         } = 23,
-        /// Makes a token known, by which a client may do something.
+        /// Registers a client token.
         CreateToken {
             token: TokenName,
-            /// By which it is known when it is shown.
+            /// The digest by which the token is recognized.
             digest: TokenDigest,
             access: Access,
         } = 26,
-        /// Makes a token worthless.
+        /// Revokes a client token.
         RevokeToken { token: TokenName } = 27,
-        /// The same as `SendSignal`, but only as the answer to what is known: as the next message of the role after so many.
+        /// Like `SendSignal`, but only accepted as the role's next message after `after` earlier ones, so that it
+        /// answers a known question.
         Answer {
             session: SessionId,
             generation: Generation,
-            /// Who is to say it.
+            /// The external role that sends the message.
             role: RoleId,
             signal: ExternalMessage,
             /// How many messages it has sent before.
@@ -156,54 +156,55 @@ tagged::tagged! {
         } = 39,
 
         // From the leader.
-        /// An agent is there and holds a lease. A new instance of a known agent ends the old one: its roles failed. If those
-        /// were in more sessions than one entry may take the time for, it holds no lease yet, and has to ask again.
+        /// Grants an agent a lease. A new instance of a known agent replaces the old one, whose roles fail. If they
+        /// span more sessions than one entry can process, the new instance gets no lease yet and must retry.
         RegisterAgent {
             agent: AgentId,
-            /// Its run.
+            /// Identifies this run of the agent process.
             instance: AgentInstance,
             /// Where other agents reach it, `host:port`.
             address: String,
-            /// What it has on disk. Another store than before: the disk of its host is lost.
+            /// Identifies its on-disk store. A different store than before means that the host's disk was lost.
             store: StoreId,
-            /// What it is good for.
+            /// Its labels and capacity, for placement.
             traits: AgentProfile,
         } = 3,
-        /// The lease of an agent ran out, or it did not answer in time: it is gone and its roles failed.
+        /// Ends an agent's lease because it ran out or the agent did not respond in time. Its roles fail.
         ExpireAgent {
             agent: AgentId,
-            /// Which run of it.
+            /// The instance whose lease ends.
             instance: AgentInstance,
         } = 4,
-        /// Goes on with what the coming or going of agents left to do, because it concerned more sessions than one entry may
-        /// take the time for. The leader proposes it as long as [`is_behind`](crate::StateMachine::is_behind) says so.
+        /// Continues the work left over when an agent joined or left, which concerned more sessions than one entry can
+        /// process. The leader proposes it while [`is_behind`](crate::StateMachine::is_behind) is true.
         CatchUp = 13,
         /// The lease duration. Only the first one counts, so that later leaders wait as long.
         SetLease {
             /// In milliseconds.
             ttl_ms: u64,
         } = 19,
-        /// An agent that lives owes something to the open recovery of a session for too long: the roles for which it does are given to
-        /// others. Its other ones stay.
+        /// A live agent has not responded to a session's open recovery in time. The roles concerned move to other
+        /// agents; its other roles stay.
         RelieveAgent {
             session: SessionId,
             generation: Generation,
             agent: AgentId,
-            /// Under which order.
+            /// The revision of the unanswered directive.
             revision: u64,
         } = 25,
         /// Records the token of an agent instance, so that later leaders can authenticate it and no other process can
         /// impersonate it.
         RecordAgentToken {
             agent: AgentId,
-            /// Which run.
+            /// The instance that presented the token.
             instance: AgentInstance,
-            /// Of the token that it shows when it attaches.
+            /// The digest of the token that the agent presents when it attaches.
             token: TokenDigest,
         } = 33,
-        /// From here on the rules and formats of a higher feature level are in force. The leader proposes it when everybody speaks them.
+        /// Switches to the rules and formats of a higher feature level. The leader proposes it when all nodes and
+        /// agents support that level.
         RaiseLevel {
-            /// Which. A lower one changes nothing.
+            /// The new level. A lower one changes nothing.
             to: Level,
         } = 35,
         ;
@@ -213,8 +214,7 @@ tagged::tagged! {
 }
 
 impl Command {
-    /// What the feature level in force must have before this is proposed: earlier builds cannot read it. Whoever
-    /// raises the level has asked everybody.
+    /// The feature that must be in force before this command is proposed, because earlier builds cannot read it.
     pub fn needs(&self) -> Option<Feature> {
         match self {
             Command::Report(report) => report.needs(),

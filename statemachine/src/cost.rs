@@ -1,7 +1,7 @@
-//! Counts what an entry looks at, so that tests can hold each step to its bound. Outside of this crate's tests it is nothing.
+//! Counts the work that an entry does, so that tests can check its bound. A no-op outside this crate's tests.
 //!
-//! What counts: a comparison of two names, and a step through a [`SharedMap`](crate::shared::SharedMap). No command finds one
-//! thing among many without either.
+//! It counts comparisons of two names and iteration steps through a [`SharedMap`](crate::shared::SharedMap). Every
+//! lookup or scan involves one of them.
 
 #[cfg(test)]
 thread_local! {

@@ -1,9 +1,9 @@
-//! What `apply` asks the leader to do: orders for local supervisors.
+//! The effects that `apply` asks the leader to carry out: directives (orders) for agents.
 //!
-//! An order says what an agent is to make true. Orders may be repeated and may be lost with a leader; the state keeps
-//! what is outstanding (`StateMachine::outstanding`), so the next leader sends it again.
-//! An agent obeys an order only if its revision is not below the last one it obeyed for that session. The last order alone
-//! is enough to act on: whatever the ones before it said, it says again.
+//! A directive describes the state that an agent must reach. Directives may be duplicated, or lost with a leader; the
+//! state records which are outstanding (`StateMachine::outstanding`), so the next leader resends them. An agent ignores
+//! a directive whose revision is below the last one that it carried out for that session. Each is self-contained, so
+//! the latest one is enough.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -24,60 +24,56 @@ use crate::spec::SessionSpec;
 /// Work for the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Send an agent its order for a session, which is another one now. It has the size of the session, so it is made by who
-    /// sends it: see `StateMachine::order`.
+    /// Send an agent its changed directive for a session. A directive is as large as the session, so the sender builds
+    /// it: see `StateMachine::order`.
     Send {
-        /// To whom.
+        /// The recipient.
         agent: AgentId,
-        /// Of which session.
+        /// The session that the directive is for.
         session: SessionId,
     },
-    /// Tell an agent's stream that its lease is over, and end the stream.
+    /// Tell an agent that its lease has ended, and close its stream.
     Dismiss {
-        /// Whom.
         agent: AgentId,
-        /// Which run of it.
+        /// The instance whose lease ended.
         instance: AgentInstance,
-        /// The run that took its name over, if one did: the dismissed one is not to come back.
+        /// The instance that took over its name, if any, in which case the dismissed one must not reattach.
         superseded_by: Option<Agent>,
     },
-    /// Tell an agent whether its roles are to leave.
+    /// Tell an agent whether it is being drained.
     Assign {
-        /// Whom.
         agent: AgentId,
-        /// What it is to be.
+        /// Its new duty.
         duty: Duty,
     },
 }
 
-/// What an agent is to make true of one session.
+/// A directive: the state that an agent must reach for one session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Order {
-    /// Which session.
     pub session: SessionId,
-    /// Which one of that name.
     pub generation: Generation,
     /// The session's epoch.
     pub epoch: Epoch,
-    /// Grows with every order of the session.
+    /// Increases with every directive of the session.
     pub revision: u64,
-    /// Where the roles of the protocol are, in its order. Empty in an order to end.
+    /// The location of each role, in the protocol's order. Empty if the goal is `End`.
     pub places: Vec<Place>,
-    /// The stable line: the position of each role below which nothing is needed any more. Empty in an order to end.
+    /// The stable line: for each role, the position below which nothing is needed any more. Empty if the goal is `End`.
     pub stable: Vec<u64>,
-    /// The blobs that the state refers to, of each role that the receiver runs. Others of these roles may be deleted as
-    /// [`BlobName::is_garbage`] says.
+    /// For each role that the receiver runs, the blobs that the state refers to. Other blobs of these roles may be
+    /// deleted according to [`BlobName::is_garbage`].
     pub blobs: Vec<(RoleId, Vec<BlobName>)>,
-    /// Roles of the receiver that somebody wants to save their state, and the number of the border at which they do, besides
-    /// those at which they do anyway.
+    /// The receiver's roles that must take an additional checkpoint, with the number of the border at which to take it.
     pub save_at: BTreeMap<RoleId, u64>,
-    /// Roles of the receiver that are to leave it where they stand well for that.
+    /// The receiver's roles that must move away once they reach a suitable position.
     pub leaving: Vec<RoleId>,
-    /// Roles that are done and outlive their agents: they have received all that was sent to them, and nobody can say so.
+    /// Finished roles whose agents are gone. They have received everything that was sent to them, but no agent is left
+    /// to acknowledge it.
     pub outlived: Vec<RoleId>,
-    /// What to make true.
+    /// The state to reach.
     pub goal: Goal,
-    /// The feature level in force. Sent beside the encoded order, where earlier releases ignore it.
+    /// The feature level in force. Sent beside the encoded directive, where earlier releases ignore it.
     #[serde(skip)]
     pub level: Level,
     /// While a role is near a limit, all roles also checkpoint at borders whose number is a multiple of this. Sent like `level`.
@@ -85,7 +81,7 @@ pub struct Order {
     pub save_every: Option<NonZeroU64>,
 }
 
-/// Who runs a role, and where that agent is reached.
+/// The agent that runs a role, and its address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
     /// The agent; empty while none runs the role.
@@ -97,42 +93,43 @@ pub struct Place {
 /// The state an agent is to bring its roles of a session to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Goal {
-    /// Let these roles do no event, and report their positions. What an earlier order holds stays held until `Run`.
+    /// Freeze these roles and report their positions. Roles frozen by an earlier directive stay frozen until `Run`.
     Freeze {
-        /// Which recovery asks.
+        /// The recovery that needs the positions.
         recovery: RecoveryNumber,
-        /// Roles of this agent; may be empty, if the order only tells that an earlier recovery is over.
+        /// Roles of this agent; may be empty if the directive only announces that an earlier recovery is over.
         roles: Vec<RoleId>,
     },
-    /// Carry out a decision (recovery 0: launch), then acknowledge every role of this agent. Nobody moves on before `Run`.
+    /// Carry out a decision (the launch is recovery 0), then acknowledge every role of this agent. No role continues
+    /// before `Run`.
     Restore(Box<Restore>),
     /// Let all roles run.
     Run,
-    /// Stop every worker of the session and forget it.
+    /// Stop every worker of the session and discard its state.
     End,
 }
 
-/// A decision, as an agent needs it.
+/// A recovery's decision, in the form that an agent needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
-    /// Which recovery.
     pub recovery: RecoveryNumber,
-    /// What the session's agents know each other by; `None` for a session from before there were secrets.
+    /// Authenticates the session's agents to each other; `None` for a session that predates secrets.
     pub secret: Option<SessionSecret>,
     /// The compiled protocol.
     pub image: Image,
     /// The deployment.
     pub spec: SessionSpec,
-    /// One per role of the protocol, in its order, those of other agents too.
+    /// One per role, in the protocol's order, including the roles of other agents.
     pub roles: Vec<RoleOrder>,
-    /// Whether to wait for an operator: what is to be restarted is stopped and not started, and nobody goes on.
+    /// Whether the session waits for an operator: roles to be restarted are stopped but not started, and no role
+    /// continues.
     pub paused: bool,
 }
 
-/// Which process a role is, and where it is to be.
+/// The incarnation and restart instructions for one role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoleOrder {
-    /// Its process from now on.
+    /// The role's incarnation from now on.
     pub incarnation: Incarnation,
     /// Set if it is to be restarted; the others stay as they are.
     pub restart: Option<RestartOrder>,
@@ -141,8 +138,8 @@ pub struct RoleOrder {
     /// Whether the receiver must confirm when it has no process of the role any more. The role is not placed elsewhere
     /// until then.
     pub confirm_release: bool,
-    /// Of its messages to roles of the receiver, up to which one they were on a disk of its own that is lost: it cannot send them again.
-    /// Travels beside the order, where releases that know nothing of it do not look.
+    /// For each of the receiver's roles, the index up to which this role's messages were on a lost disk and cannot be
+    /// resent. Sent beside the encoded directive, where earlier releases ignore it.
     #[serde(skip)]
     pub lost: Counts,
 }
@@ -150,11 +147,11 @@ pub struct RoleOrder {
 /// How to restart a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartOrder {
-    /// The events that stand; its position is their number.
+    /// The events that survive the recovery; their number is the role's position.
     pub history: History,
     /// The position from which the worker runs: the position itself, or before it in mode `replay`.
     pub base: u64,
-    /// The checkpoint at `base`, if there is one. Only in the order to the agent that runs the role.
+    /// The checkpoint at `base`, if there is one. Sent only to the agent that runs the role.
     pub checkpoint: Option<SavedState>,
     /// Messages sent at the position.
     pub sent: Counts,
@@ -162,17 +159,18 @@ pub struct RestartOrder {
     pub received: Counts,
     /// How long the process waits before it starts, in milliseconds.
     pub delay_ms: u64,
-    /// Whether the process before may have time to end.
+    /// Whether the previous process gets a grace period to exit.
     pub gently: bool,
-    /// Who has its messages and gives them to whoever runs it now; nobody has to if the agent is empty.
+    /// The agent that holds the role's messages and hands them to its new agent. An empty agent means no handover.
     pub former: Place,
-    /// The first incarnation on the agent that runs it now: who has had it or a later one has the messages already.
+    /// The role's first incarnation on its current agent. An agent that has run this or a later one already has the
+    /// messages.
     pub arrival_incarnation: Incarnation,
-    /// Of the code that did the events that stand, as far as it is known.
+    /// The version of the code that produced the surviving events, if known.
     pub version: Option<Version>,
-    /// What it has given out.
+    /// The outputs that the role has emitted.
     pub outputs: RestartOutputs,
-    /// Where it has saved its state past the stable line, up to `base`.
+    /// The positions of its checkpoints after the stable line, up to `base`.
     pub saved: Vec<u64>,
 }
 
@@ -181,6 +179,6 @@ pub struct RestartOrder {
 pub struct Floor {
     /// The incarnation that started at this floor.
     pub incarnation: Incarnation,
-    /// Per peer: how many messages to it stand.
+    /// Per peer: how many of the messages sent to it survive.
     pub sent: Counts,
 }

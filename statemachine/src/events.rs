@@ -1,4 +1,4 @@
-//! What happened in a session, for those who watch it.
+//! Session events, for watchers.
 
 use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::recovery::policy::FailureKind;
@@ -11,14 +11,11 @@ use crate::shared::Shared;
 /// A session event with the context needed to display it, even after its session is deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EmittedEvent {
-    /// Where.
     pub session: SessionId,
-    /// Which one of that name.
     pub generation: Generation,
-    /// When that was started.
+    /// When the session started.
     pub started: EntryTime,
     pub(crate) image: Shared<Image>,
-    /// What.
     pub event: SessionEvent,
 }
 
@@ -29,33 +26,29 @@ impl EmittedEvent {
     }
 }
 
-/// One thing that happened. Sequence numbers start at 1 and have no gaps; only the last events are remembered.
+/// An event of a session. Sequence numbers start at 1 and have no gaps; only the latest events are kept.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionEvent {
-    /// Its place in the session's story.
+    /// The event's number within the session.
     pub sequence: u64,
-    /// When.
     pub time: EntryTime,
-    /// What.
     pub kind: SessionEventKind,
 }
 
-/// What can happen in a session.
+/// The kinds of session events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum SessionEventKind {
-    /// It was accepted and its launch began.
+    /// The session was accepted and its launch began.
     Started,
     /// A role failed.
     RoleFailed {
-        /// Who.
         role: RoleId,
-        /// Which process.
         incarnation: Incarnation,
         /// How much was lost.
         kind: FailureKind,
-        /// What was seen.
+        /// The observed cause.
         cause: FailureCause,
-        /// How many events it has done, as far as anybody can know.
+        /// The number of events that it is known to have completed.
         position: u64,
     },
     /// A recovery opened.
@@ -65,76 +58,71 @@ pub enum SessionEventKind {
     },
     /// The recovery line is known.
     Decided {
-        /// Of which recovery.
+        /// The recovery that was decided.
         recovery: RecoveryNumber,
     },
     /// Every role runs (recovery 0: for the first time).
     Resumed {
-        /// After which recovery.
+        /// The recovery that finished.
         recovery: RecoveryNumber,
     },
     /// A worker exited in a final state.
     RoleDone {
-        /// Who.
         role: RoleId,
-        /// After how many events.
+        /// The role's final position.
         position: u64,
     },
-    /// It is over.
+    /// The session ended.
     Ended {
-        /// How.
         outcome: Outcome,
         /// Why, if it did not complete.
         reason: Option<String>,
     },
-    /// A role waits for something that is not its own.
+    /// A role is blocked by something outside its control.
     Held {
-        /// Who.
+        /// The role that is held.
         role: RoleId,
-        /// Why.
+        /// Why it is held.
         hold: Hold,
     },
     /// The stable line does not advance, although the roles make progress and checkpoint.
     StableLineStalled {
-        /// Roles that can only begin anew. None: the others save where they cannot go on together.
+        /// The roles that can only restart from the beginning. If empty, the roles' checkpoints form no consistent
+        /// line.
         because: Vec<RoleId>,
     },
     /// The stderr tail of a failed process.
     StderrTail {
-        /// Who.
         role: RoleId,
-        /// Which process.
         incarnation: Incarnation,
-        /// The end of it. Only the last ones of a session are remembered; of others it is empty.
+        /// The end of the process's standard error. Only a session's latest tails are kept; older ones are empty.
         words: String,
     },
     /// A worker completed its last event, but did not exit with status 0.
     UncleanExit {
-        /// Who.
         role: RoleId,
-        /// How.
+        /// How the process exited.
         fault: FailureCause,
     },
-    /// It needs a decision of an operator.
+    /// The session needs an operator's decision.
     Paused {
-        /// Why.
+        /// Why the session was paused.
         reason: String,
     },
-    /// An operator let it go on.
+    /// An operator resumed the session.
     Continued {
-        /// From where.
+        /// Where the session resumed from.
         from: ResumeFrom,
     },
-    /// A role waits no longer.
+    /// A role is no longer blocked.
     Released {
-        /// Who.
+        /// The role concerned.
         role: RoleId,
     },
-    /// Something may become a failure, or make one cost more.
+    /// A condition may lead to a failure, or make one more expensive.
     Warned {
-        /// Whom it is about.
+        /// The role that the warning is about.
         role: RoleId,
-        /// What.
         warning: Warning,
     },
 }

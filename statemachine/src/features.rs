@@ -1,18 +1,19 @@
-//! What builds agree on before they do anything differently.
+//! Feature levels: how mixed releases agree on when to change behavior.
 //!
-//! Nodes apply the same entries by the same rules, or they come to different states. So a rule, a command or a format that is new is
-//! used from an entry on that says so: the one that raises the *feature level* of the cluster ([`Command::RaiseLevel`]). The state
-//! holds the level in force; the leader raises it when everybody has said that they speak it (`node/src/levels.rs`).
+//! Nodes must apply the same entries by the same rules, or their states diverge. A new rule, command or format
+//! therefore takes effect only from the entry that raises the cluster's *feature level* ([`Command::RaiseLevel`]). The
+//! state holds the level in force, and the leader raises it once all nodes and agents support it
+//! (`node/src/membership/feature_level.rs`).
 //!
-//! Whoever changes a rule adds a [`Feature`] for it, of the newest level if no release speaks that yet, and asks for it by name where
-//! the rule is: old and new rule stand beside each other until [`Level::LOWEST`] has passed the old one.
+//! To change a rule, add a [`Feature`] for it, at the newest level if that is unreleased, and check for it by name in
+//! the rule. The old and new rules coexist until [`Level::LOWEST`] has passed the old one.
 //!
-//! Agents support the level in force too, so any of its features may be sent to them. Each order carries the level, and an agent sends
-//! a new kind of report only after an order has named a level that includes it.
+//! Agents support the level in force too, so any of its features may be sent to them. Each directive carries the level,
+//! and an agent sends a new kind of report only after a directive has named a level that includes it.
 //!
 //! Invariants
-//! * what a level means never changes once a release speaks it: `tests/it/levels.rs` has recorded logs of each;
-//! * the level in force never falls.
+//! * the meaning of a released level never changes: `tests/it/levels.rs` has recorded logs of each;
+//! * the level in force never decreases.
 //!
 //! [`Command::RaiseLevel`]: crate::command::Command::RaiseLevel
 
@@ -20,20 +21,21 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-/// A feature level. A state that holds none is of the [first](Level::FIRST).
+/// A feature level. A state that stores none is at the [first](Level::FIRST).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Level(pub u32);
 
-/// Something that came with a level.
+/// A change of behavior that a level introduced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Feature {
     /// The state holds its level.
     Levels,
-    /// An agent may be kept for the sessions of some namespaces.
+    /// An agent can be reserved for the sessions of some namespaces.
     Namespaces,
-    /// Of several reasons for which a role goes back, the one that is told does not depend on what is forgotten.
+    /// When a role rolls back for several reasons, the reported one does not depend on what was garbage-collected.
     ReasonsByRole,
-    /// A role whose agent comes back with its disk has not arrived anew: what it did there has to be on that disk.
+    /// A role whose agent returns with its disk does not count as newly arrived, so its earlier events must be on that
+    /// disk.
     StaysAtHome,
     /// A session may begin with states that are too large for the log.
     LargeBeginnings,
@@ -62,7 +64,7 @@ pub enum Feature {
 }
 
 impl Feature {
-    /// From which level on it is there.
+    /// The level that introduced the feature.
     pub const fn since(self) -> Level {
         match self {
             Feature::Levels => Level(2),
@@ -84,14 +86,14 @@ impl Feature {
 }
 
 impl Level {
-    /// That of every build before there were levels.
+    /// The level of every build that predates levels.
     pub const FIRST: Level = Level(1);
-    /// The lowest that this build speaks.
+    /// The lowest level that this build supports.
     pub const LOWEST: Level = Level::FIRST;
-    /// The highest that this build speaks.
+    /// The highest level that this build supports.
     pub const HIGHEST: Level = Level(6);
 
-    /// Whether a feature is there.
+    /// Whether this level includes the feature.
     pub const fn has(self, feature: Feature) -> bool {
         feature.since().0 <= self.0
     }

@@ -1,4 +1,4 @@
-//! Names and numbers that identify things in the log, and the secret by which a session's agents know each other.
+//! The identifiers used in the log, and the secret that authenticates a session's agents to each other.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -53,24 +53,24 @@ number!(
     NodeId(u64)
 );
 number!(
-    /// Which run of an agent process: random, chosen by the agent when it starts.
+    /// Identifies one run of an agent process. The agent chooses it at random when it starts.
     AgentInstance(u64)
 );
 number!(
-    /// What an agent has on disk: random, chosen when its store was made, and gone with it. See [`StoreId::NONE`].
+    /// Identifies an agent's on-disk store. Chosen at random when the store is created. See [`StoreId::NONE`].
     StoreId(u64)
 );
 number!(
-    /// Which session of a name: the log index of the entry that started it. A name may be used again once its session
-    /// was deleted or forgotten; whatever is said of a session names its generation too.
+    /// Distinguishes sessions that reuse a name: the log index of the entry that started the session. A name can be
+    /// reused after its session is deleted, so every reference to a session includes its generation.
     Generation(u64)
 );
 number!(
-    /// Which process plays a role: 1 for the first, higher with each restart.
+    /// Numbers a role's processes: 1 for the first, higher after each restart.
     Incarnation(u64)
 );
 number!(
-    /// Grows by one with each recovery of a session; fences orders and reports.
+    /// Increases with each recovery of a session, and fences directives and reports.
     Epoch(u64)
 );
 number!(
@@ -82,7 +82,7 @@ number!(
     EntryTime(u64)
 );
 name!(
-    /// A local supervisor: one per host, named by who runs it.
+    /// The name of an agent, chosen by the operator. There is one agent per host.
     AgentId
 );
 name!(
@@ -94,12 +94,12 @@ name!(
     ProtocolId
 );
 name!(
-    /// What people call a token by.
+    /// The human-readable name of a token.
     TokenName
 );
 
 impl SessionId {
-    /// What its name has before the first `-`: `ci` of `ci-17`. A name without one is in no namespace.
+    /// The part of the name before the first `-`: `ci` for `ci-17`. A name without one has no namespace.
     pub fn namespace(&self) -> Option<&str> {
         self.0.split_once('-').map(|(namespace, _)| namespace)
     }
@@ -121,18 +121,18 @@ impl fmt::Display for RequestId {
     }
 }
 
-/// What the agents of one session know and nobody else: what they tell each other of it is proved with this. Random,
-/// made by who proposes the session; never shown.
+/// The key with which the agents of one session authenticate their messages to each other. Generated at random by the
+/// node that proposes the session, and never displayed.
 #[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionSecret([u8; 32]);
 
 impl SessionSecret {
-    /// Of random bytes.
+    /// Wraps random bytes.
     pub fn new(random: [u8; 32]) -> Self {
         SessionSecret(random)
     }
 
-    /// The key for proofs.
+    /// The MAC key.
     pub fn key(&self) -> &[u8; 32] {
         &self.0
     }
@@ -145,25 +145,25 @@ impl fmt::Debug for SessionSecret {
 }
 
 impl AgentInstance {
-    /// No process has this number: it stands for one that never held the lease, or holds it no more.
+    /// Stands for no process: the lease was never held, or has ended.
     pub const NONE: AgentInstance = AgentInstance(0);
 }
 
 impl StoreId {
-    /// Of an agent that keeps nothing on disk.
+    /// The agent keeps nothing on disk.
     pub const NONE: StoreId = StoreId(0);
-    /// Of an agent that was given up with its disk.
+    /// The agent and its disk were declared lost.
     pub(crate) const LOST: StoreId = StoreId(u64::MAX);
 }
 
 impl Generation {
-    /// Stands for whichever session has the name: in reports that were logged before sessions had generations, and where
-    /// whoever asks does not know it.
+    /// Matches whichever session has the name. Used in reports logged before generations existed, and by clients that
+    /// do not know the generation.
     pub const UNNAMED: Generation = Generation(0);
-    /// Of sessions in snapshots from before sessions had generations. No entry of a client has this index.
+    /// The generation of sessions in snapshots that predate generations. No client's entry has this index.
     pub const LEGACY: Generation = Generation(1);
 }
 
-/// Names a recovery table by what it says: the first half of its BLAKE3.
+/// Identifies a recovery table by its content: the first half of its BLAKE3 hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct TableId(pub(crate) [u8; 16]);

@@ -1,6 +1,6 @@
-//! What would be slow to look for in the sessions and agents. Derived from them, so never stored.
+//! Secondary indexes over sessions and agents. They are derived, and never stored.
 //!
-//! Each change costs the size of one session, or the logarithm of how many there are.
+//! An update costs time proportional to the size of one session, or to the logarithm of the number of sessions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
@@ -16,20 +16,20 @@ use crate::shared::SharedMap;
 use crate::spec::{RoleSpec, SessionSpec};
 use crate::traits::AgentProfile;
 
-/// Sessions that a view can take along.
+/// A set of sessions that is cheap to clone into a view.
 pub(crate) type SharedSet = SharedMap<SessionId, ()>;
 
 /// Selects the agents on which an unplaced role may run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct AgentSelector {
-    /// The one that it is pinned to, or that has its messages on disk. Without one, any.
+    /// The agent that the role is pinned to, or that has its messages on disk; `None` for any agent.
     pub(crate) agent: Option<AgentId>,
-    /// Which of them.
+    /// The group that the agent must belong to.
     pub(crate) group: AgentGroup,
 }
 
 impl AgentSelector {
-    /// Of a role whose messages are on no disk yet.
+    /// The selector for a role whose messages are on no disk yet.
     pub(crate) fn of(namespace: Option<&str>, session: &SessionSpec, id: RoleId, role: &RoleSpec) -> Self {
         let label = session.placement.required(id).filter(|_| role.agent.is_none()).cloned();
         AgentSelector { agent: role.agent.clone(), group: AgentGroup::of(namespace, session, label) }
@@ -44,21 +44,21 @@ impl AgentSelector {
 /// The agents that match a namespace, a label and a disk requirement.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct AgentGroup {
-    /// They run the sessions of this namespace; every session if `None`.
+    /// The namespace that these agents are reserved for; `None` for agents that run any session.
     pub(crate) namespace: Option<String>,
-    /// They have this label; all if `None`.
+    /// The label that these agents have; `None` for all agents.
     pub(crate) label: Option<String>,
-    /// They keep messages on disk.
+    /// Whether these agents keep messages on disk.
     pub(crate) disk: bool,
 }
 
 impl AgentGroup {
-    /// Those with a label that can run roles of a session.
+    /// The agents with `label` that can run this session's roles.
     pub(crate) fn of(namespace: Option<&str>, session: &SessionSpec, label: Option<String>) -> Self {
         AgentGroup { namespace: namespace.map(str::to_owned), label, disk: session.retention == Retention::Durable }
     }
 
-    /// Under which they are listed: those that are kept for the namespace, and then those that run every session.
+    /// The lists to search: agents reserved for the namespace, then unreserved agents.
     fn lists(&self) -> impl Iterator<Item = AgentGroup> + use<> {
         let open = self.namespace.is_some().then(|| AgentGroup { namespace: None, ..self.clone() });
         once(self.clone()).chain(open)
@@ -73,7 +73,7 @@ struct AvailableAgent {
 }
 
 impl AvailableAgent {
-    /// The lists that it is in whatever its labels are.
+    /// The groups that the agent belongs to regardless of its labels.
     fn unlabelled(&self) -> impl Iterator<Item = AgentGroup> {
         let open = (!self.traits.is_reserved()).then_some(None);
         let disks = if self.disk { &[false, true][..] } else { &[false][..] };
@@ -82,7 +82,7 @@ impl AvailableAgent {
         })
     }
 
-    /// All lists that it is in.
+    /// All groups that the agent belongs to.
     fn groups(&self) -> impl Iterator<Item = AgentGroup> {
         self.unlabelled().flat_map(|group| {
             let labels = once(None).chain(self.traits.labels.iter().cloned().map(Some));
@@ -90,7 +90,7 @@ impl AvailableAgent {
         })
     }
 
-    /// The wishes for this very agent that it grants.
+    /// The selectors that name this agent and that it satisfies.
     fn by_name(&self, agent: &AgentId) -> impl Iterator<Item = AgentSelector> {
         self.unlabelled().map(|group| AgentSelector { agent: Some(agent.clone()), group })
     }
@@ -100,25 +100,25 @@ impl AvailableAgent {
     }
 }
 
-/// Answers to "which sessions …" and "which agent …".
+/// Lookups of sessions and agents by their properties.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Index {
-    /// Sessions with an order for the agent, ended ones too.
+    /// The sessions that have a directive for each agent, including ended ones.
     by_agent: BTreeMap<AgentId, SharedSet>,
-    /// Sessions of the protocol, ended ones too.
+    /// The sessions of each protocol, including ended ones.
     by_protocol: BTreeMap<ProtocolId, BTreeSet<SessionId>>,
-    /// How many sessions have a recovery table.
+    /// The number of sessions that use each recovery table.
     by_table: BTreeMap<TableId, u64>,
-    /// Roles that each agent runs, if any.
+    /// The number of roles that each agent runs, if not zero.
     pub(crate) loads: SharedMap<AgentId, u64>,
     offers: BTreeMap<AgentId, AvailableAgent>,
-    /// Those of them that have room, by how many roles they run.
+    /// The available agents with spare capacity in each group, ordered by the number of roles that they run.
     by_load: BTreeMap<AgentGroup, BTreeSet<(u64, AgentId)>>,
     /// Sessions with a role whose messages are on the disk of the agent.
     pub(crate) homes: BTreeMap<AgentId, BTreeSet<SessionId>>,
-    /// How many of these have no order for the agent.
+    /// How many of those sessions have no directive for the agent.
     awaiting_disk: BTreeMap<AgentId, u64>,
-    /// Agents whose lease is over, though not all of their sessions have been told.
+    /// Agents whose lease has ended, but whose sessions have not all been updated yet.
     pub(crate) leaving: BTreeSet<AgentId>,
     /// Sessions with an open recovery or launch.
     pub(crate) recovering: BTreeSet<SessionId>,
@@ -228,7 +228,7 @@ impl Index {
         }
     }
 
-    /// An agent that holds a lease takes roles from now on.
+    /// Makes a lease-holding agent available for placement.
     pub(crate) fn offer(&mut self, agent: &Agent) {
         let offer = AvailableAgent { traits: agent.traits.clone(), disk: agent.store != StoreId::NONE };
         for selector in offer.by_name(&agent.id) {
@@ -239,7 +239,7 @@ impl Index {
         self.list(&agent.id, load);
     }
 
-    /// An agent with so many roles is in the lists of those that take some, if it has room.
+    /// Adds an agent with `load` roles to the lists of its groups, if it has spare capacity.
     fn list(&mut self, agent: &AgentId, load: u64) {
         let Some(offer) = self.offers.get(agent).filter(|offer| offer.has_capacity(load)) else { return };
         for group in offer.groups().collect::<Vec<_>>() {
@@ -271,7 +271,7 @@ impl Index {
             (&mut self.satisfiable, &mut self.unsatisfiable)
         };
         if let Some(mut sessions) = from.remove(&selector) {
-            // All of them at once: nobody is there yet who wants the same.
+            // Move the whole set: the target has no sessions for this selector yet.
             to.entry(selector).or_default().append(&mut sessions);
         }
     }
@@ -282,7 +282,7 @@ impl Index {
         self.withdraw(agent);
     }
 
-    /// An agent takes no roles any more.
+    /// Makes an agent unavailable for placement.
     pub(crate) fn withdraw(&mut self, agent: &AgentId) {
         self.unlist(agent, self.load(agent));
         for selector in self.offers.remove(agent).iter().flat_map(|offer| offer.by_name(agent)) {
@@ -290,35 +290,35 @@ impl Index {
         }
     }
 
-    /// Sessions with an order for this agent.
+    /// The sessions that have a directive for this agent.
     pub(crate) fn sessions_of(&self, agent: &AgentId) -> SharedSet {
         self.by_agent.get(agent).cloned().unwrap_or_default()
     }
 
-    /// Whether a session has this recovery table.
+    /// Whether any session uses this recovery table.
     pub(crate) fn uses(&self, table: &TableId) -> bool {
         self.by_table.contains_key(table)
     }
 
-    /// A session of this protocol: the first by name.
+    /// The first session by name that uses this protocol.
     pub(crate) fn user_of(&self, protocol: &ProtocolId) -> Option<&SessionId> {
         self.by_protocol.get(protocol)?.first()
     }
 
-    /// A session that waits for an agent that is there: the first by name, if only one agent came.
+    /// A waiting session that can now be placed: the first by name, if only one agent has joined.
     pub(crate) fn next_to_place(&self) -> Option<&SessionId> {
-        // Those that go to any agent come first.
+        // Selectors that accept any agent sort first.
         let any = self.satisfiable.iter().take_while(|(selector, _)| selector.agent.is_none());
         let pinned = self.satisfiable.iter().find(|(selector, _)| selector.agent.is_some());
         any.chain(pinned).filter_map(|(_, sessions)| sessions.first()).min()
     }
 
-    /// A session with a role whose messages are on the disk of this agent: the first by name.
+    /// The first session by name that has a role whose messages are on this agent's disk.
     pub(crate) fn next_at_home(&self, agent: &AgentId) -> Option<&SessionId> {
         self.homes.get(agent)?.first()
     }
 
-    /// Whether a session without an order for this agent has a role whose messages are on its disk.
+    /// Whether a session without a directive for this agent has a role whose messages are on its disk.
     pub(crate) fn awaits_disk_of(&self, agent: &AgentId) -> bool {
         self.awaiting_disk.contains_key(agent)
     }
@@ -333,7 +333,7 @@ impl Index {
         selector.clone().by_list().any(|selector| self.is_listed(&selector))
     }
 
-    /// The same for one list.
+    /// Whether an available agent matches exactly this selector, without falling back to unreserved agents.
     fn is_listed(&self, selector: &AgentSelector) -> bool {
         match &selector.agent {
             None => self.by_load.contains_key(&selector.group),
@@ -343,7 +343,7 @@ impl Index {
         }
     }
 
-    /// Whether an agent takes roles and is one of these, if it is full or not.
+    /// Whether an agent is available and belongs to the group, regardless of its spare capacity.
     pub(crate) fn is_one_of(&self, group: &AgentGroup, agent: &AgentId) -> bool {
         self.offers.get(agent).is_some_and(|offer| {
             let labelled = group.label.as_ref().is_none_or(|label| offer.traits.labels.contains(label));
@@ -351,17 +351,17 @@ impl Index {
         })
     }
 
-    /// Whether an agent takes `more` roles than those that are counted here.
+    /// Whether an agent has capacity after `more` roles are added to its indexed load.
     pub(crate) fn has_capacity(&self, agent: &AgentId, more: u64) -> bool {
         self.offers.get(agent).is_some_and(|offer| offer.has_capacity(self.load(agent) + more))
     }
 
-    /// Agents of a group that take roles: those that are kept for its namespace first, then those that run least, then by name.
+    /// The group's agents with spare capacity: those reserved for its namespace first, then by load, then by name.
     pub(crate) fn least_loaded(&self, group: &AgentGroup) -> impl Iterator<Item = &AgentId> {
         group.lists().filter_map(|list| self.by_load.get(&list)).flatten().map(|(_, agent)| agent)
     }
 
-    /// Labels such as `zone=a`, for the name `zone`, that agents have which take roles.
+    /// One group for each value of the label `name` (such as `zone=a` for `zone`) among the available agents.
     pub(crate) fn values(&self, name: &str, among: &AgentGroup) -> impl Iterator<Item = &AgentGroup> {
         among.lists().flat_map(move |AgentGroup { namespace, disk, .. }| {
             let prefix = format!("{name}=");
@@ -392,7 +392,7 @@ impl Index {
     }
 }
 
-/// Takes a session out of one of several sets; an empty one is not kept.
+/// Removes a session from the set under `key`, and removes the set if it becomes empty.
 fn take<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<SessionId>>, key: &K, session: &SessionId) {
     if let Some(set) = sets.get_mut(key) {
         set.remove(session);
@@ -402,7 +402,7 @@ fn take<K: Ord>(sets: &mut BTreeMap<K, BTreeSet<SessionId>>, key: &K, session: &
     }
 }
 
-/// Agents with messages of a session on their disks, and without an order of it.
+/// The agents that have messages of the session on disk, but no directive for it.
 fn awaiting_disk(session: &Session) -> BTreeSet<&AgentId> {
     let homes = session.roles.iter().filter_map(|role| role.placement.home.as_ref()).map(|home| &home.agent);
     homes.filter(|agent| !session.orders.contains_key(*agent)).collect()
@@ -440,7 +440,7 @@ fn selectors(session: &Session) -> BTreeSet<AgentSelector> {
     let waits = |role: &Role| role.can_be_placed() && !role.placement.is_in_transfer();
     let roles = session.numbered_roles().zip(&session.spec.roles).filter(|((_, role), _)| waits(role));
     let selector = |((id, role), spec): ((RoleId, &Role), &RoleSpec)| match &role.placement.home {
-        // If it comes without that disk, the disk is lost.
+        // If the agent returns without that disk, the disk counts as lost.
         Some(home) => Some(AgentSelector {
             agent: Some(home.agent.clone()),
             group: AgentGroup { disk: false, ..AgentGroup::of(namespace, &session.spec, None) },

@@ -1,17 +1,18 @@
 //! The replicated state machine: protocols, sessions, agents, failures, recoveries.
 //!
-//! Pure and synchronous: [`StateMachine::apply`] takes an entry, gives a reply and the effects that the leader is to
-//! carry out. Time and ids come in with the entry. The same entries give the same bytes on every node.
+//! Pure and synchronous: [`StateMachine::apply`] takes an entry, and returns a reply and the effects that the leader is
+//! to carry out. Time and ids come in with the entry. The same entries give the same bytes on every node.
 //!
 //! Invariants
 //! * `apply` is total: a bad command is refused with a [`Rejection`](command::Rejection) and changes nothing but time
 //!   and the client table;
-//! * effects may be lost with a leader: [`StateMachine::outstanding`] gives every order that still stands.
+//! * effects may be lost with a leader: [`StateMachine::outstanding`] returns every directive that is still
+//!   outstanding.
 
 //!
-//! Modules come in layers, each of which uses only those below: the vocabulary (ids, limits, specification, commands, orders,
-//! events, the data of agents, recoveries and sessions), what is kept of them, the rules, and on top the machine that calls
-//! the rules and the codec of its bytes. `tests/it/dependencies.rs` checks that.
+//! Modules form layers, each of which uses only those below: the vocabulary (ids, limits, specification, commands,
+//! directives, events, the data of agents, recoveries and sessions), the stored state, the rules, and on top the
+//! machine that calls the rules and its codec. `tests/it/layering.rs` checks that.
 
 pub mod access;
 pub mod agents;

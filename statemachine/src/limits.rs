@@ -29,19 +29,19 @@ pub const AGENT_BYTES: usize = 64;
 pub const LABELS: usize = 16;
 /// Bytes of a label.
 pub const LABEL_BYTES: usize = 64;
-/// Values of a label that are looked at for each role that is to be spread over them.
+/// Values of a label that placement considers for each role that is spread over them.
 pub const SPREAD_VALUES: usize = 64;
-/// Agents of each of these values that are looked at: those that run least.
+/// Agents that placement considers for each such value: the least loaded ones.
 pub const SPREAD_AGENTS: usize = 4;
 /// Bytes of an agent's address.
 pub const ADDRESS_BYTES: usize = 256;
 
-/// Sessions that one entry places, or takes an agent out of. The rest is left to
+/// Sessions that one entry places, or removes an agent from. The rest is left to
 /// [`Command::CatchUp`](crate::command::Command::CatchUp).
 pub const SESSIONS_AT_ONCE: usize = 16;
 /// Sessions that have not ended.
 pub const SESSIONS: usize = 1 << 17;
-/// Sessions that wait for an agent, past which no other one that would have to wait is started.
+/// Sessions that wait for an agent. At the limit, a new session that would have to wait is rejected.
 pub const WAITING_SESSIONS: usize = 256;
 /// Ended sessions of deployment files that stay in memory; older ones move to the history on disk.
 pub const ENDED_SESSIONS: usize = 256;
@@ -55,10 +55,10 @@ pub const DIRECTORY_BYTES: usize = 4_096;
 pub const COMMAND_BYTES: usize = 256 * 1_024;
 /// `max_restarts` of a budget.
 pub const RESTARTS: u32 = 1_000;
-/// Events of one role since the stable line: what a recovery has to look at. Local supervisors let a worker wait before it
-/// gets there.
+/// Events of one role since the stable line, which a recovery has to analyze. Agents block a worker before it reaches
+/// this.
 pub const HISTORY: usize = 1 << 20;
-/// Events of all roles of a session since the stable line: of those each role has a share, see [`history_of`].
+/// Events of all roles of a session since the stable line. Each role gets a share: see [`history_of`].
 pub const SESSION_HISTORY: usize = 1 << 24;
 /// The minimum share of [`SESSION_HISTORY`] for one role.
 pub const MIN_HISTORY: usize = 4_096;
@@ -68,18 +68,18 @@ pub const AVOIDED_AGENTS: usize = 16;
 pub const AVOID_AGENT_MS: u64 = 30 * 1_000;
 /// The same for an agent that was out of descriptors, processes or memory, when the role's present agent is too and is no busier.
 pub const AVOID_EXHAUSTED_AGENT_MS: u64 = 5 * 60 * 1_000;
-/// Bytes of text that a failure or a violation carries; a longer one is cut.
+/// Bytes of text in a failure or violation; longer text is truncated.
 pub const MESSAGE_BYTES: usize = 4_096;
-/// Events that a violation lists as expected; the rest is cut.
+/// Expected events that a violation lists; the rest are dropped.
 pub const EXPECTED: usize = 64;
 
-/// Bytes that a session may allow a line, and so a message.
+/// The highest line length, and thus message size, that a session may configure.
 pub const LINE_BYTES: usize = 64 << 20;
 /// Bytes of one checkpoint in the log; larger ones are in a blob store.
 pub const CHECKPOINT_BYTES: usize = 64 * 1_024;
-/// Checkpoints kept for a role past the stable line. Where that stands still, older ones are thinned out, by all roles alike.
+/// Checkpoints kept for a role past the stable line. If the line stalls, all roles thin out older ones in the same way.
 pub const CHECKPOINTS: usize = 64;
-/// Bytes of all checkpoints of all sessions, with what somebody outside has roles say.
+/// Bytes of all checkpoints and signals of all sessions.
 pub const CHECKPOINT_TOTAL_BYTES: u64 = 512 * 1_024 * 1_024;
 
 /// Signals of an external role since the stable line.
@@ -89,18 +89,18 @@ pub const SIGNAL_BYTES: usize = 64 * 1_024;
 /// Bytes of all of a role's signals since the stable line.
 pub const SIGNALS_BYTES: usize = 1 << 20;
 
-/// Steps of a role that are remembered: those since the stable line, and those that have no result or that a failure undid.
+/// Recorded steps of a role: those since the stable line, and those that have no result or that a failure undid.
 pub const STEPS: usize = 16_384;
 /// Bytes of their results.
 pub const STEPS_BYTES: usize = 16 << 20;
-/// Bytes of the key of one.
+/// Bytes of a step's key.
 pub const STEP_KEY_BYTES: usize = 256;
-/// Bytes of the result of one.
+/// Bytes of a step's result.
 pub const STEP_RESULT_BYTES: usize = 64 * 1_024;
 
-/// What a role has given out and the stable line has not passed; and of what it has passed, how much is kept for readers.
+/// Unreleased outputs of a role; separately, released outputs that are kept for readers.
 pub const OUTPUTS: usize = 16_384;
-/// Bytes of either.
+/// Bytes of outputs, for each of those two groups.
 pub const OUTPUTS_BYTES: usize = 16 << 20;
 /// Bytes of one output.
 pub const OUTPUT_BYTES: usize = 64 * 1_024;
@@ -125,13 +125,13 @@ pub const TOKENS: usize = 1_024;
 /// Bytes of a token's name.
 pub const TOKEN_BYTES: usize = 64;
 
-/// Requests whose first answer is remembered; the oldest is forgotten first.
+/// Requests whose reply is kept for deduplication; the oldest is evicted first.
 pub const REQUESTS: usize = 65_536;
-/// For how long an answer is remembered, in milliseconds of entry time.
+/// How long a reply is kept, in milliseconds of entry time.
 pub const REQUEST_TTL_MS: u64 = 10 * 60 * 1_000;
 
-/// Events that a role may do past the stable line. Its share of those of its session is that of its machine: who has more to do in
-/// each round of the protocol may do more.
+/// The number of events that a role may perform past the stable line. Its share of the session's limit is proportional
+/// to the edges of its machine, so a role that does more per round may do more.
 pub fn history_of(image: &Image, role: RoleId) -> usize {
     let size = |machine: &Machine| machine.states.iter().map(|state| state.edges.len()).sum::<usize>();
     let (own, all) = (image.machine(role).map_or(0, size), image.machines.iter().map(size).sum::<usize>());
@@ -144,7 +144,7 @@ mod tests {
 
     use super::*;
 
-    /// A role that sends to so many others, one after the other, again and again.
+    /// A role that repeatedly sends to each of `peers` roles in turn.
     fn sender(peers: u16) -> Machine {
         let state = |peer: u16| {
             let action =
@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_has_so_many_events_and_whoever_does_most_has_most_of_them() {
+    fn the_busiest_role_gets_the_largest_share_of_the_event_limit() {
         let image = |machines: Vec<Machine>| Image {
             name: String::new(),
             roles: machines.iter().map(|_| String::new()).collect(),

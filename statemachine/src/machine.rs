@@ -1,8 +1,8 @@
-//! The state machine: which rule an entry calls, on what, and what is kept of it besides.
+//! The state machine: dispatches each entry to its rule, and maintains the indexes.
 //!
-//! Cost of an entry: what its own size says, and what the sizes of the sessions that it changes say: one, or up to
-//! [`SESSIONS_AT_ONCE`](limits::SESSIONS_AT_ONCE) if an agent came or went. Beside that, the logarithm of how many sessions,
-//! agents, protocols and answered requests there are. `costs` counts it for each command.
+//! An entry costs time proportional to its own size and to that of the sessions that it changes: one, or up to
+//! [`SESSIONS_AT_ONCE`](limits::SESSIONS_AT_ONCE) if an agent joined or left. On top of that comes the logarithm of the
+//! number of sessions, agents, protocols and recorded requests. The `costs` tests check this for each command.
 
 mod applications;
 mod cluster_restore;
@@ -52,10 +52,10 @@ pub struct StateMachine {
     pub(crate) app_effects: Vec<AppEffect>,
 }
 
-/// What applying an entry gives.
+/// The result of applying an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// The answer to whoever proposed the command.
+    /// The reply to the command's proposer.
     pub reply: Reply,
     /// Work for the leader, in order. Followers drop it.
     pub effects: Vec<Effect>,
@@ -88,13 +88,13 @@ impl StateMachine {
         Applied { reply, effects: directives::once_each(effects), emitted, app_effects }
     }
 
-    /// Takes note of the nodes that an entry of the log names as those of the cluster: no number is given twice, since what
-    /// the first node of that number promised would count for the second.
+    /// Records the node ids of a membership entry, so that none is reused: the new node would inherit the old one's
+    /// votes and acknowledgements.
     pub fn note_nodes(&mut self, nodes: impl IntoIterator<Item = NodeId>) {
         self.state.last_node = nodes.into_iter().fold(self.state.last_node, NodeId::max);
     }
 
-    /// The greatest number that a node of the cluster ever had.
+    /// The highest node id ever assigned.
     pub fn last_node(&self) -> NodeId {
         self.state.last_node
     }
@@ -183,7 +183,7 @@ impl StateMachine {
         Ok(Reply::Done)
     }
 
-    /// Lets a rule work on one session, and keeps the index and the list of ended sessions right.
+    /// Runs a rule on one session, and updates the index and the list of ended sessions.
     fn on(
         &mut self,
         meta: EntryMeta,
@@ -229,7 +229,7 @@ impl StateMachine {
         result
     }
 
-    /// Its agents were told to end it, or are told when they come back that it is not among what stands.
+    /// Removes a session. Its agents were told to end it, or learn when they reattach that it has no directive.
     fn forget(&mut self, id: &SessionId) {
         if let Some(session) = self.state.sessions.remove(id) {
             self.index.remove(&session);

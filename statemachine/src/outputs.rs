@@ -1,9 +1,10 @@
-//! What a role gives out to the world. It is released when no failure can undo it any more: when the stable line has passed it, or
-//! the session has completed.
+//! The outputs of a role. An output is released once no failure can undo it: when the stable line has passed it, or the
+//! session has completed.
 //!
 //! Invariants
-//! * outputs are numbered from 1 in their order; what is released under a number stays that;
-//! * what a role has given out before a position is here before the log knows the role at that position.
+//! * outputs are numbered consecutively from 1, and a released output never changes;
+//! * every output that a role emitted before a position is recorded here before the log knows the role at that
+//!   position.
 
 use std::collections::VecDeque;
 
@@ -16,21 +17,21 @@ use crate::shared::Shared;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outputs {
-    /// In their order.
+    /// The retained outputs, in order.
     kept: VecDeque<Shared<Output>>,
-    /// How many are forgotten: the first ones, all released.
+    /// The number of leading outputs that were deleted, all after their release.
     forgotten: u64,
-    /// How many of those that are kept are released, and their size.
+    /// The number of retained outputs that are released.
     released: usize,
     released_bytes: usize,
-    /// How many there were, forgotten ones too, when the role was restarted last: what its process gives out since then, maybe while
-    /// it repeats what was done, changes nothing in the order that started it.
+    /// The number of outputs, including deleted ones, at the role's last restart. Stored so that later outputs, also
+    /// those emitted during replay, do not change the directive that started the process.
     surviving: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Output {
-    /// The least position from which a process of the role does not give it out again.
+    /// The lowest position from which a restarted process would not emit this output again.
     stands_from: u64,
     /// JSON text.
     data: Vec<u8>,
@@ -39,7 +40,7 @@ struct Output {
 /// What a role's next process must know about the outputs that the role has already emitted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartOutputs {
-    /// How many outputs came before the place where the process begins.
+    /// The number of outputs before the position at which the process starts.
     pub before: u64,
     /// The number of outputs that survive the rollback. The process may repeat some of them.
     pub surviving: u64,
@@ -48,7 +49,7 @@ pub struct RestartOutputs {
 }
 
 impl Outputs {
-    /// The role gives out the output of this number. What comes again is here already.
+    /// Records the output with this number. A duplicate is ignored.
     pub(crate) fn push(&mut self, number: u64, stands_from: u64, data: &[u8]) -> Result<(), Rejection> {
         if data.len() > limits::OUTPUT_BYTES {
             return Err(Rejection::limit("bytes of an output", limits::OUTPUT_BYTES));
@@ -58,7 +59,7 @@ impl Outputs {
             return Err(Rejection::Early { next, named: number });
         }
         if number == next {
-            // A worker that does again what it did may give out more than before.
+            // A replaying worker may emit more outputs than before; keep the positions sorted.
             let last = self.kept.back().map_or(0, |output| output.stands_from);
             let stands_from = stands_from.max(last);
             self.kept.push_back(Shared::new(Output { stands_from, data: data.to_vec() }));
@@ -66,7 +67,7 @@ impl Outputs {
         Ok(())
     }
 
-    /// The role goes back to this position.
+    /// Rolls back to this position.
     pub(crate) fn undo(&mut self, position: u64) {
         self.kept.truncate(self.surviving_at(position).max(self.released));
         self.surviving = self.forgotten + self.kept.len() as u64;
@@ -132,7 +133,7 @@ impl Outputs {
         }
     }
 
-    /// Of those that are kept, how many a process that goes on at this position does not give out again.
+    /// The number of retained outputs that a process which resumes at this position does not emit again.
     fn surviving_at(&self, position: u64) -> usize {
         self.kept.partition_point(|output| output.stands_from <= position)
     }
@@ -149,7 +150,7 @@ impl Outputs {
         }
     }
 
-    /// The released ones after the first `after` outputs, as far as they are not forgotten, each with its number.
+    /// The retained, released outputs after the first `after`, each with its number.
     pub(crate) fn released(&self, after: u64) -> impl Iterator<Item = (u64, &[u8])> {
         let known = usize::try_from(after.saturating_sub(self.forgotten)).unwrap_or(usize::MAX).min(self.released);
         let numbers = self.forgotten + known as u64 + 1..;
@@ -199,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_failure_can_undo_is_not_released() {
+    fn outputs_that_a_failure_can_undo_are_not_released() {
         let mut outputs = Outputs::default();
         for (number, stands_from) in [(1, 1), (2, 2), (3, 2), (4, 3)] {
             assert_eq!(outputs.push(number, stands_from, number.to_string().as_bytes()), Ok(()));
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn outputs_stay_in_order_whatever_a_worker_does_when_it_runs_again() {
+    fn outputs_stay_ordered_when_a_replay_emits_different_ones() {
         let mut outputs = Outputs::default();
         for (number, stands_from) in [(1, 1), (2, 3), (3, 1)] {
             assert_eq!(outputs.push(number, stands_from, b"x"), Ok(()));
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn the_end_releases_what_was_completed_and_nothing_else() {
+    fn the_end_releases_outputs_only_if_the_session_completed() {
         for completed in [true, false] {
             let mut outputs = Outputs::default();
             (1..=3).for_each(|number| assert_eq!(outputs.push(number, number, b"x"), Ok(())));
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn old_outputs_are_forgotten_and_numbers_stay() {
+    fn old_outputs_are_deleted_without_renumbering() {
         let mut outputs = Outputs::default();
         let count = limits::OUTPUTS as u64 + 10;
         (1..=count).for_each(|number| assert_eq!(outputs.push(number, number, b"x"), Ok(())));

@@ -1,4 +1,4 @@
-//! Text of others, names and words, made fit for a terminal and a log.
+//! Makes untrusted text safe to print to a terminal or a log.
 
 use std::borrow::Cow;
 use std::fmt::Write;
@@ -19,7 +19,7 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     }))
 }
 
-/// The same, cut after so many characters of the text.
+/// Like [`printable`], but truncated after `longest` characters of the text.
 pub fn excerpt(text: &str, longest: usize) -> String {
     match text.char_indices().nth(longest) {
         None => printable(text).into_owned(),
@@ -27,7 +27,7 @@ pub fn excerpt(text: &str, longest: usize) -> String {
     }
 }
 
-/// A text of several lines, with every other control character as an escape, cut after so many characters.
+/// Escapes all control characters except newlines and tabs, and truncates after `longest` characters.
 pub fn lines(text: &str, longest: usize) -> String {
     let lines: Vec<_> = text.split('\n').map(printable).collect();
     let text = lines.join("\n");
@@ -37,7 +37,7 @@ pub fn lines(text: &str, longest: usize) -> String {
     }
 }
 
-/// Also what makes a terminal write the other way round: it can make one name look like another.
+/// Includes bidirectional overrides, which can make one name look like another.
 fn is_control(char: char) -> bool {
     let turns = matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     turns || (char.is_control() && char != '\t')

@@ -45,7 +45,7 @@ impl Serialize for WithoutBorders<'_> {
     }
 }
 
-/// Whether an image has the shape that its documentation promises, within the limits. Gives its id.
+/// Validates an image's structure and size, and returns its id.
 pub fn check(image: &Image) -> Result<ProtocolId, Rejection> {
     check_names(image)?;
     if image.machines.len() != image.roles.len() {

@@ -1,11 +1,12 @@
 //! The data of recoveries, from failure to resume. Number 0 is the launch: a recovery to the start.
 //!
 //! A recovery is [`Gathering`] while positions of frozen roles are awaited, then [`Restoring`] while its decision is
-//! carried out; both are open, and the session's phase holds the one there is. Afterwards it is a [`Recovery`] of the past.
+//! carried out; in both it is open, and held by the session's phase. Afterwards it is a finished [`Recovery`].
 //!
 //! Invariants
-//! * a decision never changes: a new failure opens the next recovery over it;
-//! * roles that failed, and roles that a decision restarts and that have not acknowledged it, are failed in the next;
+//! * a decision never changes: a new failure opens a new recovery that supersedes it;
+//! * roles that failed, and roles that a decision restarts and that have not acknowledged it, count as failed in the
+//!   next recovery;
 //! * no restarted role goes past its line before the session resumes.
 
 use std::collections::BTreeMap;
@@ -21,7 +22,7 @@ use crate::command::FailureCause;
 use crate::ids::{EntryTime, Epoch, Incarnation, NodeId, RecoveryNumber};
 use crate::spec::Strategy;
 
-/// What is said of a recovery once and for all when it opens.
+/// The facts that are fixed when a recovery opens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Opening {
     /// From 0, the launch, upwards.
@@ -30,13 +31,13 @@ pub struct Opening {
     pub epoch: Epoch,
     /// How far the restart budget widened it.
     pub scope: Scope,
-    /// Who failed.
+    /// The roles that failed.
     pub failed: Vec<FailedRole>,
-    /// Roles that were stopped from going on, the failed ones included.
+    /// The roles that were frozen, including the failed ones.
     pub frozen: Vec<RoleId>,
-    /// Roles sent back to their start by a widened scope, whether they failed or not.
+    /// The roles that a widened scope rolls back to their start, whether they failed or not.
     pub widened: Vec<RoleId>,
-    /// When the failure was seen by who reported it.
+    /// When the reporter observed the failure.
     pub detected: EntryTime,
     /// When the failure was committed.
     pub opened: EntryTime,
@@ -44,7 +45,7 @@ pub struct Opening {
     pub opened_by: NodeId,
 }
 
-/// Where every role goes.
+/// The position at which each role resumes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decision {
     /// The recovery line.
@@ -53,7 +54,7 @@ pub struct Decision {
     pub time: EntryTime,
     /// The leader that proposed the last position.
     pub by: NodeId,
-    /// What it takes from each role.
+    /// The work that each role loses.
     pub undone: Vec<RollbackLoss>,
 }
 
@@ -62,14 +63,13 @@ pub struct Decision {
 pub struct RollbackLoss {
     /// Events that it has to do again.
     pub events: u64,
-    /// States past its place on the line that it had saved.
+    /// Checkpoints past its position on the line.
     pub checkpoints: u64,
 }
 
 /// An open recovery that waits for the positions of frozen roles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Gathering {
-    /// What it began with.
     pub opening: Opening,
     /// Histories that are known so far, of failed and of frozen roles.
     pub(crate) positions: BTreeMap<RoleId, History>,
@@ -78,52 +78,50 @@ pub struct Gathering {
 /// An open recovery whose decision, or a launch, is being carried out.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restoring {
-    /// What it began with.
     pub opening: Opening,
-    /// What is carried out.
+    /// The decision that is being carried out.
     pub decision: Decision,
-    /// Roles that are where the decision wants them, and what they acknowledged last.
+    /// The roles that have reached their position on the line, with their latest acknowledgement.
     pub(crate) acknowledged: BTreeMap<RoleId, Acknowledged>,
 }
 
-/// What an acknowledgement was for.
+/// The directive that an acknowledgement was for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Acknowledged {
-    /// The order of this revision.
+    /// The directive with this revision.
     Order(u64),
-    /// Whatever is ordered: in logs of format 1 acknowledgements named no order.
+    /// Any directive: acknowledgements in logs of format 1 have no revision.
     Unnamed,
 }
 
-/// A recovery that is over.
+/// A finished recovery.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recovery {
-    /// What it began with.
     pub opening: Opening,
-    /// What became of it.
+    /// How it ended.
     pub ending: Ending,
 }
 
-/// What became of a recovery.
+/// How a recovery ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Ending {
-    /// Every role acknowledged, the session ran on.
+    /// Every role acknowledged, and the session resumed.
     Resumed {
-        /// What was carried out.
+        /// The decision that was carried out.
         decision: Decision,
         /// When the session ran again.
         time: EntryTime,
         /// The leader that proposed the last acknowledgement.
         by: NodeId,
     },
-    /// A new failure opened another recovery over it.
+    /// A new failure opened another recovery in its place.
     Superseded {
-        /// What was being carried out, if it had got that far.
+        /// The decision, if one had been made.
         decision: Option<Decision>,
     },
     /// The session ended before it was carried out.
     Abandoned {
-        /// What was being carried out, if it had got that far.
+        /// The decision, if one had been made.
         decision: Option<Decision>,
     },
 }
@@ -131,13 +129,11 @@ pub enum Ending {
 /// A role that failed, as a recovery counts it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedRole {
-    /// Who.
     pub role: RoleId,
     /// How much was lost.
     pub kind: FailureKind,
-    /// What was seen.
+    /// The observed cause.
     pub cause: FailureCause,
-    /// Which process.
     pub incarnation: Incarnation,
 }
 
@@ -146,9 +142,9 @@ pub struct FailedRole {
 pub enum Scope {
     /// The recovery line.
     Minimal,
-    /// Every role in the table's row of a failed one goes back to its start, and the line follows from that.
+    /// Every role in a failed role's row of the recovery table rolls back to its start, and the line follows from that.
     Affected,
-    /// Every role goes back to its start.
+    /// Every role rolls back to its start.
     All,
 }
 
@@ -159,26 +155,25 @@ pub enum Stage {
     Gathering,
     /// Decided, and being carried out.
     Restoring,
-    /// Every role acknowledged, the session ran on.
+    /// Every role acknowledged, and the session resumed.
     Resumed,
-    /// A new failure opened another recovery over it.
+    /// A new failure opened another recovery in its place.
     Superseded,
     /// The session ended before it was carried out.
     Abandoned,
 }
 
-/// One recovery to be read, whether it is open or over.
+/// A read-only view of a recovery, open or finished.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Record<'a> {
-    /// What it began with.
     pub opening: &'a Opening,
     /// How far it got.
     pub stage: Stage,
-    /// Where every role goes, once that is known.
+    /// The decision, once it is made.
     pub decision: Option<&'a Decision>,
     /// When the session ran again, and which leader proposed the last acknowledgement.
     pub resumed: Option<(EntryTime, NodeId)>,
-    /// Who is restarted in this session.
+    /// The session's strategy for choosing the roles to restart.
     pub strategy: Strategy,
 }
 
@@ -209,12 +204,12 @@ impl Gathering {
 }
 
 impl Restoring {
-    /// Whether the role has got where the decision wants it.
+    /// Whether the role has reached its position on the line.
     pub(crate) fn has_restored(&self, role: RoleId) -> bool {
         self.acknowledged.contains_key(&role)
     }
 
-    /// Whether the role has carried out the order of this revision.
+    /// Whether the role has carried out the directive with this revision.
     pub(crate) fn has_acknowledged(&self, role: RoleId, revision: u64) -> bool {
         match self.acknowledged.get(&role) {
             Some(Acknowledged::Order(named)) => *named == revision,
@@ -259,7 +254,7 @@ impl Record<'_> {
         self.decision.is_some_and(|decision| decision.restarts(role))
     }
 
-    /// Why this role stands where the decision puts it, as a clause; `None` before the decision.
+    /// A clause that explains the role's position on the line; `None` before the decision.
     pub fn because(&self, role: RoleId, image: &Image) -> Option<String> {
         let line = self.decision?.line.roles.get(role.index())?;
         let who = match self.strategy {

@@ -1,7 +1,7 @@
 //! The rules: what each command does to a session.
 //!
-//! One handler per command, and below them what they share. A rule is a function of the scene, which it may only read, and
-//! of what it may change: a session, some of its fields, the effects. Nothing here knows of the maps of the state.
+//! There is one handler per command, plus shared helpers. A rule reads its context, and may change only what it is
+//! given: a session or some of its fields, and the effects. Rules do not access the state's maps.
 
 pub(crate) mod acknowledgement;
 pub(crate) mod agent_loss;

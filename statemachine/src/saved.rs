@@ -1,7 +1,7 @@
-//! A worker's saved state as the log has it: the state itself if it is small, else the name of the blob that holds it. And a
-//! role with such a state, for another session to go on from.
+//! Checkpoints as the log stores them: inline if small, otherwise as the name of a blob. Also saved roles, from which
+//! another session can continue.
 //!
-//! Invariant: a name is given once. What is written under it never changes, and what may be deleted is never needed again.
+//! Invariant: a blob name is used once. A blob never changes, and one that may be deleted is never needed again.
 
 use std::fmt;
 
@@ -19,7 +19,7 @@ pub enum SavedState {
     Blob(Blob),
 }
 
-/// Where a large state is, and what proves that it is whole.
+/// The location and checksum of a large checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blob {
     /// The store that it was written to; other agents may use another one.
@@ -30,28 +30,28 @@ pub struct Blob {
     pub bytes: u64,
     /// BLAKE3 of its bytes.
     pub hash: [u8; 32],
-    /// How the worker gave it, and gets it back.
+    /// The form in which the worker provided it, and gets it back.
     pub content: Content,
 }
 
-/// Names of a role's blobs are in the order in which the log hears of them.
+/// The name of a role's blob. Names sort in the order in which the log learns of them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BlobName {
     /// The process that saved it.
     pub incarnation: Incarnation,
-    /// Which one of that process, from 1.
+    /// Numbers that process's blobs from 1.
     pub number: u64,
-    /// Where the role stood.
+    /// The role's position.
     pub position: u64,
 }
 
-/// A role where it stands on a stable line, of which nothing is in transit: with all the others enough to go on from, in this
-/// session or in another one of the protocol.
+/// A role's state on a stable line with no message in transit. Together, the saved roles are enough to continue in this
+/// session or in another one of the same protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedRole {
-    /// Where.
+    /// Its position, state and message counts.
     pub base: Base,
-    /// What it saved there, if it saves anything.
+    /// Its checkpoint at that position, if it has one.
     pub state: Option<SavedState>,
 }
 
@@ -64,7 +64,7 @@ pub struct SavedStep {
     pub result: Option<Vec<u8>>,
 }
 
-/// How a worker gives its state.
+/// The form in which a worker provides its state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Content {
     /// As a value in a line.
@@ -82,7 +82,7 @@ impl SavedState {
         }
     }
 
-    /// What it takes of the log.
+    /// The bytes that it takes in the log.
     pub(crate) fn inline_bytes(&self) -> usize {
         match self {
             SavedState::Inline(data) => data.len(),
@@ -124,10 +124,10 @@ impl BlobName {
         *self == Self::initial(self.position)
     }
 
-    /// Whether nothing can refer to the blob of this name any more, now that the role's process is `incarnation`, its stable
-    /// line is at `stable`, and the log refers to just `known`.
+    /// Whether this blob can never be referenced again, given the role's current `incarnation`, its `stable` position,
+    /// and the blobs `known` to the log.
     pub fn is_garbage(&self, incarnation: Incarnation, stable: u64, known: &[BlobName]) -> bool {
-        // The log hears of blobs in the order of their names, and of none whose process was replaced.
+        // The log learns of blobs in name order, and accepts none from a replaced process.
         let decided = self.incarnation < incarnation || known.iter().any(|known| self < known);
         self.position < stable || (decided && !known.contains(self))
     }
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn names_are_read_as_they_are_written() {
+    fn blob_names_round_trip_as_text() {
         assert_eq!(name(3, 1, 40).to_string(), "3-1-40");
         assert_eq!("3-1-40".parse(), Ok(name(3, 1, 40)));
         for text in ["", "3-1", "3-1-40-2", "3--40", "3-1-40.part", "a-b-c"] {
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn garbage_is_what_the_log_can_refer_to_no_more() {
+    fn a_blob_is_garbage_once_the_log_cannot_refer_to_it() {
         let known = [name(2, 5, 40), name(3, 2, 60)];
         let garbage = |name: BlobName| name.is_garbage(Incarnation(3), 30, &known);
         assert!(!garbage(known[0]) && !garbage(known[1]));

@@ -4,7 +4,7 @@
 //! * `roles` is parallel to the protocol's roles and to the spec's;
 //! * incarnations, the epoch and the revision only grow, across snapshots too;
 //! * every agent in `orders` holds a lease, and every agent that runs a role of a live session is in `orders`;
-//! * only while positions are gathered an order asks for any;
+//! * a directive asks for positions only while they are being gathered;
 //! * no agent is given a role while another one may have a process of it;
 //! * a role without an agent is done, or belongs to a session that gathers (and has failed) or restores (and is to be
 //!   restarted);
@@ -88,9 +88,8 @@ pub struct Session {
 /// Why a session waits for an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pause {
-    /// As a sentence.
+    /// The reason, as a sentence.
     pub reason: String,
-    /// Since when.
     pub since: EntryTime,
 }
 
@@ -103,13 +102,11 @@ pub enum Phase {
     Restoring(Box<Restoring>),
     /// Every role may run.
     Running,
-    /// Over for good.
+    /// The session has ended permanently.
     Ended {
-        /// How.
         outcome: Outcome,
         /// Why, if it did not complete.
         reason: Option<String>,
-        /// When.
         time: EntryTime,
     },
 }
@@ -120,7 +117,8 @@ pub enum Phase {
 pub(crate) struct IssuedOrder {
     pub(crate) revision: u64,
     pub(crate) epoch: Epoch,
-    /// The roles that the open recovery asks it for, if it was told of that recovery; otherwise it runs on meanwhile.
+    /// The roles whose positions the open recovery requests from the agent; `None` if the agent is not involved and
+    /// keeps running.
     pub(crate) asked: Option<Vec<RoleId>>,
 }
 

@@ -1,7 +1,7 @@
-//! Values that a view of the state shares with the state.
+//! Copy-on-write values, shared between the state and its views.
 //!
-//! A view is taken while nothing is applied, so it must cost next to nothing, however much there is. What an entry changes
-//! after that is copied first, once for each view.
+//! Taking a view blocks `apply`, so it must be cheap however large the state is. A later entry copies what it changes,
+//! once per view.
 
 mod map;
 
@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 pub(crate) use map::SharedMap;
 
-/// A value that is copied only if it is changed while somebody else holds it. Its bytes are those of the value.
+/// A copy-on-write value. It is serialized as the value itself.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Shared<T>(Arc<T>);
 
@@ -23,7 +23,6 @@ impl<T> Shared<T> {
 }
 
 impl<T: Clone> Shared<T> {
-    /// To change it.
     pub(crate) fn to_mut(&mut self) -> &mut T {
         Arc::make_mut(&mut self.0)
     }
@@ -60,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_clone_costs_nothing_and_stays_as_it_was() {
+    fn a_clone_copies_nothing_and_is_unaffected_by_changes() {
         let mut value = Shared::new(vec![1, 2, 3]);
         let clone = value.clone();
         assert!(Arc::ptr_eq(&value.0, &clone.0), "not a byte is copied");
@@ -69,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn what_nobody_else_holds_is_changed_in_place() {
+    fn an_unshared_value_is_changed_in_place() {
         let mut value = Shared::new(vec![1, 2, 3]);
         let place = Arc::as_ptr(&value.0);
         value.to_mut()[0] = 5;

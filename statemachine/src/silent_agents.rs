@@ -1,7 +1,7 @@
-//! Agents of which the leader hears nothing, and whether it helps anybody to end their leases.
+//! Decides whether expiring the leases of silent agents would help any session.
 //!
-//! What they run may be most of what there is, so it is looked through while entries are applied: to take a [`SilentAgents`] costs the
-//! logarithm of how much there is, for each agent that is silent.
+//! Those agents may run most of the cluster, so the scan runs on a view while entries are applied. Creating a
+//! [`SilentAgents`] takes logarithmic time per silent agent.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,7 +21,7 @@ pub struct SilentAgents {
 }
 
 impl StateMachine {
-    /// What these agents run, of which nothing is heard.
+    /// Captures the sessions of these silent agents, for a scan outside the lock.
     pub fn silence(&self, silent: impl IntoIterator<Item = AgentId>) -> SilentAgents {
         let sessions = silent.into_iter().map(|agent| {
             let sessions = self.index.sessions_of(&agent);

@@ -1,4 +1,4 @@
-//! What a session is asked to be: the deployment, in the order of the protocol's roles.
+//! The specification of a session: its deployment, in the order of the protocol's roles.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -12,27 +12,28 @@ use crate::ids::AgentId;
 /// A deployment of one protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SessionSpec {
-    /// What local supervisors keep of messages.
+    /// How agents retain messages.
     pub retention: Retention,
     /// One per role, in the order of the protocol's roles.
     pub roles: Vec<RoleSpec>,
-    /// When restarts become too many.
+    /// The limit on restarts.
     pub budget: RestartBudget,
-    /// Absolute path of the deployment file's folder: commands are looked up there first, and workers run in it.
+    /// Absolute path of the deployment file's directory: commands are looked up there first, and workers run in it.
     pub folder: String,
-    /// Roles save their state at borders whose number is a multiple of this. At least 1.
+    /// Roles checkpoint at borders whose number is a multiple of this. At least 1.
     pub checkpoint_every: u64,
-    /// How long roles that wait for a silent agent wait for it, in milliseconds, before it is given up.
+    /// How long roles wait for a silent agent before it is given up, in milliseconds.
     pub lost_after_ms: u64,
-    /// How long lines and checkpoints of its workers may be.
+    /// The size limits of its workers' lines and checkpoints.
     pub sizes: Sizes,
-    /// By which rules it is judged.
+    /// The version of the rules that applies to the session.
     pub rules: Rules,
-    /// Who is restarted when a role fails.
+    /// Which roles are restarted when one fails.
     pub strategy: Strategy,
     /// On which hosts its roles run.
     pub placement: Placement,
-    /// Most saved states that a failure may take from a role: whoever would have more waits for the others to save theirs.
+    /// The most checkpoints that a failure may undo for a role. A role at this limit waits for the others to
+    /// checkpoint.
     pub max_rollback: Option<NonZeroU32>,
 }
 
@@ -52,8 +53,8 @@ impl SessionSpec {
         }
     }
 
-    /// Whether a session that was run like this can go on like that. How its workers are run may change, and how often they may fail;
-    /// what the log and local supervisors know of its past was made by the rest.
+    /// Whether a running session can switch from this spec to `other`. Process settings and the restart budget may
+    /// change. The rest may not, because the recorded history in the log and on the agents depends on it.
     pub(crate) fn can_become(&self, other: &SessionSpec) -> bool {
         let rest = |spec: &SessionSpec| {
             let mut rest = spec.clone();
@@ -73,7 +74,7 @@ impl SessionSpec {
 pub struct Placement {
     /// The label over whose values they are spread, such as `zone`; over hosts if `None`.
     pub spread: Option<String>,
-    /// What the host of a role has.
+    /// The label that each role's host should have.
     pub labels: BTreeMap<RoleId, LabelConstraint>,
 }
 
@@ -82,55 +83,55 @@ pub struct Placement {
 pub struct LabelConstraint {
     /// `gpu`, `zone=a`.
     pub label: String,
-    /// Whether it waits for one that has it. If not, it runs elsewhere meanwhile, and goes there when there is one.
+    /// Whether the role waits for a host with the label. If not, it runs elsewhere and moves once there is one.
     pub required: bool,
 }
 
 impl Placement {
-    /// The label without which a host cannot have a role.
+    /// The label that the role's host must have.
     pub(crate) fn required(&self, role: RoleId) -> Option<&String> {
         self.labels.get(&role).filter(|constraint| constraint.required).map(|constraint| &constraint.label)
     }
 
-    /// The label with which a host is better for a role than without.
+    /// The label that the role's host should preferably have.
     pub(crate) fn preferred(&self, role: RoleId) -> Option<&String> {
         self.labels.get(&role).filter(|constraint| !constraint.required).map(|constraint| &constraint.label)
     }
 }
 
-/// Who is restarted when a role fails. All but the first are what is done without a protocol, to be compared with it: a role
-/// starts over as if nothing had been said, with an empty mailbox, and the others remember what was.
+/// Which roles are restarted when one fails. All but the first are conventional strategies that ignore the protocol,
+/// and exist for comparison: a role starts over with an empty mailbox, while the others keep their state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Strategy {
-    /// Those that the recovery line sends back.
+    /// The roles that the recovery line rolls back.
     #[default]
     Protocol,
-    /// That role alone. The others may wait for it for ever.
+    /// Only the failed role. The others may wait for it forever.
     OneForOne,
-    /// That role and those that the protocol declares after it.
+    /// The failed role and those that the protocol declares after it.
     RestForOne,
-    /// Everybody.
+    /// All roles.
     AllForOne,
 }
 
-/// Rules that changed. A session keeps those that it was started under, so that its log leads every node to the same state, also
-/// one that replays it with a later version.
+/// A version of the rules. A session keeps the version that it started under, so that its log replays to the same state
+/// on later releases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Rules {
-    /// Those before format 5: whoever saves its state is told again and again that the stable line stands still, and roles
-    /// without state are not waited for.
+    /// The rules before format 5. Among other differences, a stalled stable line is reported at every checkpoint, and
+    /// the line does not wait for stateless roles.
     Before5,
-    /// Those of this version.
+    /// The current rules.
     #[default]
     Current,
 }
 
-/// How long lines and checkpoints of workers may be. The same for all roles, so that each can take what another one sends.
+/// Size limits for workers' lines and checkpoints. The same for all roles, so that each can receive what another sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Sizes {
-    /// Most bytes of a worker's line, and so of a message.
+    /// The maximum size of a worker's line, and thus of a message.
     pub line_bytes: u64,
-    /// Most bytes of a checkpoint in a blob store. Those that come in a line are bounded by that too.
+    /// The maximum size of a checkpoint in a blob store. A checkpoint sent in a line is also bounded by `line_bytes`.
     pub checkpoint_bytes: u64,
 }
 
@@ -143,7 +144,7 @@ impl Default for Sizes {
 /// How one role is run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoleSpec {
-    /// Where it may resume.
+    /// The recovery mode, which determines where the role can resume.
     pub mode: Mode,
     /// Program and arguments. Never empty.
     pub command: Vec<String>,
@@ -153,9 +154,9 @@ pub struct RoleSpec {
     pub agent: Option<AgentId>,
     /// A worker that may act and makes no protocol step for this long is killed. `None`: never.
     pub stall_timeout_ms: Option<u64>,
-    /// Whether it has no state that matters at a border: each one then counts as a stored checkpoint.
+    /// Whether the role is stateless at borders, so that each border counts as a stored checkpoint.
     pub fresh_at_borders: bool,
-    /// What its local supervisor makes of the process.
+    /// How the agent supervises the process.
     pub process: ProcessSpec,
 }
 
@@ -187,34 +188,34 @@ impl RoleSpec {
     }
 }
 
-/// How the process of a role is kept. Decides nothing here.
+/// How a role's process is supervised. The state machine only passes this on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessSpec {
     /// How long a worker that is stopped on purpose has between SIGTERM and SIGKILL, in milliseconds.
     pub grace_ms: u64,
     /// Whether a worker that has done its last event and ends other than with status 0 has failed.
     pub must_exit_with_0: bool,
-    /// Whether a line for the log shows that the worker is alive, as `alive` does.
+    /// Whether a log line counts as a heartbeat, as `alive` does.
     pub alive_by_log: bool,
-    /// Variables whose values the host knows and nobody else.
+    /// Environment variables whose values only the host knows.
     pub secrets: BTreeMap<String, Secret>,
-    /// What it may take of its host.
+    /// Its resource limits.
     pub limits: ProcessLimits,
-    /// Files whose content is the version of its code, for the mode `replay`; the first file that its command names in its folder if
-    /// there are none.
+    /// The files whose content defines the code version, for the mode `replay`. If empty, the first file in the
+    /// deployment's directory that the command names.
     pub version: Vec<String>,
 }
 
-/// What a worker may take of its host with all that it starts; as much as there is where there is no limit.
+/// Resource limits for a worker and its descendants. `None` means unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProcessLimits {
-    /// Most bytes of memory.
+    /// Maximum memory.
     pub memory_bytes: Option<u64>,
-    /// Most open files of each process.
+    /// Maximum open files per process.
     pub open_files: Option<u64>,
-    /// Most time on processors, in thousandths of one processor.
+    /// Maximum CPU, in thousandths of one CPU.
     pub cpu_thousandths: Option<u64>,
-    /// Most processes and threads at a time.
+    /// Maximum number of processes and threads.
     pub processes: Option<u64>,
 }
 
@@ -223,26 +224,25 @@ pub struct ProcessLimits {
 pub enum Secret {
     /// In this file, without the line break at its end.
     File(String),
-    /// In this variable of the local supervisor.
+    /// In this environment variable of the agent.
     Variable(String),
 }
 
-/// How many failures are answered, and how soon.
+/// How many failures are recovered, and after what delay.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartBudget {
-    /// Failures within the window that are answered with the recovery line.
+    /// Maximum number of failures within the window that are recovered with the recovery line.
     pub max_restarts: u32,
     /// Length of the window, in milliseconds of entry time.
     pub window_ms: u64,
-    /// Whether the next failures are answered by sending ever more roles back to the stable line, before the session pauses.
+    /// Whether further failures roll ever more roles back to the stable line before the session pauses.
     pub widen: bool,
-    /// How long a role waits that fails again and again. `None` only in sessions that were started before format 4: what
-    /// cannot go on ends them, where it pauses later ones, so that their log leads to the same state.
+    /// The restart delay for a role in a crash loop. `None` only in sessions started before format 4. Those fail where
+    /// later ones pause, so that their logs replay to the same state.
     pub backoff: Option<Backoff>,
 }
 
-/// Pauses before the restarts of a role that gets no further: none before the first, then `initial_ms`, then twice as long
-/// each time.
+/// The restart delay for a role that makes no progress: none at first, then `initial_ms`, then doubling each time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Backoff {
     /// The delay before the second restart, in milliseconds.
@@ -252,7 +252,7 @@ pub struct Backoff {
 }
 
 impl Backoff {
-    /// How long the process waits that replaces one after so many failures in a row.
+    /// The delay before the restart that follows `failures` consecutive failures.
     pub(crate) fn pause_ms(self, failures: u32) -> u64 {
         match failures.checked_sub(2) {
             None => 0,

@@ -1,4 +1,4 @@
-//! What a snapshot holds.
+//! The state that a snapshot holds.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -18,7 +18,7 @@ use crate::shared::{Shared, SharedMap};
 use crate::tables::{Tables, table_id};
 use crate::tokens::Tokens;
 
-/// The whole replicated state. A clone shares it: it costs the same however much there is.
+/// The whole replicated state. Cloning takes constant time, because the data is shared.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct State {
     /// The greatest entry time so far.
@@ -27,22 +27,22 @@ pub(crate) struct State {
     pub(crate) sessions: SharedMap<SessionId, Shared<Session>>,
     /// Ended sessions, in the order of their ends.
     pub(crate) ended: Shared<VecDeque<SessionId>>,
-    /// Those that hold a lease, and those whose sessions have not all been told that it is over.
+    /// The agents that hold a lease, and those whose lease has ended but whose sessions are not all updated yet.
     pub(crate) agents: SharedMap<AgentId, Agent>,
     pub(crate) clients: Clients,
-    /// Of agents that do not take roles, whether they hold a lease or not.
+    /// The duties of cordoned and draining agents, whether they hold a lease or not.
     pub(crate) duties: SharedMap<AgentId, Duty>,
-    /// How long leases run, in milliseconds; `None` before the first leader has said it.
+    /// The lease TTL in milliseconds; `None` until the first leader sets it.
     pub(crate) lease_ttl_ms: Option<u64>,
-    /// Of sessions that have not ended, and of nobody else.
+    /// The recovery tables of unfinished sessions only.
     pub(crate) tables: Tables,
-    /// The greatest number that a node of the cluster ever had.
+    /// The highest node id ever assigned.
     pub(crate) last_node: NodeId,
     pub(crate) tokens: Tokens,
     /// The credentials of the agents in `agents`. Serialized after the fields above: see [`codec`](crate::codec).
     #[serde(skip)]
     pub(crate) credentials: SharedMap<AgentId, AgentCredential>,
-    /// That in force. Written before everything else.
+    /// The feature level in force. Written before everything else.
     #[serde(skip)]
     pub(crate) level: Level,
     /// Written last, from level 5 on.
@@ -51,12 +51,12 @@ pub(crate) struct State {
 }
 
 impl State {
-    /// What an agent does for sessions.
+    /// Whether an agent is open, cordoned or draining.
     pub(crate) fn duty(&self, agent: &AgentId) -> Duty {
         self.duties.get(agent).copied().unwrap_or_default()
     }
 
-    /// What does not hold together in a state that was read, if something does not.
+    /// Checks the consistency of a state that was read from a snapshot.
     pub(crate) fn check(&self) -> Result<(), String> {
         for (id, image) in self.protocols.iter() {
             let found = protocols::check(image).map_err(|rejection| rejection.to_string())?;

@@ -1,12 +1,12 @@
-//! What the workers of a role do to the world outside: steps, each at most once for the key that a worker gives it.
+//! The log of a role's steps: side effects that run at most once per key.
 //!
 //! Invariants
-//! * as long as a key is remembered, one question about it alone is answered with [`Step::New`], however often it comes;
-//! * a result is remembered until the stable line has passed the place where the role got it, or asked for it last: no failure
-//!   sends the role back to before that;
-//! * of the steps without a result that the line has passed, the newest [`limits::OPEN_STEPS`] are remembered: a worker that retries
-//!   one of them after an exception learns that its outcome is unknown;
-//! * a step that a failure undid is remembered past the line. At the limit, the older half of those is deleted.
+//! * while a key is recorded, only one request for it, with its duplicates, is answered with [`Step::New`];
+//! * a result is kept until the stable line has passed the position where the role got it or last asked for it, so no
+//!   failure rolls the role back to before that;
+//! * of the steps without a result that the line has passed, the newest [`limits::OPEN_STEPS`] are kept: a worker that
+//!   retries one of them after an exception learns that its outcome is unknown;
+//! * a step that a failure undid is kept past the line. At the limit, the older half of those is deleted.
 
 use rekindle_protocol::mutants::Mutant;
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,7 @@ use crate::shared::{Shared, SharedMap};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Steps {
     known: SharedMap<String, Shared<StepRecord>>,
-    /// Of all results.
+    /// The total size of all results.
     bytes: usize,
 }
 
@@ -28,15 +28,15 @@ pub(crate) struct Steps {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct StepRequest {
     pub(crate) incarnation: Incarnation,
-    /// From 1 for each process.
+    /// Numbers each process's requests from 1.
     pub(crate) number: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct StepRecord {
-    /// The last question about it before it had a result.
+    /// The last request for the step before it had a result.
     asked: StepRequest,
-    /// Whether that was not the first one.
+    /// Whether an earlier request had already begun the step.
     begun_before: bool,
     /// JSON text.
     result: Option<Vec<u8>>,
@@ -45,8 +45,7 @@ struct StepRecord {
 }
 
 impl Steps {
-    /// Answers a process that is about to do a step, at this position of its role. A question that comes again gets the same
-    /// answer.
+    /// Replies to a process that is about to run a step at this position. A duplicate request gets the same reply.
     pub(crate) fn begin(&mut self, key: &str, asked: StepRequest, position: u64) -> Result<Step, Rejection> {
         let key = key.to_owned();
         if let Some(known) = self.known.get_mut(&key) {
@@ -67,8 +66,8 @@ impl Steps {
         Ok(Step::New)
     }
 
-    /// A process has done a step, and has got this result. Only who asked last can say so. `position`: where its role stands, if the
-    /// process has not been replaced.
+    /// Records a step's result. Only the process that asked last may report it. `position` is the role's position,
+    /// unless the process has been replaced.
     pub(crate) fn end(
         &mut self,
         key: &str,
@@ -79,7 +78,7 @@ impl Steps {
         if result.len() > limits::STEP_RESULT_BYTES {
             return Err(Rejection::limit("bytes of the result of a step", limits::STEP_RESULT_BYTES));
         }
-        // What is not known any more was ended and forgotten since: this comes again.
+        // If the step is unknown or has a result, this is a duplicate report.
         let Some(known) = self.known.get_mut(&key.to_owned()).filter(|known| known.result.is_none()) else {
             return Ok(());
         };
@@ -93,7 +92,8 @@ impl Steps {
         Ok(())
     }
 
-    /// The role goes back to this position. It may have known there what it has got there, or not.
+    /// Rolls back to this position. A result obtained exactly there counts as undone too, since the restored state may
+    /// lack it.
     pub(crate) fn undo(&mut self, position: u64) {
         for key in self.keys(|known| known.settled >= Some(position)) {
             if let Some(known) = self.known.get_mut(&key) {
@@ -102,7 +102,7 @@ impl Steps {
         }
     }
 
-    /// The role is never sent back to before this position.
+    /// Deletes the steps that no rollback to `stable` or later can repeat.
     pub(crate) fn forget_before(&mut self, stable: u64) {
         let stable = stable + u64::from(Mutant::StepForgottenEarly.is_injected());
         let passed = |known: &StepRecord| known.settled.is_some_and(|settled| settled < stable);
@@ -184,7 +184,7 @@ impl Steps {
         Ok(())
     }
 
-    /// Whether the sum is right.
+    /// Whether `bytes` equals the total size of the results.
     pub(crate) fn invariants_hold(&self) -> bool {
         self.bytes == self.known.values().filter_map(|known| known.result.as_ref()).map(Vec::len).sum::<usize>()
     }
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn one_question_alone_is_told_to_do_it() {
+    fn only_one_request_may_run_a_step() {
         let mut steps = Steps::default();
         let mut begin = |asked| steps.begin("k", asked, 0);
         assert_eq!(begin(ask(1, 1)), Ok(Step::New));
@@ -244,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn a_result_is_forgotten_only_where_nobody_is_sent_back_to_before_it() {
+    fn a_result_is_deleted_only_when_no_rollback_can_precede_it() {
         let mut steps = Steps::default();
         let done = |steps: &mut Steps, key: &str, incarnation, position| {
             assert_eq!(steps.begin(key, ask(incarnation, position), position), Ok(Step::New));
@@ -254,7 +254,7 @@ mod tests {
         assert_eq!(steps.begin("open", ask(1, 5), 1), Ok(Step::New));
         steps.forget_before(2);
         assert_eq!(steps.keys(|_| true), ["2", "3", "4", "open"]);
-        // Whatever the role does now, it may come to the third one much later than before.
+        // After the rollback, the role may reach the third step much later than before.
         steps.undo(3);
         steps.forget_before(100);
         assert_eq!(steps.keys(|_| true), ["3", "4", "open"]);
@@ -265,7 +265,7 @@ mod tests {
     }
 
     #[test]
-    fn where_there_is_no_room_what_was_undone_first_goes_first_and_then_a_role_waits() {
+    fn at_the_limit_the_oldest_undone_steps_are_deleted_and_then_the_role_waits() {
         let mut steps = Steps::default();
         for number in 1..=limits::STEPS as u64 {
             let key = number.to_string();

@@ -1,5 +1,5 @@
-//! Recovery tables. Sessions of the same protocol under the same policy have the same one, and it may be the largest thing of all
-//! that they have: each is kept once, for as long as a session refers to it.
+//! Deduplicated recovery tables. Sessions with the same protocol and policy have the same table, which may be the
+//! largest part of their state, so each is stored once while a session refers to it.
 
 use rekindle_protocol::recovery::table::RecoveryTable;
 
@@ -10,7 +10,7 @@ use crate::shared::{Shared, SharedMap};
 /// Every table that a session refers to.
 pub(crate) type Tables = SharedMap<TableId, Shared<RecoveryTable>>;
 
-/// The name of a table.
+/// The content hash that identifies a table.
 pub(crate) fn table_id(table: &RecoveryTable) -> TableId {
     let digest = *blake3::hash(&bytes::encode(table)).as_bytes();
     let mut half = [0; 16];
@@ -18,7 +18,7 @@ pub(crate) fn table_id(table: &RecoveryTable) -> TableId {
     TableId(half)
 }
 
-/// Those of some sessions.
+/// Deduplicates tables by id.
 pub(crate) fn tables_of<'a>(tables: impl IntoIterator<Item = &'a RecoveryTable>) -> Tables {
     let mut known = Tables::default();
     for table in tables {

@@ -1,8 +1,8 @@
-//! The tokens that clients show.
+//! Client tokens.
 //!
 //! Invariants
-//! * the state holds nothing by which anybody could pass for the bearer of a token;
-//! * a token is revoked by the entry that says so: another one of its name has another digest.
+//! * the state holds only digests, from which no token can be recovered;
+//! * revocation is final: a new token with the same name has a different digest.
 
 use serde::{Deserialize, Serialize};
 
@@ -12,20 +12,20 @@ use crate::ids::{EntryTime, TokenName};
 use crate::limits;
 use crate::shared::SharedMap;
 
-/// What is kept of a token.
+/// The stored form of a token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// By which it is known when it is shown.
+    /// The digest by which the token is recognized.
     pub digest: TokenDigest,
     /// What its bearer may do.
     pub access: Access,
-    /// When it was made.
+    /// When it was created.
     pub created: EntryTime,
 }
 
 pub(crate) type Tokens = SharedMap<TokenName, Token>;
 
-/// Makes a token known.
+/// Registers a token.
 pub(crate) fn create(tokens: &mut Tokens, name: &TokenName, token: Token) -> Result<(), Rejection> {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
     if name.0.is_empty() || name.0.len() > limits::TOKEN_BYTES || !name.0.bytes().all(fits) {
@@ -57,7 +57,7 @@ pub(crate) fn create(tokens: &mut Tokens, name: &TokenName, token: Token) -> Res
     Ok(())
 }
 
-/// Makes a token worthless.
+/// Revokes a token.
 pub(crate) fn revoke(tokens: &mut Tokens, name: &TokenName) -> Result<(), Rejection> {
     tokens.remove(name).map(|_| ()).ok_or_else(|| Rejection::UnknownToken(name.clone()))
 }

@@ -1,14 +1,14 @@
-//! What an agent says of its host.
+//! The labels and capacity that an agent declares for its host.
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-/// How a namespace is written among the labels. No label that a role can ask for has a colon, and builds that know no namespaces
-/// refuse an agent with one instead of giving it everybody's roles.
+/// The prefix that encodes a namespace as a label. No label that a role can request contains a colon, so builds that
+/// predate namespaces reject such an agent instead of giving it other namespaces' roles.
 pub(crate) const NAMESPACE_PREFIX: &str = "namespace:";
 
-/// The label of an agent that is kept for a namespace.
+/// The label of an agent that is reserved for a namespace.
 pub fn namespace_label(namespace: &str) -> String {
     format!("{NAMESPACE_PREFIX}{namespace}")
 }
@@ -16,14 +16,14 @@ pub fn namespace_label(namespace: &str) -> String {
 /// An agent's labels and capacity, which decide the roles that it can be given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentProfile {
-    /// `gpu`, `zone=a`, and a [`namespace_label`] for each namespace that it is kept for.
+    /// `gpu`, `zone=a`, and a [`namespace_label`] for each namespace that it is reserved for.
     pub labels: BTreeSet<String>,
-    /// How many roles it is given at most, but for those that can run nowhere else.
+    /// The maximum number of its roles, except for roles that can run nowhere else.
     pub capacity: Option<u32>,
 }
 
 impl AgentProfile {
-    /// Those that it is kept for; none if it runs every session.
+    /// The namespaces that it is reserved for; none if it runs every session.
     pub(crate) fn namespaces(&self) -> impl Iterator<Item = &str> {
         self.labels.iter().filter_map(|label| label.strip_prefix(NAMESPACE_PREFIX))
     }
@@ -33,7 +33,7 @@ impl AgentProfile {
         self.namespaces().next().is_some()
     }
 
-    /// Whether it runs the sessions of this namespace, or those that are in none.
+    /// Whether it runs the sessions of this namespace or, for `None`, those without one.
     pub fn serves(&self, namespace: Option<&str>) -> bool {
         !self.is_reserved() || self.namespaces().any(|own| Some(own) == namespace)
     }

@@ -1,6 +1,6 @@
-//! The state as it was at one entry, to be read while others are applied.
+//! A read-only view of the state at one entry, which stays readable while later entries are applied.
 //!
-//! A view costs the same however much there is; the entries that come while it is held copy what they change, once.
+//! Taking a view costs constant time. While it is held, entries copy what they change, once.
 
 use rekindle_protocol::image::{Image, RoleId};
 
@@ -22,21 +22,21 @@ const MAX_REFUSALS: usize = 8;
 /// Why an agent does not take a role.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Refusal {
-    /// The role may run on another one only.
+    /// The role is pinned to another agent.
     Another,
-    /// It takes no roles, because this is what it does.
+    /// The agent is cordoned or draining.
     TakesNone(Duty),
-    /// It is kept for the sessions of other namespaces.
+    /// The agent is reserved for other namespaces.
     Reserved,
-    /// It has not this label.
+    /// The agent lacks this label.
     Lacks(String),
-    /// It keeps no messages on disk.
+    /// The agent keeps no messages on disk.
     NoDisk,
-    /// It runs as many roles as it takes.
+    /// The agent is at its capacity.
     Full(u32),
 }
 
-/// See the module.
+/// The state as of one entry.
 #[derive(Clone, Debug)]
 pub struct View {
     pub(crate) state: State,
@@ -80,7 +80,7 @@ impl View {
         self.state.agents.values().filter(|agent| agent.holds_lease())
     }
 
-    /// What an agent does for sessions.
+    /// Whether an agent is open, cordoned or draining.
     pub fn duty(&self, agent: &AgentId) -> Duty {
         self.state.duty(agent)
     }
@@ -90,7 +90,7 @@ impl View {
         self.state.tokens.iter()
     }
 
-    /// Why agents do not take a role that has none, for the first ones by name.
+    /// Why each of the first few agents by name does not take an unplaced role.
     pub fn refusals(&self, session: &Session, role: RoleId) -> Vec<(&AgentId, Refusal)> {
         let Some(spec) = session.spec.roles.get(role.index()) else { return Vec::new() };
         let AgentSelector { agent: only, group } = AgentSelector::of(session.id.namespace(), &session.spec, role, spec);
@@ -123,7 +123,7 @@ impl View {
     }
 }
 
-/// See [`StateMachine::outstanding`](crate::StateMachine::outstanding). Each order is made when it is asked for.
+/// See [`StateMachine::outstanding`](crate::StateMachine::outstanding). Each directive is built lazily.
 #[derive(Debug)]
 pub struct Outstanding {
     pub(crate) state: State,
@@ -146,5 +146,5 @@ impl Iterator for Outstanding {
     }
 }
 
-// Invariant: whatever session is in the list of all has an order for the agent.
+// Invariant: every session in the agent's full list has a directive for it.
 impl ExactSizeIterator for Outstanding {}

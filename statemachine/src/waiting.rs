@@ -1,4 +1,4 @@
-//! What a role waits for of other roles.
+//! Why a role is blocked on other roles.
 
 use std::fmt;
 
@@ -9,14 +9,14 @@ use serde::{Deserialize, Serialize};
 /// What other roles must do before a role can continue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum WaitReason {
-    /// One of these sends it a message.
+    /// It waits for a message from one of these roles.
     Message {
-        /// Who may, in the protocol's order.
+        /// The possible senders, in the protocol's order.
         from: Vec<RoleId>,
     },
     /// The peer must receive a message, because the channel to it is full.
     Capacity {
-        /// To whom it sends.
+        /// The receiver of its next message.
         to: RoleId,
     },
     /// The role has reached a limit, and continues only when the stable line rises.
@@ -52,7 +52,7 @@ impl fmt::Display for Limit {
     }
 }
 
-/// Where a role stands that waits for others. It does nothing, and sends nothing, before one of them does something.
+/// The state of a role that is blocked on other roles. It performs no event until one of them does.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Blocked {
     /// What it waits for.
@@ -61,7 +61,7 @@ pub struct Blocked {
     pub sent: Counts,
     /// How many it has received from each.
     pub received: Counts,
-    /// Those of whose messages it takes no more before it receives one.
+    /// The senders whose channels to this role are full.
     pub full: Vec<RoleId>,
 }
 
@@ -83,7 +83,7 @@ impl WaitReason {
         }
     }
 
-    /// The same as a sentence without its subject.
+    /// Describes the reason as a sentence without its subject.
     pub fn sentence(&self, image: &Image) -> String {
         match self {
             WaitReason::Message { from } => format!("waits for a message from {}", names(from, image)),
@@ -95,7 +95,7 @@ impl WaitReason {
     }
 }
 
-/// Roles of whom one is enough, for people.
+/// Formats role names as alternatives, joined by "or".
 pub(crate) fn names(roles: &[RoleId], image: &Image) -> String {
     let names: Vec<String> = roles.iter().map(|role| format!("`{}`", image.role_name(*role))).collect();
     names.join(" or ")

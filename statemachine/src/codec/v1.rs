@@ -1,7 +1,8 @@
 //! Logs and snapshots of format 1, which is read but never written.
 //!
-//! Whoever replays such a log comes to the same state as whoever begins with a snapshot of it, to the byte: so what is read
-//! here keeps the meaning that it had. Reports did not name a generation, nor acknowledgements an order, and a session stated its open recovery in two places.
+//! Replaying such a log must give byte for byte the same state as loading its snapshot, so the data keeps its original
+//! meaning. In this format, reports have no generation, acknowledgements have no directive revision, and a session
+//! stores its open recovery in two places.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

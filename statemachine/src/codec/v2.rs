@@ -1,8 +1,8 @@
 //! Logs and snapshots of format 2, which is read but never written.
 //!
-//! Histories began at the start and nothing was forgotten; machines had no borders; numbers of messages stood in lists with a
-//! place for every role. A session had no secret: its agents believe messages without proof, as they did. Whoever cancelled or
-//! deleted one named no generation. What is read here keeps its meaning.
+//! In this format, histories start at position 0 and are never garbage-collected, machines have no borders, and message
+//! counts are dense lists indexed by role. Sessions have no secret, so their agents accept unauthenticated messages.
+//! Cancel and delete commands have no generation. The data keeps its original meaning.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -417,7 +417,7 @@ pub(super) struct Floor {
     pub(super) sent: Vec<u64>,
 }
 
-/// The numbers of a list with a place for every role.
+/// Converts a dense list, indexed by role, to [`Counts`].
 fn counts(numbers: Vec<u64>) -> Counts {
     (0u16..).map(RoleId).zip(numbers).collect()
 }
@@ -431,7 +431,7 @@ impl From<Lost> for run::Lost {
 impl From<RecoveryLine> for run::RecoveryLine {
     fn from(old: RecoveryLine) -> Self {
         let RecoveryLine { roles, in_transit } = old;
-        // Recoveries are remembered without it.
+        // Recovery records no longer store this.
         drop(in_transit);
         let role = |old: RoleLine| run::RoleLine {
             position: old.position,
@@ -482,12 +482,12 @@ impl From<Phase> for session::Phase {
 }
 
 impl Role {
-    /// `None` if its events are none of the machine.
+    /// `None` if the role's events do not fit the machine.
     fn read(self, machine: &image::Machine) -> Option<session::Role> {
         let floor = |Floor { incarnation, sent }| effect::Floor { incarnation, sent: counts(sent) };
         let recorded: history::History = self.recorded.into();
         let ended = recorded.steps.is_empty();
-        // Of an ended session only how far it came is known.
+        // For an ended session, only the final position is known.
         let reached = if ended {
             Base { position: self.known, ..Base::default() }
         } else {

@@ -1,7 +1,7 @@
 //! Logs and snapshots of format 3, which is read but never written.
 //!
-//! Sessions had no pauses: what could not go on ended them, and does so still in those that were started then. Nothing was said
-//! of how a process is kept, nor of its last words.
+//! In this format, sessions cannot pause: one that cannot continue fails, and sessions started under it still do. It
+//! has no process settings and no stderr tail.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,10 +32,10 @@ use super::v4::{self, Phase, Recovery};
 /// The version byte of entries and of snapshots.
 pub(super) const VERSION: u8 = 3;
 
-/// How long sessions waited for a silent agent that somebody needed, before they said it themselves.
+/// How long sessions waited for a silent agent before that became a setting.
 pub(super) const LOST_AFTER_MS: u64 = 5_000;
 
-/// How processes were kept before sessions said it.
+/// The process settings that applied before sessions could specify them.
 pub(super) fn process() -> ProcessSpec {
     ProcessSpec { must_exit_with_0: true, ..ProcessSpec::default() }
 }
@@ -232,7 +232,7 @@ struct RoleSpec {
     fresh_at_borders: bool,
 }
 
-/// Past `max_restarts` it widened the recovery, twice, and then the session failed.
+/// Past `max_restarts`, the recovery was widened twice, and then the session failed.
 #[derive(Deserialize)]
 pub(super) struct RestartBudget {
     max_restarts: u32,

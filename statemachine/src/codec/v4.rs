@@ -1,7 +1,7 @@
 //! Logs and snapshots of format 4, which is read but never written.
 //!
-//! Every checkpoint was in the log, sessions did not say how long lines may be, and decisions not how much they undo. Several
-//! commands differ, so only these are read here.
+//! In this format, all checkpoints are in the log, sessions have no line length limit, and decisions do not record how
+//! much they undo. Only the commands that differ from the current format are decoded here.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -37,15 +37,15 @@ use crate::traits::AgentProfile;
 /// The version byte of entries and of snapshots.
 pub(super) const VERSION: u8 = 4;
 
-/// Places of the commands that were different, among all commands.
+/// The tags of the commands whose encoding has changed since.
 const START_SESSION: u32 = 1;
 const REGISTER_AGENT: u32 = 3;
 const STORE_CHECKPOINT: u32 = 9;
 
-/// What comes before the command of an entry.
+/// The fields that precede an entry's command.
 type Head = (EntryTime, NodeId, Option<RequestId>);
 
-/// Checkpoints when all of them were in the log.
+/// Checkpoints by position, all stored inline.
 pub(super) type Checkpoints = BTreeMap<u64, Shared<Vec<u8>>>;
 
 #[derive(Deserialize)]
@@ -137,7 +137,7 @@ struct RoleSpec {
     process: ProcessSpec,
 }
 
-/// Only two things were limited.
+/// This format has only two resource limits.
 #[derive(Deserialize)]
 struct ProcessSpec {
     grace_ms: u64,
@@ -330,7 +330,7 @@ struct Role {
     unsuitable: BTreeMap<AgentId, UnsuitableAgent>,
 }
 
-/// The same checkpoints as they are kept now.
+/// Converts checkpoints to the current representation.
 pub(super) fn inline(old: Checkpoints) -> BTreeMap<u64, Shared<SavedState>> {
     old.into_iter().map(|(position, data)| (position, Shared::new(data.to_vec().into()))).collect()
 }

@@ -24,7 +24,7 @@ tagged! {
             incarnation: Incarnation,
             /// How much was lost.
             kind: FailureKind,
-            /// What was seen.
+            /// The observed cause.
             cause: FailureCause,
             /// Its completed events.
             history: History,
@@ -33,28 +33,27 @@ tagged! {
             /// The end of the process's standard error, at most 4 KiB.
             stderr_tail: String,
         } = 5,
-        /// A frozen role answers where it stands.
+        /// A frozen role reports its position.
         ReportPosition {
             session: SessionId,
             generation: Generation,
             role: RoleId,
             incarnation: Incarnation,
-            /// Which recovery asked.
+            /// The recovery that asked for it.
             recovery: RecoveryNumber,
             /// Its completed events.
             history: History,
         } = 6,
-        /// A role is where the recovery line wants it, floors of its senders known to its supervisor.
+        /// A role is at its position on the recovery line, and its agent knows the floors of its senders.
         AcknowledgeRestore {
             session: SessionId,
             generation: Generation,
             role: RoleId,
-            /// Which process, as ordered.
+            /// The incarnation that the directive named.
             incarnation: Incarnation,
-            /// Which recovery.
             recovery: RecoveryNumber,
-            /// Which order was carried out. Only the last one counts: an earlier one knew less. `None` only in logs of format
-            /// 1, which counted them all.
+            /// The revision of the directive that was carried out. Only the latest counts, since earlier ones are
+            /// incomplete. `None` only in logs of format 1, where all counted.
             revision: Option<u64>,
         } = 7,
         /// A worker has done its last event and exited.
@@ -63,43 +62,43 @@ tagged! {
             generation: Generation,
             role: RoleId,
             incarnation: Incarnation,
-            /// All its events. Every send among them is held by its receiver's supervisor.
+            /// All its events. The receivers' agents hold every message that it sent.
             history: History,
-            /// How it ended, if not with status 0: too late to matter.
+            /// How it exited, if not with status 0. That no longer counts as a failure.
             fault: Option<FailureCause>,
         } = 8,
-        /// A worker's state at a position; every send before it is held by its receiver's supervisor.
+        /// A worker's checkpoint. The receivers' agents hold every message that it sent before that position.
         StoreCheckpoint {
             session: SessionId,
             generation: Generation,
             role: RoleId,
             incarnation: Incarnation,
-            /// How many events of the role are known from its last checkpoint or restart, to which `steps` are added.
+            /// The position of the role's last checkpoint or restart, after which `steps` are appended.
             after: u64,
             /// The events since.
             steps: Vec<u16>,
-            /// The border numbers taken over from messages among them, see [`History::raised`]. `None` only in logs from
-            /// before format 3, whose checkpoints made nothing be forgotten.
+            /// The border numbers adopted from messages among these events, see [`History::raised`]. `None` only in
+            /// logs from before format 3, whose checkpoints triggered no garbage collection.
             raised: Option<Vec<(u64, u64)>>,
-            /// The state, if it is larger than 64 KiB in a blob store.
+            /// The state, or a reference to the blob store if it is larger than 64 KiB.
             data: SavedState,
         } = 9,
-        /// A role waits for something that is not its own, or does so no longer.
+        /// A role has become blocked by something outside its control, or is no longer blocked.
         ReportHold {
             session: SessionId,
             generation: Generation,
             role: RoleId,
             incarnation: Incarnation,
-            /// Why; `None` if it goes on.
+            /// The reason; `None` if the role continues.
             hold: Option<Hold>,
         } = 12,
-        /// A role can leave its agent, which is to run it no more: where it stands now, another one can go on.
+        /// A role that is to move has reached a position from which another agent can continue it.
         LeaveRole {
             session: SessionId,
             generation: Generation,
             role: RoleId,
             incarnation: Incarnation,
-            /// Its completed events. It does no more.
+            /// Its completed events. It performs no more on this agent.
             history: History,
         } = 18,
         /// A warning about a role, for the operator, before it becomes a failure.
@@ -115,56 +114,56 @@ tagged! {
         ConfirmRelease {
             session: SessionId,
             generation: Generation,
-            /// Whose processes are gone.
+            /// The role whose processes have exited.
             role: RoleId,
-            /// Who says so.
+            /// The agent that confirms it.
             agent: AgentId,
-            /// The last order that it has obeyed.
+            /// The revision of the last directive that the agent carried out.
             revision: u64,
         } = 24,
-        /// The process of a role runs other code than the one before, or the first that is known.
+        /// Reports a role's code version, when it is first known or differs from the previous process's.
         ReportVersion {
             session: SessionId,
             generation: Generation,
             role: RoleId,
             incarnation: Incarnation,
-            /// Which code, and where the process began.
+            /// The version, and the position at which the process started.
             version: Version,
         } = 28,
-        /// A role has waited for others for a while, or does so still.
+        /// A role has been waiting for other roles for a while.
         ReportBlocked {
             session: SessionId,
             generation: Generation,
             role: RoleId,
             incarnation: Incarnation,
-            /// For whom, and where it stands.
+            /// The roles that it waits for, and its position.
             blocked: Blocked,
-            /// The last order that its agent had heard then.
+            /// The revision of the last directive that its agent had received.
             revision: u64,
         } = 29,
-        /// A worker is about to do something outside, at most once for a key.
+        /// A worker is about to run a step, which happens at most once per key.
         BeginStep {
             session: SessionId,
             generation: Generation,
             role: RoleId,
             incarnation: Incarnation,
-            /// Which question of that process, from 1: the same one may come again.
+            /// Numbers this process's requests from 1, so that a duplicate is recognized.
             number: u64,
-            /// The worker's own name for it among the steps of its role.
+            /// The worker's name for the step, unique within its role.
             key: String,
-            /// How many events the process has done.
+            /// The number of events that the process has completed.
             position: u64,
         } = 30,
-        /// A worker has done it.
+        /// A worker has finished a step.
         EndStep {
             session: SessionId,
             generation: Generation,
             role: RoleId,
             incarnation: Incarnation,
             key: String,
-            /// What came of it, as JSON text.
+            /// The result, as JSON text.
             result: Vec<u8>,
-            /// How many events the process has done.
+            /// The number of events that the process has completed.
             position: u64,
         } = 31,
         /// A worker emits an output.
@@ -173,9 +172,9 @@ tagged! {
             generation: Generation,
             role: RoleId,
             incarnation: Incarnation,
-            /// Which output of the role it is, from 1: the same one may come again.
+            /// Numbers the role's outputs from 1, so that a duplicate is recognized.
             number: u64,
-            /// The least position from which a process of the role does not give it out again.
+            /// The lowest position from which a restarted process would not emit this output again.
             stands_from: u64,
             /// JSON text.
             data: Vec<u8>,
@@ -221,7 +220,7 @@ tagged! {
 }
 
 impl AgentReport {
-    /// The session that it is about.
+    /// The session that the report is about.
     pub fn session(&self) -> (&SessionId, Generation) {
         match self {
             Self::ReportFailure { session, generation, .. }

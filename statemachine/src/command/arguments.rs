@@ -3,17 +3,18 @@
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
-/// Which code a worker runs, and from where on: what was done before that was done by other code, which it cannot repeat.
+/// The version of a worker's code, and the position since which it has run. Earlier events came from other code, and
+/// cannot be replayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Version {
-    /// Of the files that make it up.
+    /// The digest of the code's files.
     pub digest: u64,
     /// The position at which the first process with this code began.
     pub since: u64,
 }
 
 impl Version {
-    /// Whether code of this digest can repeat what was done from `base` on.
+    /// Whether code with this digest can replay the events from `base` on.
     pub fn repeats(self, digest: u64, base: u64) -> bool {
         self.digest == digest && self.since <= base
     }
@@ -22,7 +23,7 @@ impl Version {
 /// A signal: a message that a client sends as an external role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExternalMessage {
-    /// To whom.
+    /// The receiver.
     pub to: RoleId,
     /// The message's label.
     pub label: String,
@@ -33,22 +34,22 @@ pub struct ExternalMessage {
 /// Where a paused session resumes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum ResumeFrom {
-    /// From the recovery line: nothing is done again that need not be.
+    /// From the recovery line, which repeats as little work as possible.
     Line,
-    /// From the stable line, all roles.
+    /// From the stable line, for all roles.
     Stable,
-    /// This role goes without the states that it has saved since the stable line, and others back as far as they must for that.
+    /// Discards this role's checkpoints after the stable line; the other roles roll back as far as that requires.
     StableOf(RoleId),
 }
 
-/// What an agent does for sessions.
+/// Whether an agent accepts roles.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Duty {
-    /// It runs roles and takes others.
+    /// It runs its roles and accepts new ones.
     #[default]
     Open,
-    /// It runs those that it has, and is given no others.
+    /// It keeps its roles, but gets no new ones.
     Cordoned,
-    /// It is given no others, and those that it has leave where they can.
+    /// It gets no new roles, and its roles move away when they can.
     Draining,
 }

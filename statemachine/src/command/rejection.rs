@@ -12,9 +12,9 @@ use crate::ids::{AgentId, Generation, Incarnation, ProtocolId, RecoveryNumber, S
 pub enum Outcome {
     /// Every role is done.
     Completed,
-    /// It cannot go on.
+    /// It could not continue.
     Failed,
-    /// Somebody stopped it.
+    /// A client cancelled it.
     Cancelled,
 }
 
@@ -28,13 +28,13 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// Why a command was refused. Committed like any other answer.
+/// Why a command was rejected. A rejection is committed like any other reply.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum Rejection {
     /// No such session.
     #[error("no session `{0}`")]
     UnknownSession(SessionId),
-    /// A session of that id exists, with another content.
+    /// A different session with that id exists.
     #[error("session `{0}` already exists, with another protocol or deployment")]
     SessionExists(SessionId),
     /// No such protocol.
@@ -48,38 +48,38 @@ pub enum Rejection {
         /// The role.
         role: u16,
     },
-    /// The agent is not registered, or under another instance: its lease is over.
+    /// The agent is not registered under this instance, so its lease has ended.
     #[error("agent `{0}` holds no lease")]
     UnknownAgent(AgentId),
-    /// From a process that has been replaced.
+    /// The report comes from a process that has been replaced.
     #[error("incarnation {named} of the role is stale, {current} is current")]
     StaleIncarnation {
-        /// The current one.
+        /// The role's current incarnation.
         current: Incarnation,
-        /// The one named.
+        /// The incarnation in the report.
         named: Incarnation,
     },
-    /// About a recovery that is not the open one.
+    /// The report is about a recovery that is not the open one.
     #[error("recovery {named} is not open")]
     StaleRecovery {
-        /// The one named.
+        /// The recovery in the report.
         named: RecoveryNumber,
     },
     /// The session has ended.
     #[error("session `{0}` has ended")]
     SessionEnded(SessionId),
-    /// Not well-formed.
+    /// The command is malformed.
     #[error("invalid: {0}")]
     Invalid(String),
     /// A limit is reached.
     #[error("limit reached: {what} is limited to {limit}")]
     Limit {
-        /// Of what.
+        /// What is limited.
         what: String,
-        /// How many.
+        /// The limit.
         limit: u64,
     },
-    /// A session of that name has ended and is remembered.
+    /// A session with that name has ended and has not been deleted.
     #[error(
         "session `{session}` {outcome}{}, and its name is taken until it is deleted: delete it, or choose another \
          name",
@@ -93,25 +93,25 @@ pub enum Rejection {
         /// Why, if it did not complete.
         reason: Option<String>,
     },
-    /// About another session of the same name.
+    /// The command is about another session with the same name.
     #[error("generation {named} of session `{session}` is stale, generation {current} is current")]
     StaleGeneration {
         /// The name.
         session: SessionId,
         /// The generation of the session that has the name.
         current: Generation,
-        /// The one named.
+        /// The generation in the command.
         named: Generation,
     },
-    /// About an order that another one has replaced.
+    /// The report is about a directive that has been superseded.
     #[error("directive {named} is stale, {current} is current")]
     StaleOrder {
-        /// The last one.
+        /// The latest revision.
         current: u64,
-        /// The one named.
+        /// The revision in the report.
         named: u64,
     },
-    /// From a process that is being replaced: what it has to say does not count any more.
+    /// The report comes from a process that is being replaced, and no longer counts.
     #[error("role `{role}` is being restarted")]
     BeingReplaced {
         /// Its role, by name.
@@ -134,7 +134,7 @@ pub enum Rejection {
     /// No other agent can take the role.
     #[error("no other agent can run role `{role}`")]
     NoOtherAgent {
-        /// Its name.
+        /// The role's name.
         role: String,
     },
     /// The session is busy with a recovery.
@@ -143,12 +143,12 @@ pub enum Rejection {
     /// A token of that name exists.
     #[error("token `{0}` already exists: revoke it first, or choose another name")]
     TokenExists(TokenName),
-    /// Something that comes before it is missing: it may be on its way.
+    /// An output arrived before its predecessor, which may still be in flight.
     #[error("received output {named}, expected output {next}")]
     Early {
-        /// The one that is the next.
+        /// The expected number.
         next: u64,
-        /// The one named.
+        /// The number in the report.
         named: u64,
     },
     /// No such token.
@@ -159,7 +159,7 @@ pub enum Rejection {
 }
 
 impl Rejection {
-    /// Something is not well-formed.
+    /// Rejects a malformed command.
     pub(crate) fn invalid(reason: impl Into<String>) -> Self {
         Rejection::Invalid(reason.into())
     }
@@ -169,7 +169,7 @@ impl Rejection {
         Rejection::Limit { what: what.to_owned(), limit: limit as u64 }
     }
 
-    /// Whether it only says that the world went on while a report was under way.
+    /// Whether the rejection only means that the state changed while a report was in flight.
     pub fn is_stale(&self) -> bool {
         match self {
             Rejection::UnknownSession(_)

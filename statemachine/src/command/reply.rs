@@ -1,4 +1,4 @@
-//! The answers to commands.
+//! The replies to commands.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,31 +6,31 @@ use super::rejection::Rejection;
 use crate::apps::command::AppReply;
 use crate::ids::ProtocolId;
 
-/// The answer to a command.
+/// The reply to a command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reply {
-    /// Done; there is nothing to say.
+    /// The command succeeded, with nothing to return.
     Done,
-    /// The protocol is known under this id.
+    /// The protocol is registered under this id.
     Protocol(ProtocolId),
-    /// Refused; final.
+    /// The command was rejected; this is final.
     Rejected(Rejection),
-    /// There is nothing to start: the session runs already, as asked for.
+    /// The requested session is already running.
     AlreadyRunning,
-    /// What is known of a step.
+    /// The recorded status of a step.
     Step(Step),
     /// Nothing was started: the session is paused, and has adopted the new settings for its workers.
     SpecUpdated,
     App(AppReply),
 }
 
-/// What is known of a step when a worker is about to do it.
+/// The recorded status of a step that a worker is about to run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Step {
-    /// Nobody has begun it.
+    /// It has not been started.
     New,
-    /// It was begun, and nobody has said what came of it.
+    /// It was started, and no result was recorded.
     Unknown,
-    /// It was done, with this result: JSON text.
+    /// It finished with this result, as JSON text.
     Done(Vec<u8>),
 }

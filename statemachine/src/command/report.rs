@@ -1,4 +1,4 @@
-//! What local supervisors report of roles: why one failed, what it waits for, what may become a failure.
+//! What agents report about roles: failure causes, reasons for blocking, and warnings.
 
 use std::fmt;
 
@@ -9,37 +9,37 @@ use crate::limits;
 use crate::spec::Rules;
 use crate::waiting::WaitReason;
 
-/// What may become a failure, or make one cost more.
+/// A condition that may lead to a failure, or make one more expensive.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Warning {
-    /// A line of the worker is nearly as long as one may be.
+    /// A line from the worker is close to the length limit.
     LongLine {
         /// Its size.
         bytes: u64,
-        /// Most that is taken.
+        /// The limit.
         limit: u64,
     },
-    /// A checkpoint is nearly as large as one may be.
+    /// A checkpoint is close to the size limit.
     LargeCheckpoint {
         /// Its size.
         bytes: u64,
-        /// Most that is stored.
+        /// The limit.
         limit: u64,
     },
-    /// A checkpoint is not stored: a failure sends the role back to the one before.
+    /// A checkpoint was not stored, so a failure rolls the role back to the previous one.
     NotStored {
-        /// Why, in words.
+        /// The reason.
         message: String,
     },
-    /// It goes on, though a failure may now take more saved states from it than the deployment allows: others have not saved theirs
-    /// for long.
+    /// The role continues, although a failure could now undo more of its checkpoints than the deployment allows,
+    /// because other roles have not checkpointed for a long time.
     FarAhead {
-        /// How many it allows.
+        /// The number that the deployment allows.
         most: u64,
     },
-    /// Its host cannot keep it to a limit of the deployment.
+    /// The role's host cannot enforce one of the deployment's resource limits.
     Unlimited {
-        /// Which, and why, in words.
+        /// Which limit, and why.
         message: String,
     },
     /// After a recovery an external role was asked a different question, so its answers to the earlier one are not delivered.
@@ -49,39 +49,39 @@ pub enum Warning {
     },
 }
 
-/// What a role waits for, if that is not its own business.
+/// Why a role is blocked by something outside its control.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Hold {
-    /// For the stable line to rise: it has done as many events since as a recovery can look at.
+    /// Waiting for the stable line to rise: the role has as many events past it as a recovery can analyze.
     Events,
-    /// For the stable line to rise: as many messages are kept for it as its local supervisor has room for.
+    /// Waiting for the stable line to rise: its agent's capacity for retained messages is used up.
     Messages,
-    /// For its host to be able to start it.
+    /// Its host cannot start it yet.
     CannotStart {
-        /// What is missing, in words.
+        /// What is missing.
         message: String,
     },
-    /// For its local supervisor to reach the one of a peer.
+    /// Its agent cannot reach a peer's agent.
     Unreachable {
-        /// Who runs the peer.
+        /// The peer's agent.
         agent: AgentId,
-        /// Where it is looked for, `host:port`.
+        /// That agent's `host:port`.
         address: String,
     },
-    /// For an earlier process to end, which the kernel does not let die.
+    /// Waiting for an earlier process that does not exit although it was killed.
     Unkillable {
         /// Its process id.
         pid: u32,
     },
-    /// For the stable line to rise: as much is remembered of what it did outside as there is room for.
+    /// Waiting for the stable line to rise: the limit on its recorded side effects is reached.
     Outside,
-    /// For other roles.
+    /// Waiting for other roles.
     Others(WaitReason),
-    /// For the cluster to have room for its checkpoints.
+    /// Waiting for the cluster to have capacity for its checkpoints.
     Checkpoints,
 }
 
-/// What a local supervisor saw.
+/// The cause of a role's failure.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FailureCause {
     /// The process exited with this status in a state that is not final, or with a status other than 0.
@@ -94,18 +94,18 @@ pub enum FailureCause {
         /// Signal number.
         signal: i32,
     },
-    /// It cannot go on, and trying again would not help; or its host cannot start it, and another one is to try.
+    /// The role cannot run and a retry would not help; or this host cannot start it, and another should try.
     CannotRun {
-        /// What is missing, in words.
+        /// What is missing.
         message: String,
     },
-    /// The worker left the protocol and was stopped.
+    /// The worker violated the protocol and was stopped.
     Violation {
         /// Name of the state it was in.
         state: String,
         /// What the state allows, `peer!label`.
         expected: Vec<String>,
-        /// What came.
+        /// The event that the worker attempted.
         got: String,
     },
     /// No protocol step within the stall timeout.
@@ -113,46 +113,46 @@ pub enum FailureCause {
         /// The timeout, in milliseconds.
         timeout_ms: u64,
     },
-    /// Its local supervisor is gone.
+    /// Its agent is gone.
     SupervisorLost,
-    /// Another recovery found it unfinished: failed or restarted before, and not acknowledged.
+    /// A new recovery began before the role had acknowledged its restart in the previous one.
     Unfinished,
     /// The kernel killed it because there was no memory left.
     OutOfMemory,
-    /// Nothing was heard of it within the stall timeout.
+    /// The worker showed no activity within the stall timeout.
     Silent {
         /// The timeout, in milliseconds.
         timeout_ms: u64,
-        /// What it could have done, `peer!label`.
+        /// The events that it could have performed, as `peer!label`.
         next: Vec<String>,
     },
-    /// An operator had it started anew.
+    /// An operator restarted it.
     Restarted,
-    /// It left its local supervisor, which is to run it no more.
+    /// It is moving to another agent.
     Moved,
-    /// Its process could not begin: the state that it was to go on from is missing in its blob store, or damaged.
+    /// The process could not start, because its checkpoint is missing from the blob store or corrupt.
     CheckpointLost {
-        /// Where that was saved.
+        /// The checkpoint's position.
         position: u64,
-        /// What was found, in words.
+        /// The details.
         message: String,
     },
-    /// Its local supervisor lives, and did not say in time where it stands, or that it is where it is to be.
+    /// Its agent is alive, but did not report the role's position or acknowledge its restore in time.
     Late,
-    /// Its process could not begin: it was to repeat what the worker did from there on, and the files of its code have changed since.
+    /// The process could not start, because it had to replay events and its code has changed since.
     CodeChanged {
-        /// Where it was to begin.
+        /// The position from which it had to replay.
         position: u64,
     },
-    /// The process exited with status 0, and had more to do.
+    /// The process exited with status 0 before it had finished the protocol.
     EndedEarly {
-        /// What it could have done, `peer!label`.
+        /// The events that it could have performed, as `peer!label`.
         next: Vec<String>,
     },
 }
 
 impl FailureCause {
-    /// The same with texts cut to [`limits::MESSAGE_BYTES`].
+    /// A copy with texts truncated to [`limits::MESSAGE_BYTES`].
     pub(crate) fn bounded(&self) -> Self {
         match self {
             FailureCause::CannotRun { message } => FailureCause::CannotRun { message: cut(message) },
@@ -209,7 +209,7 @@ pub fn signal_name(signal: i32) -> Option<&'static str> {
 }
 
 impl Warning {
-    /// The same with texts cut to [`limits::MESSAGE_BYTES`].
+    /// A copy with texts truncated to [`limits::MESSAGE_BYTES`].
     pub(crate) fn bounded(&self) -> Self {
         match self {
             Warning::NotStored { message } => Warning::NotStored { message: cut(message) },
@@ -228,7 +228,7 @@ impl Hold {
         matches!(self, Hold::Events | Hold::Messages | Hold::Outside | Hold::Others(WaitReason::StableLine { .. }))
     }
 
-    /// The same with texts cut to [`limits::MESSAGE_BYTES`].
+    /// A copy with texts truncated to [`limits::MESSAGE_BYTES`].
     pub(crate) fn bounded(&self) -> Self {
         match self {
             Hold::CannotStart { message } => Hold::CannotStart { message: cut(message) },
@@ -245,7 +245,7 @@ impl Hold {
     }
 }
 
-/// The beginning of a text, [`limits::MESSAGE_BYTES`] at most.
+/// Truncates a text to at most [`limits::MESSAGE_BYTES`].
 fn cut(text: &str) -> String {
     let end = (0..=limits::MESSAGE_BYTES.min(text.len())).rev().find(|&end| text.is_char_boundary(end));
     text[..end.unwrap_or(0)].to_owned()

@@ -111,7 +111,7 @@ impl StateMachine {
         );
     }
 
-    /// Deletes a session of a deployment file from the history, and says whether it was there.
+    /// Deletes a session of a deployment file from the history, and returns whether it was there.
     pub(super) fn delete_archived(&mut self, id: &SessionId, named: Generation) -> bool {
         let found = self.state.apps.history().get(id).is_some_and(|finished| {
             matches!(finished.kind, Kind::Deployment { .. })

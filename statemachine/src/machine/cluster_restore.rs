@@ -1,8 +1,8 @@
-//! A state that goes on in another cluster than the one that it was saved in.
+//! Adapts a saved state to a new cluster.
 //!
-//! The local supervisors of the old cluster may still run, and know more than the state does: what they have forgotten since may be
-//! needed here. So none of them has a part in the new cluster. All are given up with their disks, and sessions get new secrets,
-//! under which nothing is believed that the old ones say.
+//! The old cluster's agents may still be running and be ahead of the saved state, having garbage-collected data that it
+//! needs. None of them may therefore take part in the new cluster. All are declared lost with their disks, and sessions
+//! get new secrets, so that messages from the old agents are rejected.
 
 use std::collections::BTreeSet;
 
@@ -13,13 +13,13 @@ impl StateMachine {
     /// Makes this the state of a new cluster, which node `by` bootstraps. `key` must be random and secret.
     pub fn restore_into_new_cluster(&mut self, by: NodeId, key: &[u8; 32]) {
         let meta = self.meta(by);
-        // First all, then their sessions: none is to go to somebody who is given up next.
+        // Give up all agents before updating any session, so that no role moves to an agent that is given up next.
         let old: BTreeSet<AgentId> = self.state.agents.keys().chain(self.index.homes.keys()).cloned().collect();
         for agent in &old {
             self.give_up(meta, agent);
         }
         while self.is_behind() {
-            // Nobody is there to be told.
+            // No agent is attached, so the effects are discarded.
             if let Err(rejection) = self.catch_up(meta, &mut Vec::new()) {
                 unreachable!("sessions of the state are known: {rejection}");
             }

@@ -1,4 +1,4 @@
-//! Agents come and go: their leases, and the sessions that this concerns.
+//! The start and end of agents' leases, and the effect on their sessions.
 
 use std::collections::VecDeque;
 
@@ -19,7 +19,8 @@ use crate::session::{Phase, Role, Session};
 use crate::traits::AgentProfile;
 
 impl StateMachine {
-    /// Whether an agent may begin a lease, as of the last applied entry. What is refused here need not be proposed.
+    /// Checks whether an agent may get a lease, as of the last applied entry. A rejected registration need not be
+    /// proposed.
     pub fn admits(
         &self,
         agent: &AgentId,
@@ -44,15 +45,15 @@ impl StateMachine {
         }
     }
 
-    /// A session that needs the disk of an agent which would not run it any more. Looks at one session of each namespace, and at
-    /// those that have ended.
+    /// A session that needs this agent's disk but is outside its namespaces. Skips each namespace that the agent serves
+    /// after one session; ended sessions are visited individually.
     fn stranded_on(&self, agent: &AgentId, traits: &AgentProfile) -> Option<&SessionId> {
         let at_home = self.index.homes.get(agent).filter(|_| traits.is_reserved())?;
         let mut rest = at_home.range::<SessionId, _>(..);
         loop {
             let id = rest.next()?;
             if let Some(namespace) = id.namespace().filter(|namespace| traits.serves(Some(namespace))) {
-                // The point comes right after the hyphen.
+                // `.` directly follows `-` in ASCII, so this skips the whole namespace.
                 rest = at_home.range(SessionId(format!("{namespace}."))..);
             } else if self.session(id).is_some_and(|session| !session.has_ended()) {
                 return Some(id);
@@ -60,7 +61,7 @@ impl StateMachine {
         }
     }
 
-    /// Whether sessions wait for what [`Command::CatchUp`](crate::command::Command::CatchUp) does.
+    /// Whether sessions are waiting for [`Command::CatchUp`](crate::command::Command::CatchUp).
     pub fn is_behind(&self) -> bool {
         !self.index.leaving.is_empty()
             || self.index.next_to_place().is_some()
@@ -81,16 +82,17 @@ impl StateMachine {
         })
     }
 
-    /// Whether what an agent has on disk of sessions that it has no order of is over. It is not while one waits for that disk, as
-    /// when the agent is to take no roles.
+    /// Whether the agent may discard the on-disk data of sessions for which it has no directive. It may not while a
+    /// session waits for that disk, as when the agent is cordoned.
     pub fn has_settled(&self, agent: &AgentId) -> bool {
         !self.is_behind() && !self.index.awaits_disk_of(agent)
     }
 
-    /// A role of which a disk had more than it has now: what is there is an older copy, and what came after that is lost.
+    /// Finds a role for which the disk has fewer events than the log knows of, which means that the disk is an outdated
+    /// copy.
     ///
-    /// An agent tells nobody of anything that is not on its disk, so the log never knows more than that. Only of the next process of a
-    /// role that is being restarted the agent may not have heard.
+    /// An agent reports only what is on its disk, so the log is never ahead of it. The only exception is the new
+    /// incarnation of a restarting role, which the agent may not know yet.
     pub fn missing_on_disk(
         &self,
         agent: &AgentId,
@@ -108,7 +110,7 @@ impl StateMachine {
             let has_restored = matches!(&session.phase, Phase::Restoring(open) if open.has_restored(*id));
             let kept = disk.get(&(session.id.clone(), session.generation, *id));
             if role.restarting && !has_restored {
-                // Of one that has done nothing here there may be nothing, or a copy from an earlier stay.
+                // For a role with no events on this agent, the disk may have nothing, or a copy from an earlier stay.
                 kept.map_or(0, |kept| surviving_events(session, *id, *kept)).max(role.placement.arrival_position)
                     < known.position
             } else {
@@ -118,8 +120,8 @@ impl StateMachine {
         roles.filter(|(_, _, role)| is_here(role)).find(missing).map(|(session, id, _)| (&session.id, id))
     }
 
-    /// Begins a lease. The same instance may ask again; another instance ends the lease of the one before, and begins its
-    /// own in the same entry if that leaves little to do.
+    /// Starts a lease. Idempotent for the same instance. A new instance ends the previous one's lease, and gets its own
+    /// in the same entry if little work remains.
     pub(super) fn register_agent(
         &mut self,
         meta: EntryMeta,
@@ -130,7 +132,7 @@ impl StateMachine {
         let id = agent.id.clone();
         match self.state.agents.get(&id) {
             Some(known) if known.instance == agent.instance => return Ok(Reply::Done),
-            // It has to ask again.
+            // The previous lease is still being cleaned up, so the agent has to retry.
             Some(known) if !known.holds_lease() => {}
             Some(known) => {
                 let instance = known.instance;
@@ -140,7 +142,7 @@ impl StateMachine {
                     self.end_lease(&id);
                 } else {
                     let gone = AgentLoss::Process { before: known.store, now: agent.store };
-                    // Its disk may be another one, or none.
+                    // The new instance may have a different disk, or none.
                     self.index.lease_ended(&id);
                     self.index.lease_started(&agent, self.state.duty(&id));
                     self.state.agents.insert(id.clone(), agent);
@@ -190,7 +192,7 @@ impl StateMachine {
         self.catch_up(meta, effects)
     }
 
-    /// The agent does not come back, nor what is on its disk. Its sessions are told of that one after the other.
+    /// Marks the agent and its disk as permanently lost. Its sessions are updated incrementally.
     pub(super) fn give_up(&mut self, meta: EntryMeta, id: &AgentId) {
         if let Some(known) = self.state.agents.get_mut(id) {
             known.store = StoreId::LOST;
@@ -203,7 +205,7 @@ impl StateMachine {
         self.end_lease(id);
     }
 
-    /// Says whether an agent takes roles, and whether it keeps those that it has.
+    /// Sets whether an agent accepts new roles, and whether it keeps its current ones.
     pub(super) fn cordon(
         &mut self,
         meta: EntryMeta,
@@ -233,7 +235,7 @@ impl StateMachine {
         self.catch_up(meta, effects)
     }
 
-    /// Says how long leases run, if nobody has.
+    /// Sets the lease TTL, unless it is already set.
     pub(super) fn set_lease(&mut self, ttl_ms: u64) -> Result<Reply, Rejection> {
         if ttl_ms == 0 {
             return Err(Rejection::invalid("a lease runs for some time"));
@@ -242,12 +244,12 @@ impl StateMachine {
         Ok(Reply::Done)
     }
 
-    /// How long leases run, in milliseconds, once a leader has said it.
+    /// The lease TTL in milliseconds, once a leader has set it.
     pub fn lease_ttl_ms(&self) -> Option<u64> {
         self.state.lease_ttl_ms
     }
 
-    /// What an agent does for sessions.
+    /// Whether an agent is open, cordoned or draining.
     pub fn duty(&self, agent: &AgentId) -> Duty {
         self.state.duty(agent)
     }
@@ -276,7 +278,7 @@ impl StateMachine {
             .map(|credentials| &credentials.token)
     }
 
-    /// The agent is there no more for those who look for one; its sessions are told of that one after the other.
+    /// Removes the agent from placement. Its sessions are updated incrementally.
     fn end_lease(&mut self, agent: &AgentId) {
         self.index.lease_ended(agent);
         if let Some(known) = self.state.agents.get_mut(agent) {
@@ -284,7 +286,7 @@ impl StateMachine {
         }
     }
 
-    /// Goes on with what agents that came or went left to do, session by session, as far as one entry goes.
+    /// Processes the sessions affected by agents that joined or left, up to the limit for one entry.
     pub(super) fn catch_up(&mut self, meta: EntryMeta, effects: &mut Vec<Effect>) -> Result<Reply, Rejection> {
         let mut room = limits::SESSIONS_AT_ONCE;
         while let Some(gone) = self.index.leaving.first().cloned() {

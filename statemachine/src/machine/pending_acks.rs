@@ -34,7 +34,7 @@ impl StateMachine {
         })
     }
 
-    /// What open recoveries wait for: who owes it, and since when. Of each session of these that has an open one.
+    /// For each of these sessions that has an open recovery, the acknowledgements that it awaits.
     pub fn awaited(
         &self,
         sessions: impl RangeBounds<SessionId>,
@@ -57,7 +57,7 @@ impl StateMachine {
             }
             Phase::Running | Phase::Ended { .. } => return Vec::new(),
         };
-        // Nobody owes anything for a role that waits for an agent, but for those that are to let go of it.
+        // For a role that waits for an agent, only the agents that must release it have a pending acknowledgement.
         let runs = roles.iter().filter_map(|id| Some((*id, session.role(*id)?.agent.as_ref()?, what)));
         let releases = session
             .numbered_roles()
@@ -87,7 +87,7 @@ impl StateMachine {
         awaited
     }
 
-    /// Whether others can have roles of a session for which an agent owes something: see
+    /// Whether other agents can take the roles for which this agent's acknowledgement is pending: see
     /// [`Command::RelieveAgent`](crate::command::Command::RelieveAgent).
     pub fn can_be_relieved(&self, session: &SessionId, agent: &AgentId) -> bool {
         let State { sessions, protocols, agents, .. } = &self.state;

@@ -12,7 +12,7 @@ use crate::tokens::Token;
 use crate::view::{Outstanding, View};
 
 impl StateMachine {
-    /// The state as of now, to be read while entries are applied.
+    /// A view of the current state that stays readable while later entries are applied.
     pub fn view(&self) -> View {
         View { state: self.state.clone(), loads: self.index.loads.clone() }
     }
@@ -37,7 +37,7 @@ impl StateMachine {
         self.state.protocols.get(id).map(|image| &**image)
     }
 
-    /// Every session that is remembered, by id, ended ones too.
+    /// Every session in memory, by id, including ended ones.
     pub fn sessions(&self) -> impl Iterator<Item = &Session> {
         self.state.sessions.values().map(|session| &**session)
     }
@@ -67,18 +67,17 @@ impl StateMachine {
         self.index.load(agent)
     }
 
-    /// Everything that an agent is to make true: exactly one order for each session that it takes part in, by session.
+    /// The agent's outstanding directives: exactly one for each session that it takes part in, ordered by session.
     ///
-    /// An ended session is in the list, with the goal [`Goal::End`](crate::effect::Goal::End), as long as it is remembered
-    /// and the agent keeps its lease. The list is complete: what an agent still has of any other session is over and may
-    /// be forgotten.
+    /// An ended session is listed, with the goal [`Goal::End`](crate::effect::Goal::End), as long as it is in memory
+    /// and the agent keeps its lease. The list is complete, so the agent may discard the data of any other session.
     ///
-    /// Costs the same however many there are: each order is made when it is asked for, as it stands now.
+    /// Takes constant time: each directive is built lazily, from the state as of this call.
     pub fn outstanding(&self, agent: &AgentId) -> Outstanding {
         Outstanding { state: self.state.clone(), agent: agent.clone(), sessions: self.index.sessions_of(agent) }
     }
 
-    /// The order that an agent stands under in one session, if any. Costs as little as the whole list.
+    /// The agent's directive for one session, if any. Built lazily, as in [`Self::outstanding`].
     pub fn order(&self, agent: &AgentId, session: &SessionId) -> Outstanding {
         let sessions = SharedMap::from_iter([(session.clone(), ())]);
         Outstanding { state: self.state.clone(), agent: agent.clone(), sessions }

@@ -65,7 +65,7 @@ impl StateMachine {
         if self.state.sessions.len() - self.state.ended.len() >= limits::SESSIONS {
             return Err(Rejection::limit("live sessions", limits::SESSIONS));
         }
-        // Format 1 had no such limit, and its log is to lead to the same state.
+        // Format 1 had no such limit, and its logs must replay to the same state.
         let limited = launch.generation != Some(Generation::LEGACY);
         if limited
             && self.index.waiting.len() >= limits::WAITING_SESSIONS

@@ -1,4 +1,4 @@
-//! A role is where a decision, or the launch, wants it. The last one resumes the session.
+//! Handles a role's acknowledgement of a decision or of the launch. The last acknowledgement resumes the session.
 
 use rekindle_protocol::image::RoleId;
 
@@ -13,8 +13,8 @@ use crate::session::{Phase, Role, Session};
 
 /// Handles [`AgentReport::AcknowledgeRestore`](crate::command::AgentReport::AcknowledgeRestore).
 ///
-/// Only the last order counts, because an earlier one may not have known where every role is. A role that acknowledged an
-/// earlier one is where it is to be all the same: the next recovery does not count it as failed.
+/// Only the latest directive counts, because an earlier one may lack the location of some roles. A role that
+/// acknowledged an earlier one has still reached its position, so the next recovery does not count it as failed.
 pub(crate) fn acknowledge(
     ctx: &RuleContext<'_>,
     session: &mut Session,
@@ -49,7 +49,7 @@ pub(crate) fn acknowledge(
     Ok(Reply::Done)
 }
 
-/// Whether an acknowledgement is one that was repeated after it, or another, had resumed the session.
+/// Whether this recovery has already resumed the session, which makes the acknowledgement a duplicate.
 fn has_resumed(session: &Session, number: RecoveryNumber) -> bool {
     let last = session.recoveries().next_back();
     last.is_some_and(|last| last.opening.number == number && last.stage == Stage::Resumed)
@@ -74,7 +74,7 @@ fn resume(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect
     }
     directives::order_everyone(session, effects);
     if session.spec.max_rollback.is_some() {
-        // The recovery has shown how far all are, and they may wait for each other to save their states.
+        // The recovery revealed all positions, and roles may be waiting for each other's checkpoints.
         garbage_collection::forget(ctx, session, effects);
     }
     garbage_collection::forget_if_awaited(ctx, session, effects);

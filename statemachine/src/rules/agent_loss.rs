@@ -1,10 +1,11 @@
-//! An agent is lost, or comes back: what becomes of the roles that it ran, and of the messages on its disk.
+//! Handles the loss or return of an agent: what happens to its roles and to the messages on its disk.
 //!
-//! Under retention `durable` a role stays with the disk that has its events and messages. If only the agent's process is gone,
-//! its next one is asked how far the role got; if it stays away, the recovery waits for it, until the disk is known to be lost.
+//! Under retention `durable`, a role stays with the disk that has its events and messages. If only the agent's process
+//! is gone, its successor is asked for the role's position. The recovery waits for that until the disk is known to be
+//! lost.
 //!
-//! A role that is done has no process to lose. It stays done without an agent, unless a recovery sends it back. Not so under
-//! `durable`, where others may yet need the messages on its disk.
+//! A finished role has no process to lose, and stays finished without an agent unless a recovery rolls it back. The
+//! exception is `durable`, where other roles may still need the messages on its disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,15 +27,15 @@ use crate::spec::Rules;
 /// How much of an agent was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum AgentLoss {
-    /// Nobody hears of it. Its disk is where it was.
+    /// The lease expired. The disk is presumed intact.
     Lease,
-    /// A process that had the store `before`. Another one came, with the store `now`.
+    /// A process with the store `before` was replaced by one with the store `now`.
     Process { before: StoreId, now: StoreId },
-    /// The host with its disk.
+    /// The host and its disk are lost.
     Host,
 }
 
-/// Takes an agent, or what is gone of it, out of a session.
+/// Removes a lost agent from a session.
 pub(crate) fn lose_agent(
     ctx: &RuleContext<'_>,
     session: &mut Session,
@@ -83,15 +84,16 @@ fn fail_roles(
             role.placement.home = None;
         }
         let cause = FailureCause::SupervisorLost;
-        // A host that goes down again and again would get it back each time, having least to do. Whoever would rather run there than
-        // elsewhere goes back whatever happened.
+        // A host that crashes repeatedly is the least loaded, and would get the role back each time. A role with a
+        // preferred agent returns there regardless.
         let is_free = retention != Retention::Durable && session.spec.placement.preferred(id).is_none();
         let again = rules == Rules::Current && is_free && lost_before.contains(&id);
         if let Some(agent) = lost.filter(|lost| again && role.agent.as_ref() == Some(lost)) {
             crash_loop::mark_unsuitable(role, agent.clone(), cause.to_string(), ctx.meta.time);
         }
-        // Whoever was about to get its messages may have begun with it, and goes on. Else only who is asked keeps it; the others
-        // are placed with the decision. Where nobody else could have it, it was to begin again on the agent that it had left.
+        // A role that had already left the lost agent stays on its new one, which may have started to fetch its
+        // messages. Otherwise it keeps its agent only if that is asked for its position; the rest are placed with the
+        // decision. A role with nowhere else to go may have been placed back on the agent that it had left.
         let has_left =
             role.placement.former.is_some() && role.placement.former.as_ref() == lost && role.agent.as_ref() != lost;
         let goes_on = rules == Rules::Current && has_left;
@@ -99,7 +101,8 @@ fn fail_roles(
             role.agent = None;
         }
         let failed = FailedRole { role: id, kind, cause, incarnation: role.incarnation };
-        // Whoever it left may have its messages still: they do not come from there any more. What is lost has no process of it.
+        // The former agent may still have the role's messages, but no longer hands them over, so it must release the
+        // role. The lost agent has no process of it.
         if let Some(former) = role.placement.former.take().filter(|former| !goes_on && Some(former) != lost) {
             placement::await_release(ctx, &session.spec, role, former, session.revision);
         }
@@ -107,7 +110,7 @@ fn fail_roles(
     }
     let Some(first) = fresh.first() else {
         if left && !matches!(session.phase, Phase::Gathering(_)) {
-            // Whoever sent it something hears that it has all of that.
+            // Tell the role's senders that it has received all their messages.
             directives::order_everyone(session, effects);
         }
         return;
@@ -126,7 +129,7 @@ fn fail_roles(
     recovery_start::open(ctx, session, fresh, scope, now, effects);
 }
 
-/// How this fails a role, if it does.
+/// The kind of failure that this loss causes for a role, if any.
 fn failure_of(role: &Role, agent: &AgentId, gone: AgentLoss) -> Option<FailureKind> {
     if role.destination() == Some(agent) {
         // Its home is still the source disk.
@@ -168,7 +171,7 @@ pub(crate) fn reattach_disks(ctx: &RuleContext<'_>, session: &mut Session, effec
     match &session.phase {
         _ if back.is_empty() => {}
         Phase::Gathering(_) => {
-            // One that is asked already is asked for everything once more.
+            // An agent that was already asked for positions is asked again for all that are still missing.
             for (agent, roles) in &mut back {
                 let asked = session.orders.get(agent).and_then(|issued| issued.asked.clone());
                 roles.extend(asked.into_iter().flatten().filter(|role| awaited.contains(role)));

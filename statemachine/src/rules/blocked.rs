@@ -1,5 +1,5 @@
-//! A role waits for something that is not its own: whoever looks at the session is to see it. If it waits for its host to be
-//! able to start it, another one may have it.
+//! Records that a role is blocked by something outside its control, so that operators can see it. A role that its host
+//! cannot start may move to another agent.
 
 use rekindle_protocol::recovery::policy::FailureKind;
 
@@ -40,7 +40,7 @@ pub(crate) fn report_hold(
     session.set_hold(now, id, hold.clone());
     if hold.as_ref().is_some_and(Hold::is_at_limit) {
         garbage_collection::forget_if_awaited(ctx, session, effects);
-        // The agent's last order may be from before the level was raised.
+        // The agent's last directive may be from before the level was raised.
         if ctx.meta.has_feature(Feature::LimitRelief) && session.phase == Phase::Running {
             directives::order_everyone(session, effects);
         }

@@ -1,34 +1,35 @@
 //! The restart budget.
 //!
-//! What counts is each failure that a local supervisor reports and that opens a recovery. The loss of an agent does not
-//! count: it says nothing about the workers, and each takes at least a lease. Neither does the loss of a keeper, nor the launch, nor
-//! what an operator asks for.
+//! It counts each failure that an agent reports and that opens a recovery. The loss of an agent does not count, because
+//! it is not the workers' fault and takes at least a lease each time. Neither does the loss of a keeper, the launch, or
+//! an operator's request.
 //!
-//! Within the window, up to `max_restarts` failures are answered with the recovery line, and the next one pauses the session.
-//! With `widen`, two more come before that: one sends every role in the table's row back to its start, or to the stable line,
-//! the other every role of the session.
+//! Within the window, up to `max_restarts` failures are recovered with the recovery line, and the next one pauses the
+//! session. With `widen`, two more recoveries come first: one rolls back every role in the table's row to its start or
+//! to the stable line, and the next does so for every role of the session.
 //!
-//! A dependency that is away takes everybody down who needs it, again and again. That is one cause, and counts once each time:
-//! a failure does not count if another one did in the same moment, or since its role failed last.
+//! An unavailable dependency repeatedly crashes every role that needs it. Each such round counts once: a failure is not
+//! counted if another was counted at about the same time, or since its own role last failed.
 //!
-//! With `max_restarts` 0 no worker ever runs twice unasked: the first failure pauses the session, the loss of an agent as well.
+//! With `max_restarts` 0, no worker is restarted without an operator: the first failure pauses the session, and so does
+//! the loss of an agent.
 
 use crate::ids::EntryTime;
 use crate::recovery::{FailedRole, Scope};
 use crate::spec::{RestartBudget, Rules, SessionSpec};
 
-/// Moments in a window: one lasts a second, if nothing else is said.
+/// Failures within this fraction of the window count as simultaneous: one second by default.
 const WINDOW_BUCKETS: u64 = 300;
 
-/// What the budget says to one more failure.
+/// The budget's verdict on one more failure.
 pub(super) enum Verdict {
-    /// Recover that widely.
+    /// Recover with this scope.
     Within(Scope),
-    /// Too many: that many failures in the window.
+    /// The budget is exhausted, with this many failures in the window.
     Exhausted(usize),
 }
 
-/// Whether what cannot go on ends the session, as it did before there were pauses.
+/// Whether a session that cannot continue fails instead of pausing, as it did before pauses existed.
 pub(super) fn ends_sessions(budget: RestartBudget) -> bool {
     budget.backoff.is_none()
 }
@@ -44,7 +45,7 @@ pub(super) fn charge(budget: RestartBudget, failures: &mut Vec<EntryTime>, now: 
     Verdict::Within(scope_of(budget, failures))
 }
 
-/// Whether a failure has its cause in common with one that was counted. `before` is when its role failed last.
+/// Whether a failure shares its cause with one that was counted. `before` is the time of its role's previous failure.
 pub(super) fn has_common_cause(
     budget: RestartBudget,
     failures: &[EntryTime],
@@ -56,7 +57,7 @@ pub(super) fn has_common_cause(
         Some(before) => *last > before,
         None => now.0.saturating_sub(last.0) < bucket_ms,
     };
-    // To answer ever more widely, each one counts.
+    // Widening needs every failure to count.
     !budget.widen && failures.last().is_some_and(in_common)
 }
 
@@ -71,7 +72,7 @@ pub(super) fn scope(budget: RestartBudget, failures: &mut Vec<EntryTime>, now: E
     scope_of(budget, failures)
 }
 
-/// Why a session cannot go on after one failure too many.
+/// The message for a session whose budget is exhausted.
 pub(super) fn exhausted(spec: &SessionSpec, name: &str, last: &FailedRole, count: usize) -> String {
     let (budget, cause) = (spec.budget, last.cause.describe(spec.rules));
     if forbids_restarts(budget) {
@@ -84,7 +85,7 @@ pub(super) fn exhausted(spec: &SessionSpec, name: &str, last: &FailedRole, count
     )
 }
 
-/// A time as a deployment file would say it.
+/// Formats a duration as a deployment file would spell it.
 fn span(ms: u64, rules: Rules) -> String {
     match rules {
         Rules::Current if ms > 0 && ms.is_multiple_of(60_000) => format!("{} min", ms / 60_000),

@@ -1,4 +1,4 @@
-//! Somebody wants a session stopped.
+//! Cancels a session.
 
 use crate::command::{Outcome, Rejection, Reply};
 use crate::effect::Effect;

@@ -1,11 +1,11 @@
 //! Checkpoints: a worker's saved state at a position.
 //!
 //! Invariants
-//! * a checkpoint's position is among the known events of its role, and they are proven up to it;
+//! * a checkpoint's position is among the known events of its role, which are validated up to that position;
 //! * a decision voids every checkpoint past the line;
-//! * a role that is restarting stores none, so the order that restarts it stays the same.
+//! * a role that is restarting stores none, so the directive that restarts it stays the same.
 //!
-//! Cost: that of the events since the last one, whatever the role did before.
+//! The cost is proportional to the events since the previous checkpoint, not to the role's whole history.
 
 use rekindle_protocol::history::{History, MAX_POSITION};
 use rekindle_protocol::image::{Machine, RoleId};
@@ -24,8 +24,8 @@ use crate::spec::Rules;
 /// Checkpoints per role that builds before format 3 kept.
 const LEGACY_KEPT_CHECKPOINTS: usize = 4;
 
-/// A worker's state at the position that `steps` reach from `after`. A role that can go on from every state has none; it says
-/// in this way how far it got.
+/// A worker's state at the position that `steps` reach from `after`. A stateless role has no state, and uses this only
+/// to report its progress.
 pub(crate) struct Saved<'a> {
     pub(crate) after: u64,
     pub(crate) steps: &'a [u16],
@@ -59,7 +59,7 @@ pub(crate) fn store_checkpoint(
         return Err(Rejection::Invalid(format!("nobody has done what role `{name}` is said to have")));
     }
     if saved.after + (saved.steps.len() as u64) < role.progress.stable() {
-        // It comes again: since then it was stored, and forgotten.
+        // A duplicate of a checkpoint that was stored and has since been garbage-collected.
         return Ok(Reply::Done);
     }
     check_size(ctx, session, id, saved.data)?;
@@ -72,7 +72,7 @@ pub(crate) fn store_checkpoint(
         role.progress.checkpoints.insert(position, Shared::new(saved.data.clone()));
         match saved.raised {
             Some(_) => thin_out(role, machine),
-            // Who replays such a log and who has a snapshot of it are to agree.
+            // Replaying a legacy log must give the same state as its snapshot.
             None => {
                 role.progress.checkpoints =
                     role.progress.checkpoints.split_off(&nth_newest(role, LEGACY_KEPT_CHECKPOINTS));
@@ -91,7 +91,7 @@ pub(crate) fn store_checkpoint(
         garbage_collection::forget(ctx, session, effects);
     }
     if fewer && effects.is_empty() && session.phase == Phase::Running {
-        // Its agent deletes them.
+        // Tell the agent, which deletes the unreferenced blobs.
         let agent = session.roles[id.index()].agent.clone();
         directives::order(session, effects, agent.into_iter().map(|agent| (agent, None)));
     }
@@ -122,8 +122,8 @@ fn check_size(ctx: &RuleContext<'_>, session: &Session, id: RoleId, data: &Saved
     Ok(())
 }
 
-/// Whether what a role saves now may take the place of something: whoever runs is never kept from that, or the stable lines of all
-/// sessions would stand still, and nothing would ever be forgotten that makes room. A role without state takes next to none.
+/// Whether this checkpoint may replace an older one. Such a checkpoint is accepted even at the total limit; otherwise
+/// all stable lines would stall and no space would ever be freed. A stateless role's checkpoint takes almost no space.
 fn frees_space(session: &Session, id: RoleId) -> bool {
     let (role, spec) = (&session.roles[id.index()], &session.spec.roles[id.index()]);
     let is_next =
@@ -131,7 +131,7 @@ fn frees_space(session: &Session, id: RoleId) -> bool {
     session.spec.rules == Rules::Current && (is_next || spec.fresh_at_borders || spec.mode == Mode::Stateless)
 }
 
-/// A blob is collected by its name, so that has to be right.
+/// Checks a blob's name, on which its garbage collection depends.
 fn check_name(process: Process, saved: &Saved<'_>) -> Result<(), Rejection> {
     let place = (process.incarnation, saved.after + saved.steps.len() as u64);
     match saved.data.blob() {
@@ -172,7 +172,7 @@ fn append_events(
         role.progress.reached = reached;
         return Ok(position);
     }
-    // It comes again, or the log has heard of the role in another way since.
+    // Either a duplicate, or the log has learned of the role's events from another report since.
     let reached = continued(&role.progress.recorded, saved).ok_or_else(|| {
         let known = role.progress.known();
         Rejection::Invalid(format!("role `{name}` goes on after event {after}, but the log knows {known}"))
@@ -182,7 +182,7 @@ fn append_events(
     Ok(reached.position())
 }
 
-/// The first events of a history, and those that were done from there; `None` if it does not know the place.
+/// The history up to `saved.after`, followed by the saved steps; `None` if the history does not reach that position.
 fn continued(history: &History, saved: &Saved<'_>) -> Option<History> {
     let stable = history.base.position;
     let size = |events: u64| usize::try_from(events).ok();
@@ -193,14 +193,14 @@ fn continued(history: &History, saved: &Saved<'_>) -> Option<History> {
     Some(History { base: history.base.clone(), steps: [known, new].concat(), raised: raised.copied().collect() })
 }
 
-/// Past the limit, keeps of the older checkpoints those at borders whose number is a multiple of 2, or 4, or 8…: all roles then
-/// keep the same ones, which is what makes them of use together.
+/// Above the limit, keeps only those older checkpoints whose border number is a multiple of 2, then 4, 8 and so on. All
+/// roles thus keep the same borders, so their checkpoints still form consistent lines.
 fn thin_out(role: &mut Role, machine: &Machine) {
     if role.progress.checkpoints.len() <= limits::CHECKPOINTS {
         return;
     }
     let numbers = role.progress.border_numbers(machine);
-    // Whatever fails, the role can go back to the stable line, and only to that.
+    // Keep the checkpoint at the stable line, to which any failure may roll the role back.
     let (stable, newest) = (role.progress.stable(), role.progress.known());
     for shift in 1..u64::BITS {
         role.progress.checkpoints.retain(|position, _| {
@@ -212,7 +212,7 @@ fn thin_out(role: &mut Role, machine: &Machine) {
             return;
         }
     }
-    // Without borders nothing tells them apart but their age.
+    // Without borders, drop the oldest.
     let spare = role.progress.checkpoints.len().saturating_sub(limits::CHECKPOINTS / 2);
     let oldest: Vec<u64> =
         role.progress.checkpoints.range(stable + 1..).map(|(position, _)| *position).take(spare).collect();

@@ -1,7 +1,8 @@
-//! Somebody wants roles to save their state at the same border.
+//! Handles requests for roles to checkpoint at the same border.
 //!
-//! This is the coordinated checkpoint of Koo and Toueg (1987): the entry is its first phase, which no crash can undo, and the
-//! stable line that rises to the border is its second one. Only those take part on whom the role can depend.
+//! This is the coordinated checkpoint of Koo and Toueg (1987). The log entry is the first phase, which no crash can
+//! undo, and the stable line's rise to the border is the second. Only roles on which the requested role can depend take
+//! part.
 
 use std::num::NonZeroU64;
 
@@ -38,7 +39,7 @@ pub(crate) fn save(
         }
     }
     session.checkpoint_requested = true;
-    // Else the order that ends the recovery says it.
+    // Otherwise the directive that ends the recovery carries the request.
     if session.phase == Phase::Running {
         directives::order_everyone(session, effects);
     }
@@ -76,7 +77,7 @@ pub(super) fn save_more_often(
         return;
     }
     *requested = Some(every);
-    // During a recovery, the order that ends it carries the interval.
+    // During a recovery, the directive that ends it carries the interval.
     if session.phase == Phase::Running {
         directives::order_everyone(session, effects);
     }

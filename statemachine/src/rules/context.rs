@@ -1,4 +1,4 @@
-//! What rules read besides the session, and what they all check.
+//! The read-only context of rules, and the checks that they share.
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Image, Machine, RoleId};
@@ -30,22 +30,22 @@ impl EntryMeta {
     }
 }
 
-/// What surrounds a session that an entry works on.
+/// What a rule may read besides its session.
 #[derive(Clone, Copy)]
 pub(crate) struct RuleContext<'a> {
     pub(crate) meta: EntryMeta,
-    /// That of the session.
+    /// The session's namespace.
     pub(crate) namespace: Option<&'a str>,
     pub(crate) image: &'a Image,
     /// The session's recovery table, if it has not ended.
     pub(crate) table: Option<&'a RecoveryTable>,
     pub(crate) agents: &'a SharedMap<AgentId, Agent>,
     pub(crate) index: &'a Index,
-    /// Whether the index counts this session's roles: not while an entry works on it.
+    /// Whether the index counts this session's roles. It does not while an entry changes the session.
     pub(crate) counted: bool,
 }
 
-/// Which process of which role something is reported of.
+/// The role and incarnation that a report is about.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Process {
     pub(crate) generation: Generation,
@@ -53,14 +53,14 @@ pub(crate) struct Process {
     pub(crate) incarnation: Incarnation,
 }
 
-/// What an agent reports that a process has done.
+/// A process's history, as its agent reports it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Report<'a> {
     pub(crate) process: Process,
     pub(crate) history: &'a History,
 }
 
-/// Refuses to go on with a session that has ended.
+/// Rejects a command for a session that has ended.
 pub(crate) fn require_live(session: &Session) -> Result<(), Rejection> {
     if session.has_ended() {
         return Err(Rejection::SessionEnded(session.id.clone()));
@@ -68,7 +68,7 @@ pub(crate) fn require_live(session: &Session) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Refuses what is about another session of the same name.
+/// Rejects a command that is about another session with the same name.
 pub(crate) fn require_named(session: &Session, named: Generation) -> Result<(), Rejection> {
     if named != session.generation && named != Generation::UNNAMED && !Mutant::NameAsIdentity.is_injected() {
         let (session, current) = (session.id.clone(), session.generation);
@@ -77,7 +77,7 @@ pub(crate) fn require_named(session: &Session, named: Generation) -> Result<(), 
     Ok(())
 }
 
-/// The role and its machine, if the process named is its current one and the session is the one meant and lives.
+/// Returns the role and its machine, after checking the generation and incarnation, and that the session has not ended.
 pub(crate) fn require_current<'s, 'a>(
     ctx: &RuleContext<'a>,
     session: &'s Session,
@@ -100,8 +100,8 @@ pub(crate) fn require_current<'s, 'a>(
     Ok((known, machine))
 }
 
-/// The refusal of what a process says that is being replaced. Format 1 had no word of its own for it, and replicas that
-/// replay its log are to agree with those that have its snapshot.
+/// The rejection for a report from a process that is being replaced. Format 1 had no such variant, and replaying its
+/// logs must give the same state as its snapshots.
 pub(crate) fn being_replaced(process: Process, name: &str, before: &str) -> Rejection {
     if process.generation == Generation::UNNAMED {
         return Rejection::Invalid(format!("role `{name}` {before}"));
@@ -109,8 +109,8 @@ pub(crate) fn being_replaced(process: Process, name: &str, before: &str) -> Reje
     Rejection::BeingReplaced { role: name.to_owned() }
 }
 
-/// What a role has done, by a report on its current process and by the log: the longer of both, if the report is a path of
-/// the role's machine, agrees with the log, and does not go past where an open recovery holds the role.
+/// Returns the longer of the reported and the recorded history. The report must be a path of the role's machine, agree
+/// with the log, and not pass the position at which an open recovery holds the role.
 pub(crate) fn reconcile(
     ctx: &RuleContext<'_>,
     session: &Session,
@@ -132,7 +132,7 @@ pub(crate) fn reconcile(
         Rejection::Invalid(format!("event {position} of role `{name}` is no edge of its machine"))
     })?;
     let differs = recorded.steps.iter().zip(&reported.steps).position(|(log, report)| log != report);
-    // Border numbers help to choose what is saved; nothing else depends on them.
+    // Border numbers only guide the choice of checkpoints, so a difference is ignored.
     reported.base.border = recorded.base.border;
     if reported.base != recorded.base || differs.is_some() {
         let position = recorded.base.position + differs.unwrap_or_default() as u64;
@@ -144,8 +144,8 @@ pub(crate) fn reconcile(
     Ok(if reported.position() > recorded.position() { reported } else { recorded.clone() })
 }
 
-/// A reported history from a place on the stable line: whoever reports may not have heard yet that what lies before it is
-/// forgotten. The error is the position of the first step that is no edge of the machine.
+/// Trims a reported history to the stable line, of which the reporter may not have heard yet. The error is the position
+/// of the first step that is not an edge of the machine.
 fn since(machine: &Machine, reported: &History, stable: u64) -> Result<History, u64> {
     reported.state(machine)?;
     let mut history = reported.clone();

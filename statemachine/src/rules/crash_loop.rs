@@ -1,8 +1,9 @@
-//! Failures of one role in a row, none of which let it get further: how long its next process waits, whether the same fault
-//! comes again for certain, and whether its host may be at fault.
+//! Crash loops: consecutive failures of a role without progress. Decides the restart delay, whether the fault is
+//! deterministic, and whether the host may be at fault.
 //!
-//! A host may be at fault if the role has done no event there: then another one is tried, if there is one that was not at
-//! fault lately. A role that did something where it is stays there: what it lacks is elsewhere, and its messages are here.
+//! The host is suspected if the role has completed no event on it. The role then moves to another host that was not
+//! recently suspected, if there is one. A role that has made progress stays, because the cause lies elsewhere and its
+//! messages are on this host.
 
 use std::collections::BTreeSet;
 
@@ -22,8 +23,8 @@ use crate::spec::Backoff;
 /// Consecutive failures after which the host is suspected, if the role has completed no event there.
 const SUSPECT_HOST_FAILURES: u32 = 2;
 
-/// Notes a failure at `position`. Whether the same fault comes again for certain: however long the worker takes to get there, it
-/// leaves the protocol once more where it left it last.
+/// Records a failure at `position`. Returns whether the fault is deterministic: the worker violated the protocol at the
+/// same position as last time, however long it took to get there.
 pub(super) fn note(role: &mut Role, backoff: Backoff, cause: &FailureCause, position: u64, now: EntryTime) -> bool {
     let calm = backoff.max_ms.saturating_add(role.restarts.delay_ms);
     let before = role.restarts.crash_loop.take();
@@ -38,7 +39,8 @@ pub(super) fn note(role: &mut Role, backoff: Backoff, cause: &FailureCause, posi
     certain
 }
 
-/// Whether a worker did what it was not to do in the same place. What exactly may hold the time of day.
+/// Whether both are protocol violations in the same state. The offending event is not compared, because it may contain
+/// a timestamp.
 fn is_same_fault(before: &FailureCause, now: &FailureCause) -> bool {
     match (before, now) {
         (
@@ -49,7 +51,7 @@ fn is_same_fault(before: &FailureCause, now: &FailureCause) -> bool {
     }
 }
 
-/// Takes a role that failed at `position` from its host, if that may be at fault and another one can have it.
+/// Moves a role that failed at `position` off its host, if the host is suspected and another can take the role.
 pub(super) fn suspect_host(ctx: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRole, position: u64) {
     let Some(role) = session.role(failed.role) else { return };
     let often =
@@ -59,7 +61,7 @@ pub(super) fn suspect_host(ctx: &RuleContext<'_>, session: &mut Session, failed:
     }
 }
 
-/// Notes that the host of a role cannot run it, and takes the role from there if another one can have it. Whether it did.
+/// Marks a role's host as unsuitable, and moves the role if another host can take it. Returns whether it did.
 pub(super) fn leave_host(ctx: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRole) -> bool {
     let (retention, now) = (session.spec.retention, ctx.meta.time);
     let why = failed.cause.describe(session.spec.rules);
@@ -71,7 +73,7 @@ pub(super) fn leave_host(ctx: &RuleContext<'_>, session: &mut Session, failed: &
         // The recovery that follows aborts the transfer.
         return true;
     }
-    // What is on a disk stays there, and what the log knows of the peers counts on it.
+    // A role with data on disk cannot move, because the peers' recorded progress depends on that data.
     let on_disk = retention == Retention::Durable && session.roles.iter().any(|role| role.progress.known() > 0);
     if on_disk || !placement::can_go_elsewhere_than(ctx, &session.spec, &session.roles, failed.role, &avoided) {
         return false;
@@ -87,7 +89,7 @@ pub(super) fn leave_host(ctx: &RuleContext<'_>, session: &mut Session, failed: &
         .for_each(|(_, unsuitable)| unsuitable.since = now);
     if retention == Retention::Durable {
         (role.placement.home, failed.kind) = (None, FailureKind::Host);
-        // It goes on trying.
+        // The old agent keeps trying to start the role until it releases it.
         placement::await_release(ctx, spec, role, agent, *revision);
     } else {
         role.placement.former = Some(agent);
@@ -121,7 +123,7 @@ fn is_exhaustion(why: &str) -> bool {
         .any(|text| why.contains(text))
 }
 
-/// Roles that have lost a local supervisor a moment ago.
+/// The roles that recently lost their agent.
 pub(super) fn lost_lately(session: &Session, now: EntryTime) -> BTreeSet<RoleId> {
     let lately = session.recoveries().map(|recovery| recovery.opening);
     let lately = lately.filter(|opening| now.0.saturating_sub(opening.opened.0) < limits::AVOID_AGENT_MS);

@@ -1,15 +1,15 @@
-//! Roles that wait for each other for ever.
+//! Deadlock detection.
 //!
-//! A recovery that follows the protocol leaves no such thing. One-for-one does, and so do workers that may choose what they do
-//! next, or that send more than their channels take.
+//! A recovery that follows the protocol never leaves a deadlock. One-for-one restarts can, and so can workers that
+//! choose their next action, or send more than their channels hold.
 //!
-//! A role that has waited for others for a while says for whom, and how many messages it has sent and received. These are old
-//! facts by the time they meet here. So whoever seems to wait for ever is asked once more, by an order, and a role that then
-//! stands where it stood before the order was given, stood there when it was given. That makes the facts of all of them true of
-//! one moment, in which nobody could do anything before another one did, and nothing was under way. So it stays.
+//! A role that has been blocked for a while reports whom it waits for, and its message counts. These reports are stale
+//! by the time they are combined, so a directive queries the suspected roles again. A role whose position is the same
+//! before and after the directive also had that position when it was issued. The confirmed reports thus describe a
+//! single moment, at which every role waited for another and no message was in flight. That state is permanent.
 //!
-//! A role is queried again if the reports form a cycle or end at a finished role. A proven deadlock pauses the session. Slow
-//! computation, late messages and unreachable agents cause no false positives.
+//! A role is queried again if the reports form a cycle or end at a finished role. A proven deadlock pauses the session.
+//! Slow computation, late messages and unreachable agents cause no false positives.
 
 use std::collections::BTreeSet;
 
@@ -88,7 +88,7 @@ fn detect(ctx: &RuleContext<'_>, session: &mut Session, id: RoleId, effects: &mu
     }
 }
 
-/// Whoever stands under the order hears of the question by its revision.
+/// Queries the stuck roles again. Their agents recognize the query by the directive's new revision.
 fn ask(session: &mut Session, stuck: &[RoleId], effects: &mut Vec<Effect>) {
     let waiting = |role: &RoleId| session.role(*role).filter(|role| !role.done)?.agent.clone();
     let agents: BTreeSet<_> = stuck.iter().filter_map(waiting).collect();
@@ -100,7 +100,7 @@ fn ask(session: &mut Session, stuck: &[RoleId], effects: &mut Vec<Effect>) {
     }
 }
 
-/// The roles on which `id` depends, with itself, if none of them can go on, as far as is known.
+/// The roles that `id` transitively waits for, including itself, if none of them is known to be able to continue.
 fn stuck_with(session: &Session, id: RoleId) -> Option<BTreeSet<RoleId>> {
     let mut stuck = BTreeSet::new();
     let mut next = vec![id];
@@ -126,8 +126,8 @@ fn stuck_with(session: &Session, id: RoleId) -> Option<BTreeSet<RoleId>> {
     Some(stuck)
 }
 
-/// Those of them that wait for nobody but each other, and for roles that are done. The others can only wait for these, whoever
-/// it is that looks: so a question to these is not followed by another one before it is answered.
+/// The stuck roles that wait only for each other and for finished roles. The rest wait for these, so every report
+/// selects the same core, and a query to it is not superseded before it is answered.
 fn core(session: &Session, stuck: &BTreeSet<RoleId>) -> Vec<RoleId> {
     let is_done = |id: &RoleId| session.role(*id).is_none_or(|role| role.done);
     let waiting: Vec<RoleId> = stuck.iter().copied().filter(|role| !is_done(role)).collect();
@@ -140,13 +140,13 @@ fn core(session: &Session, stuck: &BTreeSet<RoleId>) -> Vec<RoleId> {
     first.into_iter().filter_map(|place| waiting.get(place as usize).copied()).collect()
 }
 
-/// Whether a role that waits has to receive a message of `from` before there is room for another one.
+/// Whether the blocked role `to` must receive a message from `from` before it has capacity for another.
 fn takes_no_more(session: &Session, to: RoleId, from: RoleId) -> bool {
     let waits = session.role(to).and_then(|role| role.waits.as_ref());
     waits.is_some_and(|waits| waits.blocked.full.contains(&from))
 }
 
-/// How many messages a role that waits, or is done, has sent to another one.
+/// How many messages a blocked or finished role has sent to another role.
 fn sent(session: &Session, from: RoleId, to: RoleId) -> u64 {
     let Some(role) = session.role(from) else { return 0 };
     let sent = role.waits.as_ref().map_or(&role.progress.reached.sent, |waits| &waits.blocked.sent);
@@ -221,7 +221,7 @@ fn describe_deadlock(session: &Session, image: &Image, id: RoleId) -> String {
     }
 }
 
-/// What one role waits for. `follows`: after another one that waits for a message too.
+/// Describes what one role waits for. `follows`: the previous clause was also about waiting for a message.
 fn clause(session: &Session, image: &Image, (id, on): (RoleId, &WaitReason), follows: bool) -> String {
     let name = image.role_name(id);
     let is_done = |role: &RoleId| session.role(*role).is_some_and(|role| role.done);

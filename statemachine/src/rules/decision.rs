@@ -18,9 +18,9 @@ use crate::rules::{directives, placement, session_end, strategy, version};
 use crate::session::{Phase, Role, Session};
 use crate::spec::{RoleSpec, Rules};
 
-/// Computes the line of a recovery in which every position is known, and orders it to be carried out.
+/// Computes the recovery line once all positions are known, and issues the directives to carry it out.
 ///
-/// The session's phase is the recovery given, or about to be replaced.
+/// The session's phase is either this recovery, or about to be replaced.
 pub(super) fn decide(ctx: &RuleContext<'_>, session: &mut Session, open: Gathering, effects: &mut Vec<Effect>) {
     let over = strategy::start_over(ctx, session, &open);
     let starts_over = over.is_some();
@@ -28,7 +28,7 @@ pub(super) fn decide(ctx: &RuleContext<'_>, session: &mut Session, open: Gatheri
         if ctx.meta.has_feature(Feature::ReasonsByRole) { ReasonOrder::ByRole } else { ReasonOrder::ByFirstUse };
     let line = over
         .map_or_else(|| recovery_line_with(&run(ctx, session, &open), reasons), Ok)
-        // Every message in transit is where it is kept: nobody has to be told which they are.
+        // Messages in transit are already retained by the agents, so the decision need not list them.
         .map(|line| RecoveryLine { in_transit: Vec::new(), ..line })
         .map_err(|error| format!("the reported positions have no recovery line: {error}"));
     let Gathering { opening, positions } = open;
@@ -54,9 +54,9 @@ pub(super) fn decide(ctx: &RuleContext<'_>, session: &mut Session, open: Gatheri
     directives::order_everyone(session, effects);
 }
 
-/// What the line takes from each role, whose positions were these.
+/// The work that each role loses, given its position before the recovery.
 fn undone(session: &Session, line: &RecoveryLine, positions: &BTreeMap<RoleId, History>) -> Vec<RollbackLoss> {
-    // Who replays such a log and who has a snapshot of it are to agree.
+    // Replaying an old log must give the same state as its snapshot.
     if session.spec.rules == Rules::Before5 {
         return Vec::new();
     }
@@ -70,7 +70,7 @@ fn undone(session: &Session, line: &RecoveryLine, positions: &BTreeMap<RoleId, H
     session.numbered_roles().zip(&line.roles).map(of).collect()
 }
 
-/// The same where the line is none: see [`strategy`].
+/// Restarts roles from the beginning, for strategies that do not use the recovery line: see [`strategy`].
 fn start_over(ctx: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine) {
     for ((machine, role_line), role) in ctx.image.machines.iter().zip(&line.roles).zip(roles) {
         if role_line.restarted {
@@ -87,7 +87,7 @@ fn run<'a>(ctx: &RuleContext<'a>, session: &Session, open: &Gathering) -> Run<'a
     Run { image: ctx.image, retention: session.spec.retention, roles: ctx.image.role_ids().map(role_run).collect() }
 }
 
-/// Takes over what the line says of each role that was asked.
+/// Applies the line to each role whose position was gathered.
 fn follow(ctx: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine, mut positions: BTreeMap<RoleId, History>) {
     let machines = ctx.image.role_ids().zip(&ctx.image.machines);
     for (((id, machine), role_line), role) in machines.zip(&line.roles).zip(roles) {
@@ -102,8 +102,8 @@ fn follow(ctx: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine, mut po
     }
 }
 
-/// What a role brings to the computation. A widened role goes back to its start, or to the stable line, as if it had failed
-/// there.
+/// A role's input to the computation of the line. A widened role rolls back to its start, or to the stable line, as if
+/// it had failed there.
 fn role_run(opening: &Opening, id: RoleId, role: &Role, spec: &RoleSpec, history: &History) -> RoleRun {
     let failed = opening.failed.iter().find(|failed| failed.role == id).map(|failed| failed.kind);
     let widened = opening.widened.contains(&id);
@@ -118,17 +118,17 @@ fn role_run(opening: &Opening, id: RoleId, role: &Role, spec: &RoleSpec, history
     }
 }
 
-/// How many events of a role, which resumes after `history`, no failure can take away: those before the first send that
-/// its receiver has not taken at the line, and the `before` that were proven already. A message in transit may still be
-/// on its way from the role's supervisor, and is lost with it.
+/// The number of events that no failure can lose, for a role that resumes after `history`: the `before` that were
+/// already proven, and all up to the first send that its receiver has not received at the line. A message in transit
+/// may not have left the role's agent yet, and would be lost with it.
 fn proven(history: &History, machine: &Machine, role: RoleId, before: u64, line: &RecoveryLine) -> u64 {
     let unproven =
         first_send(history, machine, |position, peer, index| position >= before && index > taken(line, peer, role));
     unproven.unwrap_or(history.position())
 }
 
-/// Messages that were on a disk which is gone prove nothing any more, unless their receivers have taken them at the line. Their
-/// senders have them still, and need not go back; but if a sender's disk is lost too, it must.
+/// Lowers the proven positions after a disk is lost: messages on it no longer count, unless they were received before
+/// the line. Their senders still have them and need not roll back, unless a sender's disk is lost too.
 fn disprove(ctx: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine, opening: &Opening) {
     let lost = |role: RoleId| opening.failed.iter().any(|it| it.role == role && it.kind == FailureKind::Host);
     if !opening.failed.iter().any(|failed| failed.kind == FailureKind::Host) {
@@ -141,7 +141,7 @@ fn disprove(ctx: &RuleContext<'_>, roles: &mut [Role], line: &RecoveryLine, open
     }
 }
 
-/// The position of the first send of a history that is meant, by its position, its receiver and its index.
+/// The position of the first send for which `meant(position, receiver, index)` is true.
 fn first_send(history: &History, machine: &Machine, meant: impl Fn(u64, RoleId, u64) -> bool) -> Option<u64> {
     let mut sent = history.base.sent.clone();
     let mut events = (history.base.position..).zip(history.walk(machine).map_while(Result::ok));
@@ -151,23 +151,23 @@ fn first_send(history: &History, machine: &Machine, meant: impl Fn(u64, RoleId, 
     found.map(|(position, _)| position)
 }
 
-/// How many messages of `from` the line has received by `to`; none if `to` was not asked.
+/// How many messages from `from` the role `to` has received at the line; 0 if its position was not gathered.
 fn taken(line: &RecoveryLine, to: RoleId, from: RoleId) -> u64 {
     line.roles.get(to.index()).map_or(0, |line| line.received.get(from))
 }
 
-/// Begins the next incarnation of a role, which has done `history`.
+/// Starts the next incarnation of a role, which resumes after `history`.
 fn restart(role: &mut Role, machine: &Machine, history: History, proven: u64, sent: &Counts) {
     role.incarnation = Incarnation(role.incarnation.0 + 1);
     role.done = false;
     (role.hold, role.waits) = (None, None);
-    // Whoever wanted it to be started anew has that now.
+    // This also fulfils a requested restart.
     role.placement.moving.take_if(|moving| moving.is_restart());
     role.restarting = true;
     role.progress.checkpoints.retain(|&position, _| position <= history.position());
     role.progress.proven = proven;
     if let Some(running) = &mut role.versions.running {
-        // What comes after this is done again, by the process that comes.
+        // The new process redoes everything after this position.
         running.since = running.since.min(history.position());
     }
     role.versions.recorded = role.versions.running;
@@ -175,7 +175,7 @@ fn restart(role: &mut Role, machine: &Machine, history: History, proven: u64, se
     role.outputs.undo(history.position());
     role.progress.record(machine, history);
     let floor = Floor { incarnation: role.incarnation, sent: sent.clone() };
-    // What an earlier floor undoes, a later one that is nowhere higher undoes too.
+    // Drop earlier floors that the new one subsumes: a floor that is nowhere higher undoes the same messages.
     role.progress.floors.retain(|earlier| !earlier.sent.covers(sent));
     role.progress.floors.push(floor);
 }

@@ -1,6 +1,6 @@
-//! Orders: how they are given, and how they are composed of what the session knows.
+//! Issues directives, and builds them from the session's state.
 //!
-//! Invariant: an order is not composed while entries are applied. It has the size of its session, and each of its agents gets one.
+//! Invariant: `apply` never builds a directive, because each is as large as its session, and every agent gets one.
 
 use std::collections::BTreeSet;
 
@@ -19,14 +19,15 @@ use crate::saved::SavedState;
 use crate::session::{IssuedOrder, Phase, Role, Session};
 use crate::shared::SharedMap;
 
-/// Sends every agent that runs a role of the session, or stands under an order of it, the order that the phase makes.
+/// Issues the directive for the current phase to every agent that runs a role of the session, or has a directive for
+/// it.
 pub(crate) fn order_everyone(session: &mut Session, effects: &mut Vec<Effect>) {
     let runs = session.roles.iter().filter_map(|role| role.agent.clone());
     let everyone: BTreeSet<AgentId> = runs.chain(session.orders.keys().cloned()).collect();
     order(session, effects, everyone.into_iter().map(|agent| (agent, None)));
 }
 
-/// Gives each of these agents a new order and sends it, with the roles that it is asked for. All have the same, next
+/// Issues a new directive to each of these agents, with the roles whose positions it must report. All get the same new
 /// revision.
 pub(crate) fn order(
     session: &mut Session,
@@ -41,7 +42,7 @@ pub(crate) fn order(
     }
 }
 
-/// An order is made of the state after the entry, so of several to the same agent the last one is enough.
+/// Keeps only the last `Send` per agent and session, since a directive is built from the state after the entry.
 pub(crate) fn once_each(mut effects: Vec<Effect>) -> Vec<Effect> {
     let mut seen = BTreeSet::new();
     let mut last = Vec::with_capacity(effects.len());
@@ -69,7 +70,7 @@ pub(crate) fn build_order(
     let issued = session.orders.get(agent)?;
     let goal = match (&session.phase, &issued.asked) {
         (Phase::Gathering(open), Some(roles)) => Goal::Freeze { recovery: open.opening.number, roles: roles.clone() },
-        // Not concerned by the open recovery so far.
+        // The open recovery does not involve this agent so far.
         (Phase::Gathering(_), None) | (Phase::Running, _) => Goal::Run,
         (Phase::Restoring(open), _) => Goal::Restore(Box::new(restore(session, open, image, agents, agent))),
         (Phase::Ended { .. }, _) => Goal::End,
@@ -108,7 +109,7 @@ pub(crate) fn build_order(
     })
 }
 
-/// Where every role is, as far as its agent holds a lease.
+/// The location of each role whose agent holds a lease.
 fn places(session: &Session, agents: &SharedMap<AgentId, Agent>) -> Vec<Place> {
     session.roles.iter().map(|role| place(role.agent.as_ref(), agents)).collect()
 }
@@ -153,7 +154,8 @@ fn restart(
 ) -> Option<RestartOrder> {
     let line = open.decision.line.roles.get(id.index()).filter(|line| line.restarted)?;
     let checkpoint = role.progress.checkpoints.get(&line.base).filter(|_| is_here);
-    // Of a role elsewhere it matters only how far it is; or, where messages are sent again, what it has when it begins.
+    // For a role on another agent, only its position matters; or, if messages are resent, its message counts at the
+    // start.
     let history = if is_here {
         role.progress.recorded.clone()
     } else {

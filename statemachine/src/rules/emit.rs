@@ -1,4 +1,4 @@
-//! A worker gives something out to the world.
+//! Records an output that a worker emits.
 
 use crate::command::{Rejection, Reply};
 use crate::features::Feature;
@@ -16,7 +16,7 @@ pub(crate) fn emit_output(
     require_current(ctx, session, process)?;
     let role = &mut session.roles[process.role.index()];
     role.outputs.push(number, stands_from, data)?;
-    // The stable line may be there already. The order that restarts a role must stay as it was sent.
+    // The stable line may be there already. The directive that restarts a role must stay as it was sent.
     if ctx.meta.has_feature(Feature::OutputRetention) && !role.restarting {
         role.outputs.release_until(role.progress.stable(), ctx.meta.level);
     }

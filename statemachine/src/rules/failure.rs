@@ -1,4 +1,4 @@
-//! A local supervisor saw a worker fail.
+//! Handles an agent's report that a worker failed.
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::recovery::policy::FailureKind;
@@ -52,7 +52,7 @@ pub(crate) fn report_failure(
         return Ok(Reply::Done);
     }
     let (reported, is_all) = done_by(ctx, session, report, &cause)?;
-    // Only the worker is gone with kind `worker`; any other kind takes what the supervisor knew.
+    // Kind `worker` loses only the process; every other kind also loses the agent's record of the events.
     let history = if seen.kind == FailureKind::Worker {
         reported
     } else {
@@ -94,8 +94,8 @@ fn fail_at_destination(
     recovery_start::open(ctx, session, vec![failure], Scope::Minimal, seen.detected, effects);
 }
 
-/// What a failed role has done, and whether that is all. If a role cannot run because what is reported of it is refused, nobody can
-/// say it in another way: the log goes by what it knows, as if the rest were lost with its supervisor.
+/// The failed role's history, and whether it is complete. If a role cannot run and its reported history is rejected,
+/// the agent has no other to report, so the log's own record is used, as if the rest were lost with the agent.
 fn done_by(
     ctx: &RuleContext<'_>,
     session: &Session,
@@ -110,8 +110,8 @@ fn done_by(
     }
 }
 
-/// A checkpoint is lost. The role goes on from an earlier place, if there is one: that says nothing about the worker, and comes
-/// to an end, so the budget does not count it.
+/// Handles a lost checkpoint: the role resumes from an earlier one, or the session pauses. The budget does not count
+/// this, since it is not the worker's fault and the checkpoints are finite.
 fn drop_lost_checkpoint(ctx: &RuleContext<'_>, session: &mut Session, failed: &FailedRole, position: u64) {
     let role = &mut session.roles[failed.role.index()];
     if position > role.progress.stable() {
@@ -123,20 +123,22 @@ fn drop_lost_checkpoint(ctx: &RuleContext<'_>, session: &mut Session, failed: &F
     pause::pause(ctx, session, why);
 }
 
-/// How widely to recover. What cannot be answered pauses the session; `None` if it ends one of this age.
+/// Chooses the scope of the recovery, and pauses the session if it cannot recover. `None` if that ends a session from
+/// before pauses existed.
 fn answer(ctx: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRole, position: u64) -> Option<Scope> {
     if let FailureCause::CheckpointLost { position, .. } = failed.cause {
         drop_lost_checkpoint(ctx, session, failed, position);
         return Some(Scope::Minimal);
     }
-    // That somebody changed its code says nothing about the worker either, and happens once for each change.
+    // A code change is not the worker's fault either, and fails it only once per change.
     if session.paused.is_some() || version::has_changed(failed) {
         return Some(Scope::Minimal);
     }
     let (limit, now) = (session.spec.budget, ctx.meta.time);
     let name = ctx.image.role_name(failed.role);
     if limit.backoff.is_some() && failed.kind != FailureKind::Worker {
-        // Its messages are lost, where they were and on their way here. That says nothing about the worker, which may run there.
+        // Its messages are lost, both at the source and in transit. That is not the worker's fault, so it may run here
+        // again.
         let Session { spec, revision, roles, .. } = session;
         let role = &mut roles[failed.role.index()];
         if let Some(former) = role.placement.former.take() {
@@ -156,7 +158,7 @@ fn answer(ctx: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRole,
             return Some(Scope::Minimal);
         }
         if failed.cause == FailureCause::SupervisorLost && !budget::forbids_restarts(limit) {
-            // It was killed with its keeper, which says nothing about the worker.
+            // It was killed with its keeper, which is not the worker's fault.
             return Some(Scope::Minimal);
         }
         crash_loop::suspect_host(ctx, session, failed, position);

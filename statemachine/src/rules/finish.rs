@@ -1,4 +1,4 @@
-//! A worker has done its last event and exited.
+//! Handles a worker that has performed its last event and exited.
 
 use crate::command::{FailureCause, Outcome, Rejection, Reply};
 use crate::effect::Effect;

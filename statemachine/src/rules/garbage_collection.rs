@@ -1,11 +1,11 @@
-//! Forgetting what no failure can need any more: all that lies below the stable line.
+//! Garbage-collects everything below the stable line, which no failure can need any more.
 //!
 //! Invariants
-//! * stable lines only rise, and no recovery sends a role below one;
-//! * nothing is forgotten while a recovery is open.
+//! * stable lines only rise, and no recovery rolls a role back below one;
+//! * nothing is collected while a recovery is open.
 //!
-//! Cost: linear in the known events of the session. It is paid only once a quarter of them are new since the last time, so
-//! for each event it is constant, however long the session runs. Whoever asks for a common checkpoint pays for more, once.
+//! A scan is linear in the session's recorded events. It runs only once a quarter of them are new, so the amortized
+//! cost per event is constant. A requested common checkpoint causes extra scans until it is reached.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::line::{Lost, RoleRun, Run};
@@ -26,12 +26,12 @@ const STALL_CHECKPOINTS: usize = 2;
 /// The same while some role that can checkpoint has not done so yet: its first checkpoint may only be late.
 const LENIENT_STALL_CHECKPOINTS: usize = 3;
 
-/// So few events are looked at each time.
+/// With at most this many recorded events, every checkpoint triggers a scan.
 const CHEAP_SCAN_EVENTS: u64 = 4_096;
 /// Replaces [`CHEAP_SCAN_EVENTS`] while roles wait for the stable line.
 const AWAITED_SCAN_EVENTS: u64 = 65_536;
 
-/// Looks for the stable line, if that is worth it, and forgets what lies below it, here and with the agents.
+/// Recomputes the stable line if a scan is due, and garbage-collects below it, in the state and on the agents.
 pub(super) fn forget(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     let known: u64 = session.roles.iter().map(|role| role.progress.recorded.steps.len() as u64).sum();
     let few = if session.spec.max_rollback.is_some() || session.checkpoint_requested {
@@ -96,7 +96,8 @@ fn raise_line(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Ef
         session.stall_reported &= session.spec.rules == Rules::Current;
         directives::order_everyone(session, effects);
     } else {
-        // Whoever asked for it would wait for ever, and each look costs all that is known.
+        // Give up on a requested checkpoint if the line is stalled: it would never complete, and each scan is
+        // expensive.
         session.checkpoint_requested &= session.spec.rules == Rules::Before5 || !is_stalled(ctx, session);
         report_stall(ctx, session);
     }
@@ -130,7 +131,7 @@ fn is_stalled(ctx: &RuleContext<'_>, session: &Session) -> bool {
     let misses = |(role, spec): (&Role, &RoleSpec)| {
         spec.mode == Mode::Checkpoint && !spec.fresh_at_borders && !role.done && role.progress.checkpoints.is_empty()
     };
-    // Whatever a recovery has asked for is known of all, and says nothing of how they will save from there on.
+    // A recovery records the positions of all roles, which shows nothing about how they will checkpoint afterwards.
     let line = session.recoveries().filter_map(|recovery| recovery.decision).next_back();
     let since = |id: RoleId, role: &Role| {
         let asked = line.and_then(|decision| decision.line.roles.get(id.index())?.position);
@@ -145,7 +146,7 @@ fn is_stalled(ctx: &RuleContext<'_>, session: &Session) -> bool {
             && !spec.fresh_at_borders
             && !role.progress.checkpoints.is_empty()
     };
-    // Roles without state report less often than others save theirs, and the line waits for them.
+    // Stateless roles report less often than others checkpoint, and the line waits for them.
     let waits_for = |((id, role), spec): ((RoleId, &Role), &RoleSpec)| match spec.mode {
         _ if role.done || session.spec.rules == Rules::Before5 => false,
         Mode::Restart => false,
@@ -200,8 +201,8 @@ fn settle(role: &mut Role, level: Level) {
     role.extension.questions.forget_before(base.position);
     role.extension.save_every = None;
     role.waits.take_if(|waits| waits.blocked.on.limit().is_some());
-    // Of the restarts before the stable line the last one undoes whatever the ones before it undid past that line, and what
-    // lies before it is received.
+    // Of the floors below the stable line, keep only the last. It undoes whatever the earlier ones undid past the line,
+    // and everything before the line has been received.
     let passed = role.progress.floors.iter().take_while(|floor| base.sent.covers(&floor.sent)).count();
     role.progress.floors.drain(..passed.saturating_sub(1));
 }

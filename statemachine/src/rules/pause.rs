@@ -1,5 +1,5 @@
-//! A session that needs a decision of an operator. Nothing is thrown away: its recovery is opened and decided like any other,
-//! but what it restarts is not started before an operator says so.
+//! Pauses a session that needs an operator's decision. Nothing is discarded: its recovery is opened and decided as
+//! usual, but the restarted roles do not start until the operator resumes the session.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::FailureKind;
@@ -18,7 +18,7 @@ use crate::session::{Pause, Phase, Session};
 
 const MAX_REASON_CHARS: usize = 1_000;
 
-/// Whatever is decided from now on waits for an operator.
+/// Pauses the session: later decisions wait for an operator.
 pub(super) fn pause(ctx: &RuleContext<'_>, session: &mut Session, reason: String) {
     if session.paused.is_none() {
         session.record_event(ctx.meta.time, SessionEventKind::Paused { reason: reason.clone() });
@@ -43,7 +43,7 @@ pub(crate) fn by_operator(
     match session.phase {
         Phase::Running => recovery_start::open(ctx, session, Vec::new(), Scope::Minimal, ctx.meta.time, effects),
         Phase::Restoring(_) => directives::order_everyone(session, effects),
-        // The order that follows the decision carries the pause.
+        // The directive that follows the decision carries the pause.
         Phase::Gathering(_) | Phase::Ended { .. } => {}
     }
     Ok(Reply::Done)
@@ -80,20 +80,20 @@ pub(crate) fn resume(
             let failure = without_its_states(session, role);
             recovery_start::open(ctx, session, vec![failure], Scope::Minimal, now, effects);
         }
-        // The last position decides, and then it goes on.
+        // The session continues once the last position has arrived.
         (ResumeFrom::Line, Phase::Gathering(_)) => {}
         (ResumeFrom::Line, _) => directives::order_everyone(session, effects),
     }
     Ok(Reply::Done)
 }
 
-/// Forgets what a role has saved since the stable line: it may be what it fails of.
+/// Discards a role's checkpoints after the stable line, since one of them may be what makes it fail.
 fn without_its_states(session: &mut Session, id: RoleId) -> Failure {
     let role = &mut session.roles[id.index()];
     let stable = role.progress.stable();
     role.progress.checkpoints.retain(|&position, _| position <= stable);
     let (cause, incarnation) = (FailureCause::Restarted, role.incarnation);
-    // Whoever stands still since a decision stands where that wants it; others are asked.
+    // A restarting or finished role is at its recorded position; any other must be asked.
     let history = (role.restarting || role.done).then(|| role.progress.recorded.clone());
     let failed = FailedRole { role: id, kind: FailureKind::Worker, cause, incarnation };
     Failure { failed, history, stderr_tail: String::new() }

@@ -16,7 +16,7 @@ use crate::rules::directives;
 use crate::session::{Home, Role, Session};
 use crate::spec::{Rules, SessionSpec};
 
-/// An agent came: if roles of the session wait for one, they are placed and everyone is told.
+/// Called when an agent becomes available: places the session's waiting roles, and notifies all its agents.
 pub(crate) fn place_waiting(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {
     if session.has_placeable_role() && place(ctx, &session.spec, &mut session.roles) {
         directives::order_everyone(session, effects);
@@ -31,7 +31,7 @@ pub(crate) fn would_wait(index: &Index, namespace: Option<&str>, spec: &SessionS
         .all(|(id, role)| index.can_satisfy(&AgentSelector::of(namespace, spec, id, role)))
 }
 
-/// Whether a role may go to another agent than its own, one that could run it as far as is known.
+/// Whether a role can move to another agent that is not known to be unsuitable for it.
 pub(super) fn can_go_elsewhere(ctx: &RuleContext<'_>, spec: &SessionSpec, roles: &[Role], id: RoleId) -> bool {
     can_go_elsewhere_than(ctx, spec, roles, id, &[])
 }
@@ -50,7 +50,7 @@ pub(super) fn can_go_elsewhere_than(
         role.agent.as_ref() != Some(*agent) && !role.restarts.avoids(agent, ctx.meta.time) && !avoided.contains(agent)
     };
     let has_capacity = |agent: &AgentId| ctx.index.has_capacity(agent, if ctx.counted { 0 } else { here(agent) });
-    // Whoever leaves because it is better off elsewhere goes nowhere else.
+    // A role that moves to reach a preferred agent accepts no other.
     let better = spec
         .placement
         .preferred(id)
@@ -77,10 +77,12 @@ pub(super) fn may_go_to(ctx: &RuleContext<'_>, spec: &SessionSpec, id: RoleId, a
     })
 }
 
-/// Gives every role without an agent the agent that may run it and runs the least, if there is one: least of this session,
-/// then least of all, then first by name. One that the role has left, or that could not run it lately, comes last; one that takes
-/// no roles gets back what has just left it, if nobody else takes it. A role whose messages are on a disk goes where that is,
-/// unless it is in a transfer. Whether any was placed.
+/// Assigns an agent to every role that has none. Returns whether any role was placed.
+///
+/// Among the eligible agents, it picks the one with the fewest roles of this session, then the fewest roles overall,
+/// then the first by name. An agent that the role has left, or that recently failed to run it, comes last. A cordoned
+/// agent gets back a role that has just left it if no other can take it. A role whose messages are on a disk goes to
+/// that disk, unless it is in a transfer.
 pub(super) fn place(ctx: &RuleContext<'_>, spec: &SessionSpec, roles: &mut [Role]) -> bool {
     let mut here: BTreeMap<AgentId, u64> = BTreeMap::new();
     for agent in roles.iter().filter_map(|role| role.agent.clone()) {
@@ -153,18 +155,18 @@ fn former_agent_fallback(ctx: &RuleContext<'_>, rules: Rules, role: &Role) -> Op
 /// that of the last order.
 pub(super) fn await_release(ctx: &RuleContext<'_>, spec: &SessionSpec, role: &mut Role, agent: AgentId, revision: u64) {
     let lives = ctx.agents.get(&agent).is_some_and(Agent::holds_lease);
-    // Agents of earlier versions do not know how to say that it is gone.
+    // Agents of earlier releases cannot confirm a release.
     if lives && spec.rules == Rules::Current {
         role.placement.pending_releases.insert(agent, revision);
     }
 }
 
-/// The agent that a disk belongs to, if it holds a lease, whatever disk it has now.
+/// The agent that a disk belongs to, if it holds a lease, even if it now has a different disk.
 pub(super) fn owner<'a>(ctx: &RuleContext<'a>, home: &Home) -> Option<&'a Agent> {
     ctx.agents.get(&home.agent).filter(|agent| agent.holds_lease())
 }
 
-/// Whether an agent holds a lease that has this disk.
+/// Whether an agent with this disk holds a lease.
 pub(super) fn is_there(ctx: &RuleContext<'_>, home: &Home) -> bool {
     owner(ctx, home).is_some_and(|agent| agent.store == home.store)
 }
@@ -174,7 +176,7 @@ struct AgentPicker<'a> {
     ctx: &'a RuleContext<'a>,
     /// How many roles of the session each agent runs.
     here: &'a BTreeMap<AgentId, u64>,
-    /// The label over whose values they are spread.
+    /// The label over whose values the roles are spread.
     spread: Option<&'a str>,
 }
 
@@ -188,7 +190,8 @@ impl AgentPicker<'_> {
         self.here.get(agent).copied().unwrap_or(0)
     }
 
-    /// An agent with the value of a label that fewest roles of the session have. Looks at some agents of each value.
+    /// Picks an agent with the label value that the fewest of the session's roles have. Considers only a few agents per
+    /// value.
     fn spread_over(&self, name: &str, group: &AgentGroup, fits: &impl Fn(&AgentId) -> bool) -> Option<AgentId> {
         let index = self.ctx.index;
         let mut used: BTreeMap<&str, u64> = BTreeMap::new();
@@ -209,7 +212,7 @@ impl AgentPicker<'_> {
         best.min_by(|(one, _), (other, _)| one.cmp(other)).map(|(_, agent)| agent.clone())
     }
 
-    /// Looks at no more agents than run a role of this session or do not fit, and one.
+    /// Picks the least loaded agent. Visits at most the agents that run a role of this session or do not fit, plus one.
     fn least_loaded(&self, group: &AgentGroup, fits: impl Fn(&AgentId) -> bool) -> Option<AgentId> {
         let index = self.ctx.index;
         if let Some(agent) = index.least_loaded(group).find(|agent| !self.here.contains_key(*agent) && fits(agent)) {
@@ -217,7 +220,7 @@ impl AgentPicker<'_> {
         }
         let there = self.here.iter().filter(|(agent, _)| fits(agent) && index.is_one_of(group, agent));
         let there = there.filter(|(agent, roles)| index.has_capacity(agent, **roles));
-        // The first of equals wins, and the agents come by name.
+        // Ties go to the first agent by name.
         there.min_by_key(|(agent, roles)| (**roles, **roles + index.load(agent))).map(|(agent, _)| agent.clone())
     }
 }

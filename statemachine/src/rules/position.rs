@@ -1,4 +1,4 @@
-//! A frozen role answers where it stands.
+//! Handles a frozen role's report of its position.
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;
@@ -11,8 +11,8 @@ use crate::rules::context::{Report, RuleContext, reconcile, require_current};
 use crate::rules::decision;
 use crate::session::{Phase, Session};
 
-/// Handles [`AgentReport::ReportPosition`](crate::command::AgentReport::ReportPosition). A repeated answer, or one that came after
-/// all were in, changes nothing.
+/// Handles [`AgentReport::ReportPosition`](crate::command::AgentReport::ReportPosition). A duplicate, or a report after
+/// the decision, changes nothing.
 pub(crate) fn report_position(
     ctx: &RuleContext<'_>,
     session: &mut Session,
@@ -41,7 +41,7 @@ fn awaits(session: &Session, role: RoleId) -> bool {
     matches!(&session.phase, Phase::Gathering(open) if open.awaited().any(|awaited| awaited == role))
 }
 
-/// Notes where a role stands, if the open recovery waits for that; the last position decides.
+/// Records a role's position if the open recovery awaits it. The last position triggers the decision.
 pub(super) fn take_position(
     ctx: &RuleContext<'_>,
     session: &mut Session,

@@ -1,4 +1,4 @@
-//! Opening a recovery: who failed, who is frozen, what is known already.
+//! Opens a recovery: determines the failed and the frozen roles, and the positions that are already known.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,7 +16,7 @@ use crate::rules::{decision, directives, strategy, transfer, version};
 use crate::session::{Phase, Role, Session};
 use crate::spec::Strategy;
 
-/// A failed role, and the events that it has done as far as anybody can know. `None`: its disk knows, and is asked.
+/// A failed role and its known history. `None` means that its agent must be asked for it.
 pub(super) struct Failure {
     pub(super) failed: FailedRole,
     pub(super) history: Option<History>,
@@ -24,7 +24,7 @@ pub(super) struct Failure {
     pub(super) stderr_tail: String,
 }
 
-/// Opens the next recovery, over the one that is open.
+/// Opens the next recovery, which supersedes an open one.
 pub(super) fn open(
     ctx: &RuleContext<'_>,
     session: &mut Session,
@@ -49,7 +49,7 @@ pub(super) fn open(
     for role in failures.keys() {
         session.roles[role.index()].done = false;
     }
-    // Whoever waits when the session goes on says it again.
+    // Roles that are still blocked after the recovery report it again.
     session.roles.iter_mut().for_each(|role| role.waits = None);
     let everyone: Vec<RoleId> = ctx.image.role_ids().collect();
     let affected = affected(ctx, session, &failures);
@@ -58,7 +58,7 @@ pub(super) fn open(
         Scope::Affected => affected.iter().copied().collect(),
         Scope::All => everyone.clone(),
     };
-    // Without the line it matters what has been sent to whoever starts over.
+    // Strategies without the recovery line need to know what every role has sent to the restarted ones.
     let by_line = strategy::follows_the_line(session.spec.strategy);
     let frozen = if scope == Scope::Minimal && by_line { affected.into_iter().collect() } else { everyone };
     session.epoch = Epoch(session.epoch.0 + 1);
@@ -78,7 +78,7 @@ pub(super) fn open(
     ask_or_decide(ctx, session, Gathering { opening, positions }, busy, effects);
 }
 
-/// Agents that work for the recovery that is open, and are to be told that it is over.
+/// The agents involved in the open recovery, which must be told that it is over.
 fn busy_agents(session: &Session) -> BTreeSet<AgentId> {
     match &session.phase {
         Phase::Gathering(_) => {
@@ -90,8 +90,8 @@ fn busy_agents(session: &Session) -> BTreeSet<AgentId> {
     }
 }
 
-/// Closes the open recovery, if there is one, in favour of a new one. Gives the roles that the new one counts as failed,
-/// and its scope, which is no narrower. The phase is `Running` afterwards: the new one is not in place yet.
+/// Closes the open recovery, if any, to make way for a new one. Returns the new one's failed roles and its scope, which
+/// is at least as wide. Leaves the phase at `Running` until the caller installs the new one.
 fn supersede(session: &mut Session, fresh: Vec<Failure>, scope: Scope) -> (BTreeMap<RoleId, Failure>, Scope) {
     let mut failures = BTreeMap::new();
     let mut widest = scope;
@@ -101,7 +101,7 @@ fn supersede(session: &mut Session, fresh: Vec<Failure>, scope: Scope) -> (BTree
             widest = widest.max(opening.scope);
             for failed in &opening.failed {
                 let role = &session.roles[failed.role.index()];
-                // What is not known yet is on a disk, or with a worker that lives: it is asked for again.
+                // A position that is still unknown is on a disk or with a live worker, so ask for it again.
                 let asked = role.placement.home.is_some() || failed.cause == FailureCause::Restarted;
                 let history = positions.remove(&failed.role).or_else(|| (!asked).then(|| role.progress.start()));
                 failures.insert(failed.role, Failure { failed: failed.clone(), history, stderr_tail: String::new() });
@@ -114,7 +114,7 @@ fn supersede(session: &mut Session, fresh: Vec<Failure>, scope: Scope) -> (BTree
             let unfinished = session.numbered_roles().filter_map(|(id, role)| unfinished(&open, id, role, retention));
             failures.extend(unfinished.map(|failure| (failure.failed.role, failure)));
             for (id, role) in (0u16..).map(RoleId).zip(&mut session.roles) {
-                // Its agent has what it needs, unless it is the one that it leaves now.
+                // Its agent has received the handover, unless the role is leaving that agent now.
                 if open.has_restored(id) && role.agent.is_some() {
                     role.placement.former = None;
                 }
@@ -127,7 +127,7 @@ fn supersede(session: &mut Session, fresh: Vec<Failure>, scope: Scope) -> (BTree
     (failures, widest)
 }
 
-/// How a decision that was not carried out leaves a role failed for the next recovery, if it does.
+/// The failure that a role carries into the next recovery because it has not carried out the decision, if any.
 fn unfinished(open: &Restoring, id: RoleId, role: &Role, retention: Retention) -> Option<Failure> {
     if open.has_restored(id) || !(open.opening.has_failed(id) || open.decision.restarts(id)) {
         return None;
@@ -138,21 +138,21 @@ fn unfinished(open: &Restoring, id: RoleId, role: &Role, retention: Retention) -
     Some(Failure { failed, history: Some(history_after(role, kind, retention)), stderr_tail: String::new() })
 }
 
-/// The events of a failed role by what is lost with it, as far as the log knows them.
+/// The part of a failed role's recorded history that survives this kind of failure.
 pub(super) fn history_after(role: &Role, kind: FailureKind, retention: Retention) -> History {
     // An agent reports nothing of a role before the messages that belong to it are on disk.
     let kept = kind < FailureKind::Host && retention == Retention::Durable;
     if kept || kind == FailureKind::Worker { role.progress.recorded.clone() } else { role.progress.proven_history() }
 }
 
-/// Roles that the failures can concern: those in the table's rows, or all where the table says nothing.
+/// The roles that the failures can affect: those in the recovery table's rows, or all if the table does not apply.
 fn affected(ctx: &RuleContext<'_>, session: &Session, failures: &BTreeMap<RoleId, Failure>) -> BTreeSet<RoleId> {
     let everyone = || ctx.image.role_ids().collect();
-    // A row holds for failures of kind `worker`, with every message kept that the retention keeps.
+    // A row assumes failures of kind `worker`, and that no retained message is lost.
     if session.roles.iter().any(|role| !role.progress.lost.is_empty()) {
         return everyone();
     }
-    // It also holds for the modes of the deployment, and for a place that is known: who answers too late has got further.
+    // It also assumes the deployment's modes and a known position; a role that reported too late may have advanced.
     let is_elsewhere = |failed: &FailedRole| failed.cause == FailureCause::Late || version::has_changed(failed);
     if failures.values().any(|failure| is_elsewhere(&failure.failed)) {
         return everyone();
@@ -169,14 +169,15 @@ fn affected(ctx: &RuleContext<'_>, session: &Session, failures: &BTreeMap<RoleId
     affected
 }
 
-/// Histories that need not be asked for: of failed roles, but for what is on disk, and of done ones, which do no more events.
+/// The histories that need not be requested: those of finished roles, and those of failed roles unless they are on a
+/// disk.
 fn known_positions(
     opening: &Opening,
     roles: &[Role],
     failures: BTreeMap<RoleId, Failure>,
 ) -> BTreeMap<RoleId, History> {
     if opening.scope == Scope::All {
-        // Everybody goes back to the start, or to the stable line, wherever they are.
+        // Every role rolls back to its start or to the stable line, whatever its position.
         return opening.frozen.iter().filter_map(|&id| Some((id, roles.get(id.index())?.progress.start()))).collect();
     }
     let done = opening.frozen.iter().filter_map(|&id| Some((id, roles.get(id.index())?)));

@@ -1,7 +1,8 @@
-//! No role runs twice: whoever may have a process of it lets go of that before anybody else is given the role.
+//! Ensures that no role runs twice: an agent that may have a process of a role releases it before another agent gets
+//! the role.
 //!
-//! An agent that gets the messages of a role from the one that it has left has the word of that one with them. If they cannot be
-//! had there, or nobody asks for them, the agent that was left is ordered to say it to the cluster. If it does not, its lease ends.
+//! A handover of the role's messages implies the release. If the handover fails or is not needed, a directive tells the
+//! old agent to confirm the release to the cluster. If it does not, its lease ends.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{FailureKind, Retention};
@@ -28,7 +29,7 @@ pub(crate) fn confirm_release(
     require_live(session)?;
     let unknown = Rejection::UnknownRole { session: session.id.clone(), role: id.0 };
     let role = session.roles.get_mut(id.index()).ok_or(unknown)?;
-    // It may have been given the role again since it said so.
+    // The agent may have been given the role again since it sent this confirmation.
     if role.placement.pending_releases.get(agent).is_some_and(|last| revision > *last) {
         role.placement.pending_releases.remove(agent);
         placement::place_waiting(ctx, session, effects);
@@ -36,9 +37,9 @@ pub(crate) fn confirm_release(
     Ok(Reply::Done)
 }
 
-/// Roles of an agent for which it owes something to the open recovery, and that others may have.
+/// Those of an agent's roles with a pending acknowledgement that other agents can take.
 pub(crate) fn relievable(ctx: &RuleContext<'_>, session: &Session, pending: &[RoleId], agent: &AgentId) -> Vec<RoleId> {
-    // What is on a disk stays there.
+    // Roles whose data is on a disk cannot move.
     let stays = session.spec.retention == Retention::Durable || session.paused.is_some();
     let can_leave = |id: &RoleId| {
         let runs_there = session.role(*id).is_some_and(|role| role.agent.as_ref() == Some(agent) && !role.done);
@@ -71,7 +72,7 @@ pub(crate) fn relieve(
                 role.placement.former = Some(agent.clone());
                 FailureKind::Worker
             }
-            // It may not have got the messages from there yet.
+            // The handover from the former agent may not have happened yet.
             Some(former) => {
                 placement::await_release(ctx, spec, role, former, *revision);
                 placement::await_release(ctx, spec, role, agent.clone(), *revision);

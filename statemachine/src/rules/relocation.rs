@@ -1,5 +1,5 @@
-//! Roles that are started anew, or go to another agent, because somebody wants it: recoveries without a failure. Their agents let
-//! them go where nothing of their work is done twice.
+//! Restarts or moves roles on request, as recoveries without a failure. The agent releases the role at a position where
+//! no work is repeated.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{FailureKind, Mode};
@@ -15,8 +15,8 @@ use crate::rules::{directives, placement};
 use crate::session::{PendingMove, Phase, Session};
 use crate::spec::{Rules, STAYS_ON_DISK};
 
-/// Handles [`Command::RestartRole`](crate::command::Command::RestartRole). Whoever asks again does not want to wait until the role
-/// stands well for that: then it is asked where it stands.
+/// Handles [`Command::RestartRole`](crate::command::Command::RestartRole). A second request does not wait for a
+/// suitable position, and restarts the role at once.
 pub(crate) fn restart_role(
     ctx: &RuleContext<'_>,
     session: &mut Session,
@@ -34,7 +34,7 @@ pub(crate) fn restart_role(
         && session.spec.roles.get(id.index()).is_some_and(|spec| spec.mode != Mode::Restart);
     if let Some(agent) = role.agent.clone().filter(|_| can_wait && !role.placement.has_pending_move()) {
         session.roles[id.index()].placement.moving = Some(PendingMove::restart_on(agent));
-        // Else the order that ends the recovery says it.
+        // Otherwise the directive that ends the recovery carries the request.
         if session.phase == Phase::Running {
             directives::order_everyone(session, effects);
         }
@@ -47,7 +47,8 @@ pub(crate) fn restart_role(
     Ok(Reply::Done)
 }
 
-/// Handles [`Command::MoveRole`](crate::command::Command::MoveRole). Its agent lets it go where it stands well.
+/// Handles [`Command::MoveRole`](crate::command::Command::MoveRole). The agent releases the role at a suitable
+/// position.
 pub(crate) fn move_role(
     ctx: &RuleContext<'_>,
     session: &mut Session,
@@ -83,7 +84,7 @@ pub(crate) fn move_role(
         _ => {}
     }
     session.roles[id.index()].placement.moving = Some(PendingMove { to: to.cloned(), only_better: false });
-    // Else the order that ends the recovery says it.
+    // Otherwise the directive that ends the recovery carries the request.
     if session.phase == Phase::Running {
         directives::order_everyone(session, effects);
     }
@@ -114,8 +115,8 @@ pub(crate) fn move_to_preferred(ctx: &RuleContext<'_>, session: &mut Session, ef
     }
 }
 
-/// Handles [`AgentReport::LeaveRole`](crate::command::AgentReport::LeaveRole). The agent that the role leaves keeps its messages for
-/// the next one, until the session goes on.
+/// Handles [`AgentReport::LeaveRole`](crate::command::AgentReport::LeaveRole). The agent that the role leaves keeps its
+/// messages for the next agent, until the session resumes.
 pub(crate) fn leave_role(
     ctx: &RuleContext<'_>,
     session: &mut Session,
@@ -145,7 +146,7 @@ pub(crate) fn leave_role(
         if session.roles[id.index()].placement.moving.take().is_none() {
             return Err(Rejection::NoOtherAgent { role: name });
         }
-        // Where it was to go is gone: nobody wants it to leave any more, as this order says.
+        // The destination is gone, so this directive cancels the move.
         directives::order_everyone(session, effects);
         return Ok(Reply::Done);
     }

@@ -1,4 +1,4 @@
-//! The end of a session, whatever brought it about.
+//! Ends a session, for any reason.
 
 use rekindle_protocol::history::{Base, History};
 
@@ -55,7 +55,7 @@ pub(super) fn end(
     }
 }
 
-/// Ends the session because it cannot go on.
+/// Ends the session as failed.
 pub(super) fn fail(ctx: &RuleContext<'_>, session: &mut Session, reason: String, effects: &mut Vec<Effect>) {
     end(ctx, session, Outcome::Failed, Some(reason), effects);
 }

@@ -1,6 +1,7 @@
-//! Somebody outside says what a role is to say next: a person who approves, a program that feeds a session.
+//! Signals: messages that a person or a client program sends as an external role.
 //!
-//! What is said is here before the role's process hears of it, so that whoever plays the role after a failure says the same.
+//! A signal is committed before the role's process receives it, so that the role sends the same message again after a
+//! failure.
 
 use std::num::NonZeroU64;
 

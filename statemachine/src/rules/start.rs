@@ -1,4 +1,4 @@
-//! A session is started: what is checked, and its launch, which is recovery 0, to the start.
+//! Validates and starts a session. Its launch is recovery 0, a recovery to the start.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -33,12 +33,12 @@ pub(crate) struct Launch<'a> {
     pub(crate) from: &'a [SavedRole],
 }
 
-/// The answer to a request for a name that is taken.
+/// The reply to a start request whose name is taken.
 pub(crate) fn name_is_taken(existing: &Session, launch: &Launch<'_>) -> Result<Reply, Rejection> {
     let session = existing.id.clone();
     let same = existing.protocol == *launch.protocol && existing.spec == *launch.spec;
     if launch.generation == Some(Generation::LEGACY) {
-        // The reply under format 1: replicas that replay its log and those that have its snapshot are to agree.
+        // The reply under format 1, whose logs must replay to the same state as their snapshots.
         return if same { Ok(Reply::Done) } else { Err(Rejection::SessionExists(session)) };
     }
     if let Phase::Ended { outcome, reason, .. } = &existing.phase {
@@ -60,14 +60,14 @@ pub(crate) fn is_spec_update(existing: &Session, launch: &Launch<'_>) -> bool {
 /// Adopts the new worker settings. Running processes are unaffected.
 pub(crate) fn update_spec(session: &mut Session, launch: &Launch<'_>, effects: &mut Vec<Effect>) -> Reply {
     session.spec = launch.spec.clone();
-    // Else the decision says it.
+    // Otherwise the directive that follows the decision carries the new spec.
     if matches!(session.phase, Phase::Restoring(_)) {
         directives::order_everyone(session, effects);
     }
     Reply::SpecUpdated
 }
 
-/// A session that was checked, about to be launched.
+/// Builds a session from a validated request, ready to launch.
 pub(crate) fn new_session(
     meta: EntryMeta,
     generation: Generation,
@@ -144,7 +144,7 @@ fn beginning(image: &Image, from: &[SavedRole]) -> RecoveryLine {
     RecoveryLine { roles: image.machines.iter().zip(from).map(line).collect(), in_transit: Vec::new() }
 }
 
-/// Whether a session can be started like this.
+/// Validates a start request.
 pub(crate) fn check(launch: &Launch<'_>, image: &Image) -> Result<(), Rejection> {
     let name = &launch.session.0;
     let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'-';
@@ -159,7 +159,7 @@ pub(crate) fn check(launch: &Launch<'_>, image: &Image) -> Result<(), Rejection>
     check_table(launch.table, image)
 }
 
-/// Whether the roles can go on from there, each by its mode and all of them together.
+/// Checks that the roles can continue from their saved states, each under its mode and all consistently.
 fn check_beginning(launch: &Launch<'_>, image: &Image) -> Result<(), Rejection> {
     let Launch { spec, from, .. } = *launch;
     if from.is_empty() {

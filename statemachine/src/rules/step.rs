@@ -1,4 +1,4 @@
-//! A worker does something outside that cannot be taken back: it asks before, and says what came of it.
+//! Steps: irreversible side effects. A worker asks before it runs one, and reports the result afterwards.
 
 use crate::command::{Rejection, Reply, Step};
 use crate::features::Feature;
@@ -16,10 +16,10 @@ pub(crate) fn begin(
 ) -> Result<Reply, Rejection> {
     let (role, _) = require_current(ctx, session, process)?;
     if position < role.progress.stable() {
-        // It comes again, long after it was answered: whoever asked has gone on.
+        // A late duplicate: the worker got its reply long ago and has moved on.
         return Ok(Reply::Step(Step::Unknown));
     }
-    // Nobody would do it.
+    // The process has failed, so nothing would run the step.
     if matches!(&session.phase, Phase::Gathering(open) if open.opening.has_failed(process.role)) {
         return Err(being_replaced(process, ctx.image.role_name(process.role), "has failed"));
     }
@@ -32,8 +32,8 @@ pub(crate) fn begin(
     Ok(Reply::Step(step))
 }
 
-/// Handles [`AgentReport::EndStep`](crate::command::AgentReport::EndStep). What a process has done counts also if it was replaced since,
-/// unless the next one has asked already.
+/// Handles [`AgentReport::EndStep`](crate::command::AgentReport::EndStep). A result counts even if the process has been
+/// replaced, unless its successor has already asked for the step.
 pub(crate) fn end(
     session: &mut Session,
     process: Process,

@@ -1,8 +1,8 @@
-//! What is done without a protocol when a role fails: a fixed set of roles starts over, the others go on as they are.
+//! Restart strategies that ignore the protocol: a fixed set of roles starts over, and the others continue unchanged.
 //!
-//! A role that starts over is at the start of its machine, and its channels go on: what was sent to it is lost with its mailbox,
-//! what it sent stays sent, and what it sends now comes after that. So the others may wait for what is lost, or hear what they
-//! do not expect. That is the point of the comparison.
+//! A restarted role is in its machine's initial state, but its channels keep their counts: messages sent to it are lost
+//! with its mailbox, messages from it stay sent, and new ones follow them. The other roles may therefore wait for lost
+//! messages or receive unexpected ones, which is what these strategies exist to demonstrate.
 
 use rekindle_protocol::history::{Base, History};
 use rekindle_protocol::image::{Machine, RoleId};
@@ -14,7 +14,7 @@ use crate::rules::context::RuleContext;
 use crate::session::Session;
 use crate::spec::Strategy;
 
-/// Who starts over, if the session does not go by the protocol. The histories are those of all roles.
+/// The roles that start over, unless the strategy uses the recovery line. Needs the histories of all roles.
 pub(super) fn start_over(ctx: &RuleContext<'_>, session: &Session, open: &Gathering) -> Option<RecoveryLine> {
     if follows_the_line(session.spec.strategy) {
         return None;
@@ -22,7 +22,7 @@ pub(super) fn start_over(ctx: &RuleContext<'_>, session: &Session, open: &Gather
     let machines = || ctx.image.role_ids().zip(&ctx.image.machines);
     let place = |(id, machine): (RoleId, &Machine)| open.positions.get(&id)?.at(machine, u64::MAX).ok();
     let places: Vec<Base> = machines().map(|role| place(role).unwrap_or_default()).collect();
-    // What was sent by a role whose agent is lost is known only of those who have received it.
+    // The sends of a role whose agent is lost are known only from their receivers.
     let sent = |from: RoleId, to: RoleId| {
         let heard = places.get(to.index()).map_or(0, |place| place.received.get(from));
         places.get(from.index()).map_or(0, |place| place.sent.get(to)).max(heard)
@@ -47,12 +47,13 @@ pub(super) fn start_over(ctx: &RuleContext<'_>, session: &Session, open: &Gather
     Some(RecoveryLine { roles: machines().zip(&places).map(line).collect(), in_transit: Vec::new() })
 }
 
-/// Whether the cut after a recovery is one of the protocol. Otherwise nothing can be forgotten, and nothing be computed.
+/// Whether recoveries end in a consistent cut of the protocol. Otherwise no recovery line or stable line can be
+/// computed.
 pub(super) fn follows_the_line(strategy: Strategy) -> bool {
     matches!(strategy, Strategy::Protocol | Strategy::AllForOne)
 }
 
-/// A role that starts over has done nothing, on channels that go on.
+/// The history of a role that starts over: no events, but its channels keep their counts.
 pub(super) fn fresh_history(line: &RoleLine) -> History {
     let base = Base { sent: line.sent.clone(), received: line.received.clone(), ..Base::default() };
     History { base, ..History::default() }

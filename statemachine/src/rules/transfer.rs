@@ -46,7 +46,8 @@ pub(super) fn abort(ctx: &RuleContext<'_>, session: &mut Session, lost: Option<&
     }
 }
 
-/// A role has failed at its destination. After repeated failures it avoids that agent, so that a drain does not retry for ever.
+/// A role has failed at its destination. After repeated failures it avoids that agent, so that a drain does not retry
+/// forever.
 pub(super) fn note_failure(session: &mut Session, failed: &FailedRole, now: EntryTime) {
     let is_repeated = has_failed_lately(session, failed.role, now);
     let why = failed.cause.describe(session.spec.rules);

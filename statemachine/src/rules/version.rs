@@ -1,9 +1,9 @@
-//! Code that changed during a session.
+//! Handles code that changes during a session.
 //!
-//! A worker of mode `replay` gets back to where it was by doing the same again. Other code would do something else, and whoever
-//! took the messages of the old one would contradict it. So the new code begins where nothing has to be repeated: where the worker
-//! saved its state, or has none that matters. To whom that is a step back, for those the recovery line is what it is under the mode
-//! `checkpoint`.
+//! A worker in mode `replay` recovers by repeating its events. Different code could behave differently, and contradict
+//! the messages that its peers have received. New code therefore starts where nothing has to be replayed: at a
+//! checkpoint, or where the worker has no state. If that rolls the role back, the recovery line is computed as for the
+//! mode `checkpoint`.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::Mode;
@@ -28,12 +28,12 @@ pub(crate) fn report(
     Ok(Reply::Done)
 }
 
-/// Whether a role failed because of it.
+/// Whether a role failed because its code changed.
 pub(super) fn has_changed(failed: &FailedRole) -> bool {
     matches!(failed.cause, FailureCause::CodeChanged { .. })
 }
 
-/// Where a role of this mode may resume in a recovery.
+/// The recovery mode that applies to a role in this recovery.
 pub(super) fn mode(opening: &Opening, role: RoleId, mode: Mode) -> Mode {
     let changed = opening.failed.iter().any(|failed| failed.role == role && has_changed(failed));
     if mode == Mode::Replay && changed { Mode::Checkpoint } else { mode }

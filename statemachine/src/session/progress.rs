@@ -1,4 +1,4 @@
-//! How far a role has come: its events and checkpoints since the stable line.
+//! A role's progress: its events and checkpoints since the stable line.
 
 use std::collections::BTreeMap;
 
@@ -31,7 +31,7 @@ pub struct RoleProgress {
 }
 
 impl RoleProgress {
-    /// A role that stands on its stable line, at a saved position.
+    /// The progress of a role that starts from a saved position, which is also its stable line.
     pub(crate) fn starting_from(saved: SavedRole) -> Self {
         let SavedRole { base, state } = saved;
         RoleProgress {

@@ -1,4 +1,4 @@
-//! What the roles of a session wait for, if that is not their own business.
+//! The recorded state of roles that are blocked on other roles.
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
@@ -13,9 +13,9 @@ use crate::waiting::Blocked;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BlockedState {
     pub(crate) blocked: Blocked,
-    /// The order that asked whether it does so still; 0 if none has.
+    /// The revision of the directive that asked whether the role is still blocked; 0 if none has.
     pub(crate) asked: u64,
-    /// Whether it does so since that order was given, without a break.
+    /// Whether the role has been blocked continuously since that directive was issued.
     pub(crate) confirmed: bool,
 }
 

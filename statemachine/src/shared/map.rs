@@ -159,7 +159,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_is_a_map_and_a_clone_of_it_stays_as_it_was(
+        fn it_behaves_like_a_btree_map_and_clones_are_unaffected(
             changes in proptest::collection::vec((0..200u16, proptest::option::of(any::<u32>())), 0..600),
             cloned_at in 0..600usize,
         ) {

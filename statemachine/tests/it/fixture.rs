@@ -13,19 +13,19 @@ use rekindle_statemachine::recovery::FailedRole;
 use rekindle_statemachine::session::{Phase, Session};
 use rekindle_statemachine::{Applied, StateMachine};
 
-/// Applies entries and checks what must hold after each.
+/// Applies entries and checks the invariants after each.
 pub(crate) struct Fixture {
     pub(crate) machine: StateMachine,
     pub(crate) time: u64,
     pub(crate) node: u64,
     pub(crate) log: Vec<Entry>,
-    /// The last order sent to each agent, by session.
+    /// The last directive sent to each agent, by session.
     sent: BTreeMap<(AgentId, SessionId), Order>,
     /// Every decision made.
     decided: BTreeMap<(SessionId, Generation, u32), (RecoveryLine, Vec<FailedRole>)>,
 }
 
-/// A state of the newest feature level: what is in force at earlier ones is in the recorded logs of `levels.rs`.
+/// Starts at the highest feature level. The recorded logs of `levels.rs` cover earlier levels.
 impl Default for Fixture {
     fn default() -> Self {
         let machine = machine_at(Level::HIGHEST);
@@ -33,7 +33,7 @@ impl Default for Fixture {
     }
 }
 
-/// A state in which nothing has happened but that it has its level.
+/// An empty state machine at the given level.
 pub(crate) fn machine_at(to: Level) -> StateMachine {
     let mut machine = StateMachine::default();
     let command = Command::RaiseLevel { to };
@@ -62,7 +62,7 @@ impl Fixture {
         applied
     }
 
-    /// From here on it is the state of another cluster.
+    /// Turns the state into that of a new cluster, as restoring a backup does.
     pub(crate) fn restore_into_new_cluster(&mut self, by: u64) {
         self.machine.restore_into_new_cluster(NodeId(by), &[7; 32]);
         self.sent.clear();
@@ -70,7 +70,7 @@ impl Fixture {
         self.check_outstanding(&[]);
     }
 
-    /// The first entries of a log are no client's.
+    /// The first log entries do not come from clients.
     fn next_index(&self) -> u64 {
         self.log.len() as u64 + 2
     }
@@ -79,7 +79,7 @@ impl Fixture {
         self.machine.session(&SessionId(id.to_owned())).expect("a session of that name")
     }
 
-    /// Everything that is owed to open recoveries.
+    /// All acknowledgements that open recoveries are waiting for.
     pub(crate) fn awaited(&self) -> Vec<AwaitedAck> {
         self.machine.awaited(..).flat_map(|(_, pending)| pending).collect()
     }
@@ -92,7 +92,7 @@ impl Fixture {
         assert!(before.protocols().eq(self.machine.protocols()));
     }
 
-    /// A snapshot holds everything, what is derived included.
+    /// A snapshot restores the whole state, including derived data.
     fn check_snapshot(&self) {
         let bytes = self.machine.snapshot();
         let restored = StateMachine::restore(&bytes).expect("a snapshot restores");
@@ -101,12 +101,12 @@ impl Fixture {
         assert_eq!(restored.digest(), self.machine.digest());
     }
 
-    /// A new leader would send exactly the last order again, to every agent and for every session.
+    /// A new leader would resend exactly the last directive, for every agent and session.
     fn check_outstanding(&mut self, effects: &[Effect]) {
         for effect in effects {
             match effect {
                 Effect::Send { agent, session } => {
-                    // None is due any more to who has gone in the same entry.
+                    // No directive is due to an agent that was removed in the same entry.
                     let Some(after) = self.machine.order(agent, session).next() else { continue };
                     let key = (agent.clone(), session.clone());
                     if let Some(before) = self.sent.insert(key, after.clone()) {
@@ -123,8 +123,8 @@ impl Fixture {
         let remembered = |session: &SessionId| self.machine.session(session).is_some();
         self.sent.retain(|(_, session), _| remembered(session));
         for agent in self.machine.agents() {
-            // Where the roles are, and which blobs they have, is said as it is now: that may be more than when the order was sent.
-            // What somebody wants of them during a recovery is told to all once it is over.
+            // Role locations and blobs always reflect the current state, which may be newer than the directive.
+            // Requests made during a recovery are only sent once it has finished.
             let without = |order: &Order| {
                 let mut order = Order { places: Vec::new(), blobs: Vec::new(), ..order.clone() };
                 if matches!(order.goal, Goal::Freeze { .. } | Goal::Restore(_)) {
@@ -154,7 +154,7 @@ impl Fixture {
         }
     }
 
-    /// The last order alone is enough to act on: whatever it wants, it says where everybody is.
+    /// The last directive is self-contained: whatever its goal, it has the location of every role.
     fn check_places(&self, order: &Order) {
         let session = self.machine.session(&order.session).expect("the session of an order");
         let place = |agent: &Option<AgentId>| {

@@ -1,9 +1,9 @@
-//! What earlier releases wrote is read: recorded bytes of their logs and snapshots.
+//! Backward compatibility: reads recorded logs and snapshots of earlier releases.
 //!
-//! `formats/v5` is what this release writes of the same; `REWRITE=1` records it, which is right only as long as no release has
-//! written that version. `formats/v1` and `formats/v2` were recorded while the releases that wrote those versions ran scripts
-//! of `testdata/`: of each script its entries, each after its length, and its snapshot after so many entries. `formats/v3` and
-//! `formats/v4` hold the same scripts in formats 3 and 4.
+//! `formats/v5` holds this release's encoding of the same data. `REWRITE=1` re-records it, which is only safe while no
+//! release has written that version. `formats/v1` and `formats/v2` were recorded by running scripts from `testdata/` on
+//! the releases that wrote those versions. Each script has its length-prefixed entries, and snapshots taken after a
+//! given number of entries. `formats/v3` and `formats/v4` hold the same scripts in formats 3 and 4.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -25,7 +25,7 @@ fn folder(version: u8) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/v{version}"))
 }
 
-/// Files of one kind with their names, the extension cut off.
+/// The recorded files with this extension, as (file stem, contents).
 fn recorded(version: u8, extension: &str) -> Vec<(String, Vec<u8>)> {
     let paths = fs::read_dir(folder(version)).expect("recorded bytes").map(|entry| entry.expect("an entry").path());
     let mut paths: Vec<PathBuf> = paths.filter(|path| path.extension().is_some_and(|end| end == extension)).collect();
@@ -45,7 +45,7 @@ fn entries(version: u8, mut bytes: &[u8]) -> Vec<Entry> {
     entries
 }
 
-/// Everything that a reader sees.
+/// Renders all externally visible state.
 fn shown(machine: &StateMachine) -> String {
     let mut text = String::new();
     for session in machine.sessions() {
@@ -63,12 +63,12 @@ fn shown(machine: &StateMachine) -> String {
 }
 
 #[test]
-fn logs_and_snapshots_of_earlier_versions_come_to_the_same_state() {
+fn logs_and_snapshots_of_earlier_versions_yield_the_same_state() {
     for version in OLD_VERSIONS {
         let (logs, snapshots) = (recorded(version, "entries"), recorded(version, "snapshot"));
         assert!(logs.len() >= 3 && snapshots.len() >= 3, "the recorded bytes are missing");
         for (name, bytes) in snapshots {
-            // `LOG.ENTRIES`, or `LOG` after all of them.
+            // The name is `LOG.ENTRIES`, or `LOG` for a snapshot after all entries.
             let (log, count) = name.split_once('.').map_or((&*name, None), |(log, count)| (log, Some(count)));
             let (_, log) = logs.iter().find(|(name, _)| name == log).expect("the log of a snapshot");
             let entries = entries(version, log);
@@ -80,7 +80,7 @@ fn logs_and_snapshots_of_earlier_versions_come_to_the_same_state() {
     }
 }
 
-/// `restored` is of a snapshot after so many of these entries.
+/// `restored` comes from a snapshot taken after the first `count` entries.
 fn come_to_the_same_state(name: &str, mut restored: StateMachine, count: usize, entries: &[Entry]) {
     let mut replayed = StateMachine::default();
     for (index, entry) in (2..).zip(&entries[..count]) {
@@ -98,7 +98,7 @@ fn come_to_the_same_state(name: &str, mut restored: StateMachine, count: usize, 
 }
 
 #[test]
-fn what_is_read_is_written_anew_in_the_format_of_now() {
+fn old_formats_are_rewritten_in_the_current_format() {
     for (version, (name, log)) in
         OLD_VERSIONS.iter().flat_map(|&version| recorded(version, "entries").into_iter().map(move |log| (version, log)))
     {
@@ -117,9 +117,9 @@ fn what_is_read_is_written_anew_in_the_format_of_now() {
     }
 }
 
-/// Of what the first builds with version 5 did not have: their snapshots end before it.
+/// The first builds with version 5 had no agent tokens, so their snapshots end before them.
 #[test]
-fn what_agents_have_shown_is_the_end_of_a_snapshot() {
+fn agent_tokens_are_the_last_part_of_a_snapshot() {
     let (agent, instance) = (AgentId("west".to_owned()), AgentInstance(7));
     let (address, store, traits) = ("west:7".to_owned(), StoreId(9), AgentProfile::default());
     let register = Command::RegisterAgent { agent: agent.clone(), instance, address, store, traits };

@@ -1,4 +1,4 @@
-//! Nonsense is refused; it never panics, and it never grows what it should not.
+//! Invalid input is rejected. It never causes a panic or unbounded growth.
 
 use std::collections::BTreeMap;
 
@@ -29,7 +29,7 @@ use rekindle_statemachine::waiting::{Blocked, WaitReason};
 use crate::fixture::Fixture;
 use crate::images::{EXAMPLE_PROTOCOL, image};
 
-/// Small ones, and those at which counting on goes wrong.
+/// Small numbers, and values at which arithmetic overflows or loses precision.
 fn number() -> impl Strategy<Value = u64> {
     let far = prop_oneof![Just(u64::MAX), Just(u64::MAX - 1), Just(1 << 53), Just((1 << 53) + 1), any::<u64>()];
     prop_oneof![12 => 0..6u64, 1 => far]
@@ -130,7 +130,7 @@ fn table(image: &Image) -> RecoveryTable {
     RecoveryTable { rows: image.machines.iter().map(|machine| vec![row.clone(); machine.states.len()]).collect() }
 }
 
-/// Whichever, or one that may have the name.
+/// The unnamed generation, or a small one that a session may have.
 fn generation() -> impl Strategy<Value = Generation> {
     (0..9u64).prop_map(Generation)
 }
@@ -305,7 +305,7 @@ proptest! {
         let mut fixture = Fixture::default();
         fixture.apply(Command::RegisterProtocol { image: image("P", EXAMPLE_PROTOCOL) });
         for (command, time, request) in commands {
-            // Clocks of leaders differ: time may go back.
+            // Leaders' clocks differ, so time may go backwards.
             fixture.time = time;
             let reply = fixture.apply_request(command, request.map(|byte| RequestId([byte; 16]))).reply;
             if let rekindle_statemachine::command::Reply::Rejected(rejection) = reply {
@@ -327,9 +327,9 @@ proptest! {
         }
     }
 
-    /// A damaged snapshot is refused, or it is a state that goes on without a panic.
+    /// A corrupt snapshot is either rejected or yields a state that keeps working without a panic.
     #[test]
-    fn a_damaged_snapshot_is_refused_or_goes_on(
+    fn a_corrupt_snapshot_is_rejected_or_usable(
         commands in prop::collection::vec(command(), 1..60),
         place in any::<prop::sample::Index>(),
         bit in 0..8u8,

@@ -1,10 +1,10 @@
-//! Small protocols, made by hand.
+//! Small hand-written protocols.
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Action, Direction, Edge, Image, Machine, RoleId, State, StateId};
 
-/// One role a line, each a sequence of events: `A: B?price C!order`. `B!yes|no` is a choice between two labels. A `*`
-/// before an event makes a loop of that event and all after it, with a border at its head.
+/// Parses one role per line, each a sequence of events: `A: B?price C!order`. `B!yes|no` is a choice between two
+/// labels. A `*` before an event turns it and all following events into a loop, with a border at its head.
 pub(crate) fn image(name: &str, text: &str) -> Image {
     let lines: Vec<(&str, &str)> = text.lines().map(|line| line.split_once(':').expect("`ROLE: events`")).collect();
     let roles: Vec<String> = lines.iter().map(|(role, _)| role.trim().to_owned()).collect();
@@ -47,5 +47,6 @@ pub(crate) fn history(position: usize) -> History {
     History::of(vec![0; position])
 }
 
-/// The example of the recovery table's documentation: A fails at 3, and B and C must send again what was lost with it.
+/// The example from the recovery table's documentation: A fails at 3, and B and C must resend the messages that it
+/// lost.
 pub(crate) const EXAMPLE_PROTOCOL: &str = "A: B?3 C?4 D!5\nB: E!1 A!3 D?6\nC: E!2 A!4\nD: A?5 B!6\nE: B?1 C?2";

@@ -1,10 +1,10 @@
-//! The modules of this crate come in layers: each uses only those below it, so that no circle can come back.
+//! This crate's modules are layered: each only uses those below it, which prevents dependency cycles.
 
 use std::path::Path;
 
 use crate::layers::{check, uses};
 
-/// From the bottom to the top.
+/// Lowest layer first.
 const LAYERS: [&str; 35] = [
     "cost",
     "features",
@@ -43,7 +43,7 @@ const LAYERS: [&str; 35] = [
     "lib",
 ];
 
-/// The rules, likewise: what they share, and above that one handler per command.
+/// The layers of the rules: shared helpers first, then one handler per command.
 const RULES: [&str; 30] = [
     "context",
     "strategy",
@@ -105,6 +105,6 @@ fn rules_use_only_those_below() {
 
 #[test]
 #[should_panic(expected = "module `ids` uses `session`, which is not below it")]
-fn a_circle_is_found() {
+fn a_cycle_is_detected() {
     check(&LAYERS, &[("session".to_owned(), "ids".to_owned()), ("ids".to_owned(), "session".to_owned())]);
 }

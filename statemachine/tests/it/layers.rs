@@ -1,4 +1,4 @@
-//! Which modules of a crate use which, read from its sources. The tests of the protocol crate include this file too.
+//! Extracts a crate's module dependencies from its sources. The protocol crate's tests include this file too.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -17,7 +17,7 @@ fn files(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// Every `crate::…` path of a file, `use` lists spelled out, comments left out.
+/// Every `crate::…` path in a file, with `use` lists expanded and comments ignored.
 fn paths(text: &str) -> Vec<String> {
     let code: String = text.lines().filter(|line| !line.trim_start().starts_with("//")).collect::<Vec<_>>().join("\n");
     let mut paths = Vec::new();
@@ -36,7 +36,7 @@ fn paths(text: &str) -> Vec<String> {
     paths
 }
 
-/// Which modules, by `name`, each module of this crate uses.
+/// The dependencies between this crate's modules. `name` maps a path to its module.
 pub(crate) fn uses(
     name: impl Fn(&str) -> Option<String>,
     module: impl Fn(&Path) -> Option<String>,

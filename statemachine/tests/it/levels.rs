@@ -1,9 +1,10 @@
-//! What was applied by the rules of a level leads to the same state for ever: recorded logs, and a digest after each entry.
+//! Entries applied at a feature level must always produce the same state. Checked with recorded logs and a digest after
+//! each entry.
 //!
-//! `formats/levels/LEVEL` has the log of each script of `testdata/`, as it was applied at that level. A node of the build before
-//! applies the same entries by the same rules, as long as the level is in force: if a test here fails, a rule was changed that has
-//! to ask for a level first ([`features`](rekindle_statemachine::features)). Only the newest level is recorded anew, by `REWRITE=1`,
-//! which is right only as long as no release speaks it.
+//! `formats/levels/LEVEL` holds the log of each script in `testdata/`, as applied at that level. While a level is in
+//! force, nodes of the previous build apply the same entries by the same rules. A failure here therefore means that a
+//! rule changed without being gated on a level ([`features`](rekindle_statemachine::features)). `REWRITE=1` re-records
+//! only the newest level, which is only safe while no release supports it.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -37,7 +38,7 @@ fn digests(level: Level, log: &[Entry]) -> String {
     text
 }
 
-/// Records what a script has applied, if that is wanted.
+/// Records a script's log if `REWRITE` is set.
 pub(crate) fn record(script: &str, log: &[Entry]) {
     if std::env::var_os("REWRITE").is_none() {
         return;
@@ -68,9 +69,9 @@ fn read(mut bytes: &[u8]) -> Vec<Entry> {
 }
 
 #[test]
-fn recorded_logs_lead_where_they_led() {
+fn recorded_logs_produce_the_recorded_digests() {
     if std::env::var_os("REWRITE").is_some() {
-        // They are being recorded.
+        // The logs are being re-recorded.
         return;
     }
     for level in (Level::FIRST.0..=Level::HIGHEST.0).map(Level) {
@@ -111,23 +112,23 @@ fn what_needs_a_higher_level_is_neither_read_nor_applied() {
     }
     let snapshot = machine.snapshot();
     assert_eq!(StateMachine::restore(&snapshot).as_ref(), Ok(&machine));
-    // The version, and then the level.
+    // A snapshot starts with the version, followed by the level.
     let mut newer = snapshot;
     newer[1] += 1;
     assert_eq!(StateMachine::restore(&newer), Err(DecodeError::Level { found: Level(next), highest: Level::HIGHEST }));
 }
 
-/// A build that speaks only the first level reads them.
+/// A build that only supports the first level can read them.
 #[test]
-fn snapshots_of_the_first_level_are_as_they_were() {
+fn snapshots_of_the_first_level_keep_their_format() {
     assert_eq!(machine_at(Level::FIRST).snapshot()[0], 5);
     assert_eq!(machine_at(Level::FIRST), StateMachine::default());
     assert_eq!(machine_at(Level(2)).snapshot()[0], 6);
 }
 
-/// A node of the build before would give it the roles of everybody, or come to another state.
+/// A node of the previous build would assign it roles from any namespace, or diverge.
 #[test]
-fn no_agent_is_kept_for_a_namespace_before_all_know_what_that_is() {
+fn reserving_an_agent_for_a_namespace_requires_the_feature_level() {
     let (agent, traits) =
         (AgentId("a".to_owned()), AgentProfile { labels: [namespace_label("ci")].into(), capacity: None });
     let (instance, address, store) = (AgentInstance(1), "a:1".to_owned(), StoreId::NONE);

@@ -1,4 +1,4 @@
-//! Limits that a script would be too long for.
+//! Tests of limits that would need too long a script.
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Image, RoleId};
@@ -147,12 +147,12 @@ fn acknowledge_all(harness: &mut Harness) {
 }
 
 #[test]
-fn live_sessions_are_limited_and_ended_ones_forgotten() {
+fn live_sessions_are_limited_and_ended_ones_evicted() {
     let mut harness = Harness::new();
     harness.done(Command::RegisterProtocol { image: endless() });
     (0..limits::SESSIONS).for_each(|number| harness.done(start(number)));
     harness.refused(start(limits::SESSIONS), "live sessions");
-    // A session that exists is no new one.
+    // Starting an existing session does not count against the limit.
     harness.done(start(7));
     harness.done(cancel(7));
     harness.done(start(limits::SESSIONS));
@@ -165,13 +165,13 @@ fn live_sessions_are_limited_and_ended_ones_forgotten() {
     assert!(harness.machine.session(&session(8)).is_none());
     assert!(harness.machine.session(&session(9)).is_some());
     assert_eq!(StateMachine::restore(&harness.machine.snapshot()).as_ref(), Ok(&harness.machine));
-    // A name that was forgotten is free again, and its session is another one than before.
+    // A deleted session's name can be reused, and gets a new generation.
     let before = harness.machine.session(&session(9)).expect("an ended session").generation;
     harness.done(Command::DeleteSession { session: session(9), generation: Generation::UNNAMED });
     harness.done(start(9));
     assert!(harness.machine.session(&session(9)).expect("a new session").generation > before);
     harness.done(start(7));
-    // What is outstanding is what is remembered.
+    // There is one outstanding directive for each retained session.
     let orders = harness.machine.outstanding(&AgentId("a0".to_owned()));
     assert_eq!(orders.len(), harness.machine.sessions().count());
 }
@@ -184,15 +184,15 @@ fn sessions_that_cannot_start_do_not_fill_the_table() {
     (0..limits::WAITING_SESSIONS).for_each(|number| harness.done(start(number)));
     let next = limits::WAITING_SESSIONS;
     harness.refused(start(next), "sessions that wait for a local supervisor");
-    // One that goes makes room.
+    // Cancelling one makes room.
     harness.done(cancel(0));
     harness.done(start(next));
     harness.refused(start(next + 1), "sessions that wait for a local supervisor");
     assert_eq!(StateMachine::restore(&harness.machine.snapshot()).as_ref(), Ok(&harness.machine));
-    // With an agent all of them are placed, and so is another one.
+    // Once an agent registers, they are all placed, and so is a new one.
     harness.done(register(1));
     harness.done(start(next + 1));
-    // Sessions that ran and lost their agents wait, too, and are not refused; only new ones are.
+    // Running sessions that lose their agents also wait, regardless of the limit. Only new ones are rejected.
     harness.done(Command::ExpireAgent { agent: AgentId("a1".to_owned()), instance: AgentInstance(1) });
     harness.refused(start(next + 2), "sessions that wait for a local supervisor");
     harness.done(register(2));
@@ -200,7 +200,7 @@ fn sessions_that_cannot_start_do_not_fill_the_table() {
 }
 
 #[test]
-fn agents_are_limited_and_known_ones_come_back() {
+fn agents_are_limited_but_known_ones_can_register_again() {
     let mut harness = Harness::new();
     (1..limits::AGENTS).for_each(|number| harness.done(register(number)));
     harness.refused(register(limits::AGENTS), "agents");
@@ -231,7 +231,7 @@ fn protocols_are_limited_in_number_and_size() {
 }
 
 #[test]
-fn answers_are_forgotten_by_number_and_by_time() {
+fn cached_replies_are_evicted_by_count_and_by_age() {
     let mut harness = Harness::new();
     let request = |number: usize| {
         let mut bytes = [0; 16];
@@ -244,7 +244,7 @@ fn answers_are_forgotten_by_number_and_by_time() {
     }
     harness.done(Command::RegisterProtocol { image: endless() });
     harness.done(start(0));
-    // The newest is still answered as before, the oldest is asked for the first time.
+    // The newest request still gets its cached reply; the oldest is treated as new.
     assert_eq!(harness.apply(cancel(0), request(limits::REQUESTS)), refused);
     assert_eq!(harness.apply(cancel(0), request(0)), Reply::Done);
     harness.time = limits::REQUEST_TTL_MS - 1;
@@ -253,7 +253,7 @@ fn answers_are_forgotten_by_number_and_by_time() {
     assert_eq!(harness.apply(cancel(0), request(limits::REQUESTS)), Reply::Done);
 }
 
-/// Local supervisors let a role wait before it gets there; whoever says that one went further is refused.
+/// Agents pause a role before it reaches the limit, and a report beyond it is rejected.
 #[test]
 fn no_recovery_has_to_look_at_more_than_the_limit() {
     let mut harness = Harness::new();
@@ -268,9 +268,9 @@ fn no_recovery_has_to_look_at_more_than_the_limit() {
     assert_eq!(harness.machine.session(&session(0)).expect("the session").phase, Phase::Running);
 }
 
-/// Each crash further on leaves a floor that no later one replaces, and records of recoveries and events.
+/// Each crash at a later position adds a floor that no later one replaces, plus recovery records and events.
 #[test]
-fn floors_are_never_forgotten_and_records_are() {
+fn floors_are_kept_while_old_records_are_evicted() {
     const CRASHES: usize = 1_100;
     let mut harness = Harness::new();
     harness.done(Command::RegisterProtocol { image: endless() });
@@ -289,7 +289,7 @@ fn floors_are_never_forgotten_and_records_are() {
     assert_eq!(last, 2 + 4 * CRASHES as u64);
 }
 
-/// A session of two roles that save their states, and run.
+/// A running session of two roles in checkpoint mode.
 fn savers() -> Harness {
     let mut harness = Harness::new();
     harness.done(Command::RegisterProtocol { image: endless() });
@@ -319,18 +319,18 @@ fn saved(harness: &Harness, role: usize) -> Vec<u64> {
         .collect()
 }
 
-/// Where the stable line stands still, old checkpoints are thinned out: all roles keep those at the same borders.
+/// While the stable line is stuck, old checkpoints are thinned out so that all roles keep those at the same borders.
 #[test]
 fn all_roles_keep_the_same_old_checkpoints() {
     let mut harness = savers();
-    // B has saved nothing but what A has sent later: there is no line.
+    // B has no checkpoint that is consistent with A's, so the stable line cannot advance.
     let last = limits::CHECKPOINTS as u64 + 1;
     (1..=last).for_each(|position| harness.done(save(0, position)));
     let expected: Vec<u64> = (1..=last).filter(|position| position % 4 == 0 || *position == last).collect();
     assert_eq!(saved(&harness, 0), expected);
 }
 
-/// Whatever fails, it may send a role back to the stable line: the state that it had there stays.
+/// Any failure may roll a role back to the stable line, so its checkpoint there must be kept.
 #[test]
 fn the_checkpoint_on_the_stable_line_is_never_thinned_out() {
     let mut harness = savers();

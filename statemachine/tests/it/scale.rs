@@ -1,4 +1,4 @@
-//! Many sessions of many roles: how large the state is, and how long it takes to read it back. Long, and only to be looked at:
+//! Measures the state size and restore time for many sessions with many roles. Slow, and meant to be run by hand:
 //! `cargo test -p rekindle-statemachine --test it -- --ignored --nocapture scale`.
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ const ROLES: usize = 100;
 #[ignore = "a measurement; run with --ignored --nocapture"]
 #[allow(clippy::print_stdout, reason = "how long it takes is what somebody looks for")]
 fn ten_thousand_sessions_of_a_hundred_roles() {
-    // A line of roles, each of which hands on what it got.
+    // A pipeline of roles, each forwarding to the next.
     let mut events = String::new();
     for role in 0..ROLES {
         let receive = if role == 0 { String::new() } else { format!(" R{}?m", role - 1) };

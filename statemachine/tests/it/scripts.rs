@@ -1,7 +1,8 @@
-//! Scripts with traces: one file per rule in `testdata/`, each a test of its own. `make bless` writes the traces anew.
+//! Script tests with expected traces: one file and one test per rule in `testdata/`. `make bless` regenerates the
+//! traces.
 //!
-//! A script begins with `preamble` where it is about what comes after the launch, so that it shows only its point:
-//! `launch.txt` has the same steps one by one.
+//! A script about behaviour after the launch starts with `preamble`, so that it only shows what it tests. `launch.txt`
+//! has the same steps in full.
 
 mod arguments;
 mod commands;
@@ -144,7 +145,7 @@ fn run(name: &str) {
     });
 }
 
-/// The events of a protocol. Without any it is the one that `launch.txt` writes out.
+/// The protocol's events. Empty input means the protocol that `launch.txt` spells out.
 fn events(input: &str) -> &str {
     if input.is_empty() { EXAMPLE_PROTOCOL } else { input }
 }
@@ -206,8 +207,8 @@ impl Script {
         text
     }
 
-    /// Protocol `P`, of the input; the agents that are named; a session
-    /// of it that runs, started with the arguments of `start`. The trace says who plays what.
+    /// Registers protocol `P` from the input and the named agents, and launches a session with the same arguments as
+    /// `start`. The trace shows the placement of the roles.
     fn preamble(&mut self, input: &str, arguments: &mut Arguments<'_>) -> String {
         let image = image("P", events(input));
         self.protocols.insert(image.name.clone(), image.clone());
@@ -234,14 +235,14 @@ impl Script {
         format!("s1 runs:{}\n", session.numbered_roles().map(place).collect::<Vec<_>>().join(","))
     }
 
-    /// An entry of a preamble, 10 ms after the one before.
+    /// Applies an entry of a preamble, 10 ms after the previous one.
     fn step(&mut self, command: Command) {
         self.fixture.time += 10;
         let reply = self.fixture.apply(command).reply;
         assert!(!matches!(reply, Reply::Rejected(_)), "a step of a preamble: {reply:?}");
     }
 
-    /// Each role, as it is now, acknowledges the open recovery. Only the last trace is shown.
+    /// Acknowledges the open recovery for each role's current incarnation. Only the last trace is shown.
     fn acknowledge_all(&mut self, arguments: &mut Arguments<'_>) -> String {
         let id = arguments.session();
         let except = arguments.words("except");

@@ -1,4 +1,4 @@
-//! The secret of a session: given with the entry, handed to its agents, never shown.
+//! A session's secret arrives in its start entry, is sent to its agents, and is never displayed.
 
 use std::collections::BTreeMap;
 
@@ -47,7 +47,7 @@ fn start(secret: Option<SessionSecret>) -> Command {
     Command::StartSession { session, protocol, spec, table, generation: None, secret, from: Vec::new() }
 }
 
-/// The secrets in the orders to restore that stand for an agent.
+/// The secrets in an agent's outstanding restore directives.
 fn handed(fixture: &Fixture, agent: &AgentId) -> Vec<Option<SessionSecret>> {
     let secret = |order: Order| match order.goal {
         Goal::Restore(restore) => Some(restore.secret),
@@ -57,7 +57,7 @@ fn handed(fixture: &Fixture, agent: &AgentId) -> Vec<Option<SessionSecret>> {
 }
 
 #[test]
-fn the_agents_of_a_session_get_its_secret_and_nobody_reads_it() {
+fn a_sessions_secret_reaches_its_agents_and_is_never_displayed() {
     let (first, second) = (Some(SessionSecret::new([0xa5; 32])), Some(SessionSecret::new([0x5a; 32])));
     let mut fixture = Fixture::default();
     fixture.apply(Command::RegisterProtocol { image: image("P", TWO_ROLE_PROTOCOL) });
@@ -74,7 +74,7 @@ fn the_agents_of_a_session_get_its_secret_and_nobody_reads_it() {
     assert_eq!(launched.effects, [Effect::Send { agent: agent.clone(), session }]);
     assert_eq!(handed(&fixture, &agent), [first]);
 
-    // Whoever asks for the same session again brings another one, which counts for nothing.
+    // A repeated start carries a different secret, which is ignored.
     assert_eq!(fixture.apply(start(second)).reply, Reply::AlreadyRunning);
     assert_eq!(handed(&fixture, &agent), [first]);
 
@@ -85,7 +85,7 @@ fn the_agents_of_a_session_get_its_secret_and_nobody_reads_it() {
         assert!(!shown.contains(bytes), "bytes of a secret are shown: {bytes}");
     }
 
-    // In another cluster the agents of this one are not believed.
+    // After a restore into a new cluster, the old cluster's agents are not trusted.
     fixture.restore_into_new_cluster(2);
     let (instance, address, traits) = (AgentInstance(2), "h:2".to_owned(), AgentProfile::default());
     let register = Command::RegisterAgent { agent: agent.clone(), instance, address, store: StoreId::NONE, traits };

@@ -1,4 +1,4 @@
-//! What happened, as text.
+//! Renders states and effects as text.
 
 use std::collections::BTreeSet;
 use std::fmt::Write;
@@ -30,7 +30,7 @@ pub(crate) fn reply(reply: &Reply) -> String {
     }
 }
 
-/// What an entry had done, after which the machine is as it is.
+/// Renders an entry's effects. `machine` is the state after the entry.
 pub(crate) fn effects(machine: &StateMachine, effects: &[Effect], image: Option<&Image>) -> String {
     let mut text = String::new();
     let mut last: Option<Restore> = None;
@@ -110,7 +110,7 @@ fn confirm_release(restore: &Restore, image: &Image) -> String {
     if roles.is_empty() { String::new() } else { format!(" let go of {}", names(&roles, Some(image))) }
 }
 
-/// What all agents are told.
+/// The part of a restore that is the same for all agents.
 fn without_checkpoints(restore: &Restore) -> Restore {
     let mut restore = restore.clone();
     restore.roles.iter_mut().for_each(|role| role.confirm_release = false);

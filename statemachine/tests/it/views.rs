@@ -31,7 +31,7 @@ fn a_view_stays_as_it_was_when_it_was_taken() {
 }
 
 #[test]
-fn the_greatest_number_of_a_node_is_never_forgotten() {
+fn the_highest_node_id_is_never_forgotten() {
     let mut machine = StateMachine::default();
     machine.note_nodes([1, 4, 2].map(NodeId));
     machine.note_nodes([1, 2].map(NodeId));

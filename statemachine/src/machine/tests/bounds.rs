@@ -1,4 +1,4 @@
-//! What happens where a session, or all of them, are larger than a test can have them.
+//! Tests of limits that are too large to reach through ordinary commands.
 
 use rekindle_protocol::image::RoleId;
 
@@ -7,7 +7,7 @@ use crate::command::{AgentReport, Command, Rejection, Reply};
 use crate::ids::{Generation, Incarnation};
 use crate::limits::CHECKPOINT_TOTAL_BYTES;
 
-/// A role of a session saves its state, so many events after `after`.
+/// A checkpoint of a role, `events` events after the position `after`.
 fn save(number: u32, role: u16, after: u64, events: usize) -> Command {
     Command::Report(AgentReport::StoreCheckpoint {
         session: session(number),
@@ -21,9 +21,9 @@ fn save(number: u32, role: u16, after: u64, events: usize) -> Command {
     })
 }
 
-/// Or all stable lines would stand still, and no room would ever be made.
+/// Otherwise all stable lines would stall, and no space would ever be freed.
 #[test]
-fn sessions_go_on_where_there_is_no_room_for_more_checkpoints() {
+fn running_sessions_keep_checkpointing_when_the_total_limit_is_reached() {
     let mut world = World::new(2, 1, 0);
     let is_full = |reply: &Reply| matches!(reply, Reply::Rejected(Rejection::Limit { .. }));
     (0..2).for_each(|role| world.done(save(0, role, 0, 2)));
@@ -51,9 +51,9 @@ fn sessions_go_on_where_there_is_no_room_for_more_checkpoints() {
     assert!(is_full(&world.apply(save(0, 0, 8, 2), None)), "there is an end to it");
 }
 
-/// Each look costs all that is known of the session, and every commit waits for it.
+/// Each scan costs as much as the session's whole history, and every commit waits for it.
 #[test]
-fn whoever_wants_roles_to_save_their_states_has_the_line_looked_for_once_they_have() {
+fn a_requested_checkpoint_triggers_a_stable_line_scan_once_all_roles_have_it() {
     const LONG: usize = 70_000;
     let mut world = World::new(1, 1, 0);
     world.done(save(0, 0, 0, LONG));

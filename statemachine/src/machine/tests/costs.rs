@@ -1,4 +1,4 @@
-//! What an entry may look at: counted, for each command, beside few and beside many of everything.
+//! Counts the work of each command in a small and a large state, to check that it does not grow with the state.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,11 +15,11 @@ use crate::protocols::protocol_id;
 use crate::spec::{Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy};
 use crate::traits::AgentProfile;
 
-/// So many of everything: more than one entry deals with, and many times that.
+/// The size of the small state: more than one entry can process. The large state is many times that.
 const FEW: u32 = 80;
 const MANY: u32 = 1_000;
 
-/// `A` and `B` send `x` to and fro, for ever.
+/// `A` and `B` exchange `x` forever.
 fn image(name: &str) -> Image {
     let machine = |peer: u16, directions: [Direction; 2]| {
         let state = |(at, direction): (u32, Direction)| {
@@ -93,7 +93,7 @@ impl World {
         assert!(!matches!(reply, Reply::Rejected(_)), "{reply:?}");
     }
 
-    /// Everybody acknowledges what is open.
+    /// Acknowledges the open recovery for all roles.
     fn settle(&mut self, number: u32) {
         for role in [RoleId(0), RoleId(1)] {
             let known = self.machine.session(&session(number)).expect("a session");
@@ -112,7 +112,7 @@ impl World {
         }
     }
 
-    /// What one more entry looks at.
+    /// The cost of applying one more command.
     fn cost(&mut self, command: Command) -> u64 {
         cost::accesses();
         self.done(command);
@@ -166,7 +166,7 @@ fn start(number: u32, image: &Image, pinned: Option<AgentId>) -> Command {
     }
 }
 
-/// One command about one session after the other, each with what it looks at.
+/// The cost of each command that concerns a single session.
 fn one_session(size: u32) -> Vec<(&'static str, u64)> {
     let mut world = World::new(size, 4, size);
     let (generation, role) = (Generation::UNNAMED, RoleId(0));
@@ -211,13 +211,13 @@ fn one_session(size: u32) -> Vec<(&'static str, u64)> {
 }
 
 #[test]
-fn a_command_about_one_session_costs_the_same_beside_many() {
+fn the_cost_of_a_single_session_command_does_not_grow_with_the_state() {
     for ((what, few), (_, many)) in one_session(FEW).into_iter().zip(one_session(MANY)) {
         assert!(few > 0 && many <= few * 2, "to {what}: {few} looks beside {FEW} of everything, {many} beside {MANY}");
     }
 }
 
-/// An agent goes with every session, comes back, and is replaced. Each entry with what it looks at.
+/// The cost of each entry when the agent that runs every session expires, returns, and is replaced.
 fn agents(size: u32) -> BTreeMap<&'static str, u64> {
     let mut world = World::new(size, 1, 0);
     // Waits for an agent that does not come.
@@ -240,7 +240,7 @@ fn agents(size: u32) -> BTreeMap<&'static str, u64> {
 }
 
 #[test]
-fn an_agent_that_comes_or_goes_costs_the_same_beside_many_sessions() {
+fn the_cost_of_an_agent_joining_or_leaving_does_not_grow_with_the_sessions() {
     let (few, many) = (agents(FEW), agents(MANY));
     for (what, few) in few {
         let many = many[what];
@@ -249,7 +249,7 @@ fn an_agent_that_comes_or_goes_costs_the_same_beside_many_sessions() {
 }
 
 #[test]
-fn old_answers_are_forgotten_some_at_a_time() {
+fn expired_replies_are_removed_a_few_at_a_time() {
     let cost = |size| {
         let mut world = World::new(size, 1, 0);
         world.time += crate::limits::REQUEST_TTL_MS;
@@ -260,7 +260,7 @@ fn old_answers_are_forgotten_some_at_a_time() {
 }
 
 #[test]
-fn a_silent_agent_keeps_its_lease_while_nobody_else_can_have_its_roles() {
+fn a_silent_agent_keeps_its_lease_while_no_other_can_take_its_roles() {
     let mut world = World::new(FEW, 1, 0);
     let expirable =
         |world: &World, silent: &[u32]| world.machine.silence(silent.iter().copied().map(agent)).expirable();
@@ -271,7 +271,7 @@ fn a_silent_agent_keeps_its_lease_while_nobody_else_can_have_its_roles() {
 }
 
 #[test]
-fn a_view_costs_the_same_however_much_there_is() {
+fn the_cost_of_a_view_does_not_grow_with_the_state() {
     let cost = |size| {
         let world = World::new(size, 1, size);
         cost::accesses();

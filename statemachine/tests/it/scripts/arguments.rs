@@ -1,4 +1,4 @@
-//! What the arguments of a directive stand for.
+//! Parsing the arguments of script directives.
 
 use std::collections::BTreeMap;
 
@@ -61,7 +61,7 @@ impl Arguments<'_> {
     }
 }
 
-/// What a report says was seen of a failure.
+/// The failure cause for a report.
 pub(super) fn cause(arguments: &mut Arguments<'_>) -> FailureCause {
     if let Some(position) = arguments.number("lost-checkpoint") {
         return FailureCause::CheckpointLost { position, message: "it is not there".to_owned() };

@@ -1,4 +1,4 @@
-//! The directives that stand for one command each.
+//! Script directives that map to a single command.
 
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::{Image, RoleId};
