@@ -1,9 +1,9 @@
-//! How long the front end takes, and how much memory, by the shape and size of a protocol.
+//! Measures the front end's time and memory by protocol shape and size.
 //!
-//! `cargo bench -p rekindle-protocol` prints for each shape the sizes below one another: where one is twice the last, so
-//! should be its time (at most 2.2 times) and its peak memory (`max alloc`). `check` loads and checks, worst case
-//! included; `compile` loads, checks for fair choices and projects every role. Goals: the fixed shapes below 1 s, a
-//! sequence of 100,000 interactions below 2 s.
+//! `cargo bench -p rekindle-protocol` lists the sizes of each shape. Doubling the size should double the time (at most
+//! 2.2 times) and the peak memory (`max alloc`). `check` loads and checks, including the worst case; `compile` loads,
+//! checks with fair choices and projects every role. Goals: under 1 s for the fixed shapes, and under 2 s for a
+//! sequence of 100,000 interactions.
 
 use divan::{AllocProfiler, Bencher};
 use rekindle_protocol::{CheckOptions, Program};
@@ -11,7 +11,7 @@ use rekindle_protocol::{CheckOptions, Program};
 #[global_allocator]
 static ALLOCATOR: AllocProfiler = AllocProfiler::system();
 
-/// Interactions; each size is twice the one before.
+/// Numbers of interactions, doubling each time.
 const SIZES: [usize; 4] = [25_000, 50_000, 100_000, 200_000];
 
 fn main() {
@@ -32,11 +32,11 @@ fn compile(text: &str) {
     load(text).compile(None).unwrap_or_else(|report| panic!("{report}"));
 }
 
-/// For a shape that does not scale yet: the projection of a loop repeats its first moves where each branch goes round, and
-/// the roles are looked at in every combination of these places.
+/// For a shape that does not scale yet: the projection of a loop repeats its first events wherever a branch continues
+/// the loop, and every combination of those states is explored.
 const SMALL_SIZES: [usize; 3] = [1_000, 2_000, 4_000];
 
-/// A bench of each operation for a text of each size.
+/// Defines a benchmark for each operation, shape and size.
 macro_rules! shapes {
     ($sizes:ident: $($shape:ident),*) => {
         $(mod $shape {
@@ -72,7 +72,7 @@ shapes!(SIZES:
 
 shapes!(SMALL_SIZES: wide_choice_in_a_loop);
 
-/// Members of a family; each size is twice the one before.
+/// Family sizes, doubling each time.
 const MEMBERS: [u16; 4] = [125, 250, 500, 1_000];
 
 /// Loads, checks and compiles for an app. Goal: below 2 s at 1,000 members.
@@ -100,7 +100,7 @@ fn family_pool(size: u16) {
     network(text, size);
 }
 
-/// Its members differ, so it is checked at its full size, in a time that grows with the square.
+/// The members differ, so the family is checked at full size, in quadratic time.
 #[divan::bench(args = MEMBERS, sample_count = 3, sample_size = 1)]
 fn family_chain(size: u16) {
     network("global protocol P(role W[N]) { foreach i in 1..N-1 { token() from W[i] to W[i+1]; } }", size);
@@ -121,7 +121,7 @@ fn recursion_with_permuted_roles() {
     );
 }
 
-/// Valid protocols of about so many interactions.
+/// Generators of valid protocols with about `size` interactions.
 mod text {
     use std::fmt::Write as _;
 
@@ -130,7 +130,7 @@ mod text {
         format!("global protocol P({}) {{\n{body}}}\n", roles.join(", "))
     }
 
-    /// One after another, each role to the next.
+    /// A sequence in which each role sends to the next.
     fn ring(roles: usize, size: usize) -> String {
         let body = (0..size).fold(String::new(), |mut out, at| {
             let _ = writeln!(out, "m{}() from R{} to R{};", at % 50, at % roles, (at + 1) % roles);
@@ -174,7 +174,7 @@ mod text {
         protocol(2, &format!("rec X {{\n{}}}\n", branches(size, |_| "continue X;\n".to_owned())))
     }
 
-    /// Choices in choices, a hundred deep, one such nest after another.
+    /// A sequence of choices that are each nested a hundred deep.
     pub(super) fn nested_choices(size: usize) -> String {
         let open = "choice at R0 { a() from R0 to R1; b() from R1 to R0;\n".repeat(100);
         let close = "} or { c() from R0 to R1; d() from R1 to R0; }\n".repeat(100);

@@ -1,5 +1,5 @@
-//! The checks on one inlined protocol, in their order; each stage reports all that it finds, and the first stage that
-//! finds something is the last one.
+//! Runs the checks on one inlined protocol, in stages. Each stage reports all its findings, and checking stops after
+//! the first stage that has any.
 
 mod avoidance;
 mod composition;
@@ -48,12 +48,12 @@ const RUNTIME_CHECKS: CheckOptions = CheckOptions { fair: true, complete: true }
 /// What to check.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckOptions {
-    /// Assume that choices in a loop are fair: skips the worst case, in which one always goes the same way.
+    /// Assume that choices in a loop are fair. Skips the worst case, in which a choice always takes the same branch.
     pub fair: bool,
-    /// Accept whatever can be implemented: asks the complete check also about protocols whose projections can be merged
-    /// and that are unsafe as long as branches which begin alike are kept apart, and about those in which a role acts
-    /// before it can know of a choice, or learns of it from different peers. Where crashes for good are handled, looks at
-    /// the machines with branches that begin alike merged.
+    /// Accept every implementable protocol. The complete check then also runs on protocols whose projections can be
+    /// merged but are unsafe while branches with a common prefix stay separate, and on those in which a role acts
+    /// before it can know of a choice, or learns of it from different peers. For protocols that handle permanent
+    /// crashes, the determinized machines are checked instead.
     pub complete: bool,
 }
 
@@ -61,7 +61,7 @@ pub struct CheckOptions {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Method {
-    /// Each role was projected, branches kept apart, and the machines explored together.
+    /// Each role was projected without merging branches, and the machines were explored together.
     Projection,
     /// The complete check: the subset construction of each role's machine is send and receive valid.
     Implementability,
@@ -72,28 +72,28 @@ pub enum Method {
 pub struct Accepted {
     /// Its simple name.
     pub protocol: String,
-    /// How.
+    /// The method that proved it valid.
     pub method: Method,
     /// The sizes of its families in each instance that was checked.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub sizes: Vec<BTreeMap<String, u16>>,
 }
 
-/// `mapper=4 reducer=2`
+/// Formats family sizes, as in `mapper=4 reducer=2`.
 pub fn sizes_text(sizes: &BTreeMap<String, u16>) -> String {
     sizes.iter().map(|(family, size)| format!("{family}={size}")).collect::<Vec<_>>().join(" ")
 }
 
-/// What the checks say of a source.
+/// The result of checking a source.
 #[derive(Clone, Debug, Default)]
 pub struct Verdict {
-    /// What is to be said; without errors all is valid.
+    /// The findings. If there are no errors, all protocols are valid.
     pub report: Report,
     /// The protocols found valid, in the order of the text. `aux` protocols are not among them.
     pub accepted: Vec<Accepted>,
 }
 
-/// A protocol inlined and found valid, with what the checks have built on the way.
+/// An inlined, valid protocol, with the artifacts that the checks built.
 pub(crate) struct Valid {
     pub(crate) global: Global,
     /// See [`Program::machines`].
@@ -103,15 +103,14 @@ pub(crate) struct Valid {
 }
 
 impl Program {
-    /// What is wrong with the protocols of the main source; a report without findings means that all are valid.
+    /// Checks the protocols of the main source. An empty report means that all are valid.
     ///
-    /// `aux` protocols are only called by others: they are checked in their callers, and by themselves only for roles
-    /// that take no part.
+    /// `aux` protocols are checked as part of their callers; on their own, they are only checked for unused roles.
     pub fn check(&self, options: CheckOptions) -> Report {
         self.verdict(options).report.errors()
     }
 
-    /// Checks like [`Program::check`], warns too, and says how each valid protocol was found to be so.
+    /// Like [`Program::check`], but also returns warnings, and the method that proved each valid protocol.
     pub fn verdict(&self, options: CheckOptions) -> Verdict {
         let mut findings = self.warnings().diagnostics;
         if let Err(finding) = Sizing::exact(&self.sizes).all_known(self, &self.main().protocols) {
@@ -134,7 +133,7 @@ impl Program {
                 Err(found) => findings.extend(found),
             }
         }
-        // What is called by several protocols is warned of once.
+        // Warn only once about a protocol that several others call.
         let mut warned = HashSet::new();
         findings.retain(|finding| {
             finding.severity == Severity::Error || warned.insert((finding.span, finding.message.clone()))
@@ -142,8 +141,8 @@ impl Program {
         Verdict { report: self.report(findings), accepted }
     }
 
-    /// One protocol, expanded at `sizes` and found valid for being run: it need only be implementable, and choices count as
-    /// fair.
+    /// Expands one protocol at `sizes` and validates it for running: it need only be implementable, and choices count
+    /// as fair.
     pub(crate) fn valid(&self, id: ProtocolId, sizes: &BTreeMap<String, u16>) -> Result<Valid, Report> {
         let sizing = Sizing::exact(sizes);
         let known = sizing.all_known(self, std::slice::from_ref(self.protocol(id))).map_err(|finding| vec![finding]);
@@ -163,7 +162,7 @@ impl Program {
         machines.map_err(|findings| self.report(self.concise(&valid.global, findings)).errors())
     }
 
-    /// What is wrong with one protocol.
+    /// The errors of one protocol.
     pub(crate) fn findings(&self, id: ProtocolId, options: CheckOptions) -> Report {
         let checked = self.accepted(id, &Participation::of(self), &mut CallBudget::default(), options);
         checked.err().map(|findings| self.report(findings).errors()).unwrap_or_default()
@@ -262,8 +261,8 @@ impl Program {
         self.implemented(global, findings, options)
     }
 
-    /// The complete check is not defined for crashes. There, what is asked for is that the machines that would run go well
-    /// together: those in which branches that begin alike are one.
+    /// The fallback for protocols with crashes, for which the complete check is not defined. Checks the machines that
+    /// would actually run: the determinized ones, in which branches with a common prefix are merged.
     fn merged(
         &self,
         global: &Global,
@@ -284,7 +283,7 @@ impl Program {
         }
     }
 
-    /// The projection to each role, branches that begin alike kept apart.
+    /// The projection to each role, without merging branches that have a common prefix.
     fn projected(&self, global: &Global) -> Result<Vec<Local>, Vec<Diagnostic>> {
         let mut sequences = sequence::Sequences::default();
         let mut locals = Vec::with_capacity(global.roles.len());
@@ -311,8 +310,9 @@ impl Program {
         self.worst_case(global, locals, options)
     }
 
-    /// A role that hears from several in one state takes what comes first, which says nothing of what others have sent before. Channels
-    /// that hold one message, as those of [`safety`], do not show that: the complete check does.
+    /// Checks for races between senders. A role that receives from several peers in one state takes the first message
+    /// to arrive, whatever the others sent earlier. The one-slot channels of [`safety`] cannot show that; the complete
+    /// check does.
     fn order_of_senders(&self, global: &Global, locals: &[Local]) -> Result<(), Vec<Diagnostic>> {
         let receives_from_several = |role: &Role| {
             let local = &locals[usize::from(*role)];
@@ -323,7 +323,7 @@ impl Program {
             return Ok(());
         };
         let Some(check) = Implementability::of(self, global) else {
-            // For crashes it is not defined, and whoever has crashed says nothing more.
+            // The complete check is not defined for crashes, and a crashed role sends nothing more.
             return if global.uses(Feature::Crash) {
                 Ok(())
             } else {
@@ -350,9 +350,9 @@ impl Program {
         if options.fair { Ok(()) } else { none(worst_case::check(self, global, locals)) }
     }
 
-    /// Asks the complete check about a protocol whose projections do not do; `findings` say why.
+    /// Runs the complete check on a protocol whose projections failed with `findings`.
     ///
-    /// Where the projections can be merged, branches that begin alike are kept apart all the same, as scribble-java does.
+    /// Even if the projections can be merged, branches with a common prefix are kept separate, as in scribble-java.
     fn implemented(
         &self,
         global: &Global,
@@ -372,7 +372,8 @@ impl Program {
             Decision::Implementable(knowledge) => {
                 let machines = implementability::machines(&knowledge);
                 none(payloads::check(self, global, &machines))?;
-                // Who is left waiting at the end is so in the projections too, and those have been looked at.
+                // A role that is left waiting at the end is also left waiting in the projections, which have already
+                // been checked.
                 let lacks = check.unfinished(&knowledge);
                 if !undecided && lacks.iter().any(|finding| finding.code == Code::UnfinishedRole) {
                     return Err(findings);
@@ -420,7 +421,7 @@ impl Program {
         }
     }
 
-    /// The complete check met its bound.
+    /// The finding for a complete check that reached its bound.
     fn undecided(&self, global: &Global, role: Role) -> Diagnostic {
         let bound = implementability::MAX_STEPS;
         let role = global.role_name(role);
@@ -461,7 +462,7 @@ fn drop_secondary_findings(findings: &mut Vec<Diagnostic>) {
     }
 }
 
-/// Goes on if nothing was found.
+/// Fails if there are findings.
 fn none(findings: Vec<Diagnostic>) -> Result<(), Vec<Diagnostic>> {
     if findings.is_empty() { Ok(()) } else { Err(findings) }
 }

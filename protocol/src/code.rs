@@ -8,7 +8,7 @@ pub enum Code {
     Syntax,
     /// Blocks are nested too deeply.
     TooDeep,
-    /// A feature of a relative of Scribble that is recognised and refused.
+    /// A feature of a Scribble dialect that is recognised and rejected.
     Unsupported,
     /// The protocol grows beyond the stated size once its subprotocols are inlined.
     TooLarge,
@@ -48,13 +48,13 @@ pub enum Code {
     NotEnabled,
     /// A role learns of a choice from different peers in different branches.
     InconsistentChoice,
-    /// A branch of a choice says nothing, and is left out.
+    /// A branch of a choice has no interactions, and is omitted.
     EmptyBranch,
     /// Connections are opened, used or closed out of order.
     Connection,
-    /// A `crash` branch makes no sense.
+    /// A `crash` branch is invalid.
     CrashBranch,
-    /// A role waits for one that may have crashed, and nothing says what then.
+    /// A role waits for one that may have crashed, and no branch handles the crash.
     CrashUnhandled,
     /// A role would send after it has crashed.
     CrashedActs,
@@ -62,27 +62,27 @@ pub enum Code {
     RuntimeBranch,
     /// An on-demand role would have to send before its first message.
     OnDemand,
-    /// A statement can never be reached, or what follows a loop cannot be told from it.
+    /// A statement can never be reached, or cannot be distinguished from the loop before it.
     Unreachable,
     /// A `continue` leads out of a part of a `par`.
     LeavesPar,
-    /// The same message stands in two parts of a `par`.
+    /// The same message occurs in two parts of a `par`.
     AmbiguousPar,
     /// At one state the same peer and label carry different payloads.
     PayloadConflict,
     /// A message arrives that its receiver cannot take.
     StuckMessage,
-    /// Roles wait for each other in a circle.
+    /// Roles wait for each other in a cycle.
     Deadlock,
     /// A message is left over when its receiver is done.
     OrphanMessage,
-    /// A role waits for ever because everybody else is done or stuck.
+    /// A role waits forever because all others are done or stuck.
     UnfinishedRole,
     /// A role may never get a turn again.
     RoleProgress,
     /// A message may never be received.
     EventualReception,
-    /// The stated bound was reached before the check came to an end.
+    /// The stated bound was reached before the check finished.
     NotProved,
     /// The protocol is fine, but it uses what the runtime cannot execute.
     NotRunnable,

@@ -1,14 +1,14 @@
-//! An API for the workers of one role, in which only what the protocol allows can be written down.
+//! Generates a typestate API for one role's workers, in which only what the protocol allows can be written.
 //!
-//! Each state of the role's machine becomes a class (Python) or a struct (Rust) whose methods are the events that may come
-//! next, and each event gives the next state. So a type checker refuses a worker that does not keep to the protocol. The code
-//! rests on the libraries in `clients/`.
+//! Each state of the role's machine becomes a class (Python) or a struct (Rust) whose methods are the possible next
+//! events, and each returns the next state. A type checker therefore rejects a worker that violates the protocol. The
+//! code builds on the libraries in `clients/`.
 //!
 //! Invariants
-//! * the same machine gives the same text;
-//! * whatever a protocol calls its roles, labels and types, the text is in the grammar of its language;
-//! * the names of a state and of an event depend on what is said there, not on its place: an edit elsewhere in the protocol
-//!   leaves them alone, unless it makes two of them alike.
+//! * the same machine generates the same text;
+//! * the output is syntactically valid, whatever the protocol's roles, labels and types are called;
+//! * the names of states and events depend on their messages, not on their position, so an edit elsewhere in the
+//!   protocol leaves them unchanged unless it causes a collision.
 
 mod layout;
 mod model;
@@ -25,7 +25,7 @@ pub use shapes::Types;
 
 use model::Model;
 
-/// Languages in which code is written.
+/// The target languages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Language {
     /// Python 3.9, for mypy.
@@ -35,7 +35,7 @@ pub enum Language {
 }
 
 impl Language {
-    /// The ending of its files.
+    /// The file extension.
     pub fn extension(self) -> &'static str {
         match self {
             Language::Python => "py",
@@ -44,16 +44,15 @@ impl Language {
     }
 }
 
-/// What is asked for.
+/// The parameters of code generation.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// Whose worker it is.
+    /// The role to generate code for.
     pub role: RoleId,
-    /// In which language.
     pub language: Language,
-    /// How the role recovers, which says where a process of it may begin: there is a handler for each such state.
+    /// The role's recovery mode, which determines the states that a process can start in. Each gets a handler.
     pub mode: Mode,
-    /// How to do it again, in one line.
+    /// The one-line command that regenerates the code.
     pub command: &'a str,
 }
 
@@ -66,7 +65,7 @@ pub fn generate(image: &Image, types: &Types, request: &Request<'_>) -> Option<S
     })
 }
 
-/// What the module of a role is called, as other modules import it. Roles of one protocol have different ones.
+/// The name under which a role's module is imported. Unique among the roles of a protocol.
 pub fn module_name(image: &Image, role: RoleId) -> String {
     let mut taken = names::Names::default();
     let mut name = |id| {

@@ -1,4 +1,4 @@
-//! From a checked protocol to what agents execute: an image for deployment files, a network for apps.
+//! Compiles a checked protocol to what agents execute: an image for deployment files, a network for apps.
 
 mod machine;
 mod network;
@@ -27,9 +27,9 @@ const APPS_REPLAY: &str = "it runs as an app, where a crash restarts only the cr
 impl Program {
     /// Checks and compiles the protocol of that name, or the only one that is not `aux`.
     ///
-    /// The error holds every finding of the first stage that has any; a protocol that is fine but uses what the runtime
-    /// cannot execute is refused by the name of the feature. The protocol need only be implementable, and choices count as
-    /// fair: whether they are is up to the workers, and a role that waits long is none that cannot go on.
+    /// The error holds every finding of the first stage that has any; a valid protocol that uses a feature which the
+    /// runtime cannot execute is rejected with that feature's name. The protocol need only be implementable, and
+    /// choices count as fair: fairness is up to the workers, and a long wait is not a deadlock.
     pub fn compile(&self, protocol: Option<&str>) -> Result<Image, Report> {
         let valid = self.valid(self.choose(protocol)?, &self.sizes)?;
         self.runnable(&valid.global, |feature| refusal(feature).or_else(|| only_for_apps(feature)))?;
@@ -77,7 +77,7 @@ impl Program {
         if refused.is_empty() { Ok(()) } else { Err(self.report(refused)) }
     }
 
-    /// The protocol of the main source that is meant.
+    /// Selects the named protocol of the main source, or its only one that is not `aux`.
     pub(crate) fn choose(&self, wanted: Option<&str>) -> Result<ProtocolId, Report> {
         let protocols = &self.main().protocols;
         let mut candidates = protocols.iter().enumerate().filter(|(_, protocol)| match wanted {
@@ -148,7 +148,7 @@ pub(crate) fn state_name(numbers: &[u32]) -> String {
 /// A message and a hint.
 type Refusal = (String, &'static str);
 
-/// Constructs that are checked and not executed.
+/// The refusal for a construct that can be checked but not executed.
 fn refusal(feature: Feature) -> Option<Refusal> {
     let (what, hint) = match feature {
         Feature::Connections => ("explicit connections", "leave `explicit`, `connect` and `disconnect` out"),

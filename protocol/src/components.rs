@@ -1,6 +1,6 @@
 //! Strongly connected components of graphs (Tarjan, without recursion).
 
-/// The components of a graph over `0..count`, each before those that lead to it.
+/// The components of a graph over `0..count`, in reverse topological order.
 pub fn components<S>(count: usize, successors: impl Fn(usize) -> S) -> Vec<Vec<u32>>
 where
     S: Iterator<Item = u32>,

@@ -1,4 +1,4 @@
-//! A corpus of protocols with known verdicts: how far do we agree?
+//! Compares the checker's verdicts with those of a corpus of protocols.
 //!
 //! The manifest has a line for each file, `path<TAB>verdict<TAB>kinds<TAB>protocols`, after one line of headings. The
 //! verdict is `valid` or `invalid`, kinds are joined by `+`.
@@ -9,28 +9,28 @@ use crate::check::CheckOptions;
 use crate::diagnostics::{Report, Severity};
 use crate::program::{Dialect, load_as};
 
-/// What came of a run over a corpus.
+/// The result of checking a corpus.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CorpusReport {
     /// How many files were checked.
     pub total: usize,
-    /// Those with another verdict or other kinds than the manifest gives, in its order.
+    /// The files whose verdict or kinds differ from the manifest, in its order.
     pub disagreements: Vec<Disagreement>,
 }
 
-/// A file on which we and the manifest differ.
+/// A file on which the checker and the manifest differ.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Disagreement {
     /// Path, as in the manifest.
     pub path: String,
     /// What the manifest says: `valid`, or the kinds of findings.
     pub expected: String,
-    /// What we say.
+    /// The checker's result, in the same form.
     pub got: String,
 }
 
 impl CorpusReport {
-    /// How many files we agree on.
+    /// The number of files on which the checker agrees with the manifest.
     pub fn agreed(&self) -> usize {
         self.total - self.disagreements.len()
     }
@@ -67,7 +67,8 @@ fn kinds_of(path: &str, read: &mut dyn FnMut(&str) -> Option<String>) -> Option<
     Some(errors.map(|finding| finding.code.kind()).collect())
 }
 
-/// `name-disamb` beside other kinds names the stage at which the peer found them, not one more finding.
+/// Compares kinds of findings. Beside other kinds, `name-disamb` only names the stage at which the reference tool found
+/// them, and is ignored.
 fn same_kinds(expected: &BTreeSet<&str>, got: &BTreeSet<&'static str>) -> bool {
     let reduced = |kinds: &BTreeSet<&str>| -> Vec<String> {
         let only = kinds.len() == 1;

@@ -4,10 +4,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::image::RoleId;
 
-/// A number for each peer; 0 for those that are not in the list.
+/// A sparse map of counts per peer; absent peers count 0.
 ///
-/// Most roles of a large protocol know few of the others, so only those take room. Invariant: ascending by peer, each once,
-/// none with 0.
+/// Most roles of a large protocol have few peers. Invariant: sorted by peer, without duplicates or zeros.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Counts(Vec<(RoleId, u64)>);
 
@@ -27,7 +26,7 @@ impl Counts {
         }
     }
 
-    /// One message more; gives its number.
+    /// Increments a peer's count, and returns the new value.
     pub fn add(&mut self, peer: RoleId) -> u64 {
         let count = self.get(peer) + 1;
         self.set(peer, count);
@@ -39,7 +38,7 @@ impl Counts {
         self.0.iter().copied()
     }
 
-    /// All of them together.
+    /// The sum over all peers.
     pub fn sum(&self) -> u64 {
         self.iter().map(|(_, count)| count).sum()
     }
@@ -54,7 +53,7 @@ impl Counts {
         other.iter().all(|(peer, count)| count <= self.get(peer))
     }
 
-    /// Whether the invariant holds, of numbers that came from elsewhere.
+    /// Checks the invariant, for deserialized counts.
     pub fn is_sound(&self) -> bool {
         self.0.windows(2).all(|pair| pair[0].0 < pair[1].0) && self.0.iter().all(|(_, count)| *count > 0)
     }
@@ -77,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn zeros_take_no_room() {
+    fn zeros_are_not_stored() {
         let mut counts: Counts = [(RoleId(3), 2), (RoleId(1), 0), (RoleId(0), 7)].into_iter().collect();
         assert_eq!(counts.iter().collect::<Vec<_>>(), [(RoleId(0), 7), (RoleId(3), 2)]);
         assert_eq!((counts.get(RoleId(3)), counts.get(RoleId(9))), (2, 0));

@@ -1,4 +1,4 @@
-//! What the front end has to say about a source: every finding with code, place, label and hint.
+//! The front end's diagnostics: findings with a code, location, label and hint.
 //!
 //! Shape of a rendered finding:
 //!
@@ -23,7 +23,7 @@ mod place;
 /// How many characters of a message, label or hint are shown.
 const MAX_TEXT: usize = 1_000;
 
-/// How many findings are shown, as text and as JSON; of the others only the number.
+/// The most findings that are shown, as text or JSON; the rest are only counted.
 pub const MAX_SHOWN: usize = 200;
 
 /// How many names a hint lists.
@@ -51,7 +51,7 @@ impl Span {
 /// A source text, as the caller loaded it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SourceFile {
-    /// The path it was asked for by.
+    /// The path by which it was loaded.
     pub path: String,
     /// Its text.
     pub text: String,
@@ -63,7 +63,7 @@ pub struct SourceFile {
 pub enum Severity {
     /// The source is refused.
     Error,
-    /// The source is accepted, and likely not meant so.
+    /// The source is accepted, but probably contains a mistake.
     Warning,
     /// The source is accepted; something in it has no effect.
     Note,
@@ -83,15 +83,14 @@ impl Severity {
 /// One finding.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// Which rule.
+    /// The rule that is violated.
     pub code: Code,
     /// Whether the source is refused for it.
     pub severity: Severity,
     /// What is wrong, in one sentence without a full stop.
     pub message: String,
-    /// Where.
     pub span: Span,
-    /// What stands below the caret; may be empty.
+    /// The text below the caret; may be empty.
     pub label: String,
     /// What to do about it.
     pub hint: Option<String>,
@@ -100,14 +99,13 @@ pub struct Diagnostic {
 /// All findings of one run of the front end, with the sources they point into.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// The findings: errors, then warnings, then notes; of each in the order of the stages and within a stage in the
-    /// order of the text.
+    /// The findings: errors, then warnings, then notes; each ordered by stage, then by position in the text.
     pub diagnostics: Vec<Diagnostic>,
     /// The sources, indexed by [`Span::file`].
     pub sources: Vec<SourceFile>,
 }
 
-/// A finding with its place resolved, as `-o json` prints it.
+/// A finding with its location resolved, as `-o json` prints it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Located {
     /// For example `S012`.
@@ -120,9 +118,9 @@ pub struct Located {
     pub message: String,
     /// Path of the source.
     pub file: String,
-    /// From 1.
+    /// Line number, from 1.
     pub line: u32,
-    /// In characters, from 1.
+    /// Column in characters, from 1.
     pub column: u32,
     /// What to do about it.
     pub hint: Option<String>,
@@ -144,21 +142,21 @@ impl Diagnostic {
         Diagnostic { code, severity: Severity::Error, message, span, label: String::new(), hint: None }
     }
 
-    /// With another severity than that of an error.
+    /// Sets the severity.
     #[must_use]
     pub fn severity(mut self, severity: Severity) -> Self {
         self.severity = severity;
         self
     }
 
-    /// With what stands below the caret.
+    /// Sets the text below the caret.
     #[must_use]
     pub fn label(mut self, label: impl Into<String>) -> Self {
         self.label = shortened(label.into());
         self
     }
 
-    /// With what to do about it.
+    /// Sets the hint.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.set_hint(hint);
@@ -187,14 +185,14 @@ impl Report {
         self.diagnostics.iter().filter(|finding| finding.severity == severity).count()
     }
 
-    /// Without warnings and notes.
+    /// Drops warnings and notes.
     #[must_use]
     pub fn errors(mut self) -> Self {
         self.diagnostics.retain(|finding| finding.severity == Severity::Error);
         self
     }
 
-    /// With each warning as an error.
+    /// Turns each warning into an error.
     #[must_use]
     pub fn deny_warnings(mut self) -> Self {
         for finding in &mut self.diagnostics {
@@ -232,8 +230,7 @@ impl Report {
             .collect()
     }
 
-    /// The findings that are shown as text for people, one after another with an empty line between; then how many more
-    /// there are.
+    /// Renders the shown findings as text, separated by empty lines, followed by the number of omitted ones.
     pub fn render(&self, colour: Colour) -> String {
         let places = SourceMap::of(&self.sources);
         let mut out = String::new();
@@ -297,7 +294,7 @@ impl Styler {
     }
 }
 
-/// The first characters of a text, which holds whatever stands in a source and may be as long.
+/// Truncates a text, which may quote arbitrarily long parts of the source.
 fn shortened(text: String) -> String {
     match text.char_indices().nth(MAX_TEXT) {
         Some((at, _)) => format!("{} …", &text[..at]),
@@ -305,7 +302,7 @@ fn shortened(text: String) -> String {
     }
 }
 
-/// Names in quotes; of very many the first.
+/// Lists names in backticks, truncated after [`MAX_LISTED`].
 pub(crate) fn listed<'a>(names: impl ExactSizeIterator<Item = &'a str>) -> String {
     let more = names.len().saturating_sub(MAX_LISTED);
     let names: Vec<String> = names.take(MAX_LISTED).map(|name| format!("`{name}`")).collect();

@@ -25,7 +25,7 @@ impl Code {
         texts::of(self)
     }
 
-    /// The explanation as text for people.
+    /// The explanation as plain text.
     pub fn explain(self) -> String {
         let Explanation { rule, bad, good, why } = self.explanation();
         let (code, kind) = (self.as_str(), self.kind());

@@ -1,9 +1,10 @@
 //! A global protocol with its subprotocols inlined: the form that checks and projection work on.
 //!
 //! Invariants
-//! * a [`NodeKind::Continue`] stands inside the loop that it names;
+//! * a [`NodeKind::Continue`] is inside the loop that it names;
 //! * a [`NodeKind::Rec`] is in a sequence only if something continues it; a choice holds no empty branch;
-//! * nesting is bounded by [`MAX_DEPTH`](inline::MAX_DEPTH), so recursion over it is; sequences are vectors.
+//! * nesting is bounded by [`MAX_DEPTH`](inline::MAX_DEPTH), which bounds recursion over it; sequences are flat
+//!   vectors.
 
 pub(crate) mod automaton;
 mod crashes;
@@ -44,9 +45,9 @@ pub(crate) struct Global {
     pub(crate) messages: Messages,
     /// Roles that never crash. If none is named and nothing handles a crash, crashes are not part of the protocol.
     pub(crate) reliable: Vec<bool>,
-    /// Constructs beside the plain ones that the protocol uses, first place of each.
+    /// The non-basic constructs that the protocol uses, with the first occurrence of each.
     pub(crate) features: Vec<(Feature, Span)>,
-    /// What inlining left out: the protocol is none the worse for it, but may not be what was meant.
+    /// Warnings about what inlining dropped: harmless, but possibly unintended.
     pub(crate) warnings: Vec<Diagnostic>,
     /// The node of each interaction; interaction `n` is at index `n - 1`.
     pub(crate) interactions: Vec<NodeId>,
@@ -57,14 +58,14 @@ pub(crate) struct Global {
     pub(crate) triggers: BTreeMap<(NodeId, usize), (Trigger, Span)>,
     /// The names of the loops that are in no `par` and no `foreach`. A pool counts as one: a `par` whose parts are loops of one name.
     pub(crate) loops: BTreeMap<NodeId, Name>,
-    /// No member of a family stands out: all are only named by `W[*]`, or by `W[i]` inside `par i in W` or a
-    /// `foreach i in W` whose copies share no channel.
+    /// All members of each family are interchangeable: they are only named by `W[*]`, or by `W[i]` inside `par i in W`
+    /// or a `foreach i in W` whose copies share no channel.
     pub(crate) symmetric: bool,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) struct FamilyInfo {
-    /// What it is called from outside.
+    /// Its public name.
     pub(crate) name: String,
     pub(crate) members: Members,
 }
@@ -83,9 +84,9 @@ pub(crate) struct Group {
 /// A declared role, or a member of a family.
 #[derive(Clone, Debug)]
 pub(crate) struct RoleInfo {
-    /// What it is called in the text: for findings.
+    /// Its name in the source, for findings.
     pub(crate) name: String,
-    /// What it is called from outside: for whoever runs the protocol or draws it.
+    /// Its public name, for running and drawing the protocol.
     pub(crate) public: String,
     pub(crate) span: Span,
     /// It need not be told of branches that leave it out.
@@ -123,7 +124,7 @@ pub(crate) enum NodeKind {
         to: Role,
         message: MessageId,
         number: u32,
-        /// Nothing is sent: `from` has crashed for good, and `to` handles it.
+        /// Nothing is sent: `from` has crashed permanently, and `to` handles it.
         crash: bool,
     },
     /// A message that opens a connection.
@@ -171,7 +172,7 @@ impl Global {
         [Feature::Family, Feature::Trigger, Feature::OnDemand].into_iter().any(|feature| self.uses(feature))
     }
 
-    /// Whether crashes are part of the protocol: roles that are not reliable may stop for ever at any point.
+    /// Whether crashes are part of the protocol: roles that are not reliable may stop permanently at any point.
     pub(crate) fn handles_crashes(&self) -> bool {
         self.uses(Feature::Crash) || self.uses(Feature::Reliable)
     }
@@ -187,12 +188,12 @@ impl Global {
         }
     }
 
-    /// What a role is called in the text.
+    /// A role's name in the source.
     pub(crate) fn role_name(&self, role: Role) -> &str {
         &self.roles[usize::from(role)].name
     }
 
-    /// What a role is called from outside.
+    /// A role's public name.
     pub(crate) fn public_name(&self, role: Role) -> &str {
         &self.roles[usize::from(role)].public
     }

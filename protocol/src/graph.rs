@@ -1,12 +1,13 @@
 //! A global protocol as a picture: a message sequence chart in SVG, a Graphviz digraph, a listing, JSON.
 //!
-//! What is drawn is the protocol with its calls inlined, so the numbers are those by which states are named. Drawing asks
-//! for less than running: names must resolve, but a protocol that a check refuses can be looked at all the same.
+//! What is drawn is the protocol with its calls inlined, so the numbers are those by which states are named. Names must
+//! resolve, but a protocol that fails the checks can still be drawn.
 //!
 //! Invariants
-//! * every interaction of the protocol is drawn once, with its number; if no member of a family stands out, only those of the
-//!   first members are, in one column for each family;
-//! * frames are nested at most [`MAX_NESTING`] deep, so recursion over steps is bounded, and so is the depth of the JSON;
+//! * every interaction of the protocol is drawn once, with its number; if the members of each family are
+//!   interchangeable, only those of the first members are, in one column for each family;
+//! * frames are nested at most [`MAX_NESTING`] deep, so recursion over steps is bounded, and so is the depth of the
+//!   JSON;
 //! * the size of a picture is linear in roles and steps.
 
 mod build;
@@ -47,7 +48,7 @@ pub struct Graph {
     roles: Vec<String>,
     /// Names of the loops. No loop has the name of one around it.
     loops: Vec<String>,
-    /// Of each loop, whether its head is a border, where all roles can save their states together.
+    /// Per loop: whether its head is a border, where all roles can checkpoint together.
     borders: Vec<bool>,
     steps: Vec<Step>,
 }
@@ -57,17 +58,17 @@ pub struct Graph {
 enum Step {
     Arrow(Arrow),
     Frame(Frame),
-    /// Back to the start of a loop around it, an index into [`Graph::loops`].
+    /// A jump to the start of an enclosing loop; an index into [`Graph::loops`].
     Continue(usize),
 }
 
-/// Something between two roles.
+/// An arrow between two roles.
 #[derive(Clone, Debug)]
 struct Arrow {
     kind: ArrowKind,
     from: Role,
     to: Role,
-    /// What interacts has a number.
+    /// The numbered interaction, if the arrow is one.
     interaction: Option<Interaction>,
 }
 
@@ -94,9 +95,9 @@ struct Interaction {
 #[derive(Clone, Debug)]
 struct Frame {
     kind: FrameKind,
-    /// From the first to the last of the roles that take part; `None` where nobody does.
+    /// The span of the roles that take part; `None` if there are none.
     columns: Option<Columns>,
-    /// One for a loop.
+    /// The branches; a loop has exactly one.
     branches: Vec<Vec<Step>>,
     /// For each branch, what makes the runtime take it, as in the source.
     triggers: Vec<Option<String>>,
@@ -129,8 +130,8 @@ impl Program {
         graph.map_err(|finding| self.report(vec![finding]))
     }
 
-    /// What the checks find in a protocol that can be drawn all the same. Nothing in one that is `aux`: such a protocol is
-    /// checked in its callers.
+    /// The findings for a protocol that can still be drawn. Empty for an `aux` protocol, which is checked in its
+    /// callers.
     pub fn flaws(&self, protocol: Option<&str>, options: CheckOptions) -> Report {
         match self.choose(protocol) {
             Ok(id) if self.protocol(id).aux => Report::default(),
@@ -146,12 +147,12 @@ impl Graph {
         &self.protocol
     }
 
-    /// A message sequence chart: a standalone SVG document, for light and dark surroundings.
+    /// A message sequence chart: a standalone SVG document, for light and dark backgrounds.
     pub fn to_svg(&self) -> String {
         svg::document(&layout::picture(self))
     }
 
-    /// The flow of control as a Graphviz digraph: interactions, and the points at which it parts and meets.
+    /// The control flow as a Graphviz digraph of interactions, branch points and joins.
     pub fn to_dot(&self) -> String {
         dot::digraph(self)
     }
@@ -169,7 +170,7 @@ impl Graph {
         matches!(kind, FrameKind::Loop(index) if self.borders[index])
     }
 
-    /// The keyword of a frame, and what it is about.
+    /// The keyword of a frame, and its subject.
     fn title(&self, kind: FrameKind) -> (&'static str, &str) {
         match kind {
             FrameKind::Choice(at) => ("choice at", self.role(at)),
@@ -180,7 +181,7 @@ impl Graph {
 }
 
 impl Frame {
-    /// What stands before a branch other than the first.
+    /// The text before each branch but the first.
     fn separator(&self, branch: usize) -> String {
         let word = if self.kind == FrameKind::Par { "and" } else { "or" };
         self.triggers[branch].as_ref().map_or_else(|| word.to_owned(), |trigger| format!("{word} {trigger}"))

@@ -1,30 +1,30 @@
-//! What one role has done so far in a session: a path of its machine, from where it is still known.
+//! A role's history in a session: a path of its machine, from the earliest position that is still kept.
 
 use serde::{Deserialize, Serialize};
 
 use crate::counts::Counts;
 use crate::image::{Action, Direction, Machine, StateId};
 
-/// No position, border or number of messages comes near this: a million events a second reach it in 285 years. What is said to lie
-/// further is nonsense, and refused, so that counting on never overflows.
+/// The limit on positions, border numbers and message counts; a million events a second would take 285 years to reach
+/// it. Higher values are rejected, so that counting never overflows.
 pub const MAX_POSITION: u64 = 1 << 53;
 
-/// The events that a role has completed: those that are known one by one, and before them a [`Base`].
+/// The events that a role has completed: a [`Base`] that summarizes the early ones, followed by individual events.
 ///
-/// An event is the index of the edge taken in the state reached so far: one small number, and with the [`Machine`] it yields
-/// direction, peer, label and state of each.
+/// An event is the index of the edge taken in the state reached so far: one small number, and with the [`Machine`] it
+/// yields direction, peer, label and state of each.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct History {
     /// Where the known events begin.
     pub base: Base,
     /// Edge indices, first event first.
     pub steps: Vec<u16>,
-    /// Where the role took a border number over from a message, and which: the event with so many before it happened under
-    /// that number. Ascending.
+    /// The points at which the role adopted a higher border number from a message, as (position of the event, border
+    /// number). Ascending.
     pub raised: Vec<(u64, u64)>,
 }
 
-/// A place in a role's events, with all that later ones need of those before it.
+/// A position in a role's history, with the summary of earlier events that later ones need.
 ///
 /// The default is the start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -47,7 +47,7 @@ impl History {
         History { steps, ..History::default() }
     }
 
-    /// Whether its numbers can be those of a run, which is to be asked of one that came from elsewhere before anything else.
+    /// Whether the numbers are in range and sorted. Check this before using a history from an untrusted source.
     pub fn is_plausible(&self) -> bool {
         let is_near = |&(before, border): &(u64, u64)| before <= MAX_POSITION && border <= MAX_POSITION;
         self.base.is_plausible()
@@ -60,7 +60,7 @@ impl History {
         self.base.position + self.steps.len() as u64
     }
 
-    /// Forgets every event past `position`, or past the base if that lies further.
+    /// Drops every event past `position`, or past the base if that is later.
     pub fn truncate(&mut self, position: u64) {
         self.steps.truncate(usize::try_from(position.saturating_sub(self.base.position)).unwrap_or(usize::MAX));
         self.raised.retain(|(before, _)| *before < position);
@@ -86,7 +86,7 @@ impl History {
         Ok(state)
     }
 
-    /// All that is to be known of a place among the known events: `position`, or the end if that comes first.
+    /// The [`Base`] at `position`, or at the end if that comes first.
     ///
     /// The error is the position of the first step that is no edge of the machine.
     pub fn at(&self, machine: &Machine, position: u64) -> Result<Base, u64> {
@@ -96,7 +96,7 @@ impl History {
         Ok(place)
     }
 
-    /// Forgets every event before `position`, as far as it is known.
+    /// Folds the events before `position` into the base.
     pub fn forget_before(&mut self, machine: &Machine, position: u64) -> Result<(), u64> {
         let base = self.at(machine, position)?;
         let forgotten = usize::try_from(base.position - self.base.position).unwrap_or(usize::MAX);

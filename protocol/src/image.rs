@@ -60,7 +60,7 @@ pub struct State {
     pub name: String,
     /// What may happen next.
     pub edges: Vec<Edge>,
-    /// The role stands at a border: between two statements of the protocol, or at the head of a loop. Every message that
+    /// The role is at a border: between two statements of the protocol, or at the head of a loop. Every message that
     /// comes before it in the protocol is both sent and received before it. See `docs/internals/recovery.md`.
     pub border: bool,
 }
@@ -145,12 +145,12 @@ impl Machine {
         self.state(id).is_some_and(|state| state.border)
     }
 
-    /// Whether it can go round.
+    /// Whether the machine has a cycle.
     pub fn has_loop(&self) -> bool {
         self.has_cycle(|_| false)
     }
 
-    /// Whether it can go round without ever passing a border.
+    /// Whether the machine has a cycle that passes no border.
     pub fn has_loop_without_border(&self) -> bool {
         self.has_cycle(|state| state.border)
     }

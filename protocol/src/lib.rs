@@ -2,14 +2,14 @@
 //!
 //! Pure: no I/O, no async, no clock, no randomness. Text goes in, values come out.
 //!
-//! * [`program`]: a source with its imports, parsed and resolved; the way in.
-//! * [`diagnostics`], [`code`]: what the front end has to say, and under which rule.
+//! * [`program`]: a source with its imports, parsed and resolved; the entry point.
+//! * [`diagnostics`], [`code`]: the front end's findings and their rule codes.
 //! * [`codegen`]: an API for the workers of a role, for type checkers.
 //! * [`graph`]: a protocol as a picture.
 //! * [`image`]: a compiled protocol, one communicating machine per role.
 //! * [`network`]: a compiled protocol with families and lanes, and its monitor, for applications.
 //! * [`history`], [`counts`]: what a role has done so far, as a path of its machine, and its messages by peer.
-//! * [`mutants`]: faults on purpose, for tests of tests.
+//! * [`mutants`]: deliberate bugs, to test the simulation.
 //! * [`recovery`]: recovery modes, failures, the recovery line and the recovery table.
 
 pub mod check;

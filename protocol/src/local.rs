@@ -1,7 +1,7 @@
-//! One role's machine on the way from the global protocol to the image.
+//! A role's local machine, the intermediate form between the global protocol and the image.
 //!
-//! Projection gives a non-deterministic machine, on which the checks run; determinised and minimised it becomes the
-//! machine of the image. What the complete check accepts has the machine of that check instead.
+//! Projection gives a non-deterministic machine, on which the checks run; determinised and minimised, it becomes the
+//! image's machine. A protocol that only the complete check accepts uses that check's machines instead.
 
 pub(crate) mod determinise;
 pub(crate) mod minimise;
@@ -30,10 +30,10 @@ pub(crate) struct LocalState<A = Act> {
     pub(crate) moves: Vec<Move<A>>,
     /// Numbers of the interactions that the moves stand for, ascending.
     pub(crate) numbers: Vec<u32>,
-    /// Where several parts of a `par` go on: for each move the choice that it belongs to, one for each state of a part.
-    /// Which part comes first is not the role's choice. Empty: the moves are one choice. Lost when states are merged.
+    /// Inside a `par`: for each move, the choice that it belongs to, one per state of a part. The role does not choose
+    /// which part goes first. Empty if all moves form one choice. Lost when states are merged.
     pub(crate) choices: Vec<u32>,
-    /// The role stands at a border of the protocol: between two of its statements, or at the head of a loop.
+    /// The role is at a border of the protocol: between two of its statements, or at the head of a loop.
     pub(crate) border: bool,
 }
 
@@ -62,12 +62,12 @@ impl LocalState {
 }
 
 impl<A: Alphabet> LocalState<A> {
-    /// Adds to the description what is said of `other`, which this state stands for too.
+    /// Adds the interaction numbers of `other`, which this state also stands for.
     fn describe(&mut self, other: &Self) {
         self.numbers.extend_from_slice(&other.numbers);
     }
 
-    /// Puts moves and numbers in order, each once.
+    /// Sorts and deduplicates moves and numbers.
     pub(crate) fn settle(&mut self) {
         self.moves.sort_unstable();
         self.moves.dedup();
@@ -96,7 +96,7 @@ pub(crate) struct Act {
 pub(crate) enum ActKind {
     Send,
     Receive,
-    /// Learns that the peer has crashed for good; everything it sent has been received.
+    /// Detects that the peer has crashed permanently, after receiving everything that it sent.
     Detect,
     /// Opens a connection, together with the peer's [`ActKind::Accept`].
     Request,
@@ -105,12 +105,12 @@ pub(crate) enum ActKind {
     /// Wraps a connection, together with the peer's [`ActKind::WrapServer`].
     WrapClient,
     WrapServer,
-    /// Stops for ever. Only where crashes are looked at.
+    /// Stops permanently. Used only when crashes are modelled.
     Crash,
 }
 
 impl ActKind {
-    /// Whether the role decides to do it, rather than waiting for it to be done.
+    /// Whether the role initiates the action, rather than waiting for a peer.
     pub(crate) fn is_output(self) -> bool {
         !matches!(self, ActKind::Receive | ActKind::Detect | ActKind::Accept | ActKind::WrapServer)
     }

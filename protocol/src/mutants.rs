@@ -1,30 +1,30 @@
-//! Faults that are put into the product on purpose, to see that the simulation in `jepsen-tests` finds them.
+//! Deliberate bugs, injected to verify that the simulation in `jepsen-tests` detects them.
 //!
-//! Invariant: no release has them. They are there with the feature `mutants`, which only tests ask for; without it every
-//! question here is answered with `false` when the product is compiled.
+//! Invariant: no release contains them. They exist only with the `mutants` feature, which only tests enable; without
+//! it, every check here is `false` at compile time.
 
-/// One fault. Each is one line, where the name says.
+/// An injectable bug. Each changes one line of the product.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
     /// The recovery line leaves a role one event past the first message that it must not have received.
     LineOffByOne,
     /// The stable line is one event too high.
     StableLineTooHigh,
-    /// A receiver that restarts forgets one message that is in transit.
+    /// A restarted receiver loses one message that is in transit.
     MessageForgotten,
-    /// Messages that were undone are taken all the same.
+    /// Rolled-back messages are not fenced, and are still accepted.
     FencingOff,
     /// A repeated request is carried out again.
     AnswersForgotten,
-    /// What a role has sent counts as held by its receivers before it is.
+    /// A role's messages count as held by their receivers before they are.
     AcknowledgedBeforeHeld,
-    /// The order to run does not say where the roles are.
+    /// The directive to run omits the roles' addresses.
     RunWithoutAddresses,
-    /// What lies before a checkpoint is forgotten when it is asked for, not when it is in the log.
+    /// History before a checkpoint is deleted when the checkpoint is requested, not when it is committed.
     ForgottenBeforeApplied,
-    /// What came of a step outside is forgotten one event too early.
+    /// A step's result is deleted one event too early.
     StepForgottenEarly,
-    /// What is said of an earlier session counts for the one that has its name now.
+    /// Commands for an earlier session apply to the current one with the same name.
     NameAsIdentity,
     /// Under `durable`, an event reaches the disk before the output that precedes it is committed.
     EventBeforeOutput,
@@ -95,7 +95,7 @@ impl Mutant {
         false
     }
 
-    /// Whether this thread has this fault in.
+    /// Whether this bug is injected on this thread.
     #[cfg(feature = "mutants")]
     pub fn is_injected(self) -> bool {
         ACTIVE_MUTANT.get() == Some(self)
@@ -114,7 +114,7 @@ thread_local! {
     static ACTIVE_MUTANT: std::cell::Cell<Option<Mutant>> = const { std::cell::Cell::new(None) };
 }
 
-/// Runs something on this thread with a fault in.
+/// Runs a closure with a bug injected on this thread.
 #[cfg(feature = "mutants")]
 pub fn with<T>(mutant: Mutant, run: impl FnOnce() -> T) -> T {
     ACTIVE_MUTANT.set(Some(mutant));

@@ -77,7 +77,7 @@ pub struct Node {
 pub struct Fork {
     /// The first node of each lane.
     pub lanes: Vec<StateId>,
-    /// Only for a gather: it ends after so many messages, and the others are discarded.
+    /// Only for a gather: it ends after this many messages, and the others are discarded.
     pub quorum: Option<u16>,
     /// Where the role continues when the fork has ended.
     pub join: StateId,
@@ -101,7 +101,7 @@ pub enum Trigger {
     After {
         ms: u64,
     },
-    /// So many failures at the same position.
+    /// This many failures at the same position.
     Failure {
         count: u32,
     },

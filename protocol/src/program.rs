@@ -46,18 +46,19 @@ impl fmt::Debug for ContinueCheck {
     }
 }
 
-/// How exactly sources are taken.
+/// How strictly sources are checked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Dialect {
-    /// As files are found: a module may be called otherwise than its file, and payload types need not be declared.
+    /// Accepts files as found in the wild: a module's name may differ from its file's, and payload types need not be
+    /// declared.
     #[default]
     Lenient,
-    /// As scribble-java takes them: both are errors, and what follows from a finding is found too.
+    /// Follows scribble-java: both are errors, and findings that follow from others are reported too.
     Strict,
 }
 
 impl Dialect {
-    /// How much it matters where other tools refuse what can be understood.
+    /// The severity of a construct that other tools reject, although it can be understood.
     fn severity(self) -> Severity {
         match self {
             Dialect::Lenient => Severity::Warning,
@@ -84,7 +85,7 @@ pub struct DeclaredFamily {
     pub size: DeclaredSize,
 }
 
-/// What stands in the brackets of `role W[…]`.
+/// The contents of the brackets in `role W[…]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeclaredSize {
     Fixed(u16),
@@ -94,9 +95,9 @@ pub enum DeclaredSize {
 
 /// Parses `main` and whatever it imports, and resolves every name.
 ///
-/// `read` gives the text of a path, or `None` where there is no such file; it is the only way out. Imports are looked up
-/// from the directory above the module's path, then in each directory of `include`. The error holds every finding of the
-/// first stage that has any: text that is not in the grammar, then names.
+/// `read` returns the text of a path, or `None` where there is no such file; it is the only I/O. Imports are looked up
+/// from the directory above the module's path, then in each directory of `include`. The error holds every finding of
+/// the first stage that has any: syntax errors, then name errors.
 pub fn load(main: &str, include: &[String], read: &mut dyn FnMut(&str) -> Option<String>) -> Result<Program, Report> {
     load_as(Dialect::default(), main, include, read)
 }
@@ -190,7 +191,7 @@ impl Program {
         &self.sources
     }
 
-    /// What is to be said about names though they all resolve.
+    /// Warnings and notes from name resolution.
     pub fn warnings(&self) -> Report {
         self.report(self.warnings.clone())
     }
@@ -215,13 +216,13 @@ impl Program {
         Report::new(diagnostics, self.sources.clone())
     }
 
-    /// Whether a `do` stands at a place.
+    /// Whether the source at `span` is a `do`.
     pub(crate) fn is_call(&self, span: Span) -> bool {
         let text = self.sources.get(span.file as usize).and_then(|source| source.text.get(span.start as usize..));
         text.is_some_and(|text| text.starts_with("do") && text[2..].starts_with(char::is_whitespace))
     }
 
-    /// What stands at a place.
+    /// The source text at `span`.
     pub(crate) fn text_at(&self, span: Span) -> &str {
         let text = self.sources.get(span.file as usize).map_or("", |source| source.text.as_str());
         text.get(span.start as usize..span.end as usize).unwrap_or_default()

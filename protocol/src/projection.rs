@@ -1,4 +1,4 @@
-//! One role's machine for people and tools: text, JSON, Graphviz.
+//! Renders one role's machine as text, JSON or Graphviz.
 
 mod network;
 
@@ -49,7 +49,7 @@ impl Program {
         let mut valid = self.valid(id, &self.sizes)?;
         let (mut machines, global) = (self.machines(&mut valid)?, valid.global);
         let called = |index: &Role| global.public_name(*index) == role;
-        // Within the protocol a role may have another name; nobody means another role by it.
+        // Fall back to the role's name inside the protocol, which may differ from its public one.
         let named = || global.role_ids().find(|index| global.role_name(*index) == role);
         let Some(index) = global.role_ids().find(called).or_else(named) else {
             let roles = listed(global.roles.iter().map(|role| role.public.as_str()));

@@ -1,15 +1,15 @@
 //! Recovery: what a failure costs each role of a session, and why.
 //!
-//! The definitions are those of `docs/internals/recovery.md`: cuts, availability of messages, recovery points, the recovery
-//! line as the greatest valid cut, and the recovery table that bounds it before anything runs.
+//! The definitions are those of `docs/internals/recovery.md`: cuts, availability of messages, recovery points, the
+//! recovery line as the greatest valid cut, and the recovery table that bounds it before anything runs.
 //!
-//! * [`run`]: one run at the moment of a failure, and the answer; no module below it but [`policy`];
+//! * [`run`]: one run at the moment of a failure, and its recovery line; depends only on [`policy`];
 //! * [`mod@line`]: the recovery line of one run, [`line::recovery_line`];
-//! * [`stable`]: the line below which everything may be forgotten, [`stable::stable_line`];
+//! * [`stable`]: the line below which everything may be garbage-collected, [`stable::stable_line`];
 //! * [`explain`]: a line's reasons as sentences;
-//! * [`plan`]: the same question asked from outside, JSON in, JSON out;
+//! * [`plan`]: the recovery line of a run given as JSON;
 //! * [`policy`]: recovery modes, retention, kinds of failure;
-//! * [`endless`]: who keeps a session from forgetting its past;
+//! * [`endless`]: the roles that prevent garbage collection;
 //! * [`table`]: the recovery table of a protocol, [`table::recovery_table`];
 //! * [`analysis`]: what crashes would cost on average, [`analysis::analyse`].
 

@@ -1,13 +1,12 @@
-//! Whether some role can be left out for ever: a loop of the protocol that can be gone round without it, while it still
-//! has something to do.
+//! Decides whether a role can be starved: whether a loop can repeat without it while it still has something to do.
 
 use crate::components::components;
 use crate::global::flow::{Flow, Step};
 use crate::global::{Feature, Global, NodeId, Role};
 
-/// Whether there is a loop that can be gone round without some role that acts in it or after it.
+/// Whether a loop can repeat without some role that acts in it or after it.
 ///
-/// Of parts of a `par` this cannot be told from their text alone, so it is taken to be so.
+/// For the parts of a `par` this cannot be decided syntactically, so the answer is conservatively `true`.
 pub(super) fn some_role_can_be_avoided(global: &Global) -> bool {
     if global.uses(Feature::Par) {
         return true;
@@ -17,7 +16,7 @@ pub(super) fn some_role_can_be_avoided(global: &Global) -> bool {
     global.role_ids().any(|role| graph.avoidable(role, &looping))
 }
 
-/// The control flow of a global protocol, with who acts.
+/// The control flow graph of a global protocol, with the roles of each step.
 struct Graph<'a> {
     global: &'a Global,
     flow: Flow,
@@ -33,7 +32,7 @@ impl Graph<'_> {
         by.is_some_and(|node| self.global.takes_part(role, node))
     }
 
-    /// The points that some loop passes.
+    /// The points that lie on a cycle.
     fn in_loops(&self) -> Vec<bool> {
         let count = self.flow.steps.len();
         let mut looping = vec![false; count];
@@ -49,7 +48,7 @@ impl Graph<'_> {
         looping
     }
 
-    /// Whether a loop can be gone round without `role`, which acts in it or after it.
+    /// Whether a loop can repeat without `role`, which acts in it or after it.
     fn avoidable(&self, role: Role, looping: &[bool]) -> bool {
         let without = |point: usize| {
             let steps: &[Step] = if looping[point] { self.steps(point) } else { &[] };

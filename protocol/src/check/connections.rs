@@ -1,7 +1,8 @@
-//! Check 5: connections are opened before they are used, closed after, once each.
+//! Check 5: connections are opened before use and closed afterwards, once each.
 //!
-//! Each loop keeps what may hold at its head, joined over all ways there, and is walked again until that stays the same.
-//! A status joined with another is unclear, and stays so: so the walks are few, whatever the nesting.
+//! A dataflow analysis: the statuses at each loop head are joined over all paths, and the loop is walked until they
+//! reach a fixed point. Joining different statuses gives `Unclear`, which is final, so few walks are needed at any
+//! nesting depth.
 
 use std::collections::{HashMap, HashSet};
 
@@ -13,11 +14,11 @@ use crate::global::{Feature, Global, NodeId, NodeKind, Role};
 enum Status {
     Connected,
     Disconnected,
-    /// Connected on one way here and not on another.
+    /// Connected on some paths to this point, and not on others.
     Unclear,
 }
 
-/// The status of each pair of roles that something happens between.
+/// The status of each pair of interacting roles.
 type Connections = Vec<Status>;
 
 /// Reports messages between unconnected roles, and connections that are opened or closed twice.
@@ -34,7 +35,7 @@ pub(super) fn check(global: &Global) -> Vec<Diagnostic> {
     checker.findings
 }
 
-/// The pairs of roles, lower first, that something happens between, numbered.
+/// Numbers the pairs of interacting roles, each with the lower role first.
 fn pairs(global: &Global) -> HashMap<(Role, Role), usize> {
     let mut pairs = HashMap::new();
     for node in &global.nodes {
@@ -53,9 +54,9 @@ fn pairs(global: &Global) -> HashMap<(Role, Role), usize> {
 struct Checker<'a> {
     global: &'a Global,
     pairs: HashMap<(Role, Role), usize>,
-    /// What may hold at the head of each loop met so far.
+    /// The joined statuses at the head of each loop seen so far.
     heads: HashMap<NodeId, Connections>,
-    /// Places of the findings: each has one.
+    /// The spans already reported, to report each only once.
     reported: HashSet<Span>,
     findings: Vec<Diagnostic>,
 }
@@ -78,7 +79,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Walks a loop until nothing new reaches its head.
+    /// Walks a loop until the statuses at its head reach a fixed point.
     fn rounds(&mut self, node: NodeId, body: &[NodeId], connections: &mut Connections) {
         self.reach(node, connections);
         while let Some(head) = self.heads.get(&node).cloned() {
@@ -90,7 +91,7 @@ impl Checker<'_> {
         }
     }
 
-    /// Joins what holds here to what may hold at the head of a loop.
+    /// Joins the current statuses into those at a loop's head.
     fn reach(&mut self, head: NodeId, connections: &Connections) {
         join(self.heads.entry(head).or_insert_with(|| connections.clone()), connections);
     }

@@ -19,7 +19,7 @@ pub(super) fn check(global: &Global) -> Vec<Diagnostic> {
 
 struct Checker<'a> {
     global: &'a Global,
-    /// Who has crashed on the way here: it learns nothing any more.
+    /// The roles that have crashed on the path to this point, and receive nothing more.
     dead: Vec<Role>,
     findings: Vec<Diagnostic>,
 }
@@ -46,7 +46,7 @@ impl Checker<'_> {
         self.dead.truncate(dead);
     }
 
-    /// Of parts of a `par` either may be the first to tell a role: they are like branches.
+    /// Any part of a `par` may be the first to inform a role, so parts are treated like branches.
     fn par(&mut self, blocks: &[Vec<NodeId>], enabled_by: &mut EnabledBy) {
         let before = enabled_by.clone();
         for block in blocks {

@@ -1,7 +1,9 @@
-//! Crashes for good, in protocols that have `reliable` roles or `crash` branches: who may crash is handled by whoever
-//! waits for it, and who has crashed sends nothing. What is sent to it is lost: whoever sends may not know yet.
+//! Checks permanent crashes, in protocols that have `reliable` roles or `crash` branches. A role that waits for an
+//! unreliable one must handle its crash, and a crashed role sends nothing. Messages to it are lost, since their sender
+//! may not know of the crash yet.
 //!
-//! After Barwell, Hou, Yoshida, Zhou: *Designing Asynchronous Multiparty Protocols with Crash-Stop Failures* (ECOOP 2023).
+//! After Barwell, Hou, Yoshida, Zhou: *Designing Asynchronous Multiparty Protocols with Crash-Stop Failures* (ECOOP
+//! 2023).
 
 #[cfg(test)]
 mod tests;
@@ -14,10 +16,10 @@ use crate::global::flow::Flow;
 use crate::global::{CRASH, Global, NodeId, NodeKind, Role};
 use crate::program::Program;
 
-/// Whose crash is handled by whom.
+/// Pairs of a crashed role and the role that handles its crash.
 type HandledCrashes = BTreeSet<(Role, Role)>;
 
-/// Reports `crash` branches that make no sense, messages whose sender may crash unhandled, and roles that act after they
+/// Reports `crash` branches that are invalid, messages whose sender may crash unhandled, and roles that act after they
 /// have crashed.
 pub(super) fn check(program: &Program, global: &Global) -> Vec<Diagnostic> {
     if !global.handles_crashes() {
@@ -34,7 +36,7 @@ pub(super) fn check(program: &Program, global: &Global) -> Vec<Diagnostic> {
     };
     checker.sequence(&global.root, &HandledCrashes::new());
     let acting = checker.after_crashes();
-    // Where the sender has crashed for certain, that is the cause.
+    // If the sender has certainly crashed, report only that.
     let unhandled = checker.unhandled.drain(..).filter(|(node, _)| !acting.contains(node));
     checker.findings.extend(unhandled.map(|(_, finding)| finding));
     checker.findings.sort_by_key(|finding| (finding.code, finding.span));
@@ -44,13 +46,13 @@ pub(super) fn check(program: &Program, global: &Global) -> Vec<Diagnostic> {
 struct Checker<'a> {
     program: &'a Program,
     global: &'a Global,
-    /// Who has crashed on the way here.
+    /// The roles that have crashed on the path to this point.
     dead: Vec<Role>,
     /// Where crashes are handled.
     crashes: Vec<NodeId>,
-    /// Messages beside which a branch says what comes if their sender has crashed.
+    /// Messages that have a sibling branch for the crash of their sender.
     handled: BTreeSet<NodeId>,
-    /// Messages whose receivers would wait for ever.
+    /// Messages whose receivers would wait forever.
     unhandled: Vec<(NodeId, Diagnostic)>,
     findings: Vec<Diagnostic>,
 }
@@ -162,9 +164,9 @@ impl<'a> Checker<'a> {
         self.global.messages.label(message).is_some_and(|label| self.program.names.text(label) == CRASH)
     }
 
-    /// Who has crashed sends nothing; returns where it would. What is sent to it is lost.
+    /// Reports and returns the nodes at which a crashed role would act. Messages to it are allowed, and lost.
     ///
-    /// Beside a message that somebody handles the crash of, the way goes on through the branch that does.
+    /// At a message whose sender's crash is handled, the walk continues through the `crash` branch.
     fn after_crashes(&mut self) -> BTreeSet<NodeId> {
         let flow = Flow::of(self.global);
         let mut targets: BTreeMap<NodeId, u32> = BTreeMap::new();

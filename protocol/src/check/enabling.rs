@@ -1,9 +1,10 @@
-//! Check 3, role enabling: who acts in a branch knows that the branch was taken.
+//! Check 3, role enabling: a role that acts in a branch must know that the branch was taken.
 //!
-//! All roles start enabled. In a branch only the role that chose is; a message needs an enabled sender and enables its
-//! receiver. After a choice those are enabled that were before it, and those enabled in all its branches. The rule holds
-//! on the protocol with each loop unfolded once. Instead of unfolding, each loop has a summary: the roles that must be
-//! enabled where it begins, and those it enables; that takes one pass over the protocol, whatever the nesting.
+//! All roles start enabled. In a branch only the chooser is enabled; a message needs an enabled sender and enables its
+//! receiver. After a choice, the enabled roles are those from before it, plus those enabled in all its branches. The
+//! rule holds on the protocol with each loop unfolded once. Instead of unfolding, each loop has a summary: the roles
+//! that must be enabled where it begins, and those it enables; that takes one pass over the protocol, whatever the
+//! nesting.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -13,7 +14,7 @@ use crate::global::{Global, NodeId, NodeKind, Role};
 
 type Roles = BTreeSet<Role>;
 
-/// What a loop asks for where it begins, and what it gives.
+/// The roles that a loop needs enabled at its start, and those that it enables.
 #[derive(Clone, Debug, Default)]
 struct Summary {
     /// Roles that must be enabled, each with the node that needs it.
@@ -38,7 +39,7 @@ pub(super) fn check(global: &Global) -> Vec<Diagnostic> {
 
 struct Summaries<'a> {
     global: &'a Global,
-    /// Who has crashed on the way here: it does nothing, so it need not know anything.
+    /// The roles that have crashed on the path to this point. They do not act, so they need not be enabled.
     dead: Vec<Role>,
     loops: HashMap<NodeId, Summary>,
 }
@@ -80,7 +81,7 @@ impl Summaries<'_> {
         self.dead.truncate(dead);
     }
 
-    /// Parts of a `par` know nothing of each other; after them all that any of them gives is there.
+    /// The parts of a `par` are independent. Afterwards, every role that any part enables is enabled.
     fn parts(&mut self, blocks: &[Vec<NodeId>], summary: &mut Summary) {
         let before = summary.gives.clone();
         for block in blocks {
@@ -109,7 +110,7 @@ impl Summaries<'_> {
         all.unwrap_or_default()
     }
 
-    /// Going round an outer loop from inside an inner one makes the outer one's needs the inner one's.
+    /// An inner loop that continues an outer one inherits the outer loop's needs.
     fn settle(&mut self, nodes: &[NodeId], around: &mut Vec<NodeId>) {
         let global = self.global;
         for &node in nodes {
@@ -160,7 +161,7 @@ fn need(summary: &mut Summary, role: Role, node: NodeId) {
 
 struct Checker<'a> {
     global: &'a Global,
-    /// Who has crashed on the way here.
+    /// The roles that have crashed on the path to this point.
     dead: Vec<Role>,
     loops: &'a HashMap<NodeId, Summary>,
     findings: Vec<Diagnostic>,

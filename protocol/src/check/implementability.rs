@@ -1,15 +1,17 @@
-//! The complete check of implementability, for protocols that are refused as long as branches which begin alike are kept
-//! apart, or that are too large to be explored.
+//! The complete check of implementability, for protocols that are rejected while branches with a common prefix stay
+//! separate, or that are too large to be explored.
 //!
-//! Source: Li, Stutz, Wies, Zufferey, *Complete Multiparty Session Type Projection with Automata* (CAV 2023). Each role's
-//! machine is made by the subset construction: its states are what the role can know of where the protocol stands. They
-//! implement the protocol exactly if each is
+//! Source: Li, Stutz, Wies, Zufferey, *Complete Multiparty Session Type Projection with Automata* (CAV 2023). Each
+//! role's machine is made by the subset construction: each state is the set of protocol states that the role considers
+//! possible. They implement the protocol exactly if each is
 //!
-//! * send valid: what a role sends can be sent from wherever the protocol may stand;
-//! * receive valid: a message from one peer cannot come while the role waits for it from another;
+//! * send valid: each send is possible from every protocol state in the set;
+//! * receive valid: a message from one peer cannot arrive while the protocol is in a branch that expects another
+//!   peer's;
 //! * without mixed choice: no state may both send and receive.
 //!
-//! Then there is no reception error, deadlock or orphan message, in channels without bound, and nothing has to be explored.
+//! Then there is no reception error, deadlock or orphan message, over unbounded channels, and nothing has to be
+//! explored.
 
 mod availability;
 mod knowledge;
@@ -28,17 +30,16 @@ use crate::local::Local;
 use crate::program::Program;
 use knowledge::Knowledge;
 
-/// How many members all sets of one construction may have together, and how many events are looked at: bounds time and
-/// memory.
+/// Bounds the total size of the sets in one construction plus the events visited, and thus time and memory.
 pub(super) const MAX_STEPS: usize = 4_000_000;
 
 /// The result of the implementability check.
 pub(super) enum Decision {
-    /// It can be implemented; the knowledge of each role.
+    /// The protocol is implementable, with this knowledge for each role.
     Implementable(Vec<Knowledge>),
-    /// It cannot.
+    /// The protocol is not implementable.
     Not,
-    /// The bound was met while looking at this role.
+    /// The bound was reached while checking this role.
     Undecided(Role),
 }
 
@@ -65,8 +66,8 @@ pub(super) struct Implementability<'a> {
 }
 
 impl<'a> Implementability<'a> {
-    /// `None` where a state of the protocol is not decided by one role with messages that differ, or it uses other
-    /// constructs than messages, choices and loops.
+    /// `None` unless every choice is made by one role with distinct messages, and the protocol uses only messages,
+    /// choices and loops.
     pub(super) fn of(program: &'a Program, global: &'a Global) -> Option<Self> {
         let flow = Flow::of(global);
         let automaton = Automaton::of(global, &flow, MAX_STEPS)?;
@@ -79,7 +80,7 @@ impl<'a> Implementability<'a> {
         numbers.collect::<HashSet<u32>>().len() == self.global.interactions.len()
     }
 
-    /// Whether merge-based projection is defined for every role. `false` also where the bound is met.
+    /// Whether merge-based projection is defined for every role. `false` also if the bound is reached.
     pub(super) fn merges(&self) -> bool {
         let mut budget = Budget(MAX_STEPS);
         self.global.role_ids().all(|role| {
@@ -87,7 +88,7 @@ impl<'a> Implementability<'a> {
         })
     }
 
-    /// Decides it.
+    /// Decides whether the protocol is implementable.
     pub(super) fn answer(&self) -> Decision {
         let mut budget = Budget(MAX_STEPS);
         let mut all = Vec::with_capacity(self.global.roles.len());
@@ -109,7 +110,7 @@ impl<'a> Implementability<'a> {
         Ok(valid.then_some(knowledge))
     }
 
-    /// What an implementable protocol may still lack: roles that are left waiting, at the end or for ever.
+    /// Reports roles of an implementable protocol that are left waiting, at the end or forever.
     pub(super) fn unfinished(&self, all: &[Knowledge]) -> Vec<Diagnostic> {
         progress::check(self.program, self.global, &self.automaton, all)
     }

@@ -1,8 +1,8 @@
-//! Parts of a `par` go on by themselves: no loop leads out of one, and who gets a message knows to which part it belongs.
+//! Checks that the parts of a `par` are independent: no `continue` leaves a part, and a receiver can tell which part a
+//! message belongs to.
 //!
-//! They meet in the channels that more than one of them uses: there a message of one part may stand before one of another.
-//! That matters where the receiver waits, in the part of the first one, for another sender. A circle of such waiting needs
-//! two such channels.
+//! Parts interact through shared channels, where one part's message can be queued ahead of another's. That blocks the
+//! receiver if, in the first message's part, it waits for another sender. A deadlock needs two such channels.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -12,7 +12,7 @@ use crate::global::{Feature, Global, NodeId, NodeKind, Role};
 use crate::program::Program;
 use crate::syntax::names::Name;
 
-/// Reports each `continue` that would lead out of a part, and messages that stand in two parts.
+/// Reports each `continue` that would leave a part, and messages that occur in two parts.
 pub(super) fn check(program: &Program, global: &Global) -> Vec<Diagnostic> {
     let mut checker = Checker { program, global, findings: Vec::new() };
     if global.uses(Feature::Par) {
@@ -21,8 +21,8 @@ pub(super) fn check(program: &Program, global: &Global) -> Vec<Diagnostic> {
     checker.findings
 }
 
-/// Says that nothing is proved of a `par` where two channels or more may be in the way: the configurations that are looked
-/// at hold one message in each, and behind it there may be another that matters.
+/// Reports a `par` as unproved if its parts may block each other on two or more channels. Exploration holds one message
+/// per channel, and would miss a message queued behind it.
 pub(super) fn unproved(global: &Global) -> Vec<Diagnostic> {
     let mut findings = Vec::new();
     if global.uses(Feature::Par) {
@@ -60,7 +60,8 @@ fn outermost(global: &Global, nodes: &[NodeId], findings: &mut Vec<Diagnostic>) 
     }
 }
 
-/// The channels of a sequence; those in which parts of a `par` in it may be in each other's way are added to `shared`.
+/// Returns the channels of a sequence, and adds to `shared` those on which the parts of a nested `par` may block each
+/// other.
 fn channels(global: &Global, nodes: &[NodeId], shared: &mut BTreeSet<(Role, Role)>) -> BTreeSet<(Role, Role)> {
     let mut all = BTreeSet::new();
     for &node in nodes {
@@ -76,7 +77,7 @@ fn channels(global: &Global, nodes: &[NodeId], shared: &mut BTreeSet<(Role, Role
             NodeKind::Rec { body } => all.extend(channels(global, body, shared)),
             NodeKind::Par { blocks } => {
                 let parts: Vec<_> = blocks.iter().map(|block| channels(global, block, shared)).collect();
-                // Of parts that use a channel, one in which its receiver hears from others too.
+                // Whether a part uses the channel, and its receiver also receives from others in that part.
                 let waits_elsewhere = |part: &BTreeSet<(Role, Role)>, (from, to): (Role, Role)| {
                     part.contains(&(from, to)) && part.iter().any(|(other, at)| *at == to && *other != from)
                 };
@@ -97,7 +98,7 @@ fn channels(global: &Global, nodes: &[NodeId], shared: &mut BTreeSet<(Role, Role
 /// Sender, receiver and label; the empty label is none.
 type Key = (Role, Role, Option<Name>);
 
-/// The messages of a part, each with the place where it stands first.
+/// The messages of a part, each with its first occurrence.
 type Messages = HashMap<Key, Span>;
 
 struct Checker<'a> {
@@ -107,14 +108,14 @@ struct Checker<'a> {
 }
 
 impl Checker<'_> {
-    /// `inside` holds the loops of the innermost part around. The messages of the sequence are the answer.
+    /// Returns the messages of the sequence. `inside` holds the loops of the innermost enclosing part.
     fn sequence(&mut self, nodes: &[NodeId], inside: &mut Vec<NodeId>) -> Messages {
         let global = self.global;
         let mut messages = Messages::new();
         for &node in nodes {
             let span = global.node(node).span;
             match &global.node(node).kind {
-                // Both parts may notice a crash: it is no message.
+                // Both parts may detect a crash, because it is not a message.
                 NodeKind::Message { crash: true, .. } => {}
                 NodeKind::Message { from, to, message, .. } | NodeKind::Connect { from, to, message, .. } => {
                     messages.entry((*from, *to, global.messages.label(*message))).or_insert(span);

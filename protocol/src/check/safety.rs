@@ -1,7 +1,7 @@
-//! Checks 8 and 9 under fair choices: nothing goes wrong, and everybody gets on.
+//! Checks 8 and 9, safety and progress, under fair choices.
 //!
-//! Roles that never communicate, not even through others, are explored apart: what one component does cannot matter to
-//! another, except that an end of all is an end of each.
+//! Roles that never communicate, even indirectly, are explored separately. Components cannot affect each other, except
+//! that the whole protocol ends only when each of them does.
 
 use std::collections::{HashMap, HashSet};
 
@@ -38,7 +38,7 @@ pub(super) fn check(program: &Program, global: &Global, locals: &[Local]) -> Vec
         let others_go_on =
             explored.iter().enumerate().any(|(other, explored)| other != index && !explored.traps.is_empty());
         if others_go_on {
-            // While the others go round for ever, whoever is stuck here is stuck for ever.
+            // While other components loop forever, a role that is stuck here starves.
             for end in &one.ends {
                 let nobody = vec![false; system.members().len()];
                 let emptied = (0..system.channels().len()).map(|channel| system.slot(end, channel).is_none()).collect();
@@ -82,14 +82,14 @@ fn find(leader: &mut [usize], role: usize) -> usize {
     role
 }
 
-/// Turns what exploration found into findings, each thing once.
+/// Turns the results of exploration into findings, without duplicates.
 pub(super) struct Reporter<'a> {
     program: &'a Program,
     global: &'a Global,
     /// Choices count as fair.
     fair: bool,
     known: HashSet<(Code, Span, String)>,
-    /// Where each message stands first; made when it is first asked for.
+    /// The first occurrence of each message; computed on first use.
     sent: HashMap<(Role, Role, MessageId), Span>,
     pub(super) findings: Vec<Diagnostic>,
 }
@@ -113,7 +113,7 @@ impl<'a> Reporter<'a> {
         FindingFormatter { program: self.program, global: self.global }
     }
 
-    /// Where a member stands: its next interaction, or the role itself when it is done.
+    /// The span to report for a member: its next interaction, or its declaration if it is done.
     fn place(&self, system: &System<'_>, member: usize, state: u32) -> Span {
         let numbers = &system.machine(member).states[state as usize].numbers;
         self.wording().place(system.members()[member], numbers)
@@ -141,7 +141,7 @@ impl<'a> Reporter<'a> {
             format!("`{role}` may get `{text}` from `{sender}` in a state that does not accept it"),
         );
         let finding = finding.label(format!("`{role}` {}", self.next(system, member, state)));
-        // Where parts of a `par` go on at once no branch is to blame.
+        // Within a `par`, the cause is not a choice's branches.
         let hint = if system.machine(member).states[state as usize].choices.is_empty() {
             format!("begin the branches with different messages to `{role}`")
         } else {
@@ -190,7 +190,7 @@ impl<'a> Reporter<'a> {
         self.sent.get(&(sender, receiver, wanted)).copied().unwrap_or(self.global.span)
     }
 
-    /// Roles that are not done where nothing can happen any more.
+    /// Reports roles that are unfinished in a terminal configuration.
     fn end(&mut self, system: &System<'_>, end: &[u32]) {
         let global = self.global;
         for member in (0..system.members().len()).filter(|member| !may_end(global, system, end, *member)) {
@@ -209,7 +209,7 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// Roles that starve, and messages that are never received, while others go on for ever.
+    /// Roles that starve, and messages that are never received, while others run forever.
     pub(super) fn trap(&mut self, system: &System<'_>, trap: &Trap) {
         let config = &trap.sample;
         for member in (0..system.members().len()).filter(|member| !trap.acts[*member]) {
@@ -241,8 +241,8 @@ impl<'a> Reporter<'a> {
     }
 }
 
-/// Whether a member may stop where it stands: it is done, was never asked, waits on demand, or has nothing left but to hear that one more
-/// has crashed, and then to do nothing.
+/// Whether a member may stop in its current state: it is done, was never asked to connect, is an idle on-demand role,
+/// or can only detect a crash and then finish.
 fn may_end(global: &Global, system: &System<'_>, config: &[u32], member: usize) -> bool {
     let moves = &system.state(config, member).moves;
     let waits_to_be_asked =

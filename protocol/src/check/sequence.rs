@@ -1,4 +1,4 @@
-//! Check 6: nothing follows what does not come to an end, in the projection to any role.
+//! Check 6: in each role's projection, no statement follows one that may not terminate.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ impl<'a> Sequences<'a> {
         }
     }
 
-    /// Reports statements that follow a `continue`, or a loop or choice that may still go round.
+    /// Reports statements that follow a `continue`, or a loop or choice that may still repeat.
     pub(super) fn findings(self, program: &Program, global: &Global) -> Vec<Diagnostic> {
         let mut findings: Vec<Diagnostic> = self
             .found

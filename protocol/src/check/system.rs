@@ -1,7 +1,7 @@
-//! The machines of some roles running together over one-place channels.
+//! The machines of some roles running together over channels of capacity one.
 //!
 //! A configuration is a row of numbers: the state of each member, then what each channel holds (0: nothing), then, for
-//! protocols with explicit connections, who considers itself connected to whom.
+//! protocols with explicit connections, each member's view of its connections.
 
 pub(super) mod crashes;
 pub(super) mod explore;
@@ -21,7 +21,7 @@ use crate::local::{Act, ActKind, Local, LocalState, Move};
 pub(super) struct System<'a> {
     machines: Vec<&'a Local>,
     members: Vec<Role>,
-    /// Place of each role among the members.
+    /// Each role's index among the members.
     places: Vec<usize>,
     channels: Vec<(usize, usize)>,
     /// Per member, the channels to it.
@@ -30,20 +30,20 @@ pub(super) struct System<'a> {
     channel_index: Vec<usize>,
     /// Connections are explicit: configurations hold them.
     connections: bool,
-    /// No order of events is left out.
+    /// Disables partial-order reduction.
     all_orders: bool,
-    /// Per member: the state of one that has crashed for good, if it may.
+    /// Per member: its crashed state, if it may crash permanently.
     dead: Vec<Option<u32>>,
     starts_connected: bool,
-    /// Per member and state: whether a loop of the machine enters there.
+    /// Per member and state: whether the state is a loop head.
     loop_heads: Vec<Vec<bool>>,
-    /// Per member and state: whether a loop of the machine passes there.
+    /// Per member and state: whether the state lies on a cycle.
     in_loops: Vec<Vec<bool>>,
     /// Per member and state: what kind of state it is.
     kinds: Vec<Vec<Kind>>,
 }
 
-/// What may happen in a state, so that not all of its moves must be looked at: there may be very many.
+/// Classifies a state's moves, to avoid scanning them all; there may be very many.
 #[derive(Clone, Debug)]
 enum Kind {
     /// Only sends, to one member.
@@ -60,17 +60,17 @@ pub(super) type Config = Vec<u32>;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Actor {
     pub(super) member: usize,
-    /// With whom.
+    /// The member that it interacts with.
     pub(super) peer: usize,
     pub(super) freed: Option<usize>,
-    /// The step is the crash of the member: it may happen, and need not.
+    /// The step is the member's crash, which is possible but never required.
     pub(super) crash: bool,
     /// The second member of a step that two take together.
     pub(super) partner: Option<usize>,
 }
 
 impl<'a> System<'a> {
-    /// The system of `members`, whose machines are at the same places.
+    /// The system of `members`; `machines` is parallel to it.
     pub(super) fn new(global: &Global, members: Vec<Role>, machines: Vec<&'a Local>) -> Self {
         let mut places = vec![0; global.roles.len()];
         for (place, role) in members.iter().enumerate() {
@@ -185,7 +185,7 @@ impl<'a> System<'a> {
         &self.kinds[member][config[member] as usize]
     }
 
-    /// From whom a member may receive, where it does nothing else.
+    /// The peers that a member may receive from, if its state has only receives.
     fn receives_from(&self, config: &[u32], member: usize) -> Option<&[usize]> {
         match self.kind(config, member) {
             Kind::Receives(peers) => Some(peers),
@@ -193,7 +193,7 @@ impl<'a> System<'a> {
         }
     }
 
-    /// From whom a member waits for a message, where it can do nothing else but crash.
+    /// The peers whose messages a member waits for, if it can otherwise only crash.
     fn waits_on<'s>(&'s self, config: &[u32], member: usize) -> Option<Cow<'s, [usize]>> {
         if let Some(peers) = self.receives_from(config, member) {
             return Some(Cow::Borrowed(peers));
@@ -240,7 +240,7 @@ impl<'a> System<'a> {
         !self.connections || config[self.connection(from, to)] == 1
     }
 
-    /// Whether a member has crashed for good.
+    /// Whether a member has crashed permanently.
     pub(super) fn is_dead(&self, config: &[u32], member: usize) -> bool {
         self.dead[member] == Some(config[member])
     }
@@ -318,7 +318,7 @@ impl<'a> System<'a> {
         let mut actor = Actor { member, peer, freed: None, crash: false, partner: None };
         let slots = self.members.len();
         match step.act.kind {
-            // What is sent to somebody who has crashed is lost.
+            // A message to a crashed member is lost.
             ActKind::Send if self.is_dead(config, peer) => {}
             ActKind::Send => {
                 if let Some(channel) = self.channel(member, peer) {
@@ -362,7 +362,7 @@ impl<'a> System<'a> {
         out.push((next, actor));
     }
 
-    /// Takes the only next event of a member for whom that suffices.
+    /// Applies a member's only move in place. The caller ensures that exploring this move alone suffices.
     fn advance(&self, config: &mut Config, member: usize) -> Actor {
         let step = self.state(config, member).moves[0];
         let peer = self.place(step.act.peer);
@@ -400,7 +400,7 @@ impl<'a> System<'a> {
         }
     }
 
-    /// Whether a configuration must be remembered: some loop of a machine passes through it.
+    /// Whether the actor has reached a loop head, where the configuration must be stored.
     fn at_loop_head(&self, config: &[u32], actor: Actor) -> bool {
         self.loop_heads[actor.member][config[actor.member] as usize]
     }
@@ -410,7 +410,7 @@ impl<'a> System<'a> {
     }
 }
 
-/// Moves are sorted by act, so equal peers stand together.
+/// Classifies each state. Moves are sorted by action, so equal peers are adjacent.
 fn kinds(machine: &Local, places: &[usize]) -> Vec<Kind> {
     let kind = |state: &LocalState| {
         let first = state.moves.first().map(|step| step.act.kind);

@@ -91,9 +91,9 @@ impl<'a> Calls<'a> {
         }
     }
 
-    /// Which protocols are nothing once inlined. One that calls itself is not: the call becomes a `continue`.
+    /// Which protocols are empty once inlined. A recursive one is not, because the call becomes a `continue`.
     ///
-    /// Callees come first; what is still open when it is asked for calls itself.
+    /// Callees are visited first; a protocol that is still open when it is reached again is recursive.
     fn silent(&self) -> Vec<bool> {
         let mut silent = vec![false; self.protocols.len()];
         let mut entered = vec![false; self.protocols.len()];
@@ -131,7 +131,7 @@ impl<'a> Calls<'a> {
     }
 }
 
-/// A `do`: who calls, and which of its roles stands for each role of the called protocol.
+/// A `do`: the caller, and its role for each role of the called protocol.
 #[derive(Clone)]
 struct Site {
     caller: usize,
@@ -201,7 +201,7 @@ impl<'a> Walk<'a> {
         }
     }
 
-    /// Carries what was found from the called protocols to their callers; each role once over each call.
+    /// Propagates participation from callees to callers, once per role and call.
     fn close(mut self) -> Vec<Vec<bool>> {
         let program = self.calls.program;
         let counts = self.calls.protocols.iter().map(|id| program.protocol(*id).roles.len());

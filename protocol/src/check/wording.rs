@@ -23,7 +23,8 @@ impl<'a> FindingFormatter<'a> {
         self.global.role_name(role)
     }
 
-    /// Where a role stands before the interactions `numbers`: at the first, or where it is declared when it is done.
+    /// The span to report for a role whose next interactions are `numbers`: the first of them, or its declaration if it
+    /// is done.
     pub(super) fn place(self, role: Role, numbers: &[u32]) -> Span {
         match numbers.first() {
             Some(&number) => self.global.interaction(number).span,
@@ -33,7 +34,7 @@ impl<'a> FindingFormatter<'a> {
 
     /// What a role does next, as "waits for `a()`, `b()` from `A`" or "sends `a()`".
     pub(super) fn next<'m>(self, moves: impl IntoIterator<Item = &'m Move>) -> String {
-        // Receives come first from one peer, then from the next.
+        // Group receives by peer.
         let mut said: Vec<(ActKind, Role, BTreeSet<MessageId>)> = Vec::new();
         for step in moves {
             let Act { kind, peer, message } = step.act;
@@ -79,7 +80,7 @@ impl<'a> FindingFormatter<'a> {
         }
     }
 
-    /// A role that is not done where nothing can happen any more.
+    /// A role that is unfinished in a terminal configuration.
     pub(super) fn unfinished(self, role: Role, place: Span, next: &str) -> Diagnostic {
         let role = self.role(role);
         Diagnostic::new(Code::UnfinishedRole, place, format!("`{role}` may never finish"))
@@ -87,7 +88,7 @@ impl<'a> FindingFormatter<'a> {
             .hint(format!("inform `{role}` in every branch"))
     }
 
-    /// A role that is not done while others go on for ever, with fair choices or in the worst case.
+    /// A role that never finishes while others run forever, with fair choices or in the worst case.
     pub(super) fn starving(self, role: Role, place: Span, next: &str, fair: bool) -> Diagnostic {
         let role = self.role(role);
         Diagnostic::new(Code::RoleProgress, place, format!("`{role}` may never get a turn again"))
@@ -101,7 +102,7 @@ impl<'a> FindingFormatter<'a> {
             })
     }
 
-    /// More would have to be looked at than the bound allows.
+    /// The check would exceed its bound.
     pub(super) fn not_proved(self, what: &str) -> Diagnostic {
         let name = self.program.names.text(self.global.name);
         Diagnostic::new(Code::NotProved, self.global.span, format!("not proved: `{name}` has {what}"))

@@ -1,8 +1,8 @@
-//! Check 9 in the worst case: a choice to send that can come back to itself always goes the same way.
+//! Check 9 in the worst case: a sender's choice inside a loop always takes the same branch.
 //!
-//! Where no loop of the protocol can be gone round without some role that still has something to do, that role gets its
-//! turn whatever is chosen, and nothing is left to check. Otherwise each machine is rewritten so that it remembers what
-//! it chose, as if it had been written for that one way, and the system is explored again.
+//! If no loop can repeat without a role that still has something to do, every role makes progress whatever is chosen,
+//! and there is nothing to check. Otherwise each machine is rewritten to remember and repeat its choices, and the
+//! system is explored again.
 
 use std::collections::HashMap;
 
@@ -20,7 +20,7 @@ use crate::program::Program;
 const MAX_STATES: usize = 20_000;
 /// How many choices they may remember in all.
 const MAX_COMMITMENTS: usize = 2_000_000;
-/// How many configurations of the rewritten system are remembered at most.
+/// The most configurations of the rewritten system that are stored.
 const MAX_CONFIGURATIONS: usize = 100_000;
 
 /// Reports roles that starve, and messages that are never received, in the worst case.
@@ -39,7 +39,7 @@ pub(super) fn check(program: &Program, global: &Global, locals: &[Local]) -> Vec
             FindingFormatter { program, global }.not_proved(what).hint("check with `--fair` if choices are fair"),
         ];
     };
-    // Crashes come after: they are nobody's choice.
+    // Add crashes after the rewrite, because they are not choices.
     let rewritten = crashing(global, &rewritten);
     for system in systems(global, &rewritten) {
         let explored = explore(&system, MAX_CONFIGURATIONS);
@@ -51,7 +51,7 @@ pub(super) fn check(program: &Program, global: &Global, locals: &[Local]) -> Vec
     reporter.findings
 }
 
-/// Something to be chosen: a state, or a state of a part of a `par`.
+/// A choice point: a state, or a state of one part of a `par`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Choice {
     State(u32),
@@ -65,7 +65,7 @@ impl Choice {
     }
 }
 
-/// What was chosen, in which state for the first time.
+/// The branch taken at a choice, and the state in which it was first taken.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 struct Commitment {
     choice: Choice,
@@ -89,13 +89,13 @@ fn chosen(number: u32, state: &LocalState) -> Vec<bool> {
 
 /// The machine that takes the same move whenever it comes back to a choice; `None` if it gets too large.
 ///
-/// Of several parts of a `par` it is not the role that says which goes on first: that counts as fair.
+/// The role does not choose which part of a `par` goes first, so that counts as fair.
 fn commit(machine: &Local) -> Option<Local> {
     let chosen: Vec<Vec<bool>> = (0u32..).zip(&machine.states).map(|(number, state)| chosen(number, state)).collect();
     if chosen.iter().flatten().all(|chosen| !chosen) {
         return Some(machine.clone());
     }
-    // Whoever has been in a state comes back to it as long as it stays in the same component.
+    // A state can be revisited as long as the run stays in its strongly connected component.
     let component = components_of(machine);
     let returns = |from: u32, to: u32| component[from as usize] == component[to as usize];
     let mut total = 0;

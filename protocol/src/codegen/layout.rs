@@ -1,13 +1,13 @@
-//! Lines of code: what stands in brackets is broken where the line gets too long.
+//! Lays out generated code, breaking bracketed lists when a line gets too long.
 
-/// Code in the making.
+/// A buffer of generated code.
 pub(super) struct Code {
     text: String,
-    /// Characters of a line.
+    /// The maximum line length, in characters.
     width: usize,
 }
 
-/// What stands in brackets, with what is before and after it.
+/// A bracketed list, with the text before and after it.
 pub(super) struct Bracketed<'a> {
     pub(super) head: &'a str,
     pub(super) items: &'a [String],
@@ -23,7 +23,7 @@ impl Code {
         self.text
     }
 
-    /// A line, indented by so many steps. An empty one has no blanks.
+    /// Writes a line at `depth` levels of indentation. An empty line is not indented.
     pub(super) fn line(&mut self, depth: usize, text: &str) {
         if !text.is_empty() {
             self.text.push_str(&" ".repeat(4 * depth));
@@ -32,17 +32,17 @@ impl Code {
         self.text.push('\n');
     }
 
-    /// Several lines at the same place.
+    /// Writes several lines at the same indentation.
     pub(super) fn lines(&mut self, depth: usize, text: &str) {
         text.lines().for_each(|line| self.line(depth, line));
     }
 
-    /// Whether a line has room.
+    /// Whether the line fits within the width.
     pub(super) fn fits(&self, depth: usize, text: &str) -> bool {
         4 * depth + text.chars().count() <= self.width
     }
 
-    /// Everything in one line, or each item in one of its own.
+    /// Writes the list on one line if it fits, otherwise one item per line.
     pub(super) fn bracketed(&mut self, depth: usize, part: &Bracketed<'_>) {
         let Bracketed { head, items, tail } = part;
         let line = format!("{head}{}{tail}", items.join(", "));
@@ -52,14 +52,14 @@ impl Code {
         self.broken(depth, part);
     }
 
-    /// Each item in a line of its own.
+    /// Writes one item per line.
     pub(super) fn broken(&mut self, depth: usize, part: &Bracketed<'_>) {
         self.line(depth, part.head);
         part.items.iter().for_each(|item| self.line(depth + 1, &format!("{item},")));
         self.line(depth, part.tail);
     }
 
-    /// Text for people, filled into lines that all begin with `prefix`. Words are not broken.
+    /// Word-wraps text into lines that start with `prefix`.
     pub(super) fn prose(&mut self, depth: usize, prefix: &str, text: &str) {
         let mut line = String::new();
         for word in text.split(' ') {

@@ -1,4 +1,4 @@
-//! A role's machine with the names that it has in an API, whatever the language.
+//! A language-independent model of a role's API: its machine, with the generated names.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,17 +16,17 @@ const MAX_STATE_NAME_CHARS: usize = 36;
 /// Maximum number of payload types that become separate elements. Rust tuples serialize as JSON lists only up to 16.
 const MAX_FIELDS: usize = 12;
 
-/// The class of the state in which the role is done. Final states are alike.
+/// The one class shared by all final states.
 pub(super) const END: &str = "End";
 
-/// All that is said of a role.
+/// The model of one role's API.
 pub(super) struct Model<'a> {
     pub(super) protocol: &'a str,
     pub(super) role: &'a str,
     pub(super) mode: Mode,
     /// The states with events: the start, then the others in the order of the machine.
     pub(super) places: Vec<StateModel<'a>>,
-    /// Whether the role is ever done.
+    /// Whether the role has a final state.
     pub(super) ends: bool,
     /// The messages that it may send or receive, each once.
     pub(super) messages: Vec<Message<'a>>,
@@ -34,18 +34,18 @@ pub(super) struct Model<'a> {
 
 /// A state with at least one event.
 pub(super) struct StateModel<'a> {
-    /// As the worker API calls it: `1|3`.
+    /// The state's name in the worker API, such as `1|3`.
     pub(super) name: &'a str,
     /// Its class.
     pub(super) class: String,
-    /// What may be received here, if that is more than one message.
+    /// The name of the union type, if more than one message can be received here.
     pub(super) union: Option<String>,
-    /// The method that goes on here, if a process may begin here.
+    /// The name of the handler method, if a process can start in this state.
     pub(super) handler: Option<String>,
     pub(super) events: Vec<Event>,
 }
 
-/// What may happen in a state.
+/// An event that is possible in a state.
 pub(super) struct Event {
     /// An index into [`Model::messages`].
     pub(super) message: usize,
@@ -60,7 +60,7 @@ pub(super) struct Message<'a> {
     pub(super) label: &'a str,
     /// `label(T, U)`
     pub(super) text: String,
-    /// As a class.
+    /// Its name as a class.
     pub(super) class: String,
     /// The method that sends or receives it.
     pub(super) method: String,
@@ -108,7 +108,7 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// Those events of a state that go one way, with their messages.
+    /// The events of a state in one direction, each as its message and the next state's class.
     pub(super) fn events<'m>(
         &'m self,
         place: &'m StateModel<'_>,
@@ -123,7 +123,7 @@ impl<'a> Model<'a> {
         self.places.iter().filter_map(|place| Some((place, place.handler.as_deref()?)))
     }
 
-    /// The recovery mode, as a deployment file has it.
+    /// The recovery mode, as spelled in a deployment file.
     pub(super) fn mode_name(&self) -> &'static str {
         match self.mode {
             Mode::Restart => "restart",
@@ -163,9 +163,9 @@ fn some(texts: &[String]) -> String {
     }
 }
 
-/// The messages of a machine in the order in which they come in it, and the number of each.
+/// The messages of a machine in order of first occurrence, and the index of each.
 ///
-/// What is received has a class of its own, what is sent only lends its name to a method.
+/// A received message gets a class of its own; a sent one only gives its name to a method.
 fn messages<'a>(
     image: &'a Image,
     types: &Types,
@@ -173,7 +173,7 @@ fn messages<'a>(
     taken: &mut Names,
 ) -> (Vec<Message<'a>>, BTreeMap<&'a Action, usize>) {
     let actions = || machine.states.iter().flat_map(|state| &state.edges).map(|edge| &edge.action);
-    // Who else the role exchanges messages of that name with.
+    // The peers with which the role exchanges messages of each name.
     let mut peers: BTreeMap<(Direction, String), BTreeSet<RoleId>> = BTreeMap::new();
     for action in actions() {
         peers.entry((action.direction, pascal(short(&action.label)))).or_default().insert(action.peer);
@@ -220,7 +220,7 @@ fn fields(types: &Types, payload: &[String]) -> Vec<Field> {
     let mut names = Names::default();
     let field = |spelled: &String| {
         let simple = spelled.rsplit('.').next().unwrap_or(spelled);
-        // These say nothing of what the value is, and are words of the languages.
+        // These names say nothing about the value, and clash with built-in types.
         let plain = ["bool", "boolean", "double", "float", "int", "integer", "long", "str", "string", "unit"];
         let name =
             if plain.contains(&simple) { "value".to_owned() } else { unreserved(&snake(short(simple)), "value") };
@@ -229,7 +229,7 @@ fn fields(types: &Types, payload: &[String]) -> Vec<Field> {
     payload.iter().map(field).collect()
 }
 
-/// The class of each state, which says what can happen there.
+/// The class name of each state, derived from its events.
 fn classes(
     machine: &Machine,
     messages: &[Message<'_>],
@@ -245,7 +245,7 @@ fn classes(
         if state.is_final() {
             return END.to_owned();
         }
-        // States that are alike are told apart by the number of their first interaction.
+        // States with the same name are distinguished by the number of their first interaction.
         let first = state.name.split('|').next().unwrap_or_default();
         let name = if counts[wish.as_str()] > 1 { format!("{wish}At{first}") } else { wish.clone() };
         taken.claim(&name)

@@ -1,10 +1,10 @@
-//! From the names of a protocol to identifiers of a language.
+//! Converts a protocol's names to identifiers of the target language.
 //!
-//! Names of a protocol are made of letters, digits, underscores and `'`, in any order, and may be empty.
+//! A protocol's names consist of letters, digits, underscores and `'`, in any order, and may be empty.
 
 use std::collections::BTreeSet;
 
-/// Characters of an identifier that stands for one name. Names may have 256, and several stand in a line.
+/// The most characters taken from one name. Names may have 256, and a line can contain several.
 const MAX_NAME_CHARS: usize = 30;
 
 /// Words that cannot be identifiers in Python or in Rust. An API has the same names in both languages.
@@ -52,7 +52,7 @@ const RESERVED_NAMES: [&str; 25] = [
 pub(super) struct Names(BTreeSet<String>);
 
 impl Names {
-    /// The name, or if it is taken, the name with a number.
+    /// Reserves the name, adding a number if it is taken.
     pub(super) fn claim(&mut self, name: &str) -> String {
         let separator = if is_class(name) { "" } else { "_" };
         let mut free = name.to_owned();
@@ -65,7 +65,7 @@ impl Names {
     }
 }
 
-/// Whether it is a word of one of the languages.
+/// Whether the name is a keyword in Python or Rust.
 pub(super) fn is_keyword(name: &str) -> bool {
     KEYWORDS.contains(&name)
 }
@@ -74,7 +74,7 @@ fn is_class(name: &str) -> bool {
     name.starts_with(|letter: char| letter.is_ascii_uppercase())
 }
 
-/// The name, or one like it if it is a word of a language or of generated code, or begins with a digit.
+/// The name, adjusted if it is a keyword, is reserved by generated code, or begins with a digit.
 pub(super) fn unreserved(name: &str, kind: &str) -> String {
     if name.starts_with(|letter: char| letter.is_ascii_digit()) {
         return if is_class(kind) { format!("{kind}{name}") } else { format!("{kind}_{name}") };
@@ -91,17 +91,17 @@ pub(super) fn snake(name: &str) -> String {
     words(name).join("_")
 }
 
-/// The same as `ConfirmOrder`.
+/// Like [`snake`], but gives `ConfirmOrder`.
 pub(super) fn pascal(name: &str) -> String {
     words(name).iter().map(|word| word[..1].to_ascii_uppercase() + &word[1..]).collect()
 }
 
-/// What is left of a name that is too long for its part of a line.
+/// Truncates a name to [`MAX_NAME_CHARS`].
 pub(super) fn short(name: &str) -> &str {
     &name[..name.len().min(MAX_NAME_CHARS)]
 }
 
-/// The words of a name, in small letters.
+/// The words of a name, in lower case.
 fn words(name: &str) -> Vec<String> {
     let mut words = vec![String::new()];
     let mut before = '_';
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn words_of_a_language_are_left_to_it() {
+    fn keywords_are_avoided() {
         for (name, kind, expected) in [
             ("order", "value", "order"),
             ("type", "value", "type_"),

@@ -6,7 +6,7 @@ use super::shapes::Shape;
 use crate::image::Direction;
 use crate::recovery::policy::Mode;
 
-/// As PEP 8 has it.
+/// The line length of PEP 8.
 const WIDTH: usize = 79;
 
 pub(super) fn module(model: &Model<'_>, command: &str) -> String {
@@ -58,7 +58,7 @@ fn head(code: &mut Code, model: &Model<'_>) {
     }
 }
 
-/// A class with its decorators and what it is.
+/// Writes a class header with its decorators and docstring.
 fn class(code: &mut Code, decorators: &[&str], head: &str, text: &str) {
     code.lines(0, "\n\n");
     for decorator in decorators {
@@ -149,7 +149,8 @@ fn receive(code: &mut Code, model: &Model<'_>, place: &StateModel<'_>) {
     code.line(2, "raise got.unexpected()");
 }
 
-/// What may be received where it is more than one message, and where a role may rest.
+/// Writes the union types: one per state that can receive several messages, and that of the states a handler may
+/// return.
 fn unions(code: &mut Code, model: &Model<'_>) {
     code.lines(0, "\n\n");
     for place in &model.places {
@@ -187,7 +188,7 @@ fn role_class(code: &mut Code, model: &Model<'_>) {
     }
 }
 
-/// What the types of a message are imported as.
+/// The `typing` names that a message's types need.
 fn imports(message: &Message<'_>) -> Vec<&'static str> {
     let name = if message.direction == Direction::Send { taken } else { given };
     let types: Vec<String> = message.fields.iter().map(|field| name(&field.shape)).collect();
@@ -195,7 +196,7 @@ fn imports(message: &Message<'_>) -> Vec<&'static str> {
     ["Any", "Dict", "List", "Mapping", "Sequence", "Tuple"].into_iter().filter(is_in).collect()
 }
 
-/// The type of what is received.
+/// The Python type of a received value.
 fn given(shape: &Shape) -> String {
     match shape {
         Shape::Number => "float".to_owned(),
@@ -204,7 +205,7 @@ fn given(shape: &Shape) -> String {
         Shape::Boolean => "bool".to_owned(),
         Shape::Null => "None".to_owned(),
         Shape::List(element) => format!("List[{}]", given(element)),
-        // JSON gives a list, which has one type for all that is in it.
+        // JSON decodes to a list, which has a single element type.
         Shape::Tuple(elements) => match &elements[..] {
             [first, rest @ ..] if rest.iter().all(|other| other == first) => format!("List[{}]", given(first)),
             _ => "List[Any]".to_owned(),
@@ -215,10 +216,10 @@ fn given(shape: &Shape) -> String {
     }
 }
 
-/// The type of what is sent: as wide as it may be.
+/// The Python type of a value to send, as general as possible.
 fn taken(shape: &Shape) -> String {
     match shape {
-        // A text is a sequence of texts too, and not meant.
+        // `Sequence[str]` would also accept a single `str`.
         Shape::List(element) if **element == Shape::Text => "List[str]".to_owned(),
         Shape::List(element) => format!("Sequence[{}]", taken(element)),
         Shape::Tuple(elements) => {

@@ -1,4 +1,4 @@
-//! Rust in the format of rustfmt: a struct for each state, which its events consume.
+//! Generates rustfmt-formatted Rust: a struct for each state, which its events consume.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use super::shapes::Shape;
 use crate::image::Direction;
 use crate::recovery::policy::Mode;
 
-/// Characters of a line.
+/// The maximum line length.
 const WIDTH: usize = 100;
 
-/// Characters between the brackets of a call that is left on one line.
+/// The maximum length of the arguments of a call on one line.
 const CALL_WIDTH: usize = 60;
 
 pub(super) fn module(model: &Model<'_>, command: &str) -> String {
@@ -55,7 +55,7 @@ fn head(code: &mut Code, model: &Model<'_>) {
     names.dedup();
     let names = names.join(", ");
     let line = format!("use rekindle_worker::typed::{{{names}}};");
-    // A list keeps two more characters free.
+    // rustfmt keeps two more characters free for an import list.
     if code.fits(0, &format!("{line}  ")) {
         code.line(0, &line);
     } else {
@@ -63,12 +63,12 @@ fn head(code: &mut Code, model: &Model<'_>) {
     }
 }
 
-/// Whether what the role knows is saved.
+/// Whether the role's state is checkpointed.
 fn saves(model: &Model<'_>) -> bool {
     matches!(model.mode, Mode::Checkpoint | Mode::Replay)
 }
 
-/// A struct that stands for being in a state.
+/// Writes the struct that represents a state.
 fn token(code: &mut Code, name: &str, text: &str) {
     code.line(0, "");
     code.prose(0, "/// ", text);
@@ -101,7 +101,7 @@ fn connection(code: &mut Code) {
     code.lines(1, "pub fn connection(&mut self) -> &mut Connection {\n    &mut self.0\n}");
 }
 
-/// The enum of what may come.
+/// Writes the enum of the messages that a state can receive.
 fn received(code: &mut Code, model: &Model<'_>, place: &StateModel<'_>, union: &str) {
     code.line(0, "");
     code.prose(0, "/// ", &format!("The messages that can arrive in [`{}`].", place.class));
@@ -138,7 +138,7 @@ fn send(code: &mut Code, message: &Message<'_>, then: &str) {
     code.line(1, "}");
 }
 
-/// A call as rustfmt has it.
+/// Writes a call as rustfmt would.
 fn call(code: &mut Code, depth: usize, part: &Bracketed<'_>) {
     if part.items.join(", ").len() > CALL_WIDTH { code.broken(depth, part) } else { code.bracketed(depth, part) }
 }
@@ -187,7 +187,7 @@ fn received_arm(code: &mut Code, message: &Message<'_>, then: &str, union: Optio
     code.line(3, "}");
 }
 
-/// What was received, as a result. Where a call in a call gets too long, it is made before.
+/// Writes the `Ok(…)` that returns a received message. If the nested call is too long, it is bound to a variable first.
 fn wrapped(code: &mut Code, head: &str, values: &[String]) {
     let made = format!("{head}{})", values.join(", "));
     if made.len() <= CALL_WIDTH {
@@ -205,7 +205,7 @@ fn wrapped(code: &mut Code, head: &str, values: &[String]) {
     code.line(4, "Ok(received)");
 }
 
-/// An arm of a match, in a block if there is no room in its line.
+/// Writes a match arm, as a block if it does not fit on one line.
 fn arm(code: &mut Code, depth: usize, pattern: &str, value: &str) {
     let line = format!("{pattern} => {value},");
     if code.fits(depth, &line) {
@@ -216,7 +216,7 @@ fn arm(code: &mut Code, depth: usize, pattern: &str, value: &str) {
     code.line(depth, "}");
 }
 
-/// The enum of the states in which a handler may leave the role.
+/// Writes the enum of the states that a handler may return.
 fn rests(code: &mut Code, model: &Model<'_>) {
     code.lines(0, "\n/// The states that a handler may return.\n#[derive(Debug)]\npub enum State {");
     let classes: Vec<&str> = rest_classes(model).collect();
@@ -261,7 +261,8 @@ fn role(code: &mut Code, model: &Model<'_>) {
         let class = &place.class;
         let (short, gives) = (format!("fn {handler}(&mut self, at: {class})"), "-> Result<State, Failure>;");
         let whole = format!("{short} {gives}");
-        // What fills a line to its end is broken here by rustfmt, and whatever is longer at its parameters.
+        // rustfmt breaks a signature that exactly fills the line before its return type, and a longer one at its
+        // parameters.
         if code.fits(1, &whole) && !code.fits(1, &format!("{whole} ")) {
             code.line(1, &short);
             code.line(1, gives);
@@ -318,7 +319,7 @@ fn play(code: &mut Code, model: &Model<'_>) {
     code.line(0, "}");
 }
 
-/// The type of what is received.
+/// The Rust type of a received value.
 fn owned(shape: &Shape) -> String {
     match shape {
         Shape::Number => "f64".to_owned(),
@@ -334,7 +335,7 @@ fn owned(shape: &Shape) -> String {
     }
 }
 
-/// The type of what is sent.
+/// The Rust type of a value to send.
 fn borrowed(shape: &Shape) -> String {
     match shape {
         Shape::Number | Shape::Integer | Shape::Boolean | Shape::Null => owned(shape),

@@ -1,7 +1,8 @@
-//! Payload types: what a declaration says of the JSON value that travels.
+//! Payload types: the JSON shape that a type declaration describes.
 //!
-//! What is understood, in any schema: `number`, `integer`, `string`, `boolean`, `null` and what languages call them, `[T]`,
-//! `[T, U]` and `{string: T}`; under `<rust>` also the path of a type. Whatever else is declared is any value of JSON.
+//! Every schema understands `number`, `integer`, `string`, `boolean`, `null` and their names in common languages,
+//! `[T]`, `[T, U]` and `{string: T}`; `<rust>` also understands a type path. Any other declaration means an arbitrary
+//! JSON value.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,7 @@ pub(super) enum Shape {
     Tuple(Vec<Shape>),
     /// An object with any keys.
     Map(Box<Shape>),
-    /// A type of Rust by its path, and what other languages take it for.
+    /// The path of a Rust type, and its shape in other languages.
     Rust(String, Box<Shape>),
     Any,
 }
@@ -36,7 +37,7 @@ pub(super) enum Shape {
 pub struct Types(BTreeMap<String, Shape>);
 
 impl Program {
-    /// What its payload types stand for.
+    /// The shapes of the program's payload types.
     pub fn payload_types(&self) -> Types {
         let mut types = BTreeMap::new();
         let declarations = self.modules.iter().flat_map(|module| &module.declarations);
@@ -44,7 +45,7 @@ impl Program {
             let Some(External { schema, text }) = declaration.external else { continue };
             let text = self.text_at(text).trim_matches('"');
             let shape = if self.names.text(schema.name) == "rust" { of_rust(text) } else { of_text(text, 0) };
-            // Modules may mean different things by a name: then it says nothing.
+            // If modules declare a name differently, it accepts any value.
             let differ = |known: &mut Shape| {
                 if *known != shape {
                     *known = Shape::Any;
@@ -57,7 +58,8 @@ impl Program {
 }
 
 impl Types {
-    /// The form of a type as an interaction spells it: `T` or `module.T`. One without declaration stands for itself.
+    /// The shape of a type as an interaction spells it: `T` or `module.T`. An undeclared name is read as a built-in
+    /// type.
     pub(super) fn shape(&self, spelled: &str) -> Shape {
         let name = spelled.rsplit('.').next().unwrap_or(spelled);
         self.0.get(name).cloned().unwrap_or_else(|| of_word(name))
@@ -96,7 +98,7 @@ fn of_text(text: &str, depth: usize) -> Shape {
     of_word(text.strip_prefix("java.lang.").unwrap_or(text))
 }
 
-/// What stands between the commas of a list, not of the lists in it.
+/// Splits a list at its top-level commas.
 fn parts(text: &str) -> Vec<&str> {
     let mut depth = 0_usize;
     let comma = |letter: char| {
@@ -153,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_of_rust_is_taken_as_it_is() {
+    fn a_rust_path_is_used_verbatim() {
         for path in ["u64", "String", "shop::Pizza", "crate::order::Order"] {
             assert!(matches!(of_rust(path), Shape::Rust(taken, _) if taken == path), "{path}");
         }

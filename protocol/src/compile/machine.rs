@@ -197,7 +197,7 @@ impl<'a> Projector<'a> {
         Ok(Some(self.fork(nfa, entry, (lanes, None), span)))
     }
 
-    /// What the role does in a message.
+    /// The role's action in a message, if it takes part.
     fn act(&self, id: NodeId) -> Option<Act> {
         let NodeKind::Message { from, to, message, crash, .. } = self.global.node(id).kind else { return None };
         let hears = if crash { ActKind::Detect } else { ActKind::Receive };

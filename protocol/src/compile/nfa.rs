@@ -37,7 +37,7 @@ pub(super) struct OpenLoop {
 impl Nfa {
     pub(super) const START: u32 = 0;
     pub(super) const END: u32 = 1;
-    /// Where facts lead.
+    /// The target of the moves that encode facts about a state.
     const SINK: u32 = 2;
 
     pub(super) fn new() -> Self {
@@ -109,7 +109,7 @@ impl Nfa {
         Some(after)
     }
 
-    /// Whether a state is a border, or does nothing but become one, whichever way others choose.
+    /// Whether a state is a border, or reaches one through silent moves only, whatever the other roles choose.
     pub(super) fn is_border(&self, state: u32) -> bool {
         let (mut open, mut seen) = (vec![state], HashSet::new());
         while let Some(id) = open.pop() {

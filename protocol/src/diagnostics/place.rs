@@ -1,7 +1,7 @@
-//! Where findings are: line, column, and the part of the line that is shown.
+//! Resolves findings to a line, a column and an excerpt.
 //!
-//! However long a source, its lines and the list of findings are: an index of each source is made once, a place takes a
-//! search in it, and a long line is cut around the caret.
+//! The cost stays low for long sources, long lines and many findings: each source is indexed once, a location takes one
+//! search, and a long line is cut around the caret.
 
 use super::{SourceFile, Span};
 
@@ -32,9 +32,9 @@ struct IndexedSource<'a> {
 /// The location of a finding, and the source excerpt to show.
 pub(super) struct Location<'a> {
     pub(super) path: &'a str,
-    /// From 1.
+    /// Line number, from 1.
     pub(super) line: u32,
-    /// In characters, from 1.
+    /// Column in characters, from 1.
     pub(super) column: u32,
     /// The line, or the part around the caret.
     pub(super) text: String,
@@ -113,7 +113,8 @@ fn begin(bytes: &[u8]) -> usize {
     bytes.iter().filter(|byte| **byte & 0xc0 != 0x80).count()
 }
 
-/// Tabs would put the caret in the wrong place, and other controls do as they like with a terminal.
+/// Expands tabs, which would misplace the caret, and replaces other control characters, which could affect the
+/// terminal.
 fn visible(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {

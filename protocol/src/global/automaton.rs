@@ -17,7 +17,7 @@ pub(crate) struct Event {
     pub(crate) to: Role,
     pub(crate) message: MessageId,
     pub(crate) target: StateId,
-    /// Of the interaction, from 1.
+    /// The interaction's number, from 1.
     pub(crate) number: u32,
     pub(crate) node: NodeId,
 }
@@ -25,7 +25,7 @@ pub(crate) struct Event {
 /// A global protocol without silent steps. Invariant: state 0 is the start, and all states can be reached.
 #[derive(Clone, Debug)]
 pub(crate) struct Automaton {
-    /// The events of each state; none: the protocol is over.
+    /// The events of each state; empty if the protocol has ended.
     pub(crate) states: Vec<Vec<Event>>,
     /// Per state: whether it is a border of the protocol.
     pub(crate) borders: Vec<bool>,
@@ -39,8 +39,8 @@ impl Event {
 }
 
 impl Automaton {
-    /// The automaton of a protocol, if it is of the form: plain messages only, one role decides in each state, and its
-    /// messages differ. At most `limit` events.
+    /// Builds the automaton, with at most `limit` events. `None` unless the protocol has only plain messages, and in
+    /// each state one role chooses between distinct messages.
     pub(crate) fn of(global: &Global, flow: &Flow, limit: usize) -> Option<Self> {
         let plain = |node: &super::Node| match node.kind {
             NodeKind::Message { crash, .. } => !crash,
@@ -77,7 +77,7 @@ impl Automaton {
     }
 }
 
-/// Puts events in order; whether one role decides, and a message of it leads to one state.
+/// Sorts the events. Returns whether one role sends them all, and each message leads to one state.
 fn decided(events: &mut Vec<Event>) -> bool {
     events.sort_unstable();
     events.dedup();
@@ -94,7 +94,7 @@ struct SilentClosure {
 }
 
 impl SilentClosure {
-    /// The events after silent steps from a point; `None` if it may also be over there.
+    /// The events reachable from a point by silent steps; `None` if the protocol may also end there.
     fn events(&mut self, global: &Global, flow: &Flow, from: u32) -> Option<Vec<Event>> {
         let mut events = Vec::new();
         let mut over = false;

@@ -1,7 +1,8 @@
-//! Which messages stand for a crash: nobody sends them, the receiver notices that the sender has crashed for good.
+//! Finds the pseudo-messages that stand for a crash: nothing is sent, and the receiver detects that the sender has
+//! crashed permanently.
 //!
-//! An empty message `crash` is one if it begins a branch of a choice at its sender, or if it comes after such a message of
-//! the same sender: then somebody else notices, too, that it has crashed.
+//! An empty message `crash` is one if it begins a branch of a choice at its sender, or if it follows such a message
+//! from the same sender, in which case another role detects the crash too.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use crate::program::Program;
 /// The label of messages that stand for a crash.
 pub(crate) const CRASH: &str = "crash";
 
-/// Marks these messages.
+/// Marks the messages that stand for a crash.
 pub(super) fn mark(program: &Program, global: &mut Global) {
     let mut marker = Marker { program, global, found: Vec::new() };
     marker.sequence(&global.root, None, &BTreeSet::new());
@@ -34,7 +35,8 @@ struct Marker<'a> {
 }
 
 impl Marker<'_> {
-    /// `chooser`: the sequence is a branch of a choice of that role. `crashed`: who has crashed before.
+    /// `chooser` is set if the sequence is a branch of that role's choice. `crashed` holds the roles that crashed
+    /// earlier.
     fn sequence(&mut self, nodes: &[NodeId], chooser: Option<Role>, crashed: &BTreeSet<Role>) {
         let global = self.global;
         let mut leading = chooser;

@@ -1,6 +1,6 @@
 //! The control flow of a global protocol: points, and the interactions that lead from one to the next.
 //!
-//! A `par` has no such flow, its parts go on at once; here they stand as if one of them were chosen.
+//! The parts of a `par` run concurrently, but are represented here like the branches of a choice.
 
 use super::{Global, NodeId, NodeKind};
 
@@ -26,10 +26,10 @@ const OUTSIDE: NodeId = NodeId::MAX;
 impl Flow {
     /// The point at which the protocol begins.
     pub(crate) const START: u32 = 0;
-    /// The point at which it is over.
+    /// The point at which the protocol ends.
     pub(crate) const END: u32 = 1;
 
-    /// Lays out a protocol.
+    /// Builds the control flow of a protocol.
     pub(crate) fn of(global: &Global) -> Self {
         let mut flow = Flow {
             steps: vec![Vec::new(), Vec::new()],
@@ -70,7 +70,7 @@ impl Flow {
 
     fn sequence(&mut self, global: &Global, nodes: &[NodeId], (mut entry, exit): (u32, u32), around: NodeId) {
         for (index, &node) in nodes.iter().enumerate() {
-            // What leads to a `continue` leads to its loop at once.
+            // A step that is followed by a `continue` leads directly to the loop's head.
             let target = match nodes.get(index + 1).map(|next| &global.node(*next).kind) {
                 None => exit,
                 Some(NodeKind::Continue { target }) => self.heads[*target as usize],

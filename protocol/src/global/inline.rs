@@ -1,7 +1,7 @@
-//! Inlining: `do` is replaced by the body of what it calls, arguments put in.
+//! Inlining: replaces each `do` with the body of the called protocol, substituting its arguments.
 //!
-//! A call of a protocol that is being inlined already, with the same roles and arguments, becomes a `continue` to it: so
-//! recursion through `do` ends. A call of one with other roles is inlined anew.
+//! A recursive call with the same roles and arguments becomes a `continue`, so inlining terminates. A call with
+//! different roles is inlined again.
 
 mod families;
 
@@ -31,8 +31,8 @@ pub const MAX_ROLES: usize = 1_024;
 /// How many steps it may take to inline all calls of one file: a step for each construct, role, argument and payload type.
 pub(crate) const MAX_CALL_STEPS: usize = 4_000_000;
 
-/// What is left of [`MAX_CALL_STEPS`] for the protocols of a file. What stands in a protocol itself costs nothing: that is
-/// bounded by the length of the text.
+/// What is left of [`MAX_CALL_STEPS`] for the protocols of a file. A protocol's own body is free, since it is bounded
+/// by the length of the text.
 pub(crate) struct CallBudget {
     steps: usize,
 }
@@ -106,7 +106,7 @@ enum Value {
     Type(PayloadType),
 }
 
-/// A call in progress: calling it again continues it.
+/// A call that is being inlined. A recursive call to it becomes a `continue`.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Call {
     protocol: ProtocolId,
@@ -136,7 +136,7 @@ struct Inliner<'a> {
     depth: usize,
     /// How many `par` and `foreach` enclose the current place.
     parts: usize,
-    /// The families are smaller than the source says.
+    /// The families are capped below their declared sizes.
     capped: bool,
 }
 
@@ -322,7 +322,7 @@ impl Inliner<'_> {
         Ok(())
     }
 
-    /// Says that branches in which nothing happens are left out.
+    /// Warns that empty branches are dropped.
     fn warn_of_empty(&mut self, chooser: &RoleReference, span: Span, opens: &[Span], branches: &[Vec<NodeId>]) {
         let role = self.program.text_at(chooser.span);
         let warning = |span: Span, message: String| {
@@ -343,7 +343,7 @@ impl Inliner<'_> {
         }
     }
 
-    /// Constructs that hold others; apart from the simple ones, so that nesting takes little of the stack.
+    /// Inlines compound statements. Separate from the simple ones, to keep the stack frames of the recursion small.
     fn statement(&mut self, frame: &mut Frame, statement: &Statement, out: &mut Vec<NodeId>) -> Inlined<()> {
         let span = statement.span;
         match &statement.kind {
@@ -389,7 +389,7 @@ impl Inliner<'_> {
         Ok(())
     }
 
-    /// What a `do` calls, with what.
+    /// Resolves the protocol, roles and arguments of a `do`.
     fn prepared(
         &mut self,
         frame: &Frame,
@@ -414,7 +414,7 @@ impl Inliner<'_> {
     fn in_order(&mut self, frame: &Frame, called: ProtocolId, arguments: &[RoleArgument]) -> Inlined<Vec<Members>> {
         let called = self.program.protocol(called);
         let mut roles = vec![Members::default(); called.roles.len()];
-        // The check of names has compared the roles that have no index.
+        // Name resolution has already checked roles without an index for duplicates.
         let indexed = arguments.iter().any(|argument| argument.role.index.is_some());
         let mut passed = HashSet::new();
         for (at, argument) in arguments.iter().enumerate() {
@@ -562,7 +562,7 @@ impl Inliner<'_> {
     }
 }
 
-/// What a message costs beside its construct.
+/// The budget steps that a message costs in addition to its node.
 fn weight(message: &Message) -> usize {
     let payload = message.payload.iter().flatten().map(|element| match element {
         Payload::Type(name) | Payload::Delegation { protocol: name, .. } => name.parts.len(),

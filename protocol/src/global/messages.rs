@@ -1,4 +1,4 @@
-//! Messages of a protocol, each distinct one (label and payload types) under one number.
+//! Interns a protocol's messages: each distinct label and payload gets one id.
 
 use std::collections::HashMap;
 
@@ -13,12 +13,12 @@ impl MessageId {
     /// For events that carry no message.
     pub(crate) const NONE: MessageId = MessageId(u32::MAX);
 
-    /// As a number other than 0, which stands for no message.
+    /// Encodes the id for a channel slot, where 0 means empty.
     pub(crate) fn in_slot(self) -> u32 {
         self.0 + 1
     }
 
-    /// Back from [`MessageId::in_slot`].
+    /// The inverse of [`MessageId::in_slot`].
     pub(crate) fn from_slot(slot: u32) -> Option<MessageId> {
         slot.checked_sub(1).map(MessageId)
     }
@@ -73,7 +73,7 @@ impl Messages {
         self.entries[id.0 as usize].label
     }
 
-    /// The payload types as spelled where the message first stands.
+    /// The payload types as spelled at the message's first occurrence.
     pub(crate) fn payload(&self, id: MessageId) -> &[String] {
         &self.entries[id.0 as usize].payload
     }

@@ -106,7 +106,7 @@ impl NodeKind {
 struct Copier<'a> {
     whole: &'a Global,
     piece: Global,
-    /// From the whole to the piece, as is `loops`.
+    /// Maps roles of the whole protocol to those of the piece; `loops` does the same for loops.
     roles: HashMap<Role, Role>,
     loops: HashMap<NodeId, NodeId>,
     ordered: &'a HashSet<NodeId>,

@@ -1,4 +1,4 @@
-//! From an inlined protocol to what is drawn of it.
+//! Converts an inlined protocol to a drawable graph.
 
 use std::collections::HashMap;
 
@@ -62,9 +62,9 @@ struct Builder<'a> {
     /// Names of the loops so far, and whether their heads are borders.
     loops: Vec<String>,
     borders: Vec<bool>,
-    /// How many `par` are around the present place: the others may be anywhere then.
+    /// The number of enclosing `par` blocks. Inside one, a loop head is not a border.
     pars: usize,
-    /// The loops around the present place: node, name in the source, index into `loops`.
+    /// The enclosing loops: node, name in the source, index into `loops`.
     open: Vec<(NodeId, Option<Name>, usize)>,
     steps_left: usize,
 }
@@ -178,7 +178,7 @@ impl Builder<'_> {
         Ok(Step::Frame(Frame { kind, columns, branches, triggers: (0..blocks.len()).map(trigger).collect() }))
     }
 
-    /// Enters a loop: it is called like its variable or its protocol, and numbered where one around it is called so too.
+    /// Enters a loop. It is named after its variable or protocol, and numbered if an enclosing loop has the same name.
     fn open_loop(&mut self, id: NodeId, span: Span) -> usize {
         let name = self.source_names.get(&span).copied();
         let text = name.map_or("loop", |name| self.program.names.text(name));

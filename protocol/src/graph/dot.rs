@@ -20,7 +20,7 @@ pub(super) fn digraph(graph: &Graph) -> String {
     flow.out
 }
 
-/// A text in quotes, with whatever would end it or be read as more than itself escaped.
+/// Quotes and escapes a text for Graphviz.
 pub(crate) fn quoted(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
@@ -36,7 +36,7 @@ pub(crate) fn quoted(text: &str) -> String {
     out
 }
 
-/// A node of the digraph from which the flow goes on.
+/// A node of the digraph from which the flow continues.
 type Point = usize;
 
 struct Flow<'a> {
@@ -59,7 +59,7 @@ impl Flow<'_> {
         node
     }
 
-    /// Draws what goes on from all of `from`; gives the points from which it goes on after that.
+    /// Draws the steps that follow all of `from`. Returns the points from which the flow continues.
     fn steps(&mut self, steps: &[Step], mut from: Vec<Point>) -> Vec<Point> {
         for step in steps {
             from = match step {
@@ -131,7 +131,7 @@ mod tests {
     use super::quoted;
 
     #[test]
-    fn no_text_ends_its_quotes() {
+    fn quotes_and_backslashes_are_escaped() {
         assert_eq!(quoted("a(b)"), r#""a(b)""#);
         assert_eq!(quoted(r#"a"];b"#), r#""a\"];b""#);
         assert_eq!(quoted(r"a\"), r#""a\\""#);

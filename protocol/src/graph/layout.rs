@@ -1,11 +1,11 @@
-//! Where everything stands in a message sequence chart, in pixels.
+//! Lays out a message sequence chart, in pixels.
 //!
-//! Two passes over the steps. The first finds how far each frame reaches beyond the lifelines that it spans, and how far
-//! apart lifelines must be for every label to fit; with that the lifelines have their places. The second goes down the
-//! rows.
+//! Two passes over the steps. The first finds how far each frame reaches beyond the lifelines that it spans, and how
+//! far apart lifelines must be for every label to fit; that fixes the lifelines' positions. The second lays out the
+//! rows from top to bottom.
 //!
 //! Invariants
-//! * a frame encloses all that stands in it: frames that begin (or end) at one lifeline are nested [`INSET`] apart;
+//! * a frame encloses all its contents: frames that begin (or end) at one lifeline are nested [`INSET`] apart;
 //! * no two things of a row overlap, and the title of a frame has a row of its own.
 
 mod rows;
@@ -15,13 +15,13 @@ use super::measure::{cells, shortened};
 use super::{ArrowKind, Columns, Frame, FrameKind, Graph, Step};
 use spacing::Spacing;
 
-/// Between the picture and its edge.
+/// The margin around the picture.
 const MARGIN: i32 = 24;
 /// From a lifeline to the innermost frame around it: half of the widest number, plus padding.
 const FRAME_OFFSET: i32 = 24;
-/// Between the edges of frames that begin at the same lifeline.
+/// The gap between the edges of nested frames that begin at the same lifeline.
 const INSET: i32 = 8;
-/// Around text in a box.
+/// The padding around text in a box.
 pub(super) const PADDING: i32 = 8;
 pub(super) const HEAD_HEIGHT: i32 = 32;
 /// Width of the head of a short name.
@@ -30,13 +30,13 @@ const MIN_HEAD_WIDTH: i32 = 48;
 pub(super) const TAB_HEIGHT: i32 = 20;
 /// From the left edge of a frame to a tag in it.
 const TAG_INDENT: i32 = 12;
-/// Cells of labels, titles and names beyond which they are shortened.
+/// The width, in cells, beyond which labels, titles and names are shortened.
 const MAX_LABEL: usize = 36;
 const MAX_TITLE: usize = 28;
 const MAX_NAME: usize = 24;
 const MAX_HEADING: usize = 60;
 
-/// Everything in its place. Coordinates grow to the right and down.
+/// The finished layout. Coordinates grow to the right and down.
 #[derive(Debug, Default)]
 pub(super) struct Picture {
     pub(super) width: i32,
@@ -55,7 +55,7 @@ pub(super) struct Picture {
     pub(super) jumps: Vec<Jump>,
 }
 
-/// A text, and what is shown of it.
+/// A text and its possibly shortened form.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Text {
     pub(super) shown: String,
@@ -66,7 +66,7 @@ pub(super) struct Text {
 pub(super) struct Lifeline {
     pub(super) x: i32,
     pub(super) name: Text,
-    /// Of its head.
+    /// The width of its head.
     pub(super) width: i32,
 }
 
@@ -80,7 +80,7 @@ pub(super) struct FrameBox {
     pub(super) height: i32,
     pub(super) keyword: &'static str,
     pub(super) subject: Text,
-    /// Of the title.
+    /// The width of the title tab.
     pub(super) tab: i32,
     /// Lines between branches, with their words.
     pub(super) separators: Vec<(i32, String)>,
@@ -92,7 +92,7 @@ pub(super) struct ArrowLine {
     pub(super) from: i32,
     pub(super) to: i32,
     pub(super) y: i32,
-    /// `3`, or empty; around it a badge that wide.
+    /// The interaction's number, such as `3`, or empty. It is drawn in a badge.
     pub(super) number: String,
     pub(super) badge: i32,
     pub(super) label: String,
@@ -100,7 +100,7 @@ pub(super) struct ArrowLine {
     pub(super) tooltip: String,
 }
 
-/// A tag that says to which loop the conversation goes back, with an arrow to that loop's edge.
+/// A tag that names the loop to continue, with an arrow to that loop's edge.
 #[derive(Debug)]
 pub(super) struct Jump {
     pub(super) x: i32,
@@ -141,12 +141,12 @@ struct Extent {
 struct Measurements<'a> {
     graph: &'a Graph,
     spacing: Spacing,
-    /// Of each frame, outer ones before inner ones, in the order of the steps.
+    /// The extent of each frame, in step order, outer frames before inner ones.
     extents: Vec<Extent>,
 }
 
 impl Measurements<'_> {
-    /// Measures steps; gives the index of each frame among them.
+    /// Measures the steps. Returns the index of each frame among them.
     fn steps(&mut self, steps: &[Step], outer: Columns) -> Vec<usize> {
         let mut frames = Vec::new();
         for step in steps {
@@ -206,23 +206,23 @@ fn tag_width(name: &str) -> i32 {
     label_width("↺ ") + label_width(&shortened(name, MAX_TITLE)) + 2 * PADDING
 }
 
-/// Pixels of a number on a lifeline.
+/// The width of the badge for an interaction number.
 fn badge(number: u32) -> i32 {
     let digits = i32::try_from(number.to_string().len()).unwrap_or(0);
     digits * 7 + 8
 }
 
-/// Pixels of text of 12 pixels in a fixed-width font, of which each cell is a little more than 7 pixels wide.
+/// The width of 12-pixel monospace text, whose cells are slightly over 7 pixels wide.
 fn label_width(text: &str) -> i32 {
     pixels(text, 73)
 }
 
-/// Of bold text of 13 pixels.
+/// The width of bold 13-pixel text.
 fn name_width(text: &str) -> i32 {
     pixels(text, 80)
 }
 
-/// Of bold text of 16 pixels.
+/// The width of bold 16-pixel text.
 fn heading_width(text: &str) -> i32 {
     pixels(text, 98)
 }

@@ -1,9 +1,9 @@
-//! How wide text is, in cells of a fixed-width font: a terminal's, and near enough those of a picture.
+//! Measures text in monospace cells: exact for a terminal, and close enough for a picture.
 
 use std::borrow::Cow;
 use std::ops::RangeInclusive;
 
-/// Cells of a text.
+/// The width of a text, in cells.
 pub(crate) fn cells(text: &str) -> usize {
     text.chars().map(cell).sum()
 }
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_shortened_fits_and_says_so() {
+    fn shortened_text_fits_and_ends_in_an_ellipsis() {
         assert_eq!(shortened("request", 7), "request");
         assert_eq!(shortened("requests", 7), "reques…");
         assert_eq!(shortened("東京都庁", 8), "東京都庁");

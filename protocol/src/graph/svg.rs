@@ -1,7 +1,7 @@
-//! A picture as SVG.
+//! Renders a picture as SVG.
 //!
-//! One document without anything outside it: style sheet included, light or dark as the surroundings are. Numbers and
-//! arrows are whole pixels, so the same protocol gives the same bytes everywhere.
+//! The document is self-contained, and its style sheet follows the light or dark color scheme. Coordinates are whole
+//! pixels, so the same protocol gives the same bytes everywhere.
 
 use std::fmt::Write as _;
 
@@ -22,7 +22,7 @@ pub(super) fn document(picture: &Picture) -> String {
     }
     marker(&mut out, "jump");
     let _ = writeln!(out, "</defs>\n<rect class=\"ground\" width=\"{width}\" height=\"{height}\"/>");
-    // Lines of one pixel are sharp between whole coordinates.
+    // Offset by half a pixel, so that one-pixel lines are sharp.
     out.push_str("<g transform=\"translate(0.5 0.5)\">\n");
     let _ = writeln!(out, "<text class=\"heading\" x=\"24\" y=\"36\">{}</text>", shown(&picture.heading));
     lifelines(&mut out, picture);
@@ -132,14 +132,14 @@ fn arrow(out: &mut String, line: &ArrowLine) {
     let _ = write!(out, "<path class=\"line\" d=\"M{from} {y}H{to}\"{end}/>");
     let cross = match line.kind {
         ArrowKind::Disconnect => Some((from + to) / 2),
-        // Beside the number, at the lifeline that breaks off.
+        // Beside the number, at the crashed role's lifeline.
         ArrowKind::Crash => Some(from + (badge / 2 + 8) * (to - from).signum()),
         ArrowKind::Message | ArrowKind::Connect | ArrowKind::Wrap => None,
     };
     if let Some(x) = cross {
         let _ = write!(out, "<path class=\"cross\" d=\"M{} {}l10 10m0 -10l-10 10\"/>", x - 5, y - 5);
     }
-    // The label is in the middle of what the badge and the arrowhead leave free.
+    // Center the label in the space between the badge and the arrowhead.
     let shift = (badge / 2 - 8) / 2 * (to - from).signum();
     let _ = write!(
         out,
@@ -162,7 +162,7 @@ fn arrow(out: &mut String, line: &ArrowLine) {
     out.push_str("</g>\n");
 }
 
-/// What is shown of a text; where that is not all, the rest is in its tooltip.
+/// The markup for a text, with the full text as a tooltip if it is shortened.
 fn shown(text: &Text) -> String {
     let shown = escaped(&text.shown);
     if text.shown == text.full {
@@ -172,7 +172,7 @@ fn shown(text: &Text) -> String {
     }
 }
 
-/// A text as content or attribute of XML; what XML cannot hold is replaced.
+/// Escapes text for XML content or attributes, replacing characters that XML cannot hold.
 pub(crate) fn escaped(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for character in text.chars() {
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_text_leaves_its_place() {
+    fn text_is_escaped_for_xml() {
         assert_eq!(escaped("a<b>&\"c'"), "a&lt;b&gt;&amp;&quot;c&#39;");
         assert_eq!(escaped("é→\u{0}\u{ffff}"), "é→\u{fffd}\u{fffd}");
         let text = Text { shown: "a<…".to_owned(), full: "a<b".to_owned() };

@@ -17,7 +17,7 @@
 use super::measure::cells;
 use super::{Arrow, ArrowKind, Frame, Graph, Step};
 
-/// Names of roles are put in columns up to this width.
+/// Role names are aligned in columns up to this width.
 const MAX_COLUMN: usize = 16;
 
 pub(super) fn listing(graph: &Graph) -> String {
@@ -37,7 +37,7 @@ struct Listing<'a> {
     out: String,
     /// Width of a column of roles.
     column: usize,
-    /// The left lines of the frames around the present place.
+    /// The left borders of the enclosing frames.
     bars: String,
 }
 

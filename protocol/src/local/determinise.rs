@@ -8,10 +8,10 @@ use super::{ActKind, Alphabet, Local, LocalState, Move};
 /// How many states a determinised machine may have.
 pub(crate) const MAX_STATES: usize = 1_000_000;
 
-/// How many states of the given machine all of them together may stand for.
+/// The limit on the total size of all subsets.
 const MAX_MEMBERS: usize = 4_000_000;
 
-/// The machine grew beyond [`MAX_STATES`], or what it stands for.
+/// The machine exceeded [`MAX_STATES`] or [`MAX_MEMBERS`].
 #[derive(Debug)]
 pub(crate) struct TooManyStates;
 
@@ -23,7 +23,7 @@ pub(crate) fn determinise<A: Alphabet>(machine: Local<A>) -> Result<Local<A>, To
     if deterministic {
         return Ok(machine);
     }
-    // Fewer states make fewer sets of them.
+    // Minimise first: fewer states give fewer subsets.
     let machine = minimise(&machine);
     let mut subsets: HashMap<Vec<u32>, u32> = HashMap::new();
     let mut order = vec![vec![machine.initial]];

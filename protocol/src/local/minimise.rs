@@ -8,8 +8,8 @@ use std::collections::HashMap;
 
 use super::{Alphabet, Local, LocalState, Move};
 
-/// Merges the states that behave alike; a border only with borders. The first state of a class gives the order, numbers are
-/// united.
+/// Merges bisimilar states; borders merge only with borders. Classes are ordered by their first state, and their
+/// interaction numbers are united.
 pub(crate) fn minimise<A: Alphabet>(machine: &Local<A>) -> Local<A> {
     let classes = without_loops(machine).unwrap_or_else(|| Refinement::new(machine).run());
     quotient(machine, &classes)
@@ -182,7 +182,7 @@ fn with_rest<A: Alphabet>(
     let with = rest + joined.map_or(0, |at| groups[at].1.len());
     let largest = groups.iter().map(|(_, states)| states.len()).max().unwrap_or(0);
     if with >= largest {
-        // The untouched ones keep the class: whoever is like them does not move either.
+        // The untouched states keep the class, and so do touched ones with the same signature.
         if let Some(at) = joined {
             groups.remove(at);
         }

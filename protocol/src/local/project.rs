@@ -11,10 +11,10 @@ use super::determinise::{MAX_STATES, TooManyStates};
 use super::{Act, ActKind, Local, LocalState, Move};
 use crate::global::{Global, MessageId, NodeId, NodeKind, Role};
 
-/// How much the interleavings of the parts of one `par` may take: moves, and places of all parts.
+/// Bounds the interleavings of one `par`: their moves, plus the states of all parts in each.
 const MAX_PAR: usize = 4_000_000;
 
-/// Which nodes leave something in the projection to one role.
+/// Which nodes appear in the projection to one role.
 pub(crate) struct Presence<'a> {
     global: &'a Global,
     role: Role,
@@ -29,22 +29,22 @@ impl<'a> Presence<'a> {
         presence
     }
 
-    /// Whose projection it is.
+    /// The role that is projected.
     pub(crate) fn role(&self) -> Role {
         self.role
     }
 
-    /// Whether a node leaves something.
+    /// Whether a node appears in the projection.
     pub(crate) fn has(&self, node: NodeId) -> bool {
         self.present[node as usize]
     }
 
-    /// Whether any node of a sequence leaves something.
+    /// Whether any node of a sequence appears in the projection.
     pub(crate) fn any(&self, nodes: &[NodeId]) -> bool {
         nodes.iter().any(|node| self.has(*node))
     }
 
-    /// The nodes of a sequence that leave something.
+    /// The nodes of a sequence that appear in the projection.
     pub(crate) fn of_sequence<'n>(&'n self, nodes: &'n [NodeId]) -> impl Iterator<Item = NodeId> + 'n {
         nodes.iter().copied().filter(|node| self.has(*node))
     }
@@ -53,7 +53,7 @@ impl<'a> Presence<'a> {
         let mut any = false;
         for &node in nodes {
             any |= self.mark(node);
-            // What comes after its own crash it does not see: what is sent to it then is lost.
+            // A role sees nothing after its own crash; later messages to it are lost.
             if matches!(self.global.node(node).kind, NodeKind::Message { from, crash: true, .. } if from == self.role) {
                 break;
             }
@@ -64,7 +64,7 @@ impl<'a> Presence<'a> {
     fn mark(&mut self, id: NodeId) -> bool {
         let global = self.global;
         let present = match &global.node(id).kind {
-            // Who crashes does not take part in how the others handle it.
+            // The crashed role takes no part in handling its crash.
             NodeKind::Message { to, crash: true, .. } => *to == self.role,
             NodeKind::Message { .. }
             | NodeKind::Connect { .. }
@@ -191,7 +191,8 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// What leads to a `continue` leads to its loop at once: many such states would each copy all that may come first in it.
+    /// The head of the loop, if this node is a `continue`. Jumping there directly avoids many states that would each
+    /// copy the loop's first moves.
     fn head_if_continued(&self, id: NodeId) -> Option<u32> {
         match self.presence.global.node(id).kind {
             NodeKind::Continue { target } => self.entries.get(&target).copied(),
@@ -262,7 +263,7 @@ impl<'a> Builder<'a> {
             part.sequence(block, initial, end)?;
             parts.push(part.close(initial, end));
         }
-        // The choices of the parts' states, in a row.
+        // Number the choices of all parts consecutively.
         let mut first_choices = Vec::with_capacity(parts.len());
         for part in &parts {
             first_choices.push(self.choices);
@@ -301,7 +302,7 @@ impl<'a> Builder<'a> {
         Ok(())
     }
 
-    /// Whether a state is a border, or does nothing but become one, whichever way others choose.
+    /// Whether a state is a border, or reaches one through silent moves only, whatever the other roles choose.
     fn is_border(&self, state: u32) -> bool {
         let (mut todo, mut seen, mut found) = (vec![state], HashSet::new(), false);
         while let Some(state) = todo.pop() {
@@ -342,12 +343,12 @@ impl<'a> Builder<'a> {
     }
 }
 
-/// A move with what is to be known of it.
+/// A move with its annotations.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Step {
     act: Act,
     to: u32,
-    /// Of the interaction; 0 for what is none.
+    /// The interaction's number; 0 if the move is not an interaction.
     number: u32,
     /// In a part of a `par`: the state of the part that it leaves.
     choice: Option<u32>,
@@ -380,7 +381,7 @@ impl ClosedState {
         self.moves.sort_unstable();
         self.moves.dedup_by_key(|step| (step.act, step.to));
         let moves = self.moves.iter().map(|step| Move { act: step.act, to: step.to }).collect();
-        // Beside others, what a `par` begins with is one choice with them.
+        // If other moves are alternatives to the `par`, its first moves form one choice with them.
         let choices: Option<Vec<u32>> = self.moves.iter().map(|step| step.choice).collect();
         let choices = choices.filter(|choices| choices.windows(2).any(|pair| pair[0] != pair[1]));
         let mut state = LocalState { moves, numbers, choices: choices.unwrap_or_default(), border: self.border };

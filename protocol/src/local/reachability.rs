@@ -1,6 +1,6 @@
-//! Check 6, second half: nothing follows a `continue`, nor a loop or choice that may still go round.
+//! Check 6, second half: nothing follows a `continue`, or a loop or choice that may still repeat.
 //!
-//! Decided for each role on its projection, so that roles which take no part in a loop may go on after it.
+//! Decided on each role's projection, so that roles which take no part in a loop may continue after it.
 
 use std::collections::BTreeSet;
 
@@ -10,13 +10,13 @@ use crate::global::{Global, NodeId, NodeKind};
 /// How a part of a projection may end.
 #[derive(Clone, Debug, Default)]
 struct Ending {
-    /// It never comes to its end: every way through it continues a loop.
+    /// It never terminates: every path through it continues a loop.
     never: bool,
-    /// Loops around it that some way through it continues.
+    /// The enclosing loops that some path through it continues.
     loops: BTreeSet<NodeId>,
 }
 
-/// The nodes that follow what may not be followed, in the projection to the role of `presence`, with what they follow.
+/// The unreachable nodes in the projection to the role of `presence`, each with the node that it follows.
 pub(crate) fn unreachable(global: &Global, presence: &Presence<'_>) -> Vec<(NodeId, NodeId)> {
     let mut checker = Checker { global, presence, found: Vec::new() };
     checker.sequence(&global.root);

@@ -8,7 +8,7 @@ use crate::syntax::ast::{Module, QName};
 use crate::syntax::names::Names;
 use crate::syntax::parser;
 
-/// How many modules a program may have: links between folders can give one file paths without end.
+/// The most modules in a program. Symbolic links between directories can give one file infinitely many paths.
 const MAX_MODULES: usize = 1_000;
 
 /// Reads imported sources until nothing new is imported.
@@ -19,7 +19,7 @@ pub(super) struct Loader<'a> {
     by_path: HashMap<String, usize>,
 }
 
-/// What came of it.
+/// The result of loading.
 #[derive(Default)]
 pub(super) struct Loaded {
     pub(super) names: Names,
@@ -58,7 +58,7 @@ impl<'a> Loader<'a> {
     fn add(&mut self, path: &str, text: String) -> usize {
         let file = self.loaded.sources.len();
         let number = u32::try_from(file).unwrap_or(u32::MAX);
-        // Some editors begin a file with a byte order mark; it is no part of the text.
+        // Some editors begin a file with a byte order mark; it is not part of the text.
         let text = text.strip_prefix('\u{feff}').map(str::to_owned).unwrap_or(text);
         let module = parser::parse(number, &text, &mut self.loaded.names, &mut self.loaded.syntax);
         self.loaded.sources.push(SourceFile { path: path.to_owned(), text });
@@ -76,7 +76,7 @@ impl<'a> Loader<'a> {
         self.loaded.links.push(links);
     }
 
-    /// Another module may import this one, and looks for it by its name.
+    /// Registers a module under the path by which other modules would import it.
     fn name_by_import(&mut self, module: usize, base: &str) {
         let Some(name) = &self.loaded.modules[module].name else { return };
         let parts: Vec<&str> = name.parts.iter().map(|part| self.loaded.names.text(part.name)).collect();
@@ -94,7 +94,7 @@ impl<'a> Loader<'a> {
     }
 
     fn import(&mut self, importer: usize, import: &QName, bases: &[String]) -> Option<usize> {
-        // A module that imports itself is reported with the names; there is nothing to load.
+        // A self-import is reported during name resolution; there is nothing to load.
         if self.loaded.modules[importer].name.as_ref().is_some_and(|name| same(name, import)) {
             return Some(importer);
         }
@@ -119,7 +119,7 @@ impl<'a> Loader<'a> {
         None
     }
 
-    /// Reports the first import of a module too many.
+    /// Reports the first import beyond the module limit.
     fn too_many(&mut self, import: &QName) {
         if self.loaded.imports.iter().all(|finding| finding.code != Code::TooLarge) {
             let message = format!("more than {MAX_MODULES} modules are imported");

@@ -1,4 +1,4 @@
-//! Check 1: every name stands for something, nothing is declared twice, `do` gets what it needs.
+//! Check 1: every name resolves, nothing is declared twice, and each `do` has the right arguments.
 
 use std::collections::{HashMap, HashSet};
 
@@ -27,7 +27,7 @@ pub(super) fn check(program: &Program, links: &[Vec<Option<usize>>], findings: &
     }
 }
 
-/// Notes the annotations of a module, once.
+/// Adds one note that a module's annotations are ignored.
 fn annotations(annotations: &[Span], findings: &mut Vec<Diagnostic>) {
     let Some(first) = annotations.first() else { return };
     let message = match annotations.len() {
@@ -38,7 +38,7 @@ fn annotations(annotations: &[Span], findings: &mut Vec<Diagnostic>) {
     findings.push(note.hint("the workers must enforce it themselves"));
 }
 
-/// A module that is imported is found by its name, so it must have that of its file.
+/// Checks that a module is named like its file, since imports find it by name.
 fn module_name(program: &Program, index: usize, imported: bool, findings: &mut Vec<Diagnostic>) {
     let Some(name) = &program.modules[index].name else { return };
     let Some(simple) = name.parts.last() else { return };
@@ -196,7 +196,7 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// A bare name is a label without payload, but for modules that declare what their messages are.
+    /// Checks a bare name. It is a label without payload, unless the module declares message signatures.
     fn bare(&mut self, label: Ident) {
         let scope = &self.program.scopes[self.module];
         let mut signatures: Vec<&str> = scope.signatures().map(|name| self.text(name)).collect();
@@ -260,7 +260,8 @@ impl<'a> Checker<'a> {
         }
     }
 
-    /// A type without declaration is one all the same, unless its module is there and does not have it.
+    /// Reports an undeclared type. In the lenient dialect that is only a warning, unless it names an existing module
+    /// that lacks the type.
     fn undeclared_type(&mut self, name: &'a QName, message: String, hint: String) {
         let scope = &self.program.scopes[self.module];
         if scope.belongs_to_failed_import(name) {
@@ -323,7 +324,7 @@ impl<'a> Checker<'a> {
         self.arguments(name, called, arguments);
     }
 
-    /// Each role of the called protocol is given once, by its name or at its place.
+    /// Checks that each role of the called protocol is given once, by name or by position.
     fn places(&mut self, name: &'a QName, called: &'a Protocol, roles: &[RoleArgument]) {
         let mut given = HashSet::new();
         for (at, argument) in roles.iter().enumerate() {

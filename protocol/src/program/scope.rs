@@ -29,7 +29,7 @@ pub(crate) struct Scope {
     modules: HashMap<Vec<Name>, usize>,
     protocols: HashMap<Name, usize>,
     declarations: HashMap<Name, (usize, ParameterKind)>,
-    /// Names under which modules were to be imported that were not found.
+    /// The names of imports that were not found.
     failed: HashSet<Vec<Name>>,
 }
 
@@ -104,7 +104,7 @@ fn import_names(
     }
 }
 
-/// Notes a declaration; reports it, and says so, if the name is taken.
+/// Records a declaration. If the name is taken, reports that and returns `true`.
 pub(super) fn twice(
     declared: &mut HashMap<Name, Span>,
     name: Name,
@@ -121,14 +121,14 @@ pub(super) fn twice(
 }
 
 impl Scope {
-    /// The protocol that `name` stands for in the module of this scope.
+    /// The protocol that `name` resolves to in the module of this scope.
     pub(crate) fn protocol(&self, own: usize, scopes: &[Scope], name: &QName) -> Option<ProtocolId> {
         let (module, simple) = self.split(own, name)?;
         let index = *scopes.get(module)?.protocols.get(&simple)?;
         Some(ProtocolId { module, index })
     }
 
-    /// The declared type or signature that `name` stands for in the module of this scope.
+    /// The declared type or signature that `name` resolves to in the module of this scope.
     pub(crate) fn declaration(
         &self,
         own: usize,
@@ -146,7 +146,7 @@ impl Scope {
         !self.failed.is_empty() && self.failed.contains(&prefix.iter().map(|part| part.name).collect::<Vec<_>>())
     }
 
-    /// Whether a name with a module before it names one that is there.
+    /// Whether the name is qualified with a known module.
     pub(super) fn names_module(&self, own: usize, name: &QName) -> bool {
         name.parts.len() > 1 && self.split(own, name).is_some()
     }

@@ -1,4 +1,5 @@
-//! The machines of a network for people. Members that differ only in their indices are shown once, and so are lanes.
+//! Renders the machines of a network for display. Members that differ only in their indices are shown once, and so are
+//! lanes.
 
 use std::collections::HashMap;
 

@@ -1,10 +1,10 @@
-//! What a crash would cost on average, before anything runs.
+//! Estimates the average cost of a crash before anything runs.
 //!
-//! The protocol is played again and again, with choices and delays by chance from fixed seeds. At moments that are spread over
-//! each run, every role that still has something to do is imagined to crash, and the recovery line tells who goes back and how
-//! many events are done again. The measure is to restart all: then everybody goes back to the last place where all can go on
-//! together (the [stable line](super::stable)), or to the start. Work is counted in events, or in time where it is known how
-//! long events take.
+//! The protocol is simulated repeatedly, with random choices and delays from fixed seeds. At points spread over each
+//! run, every unfinished role is assumed to crash, and the recovery line shows which roles roll back and how many
+//! events are redone. The baseline is restarting all roles, from the last position where all can resume together (the
+//! [stable line](super::stable)) or from the start. Work is counted in events, or in time if the duration of events is
+//! known.
 //!
 //! Invariants
 //! * the same deployment gives the same figures;
@@ -32,62 +32,62 @@ pub use self::text::analysis_text;
 
 /// Total number of events examined. Each crash examines every event of its run.
 const EVENT_BUDGET: u64 = 40_000_000;
-/// Each role adds as much to the cost of a crash as so many events.
+/// The fixed cost per role of analysing one crash, in events.
 const EVENTS_PER_ROLE: u64 = 20;
 const SIMULATED_RUNS: u64 = 24;
-/// A protocol that has no end is played for as many events as would pass through each state of each role so often, …
+/// An endless protocol is simulated for enough events to visit each state of each role this many times.
 const ROUNDS: usize = 6;
-/// … within these bounds.
+/// The lower bound on that number of events.
 const MIN_EVENTS: usize = 300;
 const MAX_EVENTS: usize = 100_000;
 
 /// How a protocol is deployed, as far as recovery depends on it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Deployment {
-    /// What is kept of messages.
+    /// How messages are retained.
     pub retention: Retention,
     /// One per role.
     pub roles: Vec<RoleDeployment>,
-    /// Roles save their state at borders whose number is a multiple of this.
+    /// Roles checkpoint at borders whose number is a multiple of this.
     pub checkpoint_every: u64,
     /// How long an event takes, for each role in microseconds. `None`: events are counted.
     pub event_us: Option<Vec<u64>>,
 }
 
-/// How one role is.
+/// The deployment of one role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RoleDeployment {
-    /// Where it may resume. In mode `checkpoint` it is believed to save its state when it is asked to.
+    /// The recovery mode. In mode `checkpoint`, the role is assumed to checkpoint whenever it is asked to.
     pub mode: Mode,
-    /// Whether it has no state that matters at borders.
+    /// Whether the role is stateless at borders.
     pub fresh_at_borders: bool,
 }
 
-/// What crashes cost, all taken together.
+/// The total cost of a set of crashes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cost {
-    /// Crashes that were looked at.
+    /// The number of crashes analysed.
     pub crashes: u64,
-    /// Roles that were restarted by them.
+    /// The number of role restarts that they caused.
     pub restarted: u64,
-    /// Work that was done again after them: events, or microseconds.
+    /// The work redone after them, in events or microseconds.
     pub redone: u64,
-    /// Work that would have been done again if all had been restarted.
+    /// The work that restarting all roles would have redone.
     pub all: u64,
 }
 
 /// How far a role rolls back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum RollbackDepth {
-    /// It is started anew and does nothing again.
+    /// The role restarts, but redoes nothing.
     Nowhere,
-    /// To an earlier place of a protocol that has no rounds.
+    /// To an earlier position of a protocol that has no rounds.
     EarlierStep,
-    /// To a place since the last border that it passed.
+    /// To a position since the last border that it passed.
     ThisRound,
-    /// Further than that, to where it saved its state or could have.
+    /// Further back, to an actual or possible checkpoint.
     EarlierRound,
-    /// To the start, however long it has gone on since.
+    /// To the start, however long the role has run.
     Start,
 }
 
@@ -96,18 +96,18 @@ pub enum RollbackDepth {
 pub struct Effect {
     /// How many of the crashes restart it.
     pub restarted: u64,
-    /// How far it goes back at worst; `None` if it is never restarted.
+    /// Its deepest rollback; `None` if it is never restarted.
     pub worst: Option<RollbackDepth>,
 }
 
 /// Crashes of one role in one state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Crash {
-    /// Who.
+    /// The role that crashes.
     pub role: RoleId,
-    /// Where.
+    /// The state in which it crashes.
     pub state: StateId,
-    /// All of them together.
+    /// The total cost of these crashes.
     pub cost: Cost,
     /// One per role.
     pub effects: Vec<Effect>,
@@ -116,7 +116,7 @@ pub struct Crash {
 /// See [`analyse`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Analysis {
-    /// By role, then by state. States that no run came to are missing.
+    /// By role, then by state. States that no run reached are missing.
     pub crashes: Vec<Crash>,
     /// Events of the longest run.
     pub longest: u64,
@@ -125,17 +125,17 @@ pub struct Analysis {
 }
 
 impl Cost {
-    /// Work that is done again, of that which restarting all would do again; `None` if that is nothing, too.
+    /// The redone work as a share of what restarting all would redo; `None` if that is zero.
     pub fn share(&self) -> Option<f64> {
         (self.all > 0).then(|| ratio(self.redone, self.all))
     }
 
-    /// Work that is done again after a crash, on average.
+    /// The average work redone after a crash.
     pub fn redone_each(&self) -> f64 {
         ratio(self.redone, self.crashes)
     }
 
-    /// Work that restarting all would do again, on average.
+    /// The average work that restarting all would redo.
     pub fn all_each(&self) -> f64 {
         ratio(self.all, self.crashes)
     }
@@ -172,12 +172,12 @@ impl Analysis {
     }
 }
 
-/// Plays a protocol, and lets each role crash in each state that it comes to.
+/// Simulates a protocol, and crashes each role in each state that it reaches.
 pub fn analyse(image: &Image, deployment: &Deployment) -> Analysis {
     within(image, deployment, Sampling::full(image))
 }
 
-/// Which crashes are looked at, so that the work stays within a budget of events.
+/// Chooses which crashes are analysed, so that the work stays within a budget of events.
 #[derive(Clone, Copy)]
 struct Sampling {
     runs: u64,
@@ -185,7 +185,7 @@ struct Sampling {
     most: u64,
     /// Events between two moments of a run at which roles crash.
     stride: u64,
-    /// At each moment one role in so many crashes; the runs take turns.
+    /// At each point, one role in this many crashes; which ones rotates between runs.
     thinning: u64,
 }
 
@@ -196,7 +196,7 @@ impl Sampling {
         Sampling { thinning: sampling.thinning.min(SIMULATED_RUNS), ..sampling }
     }
 
-    /// Enough to compare two deployments. Playing an event costs about as much as looking at ten.
+    /// Enough to compare two deployments. Simulating an event costs about as much as analysing ten.
     fn rough(image: &Image, budget: u64) -> Self {
         Sampling::of(image, budget, |most| (budget / 10 / most).clamp(2, SIMULATED_RUNS))
     }
@@ -205,7 +205,7 @@ impl Sampling {
         let states: usize = image.machines.iter().map(|machine| machine.states.len()).sum();
         let most = (states * ROUNDS).clamp(MIN_EVENTS, MAX_EVENTS) as u64;
         let (runs, roles) = (runs(most), image.roles.len() as u64);
-        // A crash looks at the run up to its moment, which is half of it on average, and has a fixed cost for each role.
+        // Analysing a crash scans the run so far, half of it on average, and has a fixed cost per role.
         let crashes = (budget / runs / (most / 2 + roles * EVENTS_PER_ROLE)).max(1);
         let stride = most.div_ceil((crashes / (roles + 1)).max(1));
         Sampling { runs, most, stride, thinning: roles.div_ceil(crashes).max(1) }
@@ -215,7 +215,7 @@ impl Sampling {
 fn within(image: &Image, deployment: &Deployment, sampling: Sampling) -> Analysis {
     let Sampling { runs, most, mut stride, thinning } = sampling;
     if stride > runs && !image.machines.iter().any(crate::image::Machine::has_loop) {
-        // The moments are spread over the events that a run really has, which may be far fewer.
+        // Spread the crash points over the run's actual events, which may be far fewer than the maximum.
         let mut play = Simulation::new(image, deployment, 0);
         let length = (0..most).take_while(|_| play.step()).count() as u64;
         stride = (stride * length).div_ceil(most).max(1);
@@ -238,7 +238,7 @@ fn within(image: &Image, deployment: &Deployment, sampling: Sampling) -> Analysi
     Analysis { crashes: crashes.into_values().collect(), longest, timed: deployment.event_us.is_some() }
 }
 
-/// Lets each of the chosen roles crash, one instead of the other.
+/// Analyses a crash of each chosen role, independently.
 fn crash_roles(
     image: &Image,
     play: &Simulation<'_>,
@@ -272,7 +272,7 @@ fn record_rollback(run: &mut Run<'_>, play: &Simulation<'_>, role: RoleId, posit
     fails(run, Some(FailureKind::Worker));
     let line = recovery_line(run);
     fails(run, None);
-    // The events come from the machines themselves.
+    // Cannot fail, because the events come from the machines themselves.
     let Ok(line) = line else { return };
     for (((place, now), other), effect) in
         line.roles.iter().zip(positions).zip(run.image.role_ids()).zip(&mut crash.effects)

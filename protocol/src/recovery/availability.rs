@@ -1,4 +1,4 @@
-//! Which messages can be delivered once more.
+//! Decides which messages can be redelivered.
 
 use crate::counts::Counts;
 use crate::recovery::channels::{Ledger, QueriedRole, role_id};
@@ -28,19 +28,19 @@ pub(super) fn available(run: &Run<'_>, ledger: &Ledger<'_>, from: usize, to: usi
     if run.retention != Retention::Volatile {
         return kept(run, from, to, index);
     }
-    // A mailbox lives as long as its worker, and holds what that worker has not taken. A receiver that the cut leaves
-    // at the end of its history has not taken a message in transit there.
+    // A mailbox lives as long as its worker, and holds the messages that the worker has not received. If the cut leaves
+    // the receiver at the end of its history, a message in transit is still in its mailbox.
     ledger.role(to).is_none_or(|to| to.run.failed.is_none() && to.position == to.events.len())
 }
 
-/// What a role's supervisor does not hold any more once the session resumes at the ledger's cut.
+/// The messages that a role's agent no longer holds once the session resumes at the ledger's cut.
 pub(super) fn lost_after(run: &Run<'_>, ledger: &Ledger<'_>, queried: &QueriedRole<'_>) -> Lost {
     let at = (&ledger.sent(queried), &ledger.received(queried));
     queried.run.lost.after(run.retention, queried.run.failed, at).since(&queried.run.history.base)
 }
 
 impl Lost {
-    /// What is lost of a role that stands where it has sent and received so much, after it has `failed` or not.
+    /// The messages lost by a role that resumes with these `sent` and `received` counts, given its failure, if any.
     #[must_use]
     pub fn after(
         &self,
@@ -60,13 +60,13 @@ impl Lost {
     }
 }
 
-/// Of the messages up to `counts`, those lost before or, with a store that is gone, all. What lies past the cut is sent
-/// and kept afresh.
+/// The lost messages up to `counts`: all of them if the store is gone, otherwise those lost before. Messages past the
+/// cut are sent and stored again.
 fn below(counts: &Counts, before: &Counts, gone: bool) -> Counts {
     if gone { counts.clone() } else { counts.iter().map(|(peer, count)| (peer, count.min(before.get(peer)))).collect() }
 }
 
-/// Whether a role failed with that kind or one that takes more.
+/// Whether a role failed with this kind or a more severe one.
 fn failed(role: Option<&RoleRun>, kind: FailureKind) -> bool {
     role.and_then(|role| role.failed).is_some_and(|failure| failure >= kind)
 }

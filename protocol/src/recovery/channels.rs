@@ -1,13 +1,13 @@
-//! The histories of a run, counted by channel, at a cut that only goes back.
+//! The ledger: a run's histories indexed by channel, at a cut that only moves backwards.
 //!
 //! Positions are counted from the bases of the histories here, messages from the start of the session.
 //!
 //! Invariants
 //! * a channel's `sent` and `received` are the numbers of its sends and receives before the positions of its two roles;
 //! * message `i` of a channel is its `i`-th send and its `i`-th receive;
-//! * before the bases as much was received as was sent, on every channel.
+//! * no message is in transit at the bases.
 //!
-//! Long sessions know millions of events: 12 bytes are spent on each.
+//! Long sessions have millions of events, so each takes only 12 bytes.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::counts::Counts;
 use crate::image::{Action, Direction, Image, RoleId, StateId};
 use crate::recovery::run::{InTransit, RoleRun, Run, RunError};
 
-/// Every asked role and every channel that an event of one names.
+/// Every queried role, and every channel that one of their events uses.
 pub(super) struct Ledger<'a> {
     image: &'a Image,
     roles: Vec<Option<QueriedRole<'a>>>,
@@ -27,7 +27,7 @@ pub(super) struct QueriedRole<'a> {
     pub(super) role: usize,
     pub(super) run: &'a RoleRun,
     pub(super) events: Vec<Event>,
-    /// Where the cut has it.
+    /// The role's position in the cut.
     pub(super) position: usize,
     initial: StateId,
     outgoing: Vec<usize>,
@@ -57,12 +57,12 @@ pub(super) struct Channel {
 }
 
 impl QueriedRole<'_> {
-    /// A position as the session counts it.
+    /// Converts a ledger position to a session position.
     pub(super) fn absolute(&self, position: usize) -> u64 {
         self.run.history.base.position + position as u64
     }
 
-    /// A position as it is counted here; `None` if it lies before the base.
+    /// Converts a session position to a ledger position; `None` if it is before the base.
     pub(super) fn relative(&self, position: u64) -> Option<usize> {
         usize::try_from(position.checked_sub(self.run.history.base.position)?).ok()
     }
@@ -79,7 +79,7 @@ impl QueriedRole<'_> {
         }
     }
 
-    /// What it did after so many events.
+    /// The action that follows the first `position` events.
     fn action<'i>(&self, image: &'i Image, position: usize) -> Option<&'i Action> {
         let step = *self.run.history.steps.get(position)?;
         let state = image.machines.get(self.role)?.state(self.state_at(position))?;
@@ -111,7 +111,7 @@ impl<'a> Ledger<'a> {
         Ok(ledger)
     }
 
-    /// From now on the channels of a role come by their other ends, and not as they were first used.
+    /// Orders each role's channels by peer, instead of by first use.
     pub(super) fn sort_by_role(&mut self) {
         for queried in self.roles.iter_mut().flatten() {
             queried.outgoing.sort_unstable_by_key(|number| self.channels[*number].to);
@@ -164,12 +164,12 @@ impl<'a> Ledger<'a> {
         &self.channels[number]
     }
 
-    /// The channels from a role to roles that were asked.
+    /// The channels from a role to queried roles.
     pub(super) fn outgoing(&self, role: usize) -> Vec<usize> {
         self.role(role).map_or_else(Vec::new, |queried| self.inside(&queried.outgoing))
     }
 
-    /// The channels to a role from roles that were asked.
+    /// The channels to a role from queried roles.
     pub(super) fn incoming(&self, role: usize) -> Vec<usize> {
         self.role(role).map_or_else(Vec::new, |queried| self.inside(&queried.incoming))
     }
@@ -196,7 +196,7 @@ impl<'a> Ledger<'a> {
         queried.position = position;
     }
 
-    /// The label of message `index`; its sender, or else its receiver, has it in its history.
+    /// The label of message `index`, from the history of its sender or else its receiver.
     pub(super) fn label(&self, channel: &Channel, index: usize) -> String {
         let event_of =
             |role: usize, position: Option<usize>| Some(self.role(role)?.action(self.image, position?)?.label.clone());
@@ -223,7 +223,7 @@ impl<'a> Ledger<'a> {
         counts
     }
 
-    /// Everything sent and not received at the cut, between roles that were asked.
+    /// All messages in transit at the cut between queried roles.
     pub(super) fn in_transit(&self) -> Vec<InTransit> {
         let mut messages = Vec::new();
         let mut between: Vec<&Channel> = self.channels.iter().collect();
@@ -241,17 +241,17 @@ impl<'a> Ledger<'a> {
     }
 }
 
-/// A position or a number of a channel: no history that fits into memory has more.
+/// Narrows a position or channel number. No history that fits in memory exceeds `u32`.
 fn small(number: usize) -> u32 {
     u32::try_from(number).unwrap_or(u32::MAX)
 }
 
-/// The id of a role; those of an image are numbered by `u16`.
+/// Converts a role index, which always fits `u16`, to its id.
 pub(super) fn role_id(role: usize) -> RoleId {
     RoleId(u16::try_from(role).unwrap_or(u16::MAX))
 }
 
-/// Messages that a role had exchanged on the channel of an event before its history begins.
+/// The number of messages on an event's channel before the base of the role's history.
 fn before_base(queried: &RoleRun, event: &Action) -> usize {
     let counts = match event.direction {
         Direction::Send => &queried.history.base.sent,
@@ -260,7 +260,7 @@ fn before_base(queried: &RoleRun, event: &Action) -> usize {
     usize::try_from(counts.get(event.peer)).unwrap_or(usize::MAX)
 }
 
-/// Whether nothing is in transit where the histories begin.
+/// Checks that no message is in transit at the bases of the histories.
 fn check_bases(run: &Run<'_>) -> Result<(), RunError> {
     let base = |role: RoleId| Some(&run.roles.get(role.index())?.as_ref()?.history.base);
     for (from, sender) in run.image.role_ids().filter_map(|role| Some((role, base(role)?))) {
@@ -292,7 +292,7 @@ impl Channel {
         self.receives.get(index.checked_sub(self.before + 1)?).map(|&position| position as usize)
     }
 
-    /// Notes one more event.
+    /// Appends an event.
     fn extend(&mut self, direction: Direction, position: u32) {
         let (positions, count) = match direction {
             Direction::Send => (&mut self.sends, &mut self.sent),

@@ -1,8 +1,8 @@
-//! Who keeps a session from forgetting its past, known before it runs.
+//! Finds, before a session runs, the roles that prevent garbage collection of its history.
 //!
-//! A session that loops may run for ever if all its roles can go on from the stable line, wherever that is. A role that can
-//! only begin anew holds the line where it began, and everybody with it that it talks to, directly or through others. So does one
-//! that goes round without passing a border: the others never save their states where it does.
+//! A looping session can run forever only if its stable line keeps rising. A role that can only restart from the
+//! beginning pins the line there, for itself and every role that it communicates with, directly or indirectly. So does
+//! a role that loops without passing a border, because the others never checkpoint at a matching position.
 
 use crate::image::{Image, RoleId};
 use crate::recovery::policy::Mode;
@@ -11,9 +11,7 @@ use crate::recovery::table::groups;
 /// A role that prevents garbage collection, so that everything since the start is kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GcBlocker {
-    /// Who.
     pub role: RoleId,
-    /// Why.
     pub hold: GcBlockReason,
 }
 
@@ -22,21 +20,21 @@ pub struct GcBlocker {
 pub enum GcBlockReason {
     /// The role can only start over.
     StartsOver,
-    /// Its worker has to run again from its start, unless it saves its state.
+    /// The role must replay from its start, unless it checkpoints.
     RunsAgain,
-    /// It has a loop in a `par`, where the protocol has no borders, or one of which it cannot tell where a round ends.
+    /// The role has a loop inside a `par`, where there are no borders, or a loop whose rounds it cannot tell apart.
     NoBorder,
 }
 
 impl GcBlockReason {
-    /// Every one.
+    /// All reasons.
     pub const ALL: [GcBlockReason; 3] = [GcBlockReason::StartsOver, GcBlockReason::RunsAgain, GcBlockReason::NoBorder];
 }
 
-/// The roles that hold the stable line at the start of a session that has a loop, or where the loop began.
+/// The roles that pin the stable line at the start of a session that has a loop, or where the loop began.
 ///
-/// `policy` gives the mode of each role, and whether it has no state that matters at borders. A role in mode `checkpoint` is
-/// believed to save its state at borders.
+/// `policy` gives the mode of each role, and whether it is stateless at borders. A role in mode `checkpoint` is assumed
+/// to checkpoint at borders.
 pub fn gc_blockers(image: &Image, policy: &[(Mode, bool)]) -> Vec<GcBlocker> {
     let holds = |role: usize| match policy.get(role) {
         Some((Mode::Restart, _)) | None => Some(GcBlockReason::StartsOver),

@@ -1,10 +1,10 @@
-//! The reasons of a recovery line, as sentences for a person.
+//! Explains a recovery line in sentences.
 
 use crate::image::{Image, RoleId};
 use crate::recovery::policy::{FailureKind, Mode, Retention};
 use crate::recovery::run::{Cause, RoleLine};
 
-/// Where a role stands after recovery and why, as one sentence without a full stop.
+/// A role's position after recovery and its cause, as one sentence without a full stop.
 ///
 /// `C back to 1 (state 4): its message 1 to A was in A's mailbox, lost with A`
 pub fn explain(role: RoleId, line: &RoleLine, image: &Image) -> String {

@@ -17,7 +17,7 @@ struct Fixpoint<'r, 'a> {
     queued: Vec<bool>,
 }
 
-/// Moves the ledger to the greatest valid cut; returns why each role stands where it does.
+/// Moves the ledger to the greatest valid cut. Returns the cause of each role's position.
 pub(super) fn settle(run: &Run<'_>, ledger: &mut Ledger<'_>, points: &[Option<Points>]) -> Vec<Cause> {
     let causes = run.roles.iter().map(|role| match role {
         None => Cause::NotConcerned,
@@ -40,7 +40,7 @@ pub(super) fn settle(run: &Run<'_>, ledger: &mut Ledger<'_>, points: &[Option<Po
 }
 
 impl Fixpoint<'_, '_> {
-    /// Every role to its latest recovery point.
+    /// Moves every role to its latest recovery point.
     fn start(&mut self) {
         for (role, points) in self.points.iter().enumerate() {
             if let Some(points) = points {
@@ -63,7 +63,7 @@ impl Fixpoint<'_, '_> {
 
     /// Moves back each peer whose message to `role` cannot be delivered again.
     ///
-    /// What is lost of a channel is always its oldest messages or all, so the oldest in transit decides.
+    /// A channel always loses a prefix of its messages, so checking the oldest one in transit is enough.
     fn undo_lost(&mut self, role: usize) {
         for number in self.ledger.incoming(role) {
             let channel = self.ledger.channel(number);
@@ -96,7 +96,7 @@ impl Fixpoint<'_, '_> {
         }
     }
 
-    /// A sender may have gone further back since; the reasons tell where it ends up.
+    /// Updates each orphan cause with its sender's final position, which may have moved back further.
     fn name_senders(&mut self) {
         for cause in &mut self.causes {
             if let Cause::Orphan { from, sender_at, .. } = cause {

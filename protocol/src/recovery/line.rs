@@ -4,7 +4,7 @@
 //! was not sent, and every message sent but not received can be delivered again. The valid cuts are closed under
 //! pointwise maximum and contain the start, so exactly one of them is the greatest. It is found by a worklist fixpoint
 //! that only ever moves roles back, and moves each only as far as a violated condition forces it. Every event is undone
-//! at most once, so the work is linear in the histories, but for a binary search at each move.
+//! at most once, so the work is linear in the histories, apart from a binary search at each move.
 //!
 //! A role's reported reason is its last move. Tests compare the result with an exhaustive search over all cuts.
 
@@ -17,10 +17,10 @@ use crate::recovery::policy::Mode;
 
 pub use crate::recovery::run::{Cause, InTransit, Lost, RecoveryLine, RoleLine, RoleRun, Run, RunError};
 
-/// The recovery line of a run: the greatest valid cut, and the reason for each role's place in it.
+/// The recovery line of a run: the greatest valid cut, and the reason for each role's position in it.
 ///
-/// Deterministic: the same run gives the same answer, reasons included. Linear in the length of the histories, but for
-/// a logarithm.
+/// Deterministic: the same run gives the same answer, reasons included. Linear in the length of the histories, up to a
+/// logarithmic factor.
 pub fn recovery_line(run: &Run<'_>) -> Result<RecoveryLine, RunError> {
     recovery_line_with(run, ReasonOrder::ByRole)
 }
@@ -28,9 +28,10 @@ pub fn recovery_line(run: &Run<'_>) -> Result<RecoveryLine, RunError> {
 /// The order in which a role's channels are examined. It only decides which of several sufficient reasons is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReasonOrder {
-    /// By the roles at their other ends.
+    /// Visit channels in the order of their peers.
     ByRole,
-    /// As they were first used, which may be forgotten: for logs that were applied so.
+    /// Visit channels in the order of first use, which depends on what was garbage-collected. Kept for replaying old
+    /// logs.
     ByFirstUse,
 }
 

@@ -1,12 +1,12 @@
-//! `protocol plan`: the recovery line of a run that somebody describes, JSON in, JSON out.
+//! `protocol plan`: the recovery line of a run that is described in JSON.
 //!
-//! The input names the protocol, the retention, the mode and checkpoints of each role, what each role has done, and who
-//! failed. All keys are required but `retention` (then `retained`), `roles` and `forgotten`; a role left out of `roles` is in
-//! mode `restart` without checkpoints, a role left out of `histories` has done nothing. Everything else that is unknown,
-//! double or impossible is refused with the place where it stands.
+//! The input names the protocol, the retention, the mode and checkpoints of each role, what each role has done, and
+//! which roles failed. All keys are required but `retention` (then `retained`), `roles` and `forgotten`; a role left
+//! out of `roles` is in mode `restart` without checkpoints, a role left out of `histories` has done nothing. Anything
+//! unknown, duplicated or impossible is rejected with its location in the input.
 //!
-//! What lies below a stable line may be left out: `forgotten` has its positions, and histories begin there. Messages are then
-//! counted from there.
+//! What lies below a stable line may be left out: `forgotten` has its positions, and histories begin there. Messages
+//! are then counted from there.
 
 use std::collections::BTreeMap;
 
@@ -36,7 +36,7 @@ pub struct PlanInput {
     pub protocol: String,
     /// The simple name of the global protocol in that file.
     pub name: String,
-    /// What is kept of messages.
+    /// How messages are retained.
     #[serde(default, deserialize_with = "objects::word")]
     pub retention: Retention,
     /// Recovery mode and checkpoints by role name.
@@ -45,7 +45,7 @@ pub struct PlanInput {
     /// Events by role name, first event first: `peer!label` or `peer?label`.
     #[serde(deserialize_with = "objects::by_role")]
     pub histories: BTreeMap<String, Vec<String>>,
-    /// Who failed, and how.
+    /// The roles that failed, and how.
     pub failed: Vec<PlanFailure>,
     /// By role name, how many events precede its history. Nothing may have been in transit there.
     #[serde(default, deserialize_with = "objects::by_role")]
@@ -59,10 +59,10 @@ pub struct PlanRole {
     /// Its recovery mode.
     #[serde(default, deserialize_with = "objects::word", alias = "mode")]
     pub recovery: Mode,
-    /// Positions of its checkpoints, in any order. Those before what is forgotten do not matter.
+    /// Positions of its checkpoints, in any order. Those before the start of its history are ignored.
     #[serde(default, deserialize_with = "objects::positions")]
     pub checkpoints: Vec<u64>,
-    /// Whether it has no state that matters at a border.
+    /// Whether the role is stateless at borders.
     #[serde(default)]
     pub fresh_at_borders: bool,
 }
@@ -73,12 +73,12 @@ pub struct PlanRole {
 pub struct PlanFailure {
     /// Name of the role.
     pub role: String,
-    /// How much it took with it.
+    /// How much the failure lost.
     #[serde(deserialize_with = "objects::word")]
     pub kind: FailureKind,
 }
 
-/// The answer. Roles are in the order of their declaration throughout.
+/// The computed plan. Roles are always in the order of their declaration.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Plan {
     /// The position of each role on the line, as a map by role name.
@@ -86,14 +86,14 @@ pub struct Plan {
     pub line: Vec<(String, u64)>,
     /// Roles whose worker is restarted.
     pub restarted: Vec<String>,
-    /// Roles that run on.
+    /// Roles that are unaffected.
     pub untouched: Vec<String>,
     /// Everything sent and not received at the line, ordered by sender, receiver, index.
     pub in_transit: Vec<PlanMessage>,
     /// One for each role.
     pub reasons: Vec<PlanReason>,
-    /// The line below which everything may be forgotten, as a map by role name: where every role would resume if all of them
-    /// failed with kind `host` at once.
+    /// The stable line, as a map by role name: where every role would resume if all of them failed with kind `host` at
+    /// once.
     #[serde(serialize_with = "as_map")]
     pub stable: Vec<(String, u64)>,
 }
@@ -111,7 +111,7 @@ pub struct PlanMessage {
     pub label: String,
 }
 
-/// Why a role stands where it does.
+/// The reason for a role's position on the line.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PlanReason {
     /// The role.
@@ -122,7 +122,7 @@ pub struct PlanReason {
     pub because: String,
 }
 
-/// Why a described run has no answer.
+/// Why a described run is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{place}: {problem}")]
 pub struct PlanError {
@@ -153,7 +153,7 @@ impl Plan {
     }
 }
 
-/// Answers a described run of the protocol `image`.
+/// Computes the plan for a described run of the protocol `image`.
 pub fn plan(image: &Image, input: &PlanInput) -> Result<Plan, PlanError> {
     check_names(image, input)?;
     let mut roles = Vec::with_capacity(image.roles.len());
@@ -214,7 +214,7 @@ fn role_run(input: &PlanInput, name: &str, history: History) -> Result<RoleRun, 
     })
 }
 
-/// What the checks before have ruled out, should it come up all the same.
+/// Converts an error that the earlier checks should have ruled out.
 fn run_error(image: &Image, error: RunError) -> PlanError {
     let place = match error {
         RunError::RoleCount { .. } | RunError::Bases { .. } => "histories".to_owned(),

@@ -37,7 +37,7 @@ impl Points {
         points
     }
 
-    /// Those of them that survive the loss of every host.
+    /// The recovery points that survive the loss of every host.
     pub(super) fn stable(run: &Run<'_>, queried: &QueriedRole<'_>) -> Self {
         let mut points = Points { ranges: Vec::new() };
         match queried.run.mode {
@@ -70,7 +70,8 @@ pub(super) fn latest_base(image: &Image, queried: &QueriedRole<'_>) -> usize {
     bases(image, queried).take_while(|&base| base <= queried.position).last().unwrap_or(0)
 }
 
-/// The base of the history, each checkpoint and, for a role without state there, each border: ascending.
+/// The positions from which a role can start, ascending: the base of its history, each checkpoint and, if it is
+/// stateless at borders, each border.
 fn bases(image: &Image, queried: &QueriedRole<'_>) -> impl Iterator<Item = usize> {
     let saved = queried.run.checkpoints.iter().filter_map(|&checkpoint| queried.relative(checkpoint));
     let mut bases: BTreeSet<usize> = std::iter::once(0).chain(saved).collect();

@@ -1,4 +1,4 @@
-//! The knobs of a deployment: recovery mode, retention, kinds of failure.
+//! The settings of a deployment that affect recovery: recovery mode, retention, kinds of failure.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,7 +18,7 @@ pub enum Mode {
 }
 
 impl Mode {
-    /// All of them.
+    /// All modes.
     pub const ALL: [Mode; 4] = [Mode::Restart, Mode::Checkpoint, Mode::Stateless, Mode::Replay];
 }
 
@@ -28,14 +28,14 @@ impl Mode {
 pub enum Retention {
     /// An Erlang mailbox: lost with the worker.
     Volatile,
-    /// Memory of the receiver's supervisor.
+    /// In the memory of the receiver's agent.
     #[default]
     Retained,
     /// Disk, at both ends.
     Durable,
 }
 
-/// How much a failure takes with it.
+/// How much a failure loses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FailureKind {

@@ -1,5 +1,5 @@
-//! What the recovery line is asked about and answered with: a run at the moment of a failure, and for each role where it
-//! stands after it and why.
+//! The input and output of the recovery line computation: a run at the moment of a failure, and each role's resulting
+//! position with its cause.
 
 use std::collections::BTreeSet;
 
@@ -13,21 +13,21 @@ use crate::recovery::policy::{FailureKind, Mode, Retention};
 
 /// One run at the moment of a failure: the input of [`recovery_line`](crate::recovery::line::recovery_line).
 ///
-/// The positions need not be consistent with each other: after the loss of a supervisor a role stands where a
-/// surviving record proves it to be, and whoever received more than that from it holds an orphan.
+/// The positions need not be consistent with each other: after the loss of an agent, a role is at the position that a
+/// surviving record proves, and a peer that received more from it holds an orphan message.
 #[derive(Clone, Debug)]
 pub struct Run<'a> {
     /// The protocol.
     pub image: &'a Image,
-    /// What is kept of messages.
+    /// How messages are retained.
     pub retention: Retention,
-    /// One per role, in the order of [`Image::roles`]. `None`: outside the row of the recovery table, so neither asked
-    /// nor moved; its channels impose nothing. That is right only while the table's row holds: every failure is of
-    /// kind `worker`, and nothing is [`Lost`].
+    /// One per role, in the order of [`Image::roles`]. `None`: outside the row of the recovery table, so it is neither
+    /// queried nor moved, and its channels impose no constraints. That is right only while the table's row holds: every
+    /// failure is of kind `worker`, and nothing is [`Lost`].
     pub roles: Vec<Option<RoleRun>>,
 }
 
-/// What one role brings to the computation.
+/// One role's input to the computation.
 #[derive(Clone, Debug)]
 pub struct RoleRun {
     /// Its events up to its current position. All roles of a run have a base in the same cut, in which nothing is in
@@ -38,24 +38,24 @@ pub struct RoleRun {
     /// Positions of stored checkpoints, each at most the current position. Used by `checkpoint` and `replay` only. The base
     /// of the history counts as one, whether it is in the set or not.
     pub checkpoints: BTreeSet<u64>,
-    /// Whether it has no state that matters at a border: each border then counts as a stored checkpoint.
+    /// Whether the role is stateless at borders, so that each border counts as a stored checkpoint.
     pub fresh_at_borders: bool,
     /// How it failed, if it did.
     pub failed: Option<FailureKind>,
-    /// What earlier recoveries of the session left lost: [`RoleLine::lost`] of the last one, or the default.
+    /// The messages lost in earlier recoveries: [`RoleLine::lost`] of the last one, or the default.
     pub lost: Lost,
 }
 
-/// Messages that a role's supervisor does not hold any more, because an earlier failure of kind `supervisor` or `host`
-/// took its store.
+/// Messages that a role's agent no longer holds, because an earlier failure of kind `supervisor` or `host` destroyed
+/// its store.
 ///
-/// Later failures may need to deliver them again, long after the one that lost them, so they are part of what a
-/// session must remember.
+/// Later failures may need to deliver them again, long after the one that lost them, so they are part of what a session
+/// must remember.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lost {
     /// Messages to each peer up to this index are gone from this role's disk. Matters under `durable` only.
     pub sent: Counts,
-    /// Messages from each peer up to this index are gone from what this role's supervisor kept.
+    /// Messages from each peer up to this index are gone from the store of this role's agent.
     pub received: Counts,
 }
 
@@ -65,7 +65,7 @@ impl Lost {
         self.sent.is_empty() && self.received.is_empty()
     }
 
-    /// The same without the messages before `base`: nobody will need them again.
+    /// A copy without the messages before `base`, which are never needed again.
     #[must_use]
     pub fn since(&self, base: &Base) -> Self {
         let later = |lost: &Counts, before: &Counts| {
@@ -75,19 +75,19 @@ impl Lost {
     }
 }
 
-/// The answer: who goes back, to where, and why.
+/// Which roles roll back, to where, and why.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryLine {
     /// One per role, in the order of [`Image::roles`].
     pub roles: Vec<RoleLine>,
-    /// Everything in transit at the line between roles that were asked, ordered by sender, receiver, index.
+    /// Everything in transit at the line between queried roles, ordered by sender, receiver, index.
     pub in_transit: Vec<InTransit>,
 }
 
-/// The answer for one role.
+/// The result for one role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoleLine {
-    /// Where it stands after recovery; `None` for a role that was not asked (it stays where it is).
+    /// Its position after recovery; `None` for a role that was not queried and stays where it is.
     pub position: Option<u64>,
     /// The state of its machine at that position.
     pub state: Option<StateId>,
@@ -96,13 +96,13 @@ pub struct RoleLine {
     /// The base from which the worker runs again: the position itself, or in mode `replay` the start or the latest
     /// checkpoint from which the position can be replayed. The position for a role that is not restarted.
     pub base: u64,
-    /// Per peer: how many of the first `position` events are sends to it. Empty for a role that was not asked.
+    /// Per peer: how many of the first `position` events are sends to it. Empty for a role that was not queried.
     pub sent: Counts,
-    /// Per peer: how many of the first `position` events are receives from it. Empty for a role that was not asked.
+    /// Per peer: how many of the first `position` events are receives from it. Empty for a role that was not queried.
     pub received: Counts,
-    /// What is lost from now on; to be handed to the session's next recovery. Empty for a role that was not asked.
+    /// The lost messages, to be passed to the session's next recovery. Empty for a role that was not queried.
     pub lost: Lost,
-    /// Why it stands there.
+    /// The cause of its position.
     pub cause: Cause,
 }
 
@@ -119,12 +119,12 @@ pub struct InTransit {
     pub label: String,
 }
 
-/// Why a role stands where the line puts it: the last thing that moved it, or why nothing did.
+/// The cause of a role's position on the line: the last constraint that moved it, or why none did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
     /// Outside the row of the recovery table: nothing this failure can undo reaches it.
     NotConcerned,
-    /// Asked, and nothing that it received is undone, nothing that it sent is lost.
+    /// Queried, but nothing that it received is undone, and nothing that it sent is lost.
     NothingUndone,
     /// It failed itself, and this is its latest recovery point.
     Failed {
@@ -133,9 +133,9 @@ pub enum Cause {
         /// Its recovery mode.
         mode: Mode,
     },
-    /// It received a message that is not sent any more.
+    /// It received a message whose send is rolled back.
     Orphan {
-        /// Whose message.
+        /// The sender.
         from: RoleId,
         /// Index on the channel, from 1.
         index: u64,
@@ -146,7 +146,7 @@ pub enum Cause {
     },
     /// A message that it sent is lost and must be sent again.
     Lost {
-        /// Who was to receive it.
+        /// The receiver.
         to: RoleId,
         /// Index on the channel, from 1.
         index: u64,
@@ -154,11 +154,11 @@ pub enum Cause {
         label: String,
         /// Whether the receiver failed, or was merely moved back and its mailbox with it.
         receiver_failed: bool,
-        /// Whether the receiver had received it, and now stands before that.
+        /// Whether the receiver had received it, and is now rolled back to before that.
         consumed: bool,
-        /// Whether an earlier failure of the session took it from where it was kept.
+        /// Whether an earlier failure of the session destroyed its retained copy.
         earlier: bool,
-        /// What was kept of it.
+        /// The session's retention.
         retention: Retention,
     },
 }

@@ -1,12 +1,13 @@
-//! The stable line: below it, no failure can ever send a role back.
+//! The stable line: below it, no failure can ever roll a role back.
 //!
 //! It is the recovery line that would result if every role failed at once and took its host with it. Only what survives
-//! that counts as a recovery point, and no message in transit does. So nothing that is lost later can move it, and all that
-//! lies before it may be forgotten: see `docs/internals/recovery.md`.
+//! that counts as a recovery point, and no message in transit does. So nothing that is lost later can move it, and all
+//! that lies before it may be garbage-collected: see `docs/internals/recovery.md`.
 //!
-//! Roles agree on where to save by index-based checkpointing (Briatico, Ciuffoletti and Simoncini, 1984). Each role counts the borders
-//! that it passes. Every message carries its sender's count, and a receiver that is behind adopts it before receiving. Roles save when
-//! they reach or skip a multiple of `checkpoint_every`. Roles without state report their position periodically instead.
+//! Roles agree on where to checkpoint by index-based checkpointing (Briatico, Ciuffoletti and Simoncini, 1984). Each
+//! role counts the borders that it passes. Every message carries its sender's count, and a receiver that is behind
+//! adopts it before receiving. Roles checkpoint when they reach or skip a multiple of `checkpoint_every`. Roles without
+//! state report their position periodically instead.
 
 use crate::mutants::Mutant;
 use crate::recovery::channels::{Ledger, QueriedRole};
@@ -15,9 +16,10 @@ use crate::recovery::points::Points;
 use crate::recovery::policy::FailureKind;
 use crate::recovery::run::{Run, RunError};
 
-/// The position of each role on the stable line of a run in which every role is asked. Who failed does not matter.
+/// The position of each role on the stable line of a run in which every role is queried. The run's failures are
+/// ignored.
 ///
-/// Linear in the length of the known histories, but for a logarithm.
+/// Linear in the length of the known histories, up to a logarithmic factor.
 pub fn stable_line(mut lost: Run<'_>) -> Result<Vec<u64>, RunError> {
     lost.roles.iter_mut().flatten().for_each(|role| role.failed = Some(FailureKind::Host));
     let mut ledger = Ledger::of(&lost)?;

@@ -3,16 +3,17 @@
 //! Invariants
 //! * sound: for every run that ends with role `r` in state `s` and every set of stored checkpoints, the recovery line
 //!   for a `worker` failure of `r` leaves each role untouched or in a state that the row names;
-//! * for several such failures at once the rows' union is sound, for their line is the pointwise minimum of their lines;
+//! * for several such failures at once the rows' union is sound, for their line is the pointwise minimum of their
+//!   lines;
 //! * a row always names the failed role;
-//! * a table has at most [`MAX_ENTRIES`] entries, and where it has no row, every role may be concerned.
+//! * a table has at most [`MAX_ENTRIES`] entries, and where it has no row, every role may be affected.
 //!
-//! Roles that never talk to each other, not even through others, are looked at apart. The configurations of each such
-//! group are explored forwards, then each failure backwards from them. Where that gets too large the rows only say
-//! who can be reached at all.
+//! Roles that never communicate, even indirectly, are analysed separately. The configurations of each such group are
+//! explored forwards, then each failure backwards from them. If that gets too large, the rows only list the roles that
+//! are reachable at all.
 //!
-//! The table is exact, except that `replay` under `volatile` counts as `checkpoint`. Rows fall back to reachability beyond 20,000
-//! configurations, or with an unbounded channel. A role whose rows are too large gets none.
+//! The table is exact, except that `replay` under `volatile` counts as `checkpoint`. Rows fall back to reachability
+//! beyond 20,000 configurations, or with an unbounded channel. A role whose rows are too large gets none.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +31,7 @@ mod rows;
 mod space;
 mod undo;
 
-/// Entries of a table at most: for each row, one for each role and one for each state in which it may resume.
+/// The most entries in a table. Each row counts one per role, plus one per state in which a role may resume.
 pub const MAX_ENTRIES: usize = 1 << 17;
 
 /// Limits on the work of computing a table.
@@ -43,7 +44,7 @@ pub struct TableBudget {
 }
 
 impl Default for TableBudget {
-    /// Enough for a loop of some fifteen interactions between six roles, in a small part of a second.
+    /// Enough for a loop of about fifteen interactions between six roles, in a fraction of a second.
     fn default() -> Self {
         TableBudget { configurations: 20_000, visits: 80_000 }
     }
@@ -54,10 +55,9 @@ pub fn recovery_table(image: &Image, policy: &Policy) -> RecoveryTable {
     recovery_table_within(image, policy, TableBudget::default())
 }
 
-/// The recovery table of a protocol: exact as far as the effort goes, sound beyond it.
+/// The recovery table of a protocol: exact within the `effort` budget, and sound beyond it.
 ///
-/// Inexact too is mode `replay` under `volatile`, which counts as `checkpoint`. The same arguments always give the
-/// same table.
+/// Mode `replay` under `volatile` is also approximated, as `checkpoint`. The same arguments always give the same table.
 pub fn recovery_table_within(image: &Image, policy: &Policy, effort: TableBudget) -> RecoveryTable {
     let granularities: Vec<Granularity> = (0..image.machines.len()).map(|role| granularity(policy, role)).collect();
     let builder = TableBuilder { image, policy, send_graph: SendGraph::of(image), granularities };
@@ -127,7 +127,7 @@ impl TableBuilder<'_> {
     }
 }
 
-/// Roles of a group that fit one set of bits.
+/// The most roles in a group, so that a set of them fits in a bit mask.
 const MAX_GROUP: usize = 64;
 
 /// Where a role may resume after any role's `worker` failure.
@@ -140,7 +140,7 @@ fn granularity(policy: &Policy, role: usize) -> Granularity {
     }
 }
 
-/// The roles, grouped by who talks to whom, directly or through others. What happens in one group concerns no other.
+/// Groups the roles that communicate with each other, directly or indirectly. Groups cannot affect each other.
 pub fn groups(image: &Image) -> Vec<Vec<usize>> {
     let mut peers = vec![BTreeSet::new(); image.machines.len()];
     for (role, machine) in image.machines.iter().enumerate() {

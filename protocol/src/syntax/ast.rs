@@ -7,7 +7,7 @@ use crate::diagnostics::Span;
 use crate::network::Trigger;
 use crate::syntax::names::Name;
 
-/// A name at a place.
+/// A name with its span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Ident {
     pub(crate) name: Name,
@@ -29,7 +29,8 @@ pub(crate) struct Module {
     pub(crate) imports: Vec<Import>,
     pub(crate) declarations: Vec<Declaration>,
     pub(crate) protocols: Vec<Protocol>,
-    /// The `@"…"` in it, in the order of the text. They are conditions of relatives of Scribble, and say nothing here.
+    /// The module's `@"…"` annotations, in text order. Scribble dialects use them for conditions; here they are
+    /// ignored.
     pub(crate) annotations: Vec<Span>,
 }
 
@@ -45,7 +46,7 @@ pub(crate) struct Import {
 pub(crate) struct Declaration {
     pub(crate) kind: ParameterKind,
     pub(crate) name: Ident,
-    /// What a declared name stands for outside; parameters stand for nothing yet.
+    /// The external definition of a declared name; `None` for parameters.
     pub(crate) external: Option<External>,
 }
 
@@ -53,7 +54,7 @@ pub(crate) struct Declaration {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct External {
     pub(crate) schema: Ident,
-    /// With its quotes.
+    /// Includes the quotes.
     pub(crate) text: Span,
 }
 
@@ -80,9 +81,9 @@ pub(crate) struct Protocol {
 /// `role R`, `role R as S`, `reliable role R`, `role W[N]` or `role R on demand`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RoleDeclaration {
-    /// What the role is called in the protocol: `S`.
+    /// The role's name inside the protocol: `S`.
     pub(crate) name: Ident,
-    /// What it is called from outside: `R`. The same where no other name is given.
+    /// The role's public name: `R`. Equal to `name` if there is no alias.
     pub(crate) public: Ident,
     pub(crate) reliable: Option<Span>,
     /// Only for a family.
@@ -112,7 +113,7 @@ impl RoleReference {
     }
 }
 
-/// What stands in the brackets after the name of a family.
+/// The index in brackets after the name of a family.
 #[derive(Clone, Debug)]
 pub(crate) enum Index {
     All,
@@ -145,7 +146,8 @@ pub(crate) enum Term {
 }
 
 impl Protocol {
-    /// Which role of this protocol an argument of a `do` stands for: the one that it names, else the one at its place.
+    /// The index of the role that an argument of a `do` is passed for: the one that it names, otherwise the one at its
+    /// position.
     pub(crate) fn place(&self, at: usize, argument: &RoleArgument) -> Option<usize> {
         match argument.parameter {
             Some(parameter) => self.roles.iter().position(|role| role.public.name == parameter.name),

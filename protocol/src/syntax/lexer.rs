@@ -6,7 +6,7 @@ use crate::diagnostics::{Diagnostic, Span};
 /// How many characters a name may have; it is repeated for each state and event of a machine.
 pub(crate) const MAX_WORD: usize = 256;
 
-/// Begins a comment to the end of the line, in files of nuscr. In a comment it neither opens nor closes one.
+/// Starts a line comment in nuscr's syntax. Inside a comment, it neither opens nor closes one.
 const LINE_COMMENT: &[u8] = b"(*)";
 
 /// What a token is.
@@ -19,13 +19,13 @@ pub(crate) enum TokenKind {
     Text,
     /// One of `( ) { } < > ; , . : @ [ ] + - * / %`.
     Mark(u8),
-    /// `->` and the like, which relatives write between sender and receiver.
+    /// `->` and the like, which Scribble dialects write between sender and receiver.
     Arrow,
     /// The end of the file.
     End,
 }
 
-/// A token and its place.
+/// A token with its span.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Token {
     pub(crate) kind: TokenKind,
@@ -89,7 +89,7 @@ impl Lexer<'_> {
         self.push(TokenKind::Word, start);
     }
 
-    /// How long an arrow is that begins here; 0: there is none.
+    /// The length of the arrow that starts here; 0 if there is none.
     fn arrow(&self) -> usize {
         let rest = &self.bytes[self.at..];
         if rest.starts_with("→".as_bytes()) {

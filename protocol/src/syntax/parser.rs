@@ -1,7 +1,7 @@
-//! Tokens to tree, with recovery: after a finding the parser goes on at the next statement or declaration, so one run
-//! shows all of them.
+//! Parses tokens into a tree, with error recovery: after an error, the parser resumes at the next statement or
+//! declaration, so one run reports them all.
 //!
-//! Keywords are words in a place, not reserved: `choice() from A to B;` is a message labelled `choice`.
+//! Keywords are contextual, not reserved: `choice() from A to B;` is a message labelled `choice`.
 
 mod declarations;
 mod families;
@@ -47,7 +47,7 @@ struct Parser<'a> {
     names: &'a mut Names,
     findings: &'a mut Vec<Diagnostic>,
     depth: usize,
-    /// Where the last finding was: the second one about the same token is an echo.
+    /// The token of the last error. A second error at the same token is suppressed.
     last_error: Option<usize>,
     refused: refused::Refused,
     annotations: Vec<Span>,
@@ -56,9 +56,9 @@ struct Parser<'a> {
 /// A finding has been reported, and the parser is somewhere inside the invalid construct.
 #[derive(Debug)]
 enum ParseFailure {
-    /// It is not in the grammar.
+    /// A syntax error.
     Syntax,
-    /// It is known and not supported, so what follows is in a language of its own.
+    /// A known but unsupported construct, so the following text has a syntax of its own.
     Refused,
 }
 

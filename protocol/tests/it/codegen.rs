@@ -1,4 +1,4 @@
-//! Generated code: goldens, and what must hold for the code of any protocol.
+//! Tests of generated code: golden files, and properties that hold for any protocol.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -10,7 +10,7 @@ use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::program::Program;
 use rekindle_protocol::recovery::policy::Mode;
 
-/// The code for a role, which is the same each time.
+/// Generates a role's code and checks that generation is deterministic.
 fn code(program: &Program, image: &Image, (role, mode): (RoleId, Mode), language: Language, command: &str) -> String {
     let types = program.payload_types();
     let request = Request { role, language, mode, command };

@@ -1,4 +1,4 @@
-//! The front end: goldens, the corpus, machines, and what must hold for any text.
+//! Tests of the front end: golden files, the corpus, machines, and properties that hold for any text.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -26,7 +26,7 @@ fn testdata() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata")
 }
 
-/// Reads a file of the disk, as the command line does.
+/// Reads a file from disk, as the CLI does.
 fn read(path: &str) -> Option<String> {
     std::fs::read_to_string(path).ok()
 }

@@ -1,4 +1,4 @@
-//! Recovery: the line, the table, the plan, and sessions that crash and go on.
+//! Tests of recovery: the line, the table, the plan, and sessions that crash and resume.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a property says its seed and what it covered")]
 
 mod goldens;

@@ -1,5 +1,5 @@
-//! What is called valid runs well though roles crash for good: over channels without bound, whoever lives comes to its end,
-//! and nothing that it was sent is unexpected or left over.
+//! Tests that valid protocols run correctly under permanent crashes: over unbounded channels, every surviving role
+//! finishes, and no message to it is unexpected or left over.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -19,7 +19,7 @@ const PROTOCOLS: u64 = 6_000;
 const RUNS: u64 = 12;
 const STEPS: usize = 150;
 
-/// Numbers that look random (splitmix64).
+/// A pseudo-random generator (splitmix64).
 struct Rng(u64);
 
 impl Rng {
@@ -36,7 +36,7 @@ impl Rng {
     }
 }
 
-/// Writes random protocols that handle crashes, as they should more often than not.
+/// Generates random protocols with crash handling, most of which is correct.
 struct Writer {
     rng: Rng,
     reliable: [bool; 3],
@@ -56,7 +56,7 @@ impl Writer {
         let _ = write!(self.text, "m{label}() from {} to {}; ", ROLES[from], ROLES[to]);
     }
 
-    /// What comes next, to the end. Who is `dead` has crashed; within a loop it may go round.
+    /// Writes the rest of the protocol. The roles in `dead` have crashed. If `looped`, it may end in a `continue`.
     fn rest(&mut self, size: usize, dead: &[usize], looped: bool) {
         if size == 0 {
             if looped && self.rng.chance(60) {
@@ -65,7 +65,7 @@ impl Writer {
             return;
         }
         let Some(from) = self.role(dead) else { return };
-        // Mostly somebody who lives; sometimes one of the dead, who hears nothing.
+        // Usually a live receiver; sometimes a crashed one, which receives nothing.
         let known = if self.rng.chance(80) { dead } else { &[] };
         let but: Vec<usize> = known.iter().copied().chain([from]).collect();
         let Some(to) = self.role(&but) else { return };
@@ -79,7 +79,7 @@ impl Writer {
         self.rest(size - 1, dead, looped);
         if self.rng.chance(40) {
             self.text.push_str("} or { ");
-            // Now and then the branches begin alike, and differ in what comes next.
+            // Sometimes the branches share a prefix and differ later.
             if self.rng.chance(40) {
                 let label = self.label;
                 self.label = first;
@@ -171,14 +171,14 @@ impl Run<'_> {
         (0..roles).for_each(|from| self.channels[from * roles + role].clear());
     }
 
-    /// Whether a role that lives has nothing left but to hear that others have crashed.
+    /// Whether a live role has nothing left to do but detect crashes.
     fn is_done(&self, role: usize) -> bool {
         let roles = self.states.len();
         let nothing_left = (0..roles).all(|from| self.channels[from * roles + role].is_empty());
         nothing_left && self.moves(role).iter().all(|step| step.act.kind == ActKind::Detect)
     }
 
-    /// In a random order, crashes among it.
+    /// Runs the machines in a random order, with random crashes.
     fn go(&mut self, rng: &mut Rng) -> Result<(), String> {
         let crashes = rng.below(40);
         for _ in 0..STEPS {
@@ -211,7 +211,8 @@ impl Run<'_> {
     }
 }
 
-/// Whether a protocol is called valid; if so it runs well, and if only `--complete` says so, with merged branches.
+/// Generates a protocol and, if it is valid, checks that it runs correctly. Returns whether projection accepts it, and
+/// whether only `--complete` does, with merged branches.
 fn look_at(seed: u64) -> (bool, bool) {
     let text = Writer::protocol(seed);
     let program =
@@ -244,10 +245,10 @@ fn look_at(seed: u64) -> (bool, bool) {
 }
 
 #[test]
-fn what_is_valid_runs_well_though_roles_crash() {
+fn valid_protocols_run_correctly_when_roles_crash() {
     let looked_at: Vec<(bool, bool)> = (0..PROTOCOLS).map(look_at).collect();
     let projected = looked_at.iter().filter(|(projected, _)| *projected).count();
     let merged = looked_at.iter().filter(|(_, merged)| *merged).count();
-    // A test of what is accepted is none where nothing is.
+    // The test would be vacuous if too few protocols were accepted.
     assert!(projected > 200 && merged > 0, "{projected} as they are, {merged} merged");
 }

@@ -1,4 +1,4 @@
-//! Receive validity: while a role waits for one peer, no message of another can be the first to come.
+//! Receive validity: while a role should receive from one peer, no expected message from another can arrive first.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -8,7 +8,7 @@ use crate::global::automaton::{Automaton, StateId};
 use crate::global::{MessageId, Role};
 use crate::local::{Act, ActKind};
 
-/// Whether it holds in every set: where the role may receive from two peers, the message of one cannot be there when the
+/// Checks every set: where the role may receive from two peers, one peer's message must not be available after the
 /// other's branch was taken.
 pub(super) fn is_receive_valid(
     knowledge: &Knowledge,
@@ -41,8 +41,8 @@ struct RacingMessage {
 }
 
 impl RacingMessage {
-    /// Whether it can be the first in its channel after one of the states, though its receiver does nothing, nor anybody
-    /// who waits for somebody that does nothing.
+    /// Whether the message can reach the head of its channel after one of these states, while its receiver and every
+    /// role that waits on a blocked role stay blocked.
     fn is_available(
         &self,
         automaton: &Automaton,

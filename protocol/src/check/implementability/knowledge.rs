@@ -1,4 +1,4 @@
-//! What a role knows of where a protocol stands: the subset construction over the projection by erasure.
+//! A role's knowledge of the protocol's state: the subset construction over the projection by erasure.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -7,14 +7,14 @@ use crate::global::Role;
 use crate::global::automaton::{Automaton, Event, StateId};
 use crate::local::{Act, ActKind, Local, LocalState, Move};
 
-/// The deterministic machine of one role, each state with the states of the protocol that it stands for.
+/// The deterministic machine of one role. Each state lists the protocol states that it represents.
 pub(in crate::check) struct Knowledge {
     pub(super) role: Role,
     /// The first is the initial one.
     pub(super) sets: Vec<Set>,
 }
 
-/// What the role may think: the protocol stands in one of `members`.
+/// The protocol states that the role considers possible.
 pub(super) struct Set {
     /// States of the automaton, ascending; closed under the events of others.
     pub(super) members: Vec<StateId>,
@@ -22,7 +22,7 @@ pub(super) struct Set {
     pub(super) moves: BTreeMap<Act, Successor>,
     /// Numbers of these interactions, ascending.
     pub(super) numbers: Vec<u32>,
-    /// Whether the protocol passes a border before each of these events, wherever it stands.
+    /// Whether the protocol passes a border before each of these events, from every member state.
     border: bool,
 }
 
@@ -35,7 +35,7 @@ pub(super) struct Successor {
 }
 
 impl Knowledge {
-    /// Computes it.
+    /// Runs the subset construction for `role`.
     pub(super) fn of(automaton: &Automaton, role: Role, budget: &mut Budget) -> Result<Self, BudgetExhausted> {
         let mut numbers: HashMap<Vec<StateId>, u32> = HashMap::from([(vec![0], 0)]);
         let mut order = vec![vec![0]];
@@ -127,7 +127,7 @@ impl Knowledge {
     }
 }
 
-/// Whether every way from these states to an event of the role leads over a border.
+/// Whether every path from these states to an event of the role passes a border.
 fn is_border(
     automaton: &Automaton,
     role: Role,
@@ -155,7 +155,7 @@ pub(super) fn events<'a>(automaton: &'a Automaton, members: &'a [StateId]) -> im
     members.iter().flat_map(|member| &automaton.states[*member as usize])
 }
 
-/// An event as the role sees it that takes part in it.
+/// An event from the point of view of `role`, which takes part in it.
 pub(super) fn act(role: Role, event: &Event) -> Act {
     let (kind, peer) = if event.from == role { (ActKind::Send, event.to) } else { (ActKind::Receive, event.from) };
     Act { kind, peer, message: event.message }
@@ -167,7 +167,6 @@ pub(super) struct Closure {
 }
 
 impl Closure {
-    /// For the states of an automaton.
     pub(super) fn over(automaton: &Automaton) -> Self {
         Closure { seen: vec![false; automaton.states.len()] }
     }

@@ -1,9 +1,9 @@
-//! Merge-based projection: whether what a role sees of the branches of choices that it does not hear of at once can be
+//! Merge-based projection: whether a role's views of the branches of a choice that it is not told of at once can be
 //! merged into one local type.
 //!
-//! This is the full merge of multiparty session types. Receives from one peer are united, label by label; everything
-//! else must be the same in all branches. `continue` stands for its loop, unfolded as often as it takes. What begins with
-//! the same event in two loops merges from the beginnings of both only, and not with what is in no loop.
+//! This is the full merge of multiparty session types. Receives from one peer are united by label; everything else must
+//! be equal in all branches. `continue` stands for its loop, unfolded as often as needed. Equal events in two different
+//! loops merge only if each is at the start of its loop, and never with an event outside of any loop.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 

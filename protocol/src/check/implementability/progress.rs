@@ -1,5 +1,5 @@
-//! What an implementable protocol may still lack: a role that is left waiting when all is over, or for ever while others
-//! go round a loop that is never left. Choices count as fair.
+//! Progress of an implementable protocol: finds roles that are left waiting at the end, or forever while others stay in
+//! an endless loop. Choices count as fair.
 
 use crate::check::wording::FindingFormatter;
 use crate::components::{components, numbers};
@@ -43,7 +43,7 @@ fn moves(set: &Set) -> Vec<Move> {
     set.moves.iter().map(|(act, known)| Move { act: *act, to: known.set }).collect()
 }
 
-/// The parts of an automaton that are never left and in which events go on for ever.
+/// The terminal cycles of an automaton: components that are never left, and in which events continue forever.
 struct Loops {
     /// Per state: the part that it belongs to.
     of: Vec<Option<usize>>,

@@ -1,4 +1,4 @@
-//! The answer is what trying all runs of small protocols without loops gives.
+//! Compares the complete check with a brute-force search over all runs of small loop-free protocols.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -57,14 +57,14 @@ fn runs_of_the_protocol(check: &Implementability<'_>, roles: usize) -> HashSet<H
     runs
 }
 
-/// One role that follows the protocol: it does next whatever some run with its history so far does next. This is the
-/// only implementation that could do.
+/// The next events of a role that follows the protocol: those of any run that extends its history. This is the only
+/// candidate implementation.
 fn next_of(runs: &HashSet<Histories>, role: usize, history: &[Act]) -> BTreeSet<Act> {
     let continued = runs.iter().filter(|run| run[role].starts_with(history));
     continued.filter_map(|run| run[role].get(history.len()).copied()).collect()
 }
 
-/// Whether the roles, each following its part, together do just the runs of the protocol.
+/// Whether the roles, each following its part, together produce exactly the protocol's runs.
 fn can_be_implemented(runs: &HashSet<Histories>, roles: usize) -> bool {
     type Channels = Vec<VecDeque<MessageId>>;
     let mut seen: HashSet<(Histories, Channels)> = HashSet::new();
@@ -73,7 +73,7 @@ fn can_be_implemented(runs: &HashSet<Histories>, roles: usize) -> bool {
         if !seen.insert((histories.clone(), channels.clone())) {
             continue;
         }
-        // What was done so far must be the beginning of some run.
+        // The histories so far must be a prefix of some run.
         if !runs.iter().any(|run| run.iter().zip(&histories).all(|(run, done)| run.starts_with(done))) {
             return false;
         }
@@ -124,14 +124,14 @@ fn protocol() -> impl Strategy<Value = String> {
     })
 }
 
-/// So many texts, the same every time.
+/// Generates `count` texts deterministically.
 fn texts(strategy: impl Strategy<Value = String>, count: usize) -> Vec<String> {
     let mut runner = TestRunner::deterministic();
     (0..count).map(|_| strategy.new_tree(&mut runner).unwrap().current()).collect()
 }
 
 #[test]
-fn the_answer_is_that_of_trying_all_runs() {
+fn the_complete_check_agrees_with_brute_force() {
     let mut answers = [0, 0];
     for body in texts(protocol(), 4_000) {
         let text = format!("global protocol P(role A, role B, role C) {{ s() from A to B; {body} }}");
@@ -146,14 +146,14 @@ fn the_answer_is_that_of_trying_all_runs() {
     assert!(answers[0] > 300 && answers[1] > 300, "{answers:?}");
 }
 
-/// The role of a text's protocols that are named after letters.
+/// The id of the role named by this letter.
 fn of(role: char) -> Role {
     u16::try_from(u32::from(role) - u32::from('A')).unwrap()
 }
 
 #[test]
-fn who_decides_later_must_know() {
-    // C must send what was chosen, and has heard nothing.
+fn a_role_that_depends_on_a_choice_must_be_informed() {
+    // C must send the chosen message, but has not been told of the choice.
     let unknown = "global protocol P(role A, role B, role C) {
         choice at A { x() from A to B; m() from C to B; } or { y() from A to B; n() from C to B; } }";
     assert_eq!(answer(unknown), Some(false));
@@ -165,7 +165,7 @@ fn who_decides_later_must_know() {
 
 #[test]
 fn messages_of_two_peers_must_not_race() {
-    // C hears first from A or from B. In the first branch both messages may be there, in either order.
+    // C receives first from A or from B. In the first branch both messages may be available, in either order.
     let race = "global protocol P(role A, role B, role C) {
         choice at A { x() from A to B; m() from A to C; m() from B to C; }
         or { y() from A to B; m() from B to C; m() from A to C; } }";
@@ -206,7 +206,7 @@ fn a_choice_whose_messages_do_not_differ_has_no_answer() {
     assert_eq!(answer(text), None);
 }
 
-/// Choices in which everybody may be told, loops, and messages between any two.
+/// Protocols with choices that may inform every role, loops, and messages between any two roles.
 fn richer() -> impl Strategy<Value = String> {
     let pair = || prop::sample::select(vec![("A", "B"), ("B", "A"), ("A", "C"), ("C", "A"), ("B", "C"), ("C", "B")]);
     let message = (prop::sample::select(vec!["m", "n"]), pair())

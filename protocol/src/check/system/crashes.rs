@@ -1,11 +1,11 @@
-//! Roles that may crash for good: machines that may stop at any point.
+//! Models permanent crashes as machines that may stop at any point.
 
 use std::borrow::Cow;
 
 use crate::global::{Global, Role};
 use crate::local::{Act, ActKind, Local, LocalState, Move};
 
-/// The machines of a protocol's roles; those of roles that may crash do so at any point.
+/// The roles' machines, with crash moves added for those that are not reliable.
 pub(in crate::check) fn crashing<'a>(global: &Global, machines: &'a [Local]) -> Cow<'a, [Local]> {
     if !global.handles_crashes() {
         return Cow::Borrowed(machines);
@@ -16,7 +16,7 @@ pub(in crate::check) fn crashing<'a>(global: &Global, machines: &'a [Local]) -> 
     Cow::Owned(crashing.collect())
 }
 
-/// The machine of a role that may crash wherever it has something left to do. Its last state is that of the dead.
+/// Adds a crash move to every non-final state. The crashed state is appended last.
 fn with_crashes(role: Role, machine: &Local) -> Local {
     let mut machine = machine.clone();
     let dead = u32::try_from(machine.states.len()).unwrap_or(u32::MAX);
@@ -28,7 +28,7 @@ fn with_crashes(role: Role, machine: &Local) -> Local {
     machine
 }
 
-/// The state of the dead, if the machine has one.
+/// The crashed state, if the machine has one.
 pub(super) fn dead(machine: &Local) -> Option<u32> {
     let crash = machine.states.iter().flat_map(|state| &state.moves).find(|step| step.act.kind == ActKind::Crash);
     crash.map(|step| step.to)

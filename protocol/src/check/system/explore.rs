@@ -1,13 +1,13 @@
-//! Exploration of a [`System`], with fewer configurations than there are.
+//! Explores a [`System`] with partial-order reduction.
 //!
-//! * Where the next events of one member suffice (they commute with all that the others can do), only those are taken.
-//! * Configurations with one way on are not remembered, except at the heads of loops, so a long sequence costs no memory.
-//! * No member is ignored: in a component that is never left, every member that can act does (Valmari's condition for
-//!   stubborn sets). So whatever can still happen in the whole system can still happen in the part explored.
+//! * If the next events of one member commute with everything that the others can do, only those are taken.
+//! * Configurations with a single successor are not stored, except at loop heads, so a long sequence costs no memory.
+//! * No member is ignored: in a terminal component, every member that can act does (Valmari's condition for stubborn
+//!   sets). Whatever can still happen in the full system can therefore still happen in the reduced one.
 //!
-//! The faults looked for are stable (once there, nothing takes them away), so the part explored meets each that exists,
-//! and it is enough to look at the configurations that are remembered. A crash could take a fault away; where roles may
-//! crash for good all orders are explored, and every configuration is remembered.
+//! The faults are stable (once present, they persist), so the reduced search reaches each one, and only stored
+//! configurations need to be checked. A crash could remove a fault, so if roles may crash permanently, all orders are
+//! explored and every configuration is stored.
 //!
 //! A configuration has one number per role and channel. The constants below bound the search.
 
@@ -18,10 +18,10 @@ use super::store::Store;
 use super::{Actor, Config, System};
 use crate::components::{components, numbers};
 
-/// How many configurations are remembered at most.
+/// The most configurations that are stored.
 pub(in crate::check) const MAX_CONFIGURATIONS: usize = 500_000;
 
-/// How many numbers the remembered configurations may have together: 128 MiB.
+/// The most numbers in all stored configurations together: 128 MiB.
 const MAX_NUMBERS: usize = 32 << 20;
 
 /// The first fault decides the verdict. This many further configurations are searched for other faults.
@@ -35,11 +35,11 @@ pub(in crate::check) struct Exploration {
     pub(in crate::check) ends: Vec<Config>,
     /// Sets of configurations that are never left.
     pub(in crate::check) traps: Vec<Trap>,
-    /// Whether the bound was met: there may be more than was found.
+    /// Why the search stopped early, if it did. There may then be more faults.
     pub(in crate::check) stopped: Option<Stop>,
 }
 
-/// A set of configurations that is never left, and in which events go on for ever.
+/// A set of configurations that is never left, and in which events continue forever.
 pub(in crate::check) struct Trap {
     /// One of the configurations.
     pub(in crate::check) sample: Config,
@@ -49,7 +49,7 @@ pub(in crate::check) struct Trap {
     pub(in crate::check) emptied: Vec<bool>,
 }
 
-/// Explores a system, remembering at most `bound` configurations; fewer where there are faults.
+/// Explores a system, storing at most `bound` configurations, and fewer once it has found faults.
 pub(in crate::check) fn explore(system: &System<'_>, bound: usize) -> Exploration {
     let initial = system.initial();
     let bound = bound.min(MAX_NUMBERS / initial.len().max(1));
@@ -74,16 +74,16 @@ pub(in crate::check) fn explore(system: &System<'_>, bound: usize) -> Exploratio
 /// The members whose next events are explored in a configuration.
 #[derive(Clone, Copy, Debug)]
 enum Expansion {
-    /// Still to be found: one member if that suffices.
+    /// Not chosen yet: a single member if that suffices.
     Fewest,
     One(u16),
     All,
 }
 
-/// Why exploration comes to an end early.
+/// Why exploration stops early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::check) enum Stop {
-    /// The bound was met.
+    /// The bound was reached.
     Bound,
     /// Faults were found before.
     EnoughFaults,
@@ -94,7 +94,7 @@ struct Explorer<'a> {
     store: Store,
     /// Parallel to the rows of the store.
     nodes: Vec<Node>,
-    /// Where the configurations lead: a target, and the next edge of the same configuration.
+    /// The edges as linked lists: a target, and the next edge of the same configuration.
     edges: Vec<(u32, u32)>,
     /// Expansions of a configuration in addition to [`Node::expansion`].
     later_expansions: HashMap<u32, Vec<Expansion>>,
@@ -106,7 +106,7 @@ struct Explorer<'a> {
     bound: usize,
 }
 
-/// A remembered configuration. There may be very many: no allocation of its own.
+/// A stored configuration. There may be very many, so it allocates nothing.
 struct Node {
     /// The first of its edges; [`NONE`] for none.
     first: u32,
@@ -171,7 +171,7 @@ impl Explorer<'_> {
         }
         for (end, by) in ends {
             let target = self.remember(&end, Some(by));
-            // That somebody may crash is no way on.
+            // A possible crash does not count as an outgoing edge.
             if by.crash {
                 continue;
             }
@@ -215,9 +215,9 @@ impl Explorer<'_> {
         components.into_iter().filter(stays).collect()
     }
 
-    /// Looks also at a member that can act in a component and does not.
+    /// Expands a member that could act in a component but was ignored.
     ///
-    /// It can do so everywhere in the component or nowhere, so one configuration tells.
+    /// It can act either everywhere in the component or nowhere, so checking one configuration is enough.
     fn include_ignored(&mut self, component: &[u32]) {
         let (acts, _) = self.activity(component);
         let config = self.store.row(component[0]).to_vec();
@@ -267,9 +267,9 @@ impl Explorer<'_> {
     }
 }
 
-/// Where the steps from a configuration lead, single ways followed to their end, with the last actor of each.
+/// The successors of a configuration, with single-successor chains followed to their end, each with its last actor.
 ///
-/// `log` sees each configuration passed.
+/// `log` is called for each configuration on the way.
 fn follow_all(
     system: &System<'_>,
     config: &[u32],
@@ -290,7 +290,7 @@ fn follow_all(
     ends
 }
 
-/// Goes on while there is one way only and no loop begins.
+/// Advances while there is a single successor and no loop head.
 fn follow(
     system: &System<'_>,
     mut config: Config,
@@ -302,7 +302,7 @@ fn follow(
         if system.at_loop_head(&config, actor) {
             return (config, actor);
         }
-        // Others that go round a loop are left for later: they would be met again and again.
+        // Skip unrelated members that are in a loop: they could be followed forever.
         let single = |member: &usize| {
             let nearby = *member == actor.member || *member == actor.peer;
             system.state(&config, *member).moves.len() == 1
@@ -314,13 +314,13 @@ fn follow(
     }
 }
 
-/// The members, those of the conversation that is going on first: so conversations are explored one after another, not
-/// in all their interleavings.
+/// The members, starting with those of the last interaction, so that conversations are explored one after another
+/// instead of in all interleavings.
 fn order(system: &System<'_>, last: Option<[usize; 2]>) -> impl Iterator<Item = usize> + use<> {
     last.into_iter().flatten().chain(0..system.members().len())
 }
 
-/// Members are roles, and so as few.
+/// Member indexes fit `u16`, as role ids do.
 fn narrow(member: usize) -> u16 {
     u16::try_from(member).unwrap_or(u16::MAX)
 }

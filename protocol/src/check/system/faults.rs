@@ -1,4 +1,4 @@
-//! Faults of single configurations. All are stable: once there, nothing but a crash takes them away.
+//! Faults of single configurations. All are stable: only a crash can remove one.
 
 use std::collections::HashSet;
 
@@ -7,7 +7,7 @@ use crate::components::components;
 use crate::global::MessageId;
 use crate::local::ActKind;
 
-/// Something that must not be reachable. Members, not roles, are named.
+/// An error state. It refers to member indexes, not role ids.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::check) enum Fault {
     /// A message arrives that the receiver cannot take in its state.
@@ -95,7 +95,7 @@ fn stuck(system: &System<'_>, config: &[u32], member: usize) -> Option<Fault> {
     let peers = system.waits_on(config, member)?;
     let from = system.place(system.state(config, member).moves.first()?.act.peer);
     let message = system.slot(config, system.channel(from, member)?)?;
-    // Where several peers may come first, only messages from all of them leave no way on.
+    // If several peers may send, the member is stuck only when all of them have sent a message that it cannot take.
     let comes = |peer: &usize| system.channel(*peer, member).and_then(|channel| system.slot(config, channel)).is_some();
     let taken = |peer: &usize| !system.receive_moves(config, member, *peer).is_empty();
     if peers.iter().any(|peer| taken(peer) || !comes(peer)) {
@@ -104,7 +104,7 @@ fn stuck(system: &System<'_>, config: &[u32], member: usize) -> Option<Fault> {
     Some(Fault::Stuck { member, state: config[member], from, message })
 }
 
-/// Those of whom one must act before `member` can; `None` if it need not wait for anybody.
+/// The peers of which one must act before `member` can; `None` if it is not blocked.
 fn waits_for(system: &System<'_>, config: &[u32], member: usize) -> Option<Vec<usize>> {
     if let Some(peers) = system.waits_on(config, member) {
         let comes =

@@ -3,7 +3,7 @@
 use crate::components::components;
 use crate::local::Local;
 
-/// The states of a machine where a walk from the start first meets a loop again: every cycle has one.
+/// The targets of back edges in a depth-first search from the initial state. Every cycle contains one.
 pub(super) fn loop_heads(machine: &Local) -> Vec<bool> {
     #[derive(Clone, Copy, PartialEq)]
     enum Mark {
@@ -35,7 +35,7 @@ pub(super) fn loop_heads(machine: &Local) -> Vec<bool> {
     heads
 }
 
-/// The states of a machine that some loop passes.
+/// The states of a machine that lie on a cycle.
 pub(super) fn in_loops(machine: &Local) -> Vec<bool> {
     let mut looping = vec![false; machine.states.len()];
     let successors = |state: usize| machine.states[state].moves.iter().map(|step| step.to);

@@ -1,4 +1,4 @@
-//! Configurations seen so far, each once, in one flat array with an open hash index.
+//! The set of visited configurations: one flat array with an open-addressing hash index.
 
 use std::hash::{BuildHasher, RandomState};
 

@@ -1,4 +1,4 @@
-//! Exploration with fewer configurations finds what exploration of all finds.
+//! Tests that the reduced exploration finds the same as the exhaustive one.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot go on fails")]
 
@@ -26,7 +26,7 @@ struct Outcome {
     goes_on: bool,
 }
 
-/// `None` if it was not looked at to the end.
+/// `None` if the exploration stopped early.
 fn outcome(system: &System<'_>, explored: &Exploration) -> Option<Outcome> {
     if explored.stopped.is_some() {
         return None;
@@ -42,7 +42,7 @@ fn outcome(system: &System<'_>, explored: &Exploration) -> Option<Outcome> {
     };
     for fault in &explored.faults {
         match fault {
-            // Which roles wait for a circle without being in it depends on when one looks.
+            // Which roles wait on a cycle without being part of it depends on the order of exploration.
             Fault::Deadlock { .. } => outcome.deadlock = true,
             other => {
                 outcome.faults.insert(format!("{other:?}"));
@@ -102,7 +102,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
 
     #[test]
-    fn fewer_configurations_tell_the_same(text in protocol()) {
+    fn reduced_exploration_agrees_with_exhaustive_exploration(text in protocol()) {
         compare(&text);
     }
 }
@@ -119,7 +119,7 @@ fn loops_beside_others_are_not_ignored() {
 }
 
 #[test]
-fn the_bound_is_met_and_said() {
+fn reaching_the_bound_is_reported() {
     let text = "global protocol P(role A, role B) { rec X { choice at A { a() from A to B; continue X; } or { b() from A to B; continue X; } } }";
     let program = crate::load("p.scr", &[], &mut |_| Some(text.to_owned())).unwrap_or_else(|report| panic!("{report}"));
     let global = inline(&program, ProtocolId { module: 0, index: 0 }, &mut CallBudget::default())

@@ -74,7 +74,7 @@ impl Inliner<'_> {
         Ok(Members { first: all.first + first - 1, count: last - first + 1 })
     }
 
-    /// `here N = 3, i = 3`
+    /// Formats the variables in scope, as in `here N = 3, i = 3`.
     fn values(&self, frame: &Frame) -> String {
         let text = |variable: &Variable| format!("{} = {}", self.program.names.text(variable.name), variable.value);
         let values: Vec<String> = frame.variables.iter().map(text).collect();

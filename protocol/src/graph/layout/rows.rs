@@ -1,4 +1,4 @@
-//! Down the rows of a picture whose lifelines have their places.
+//! Lays out the rows of a picture, once its lifelines are positioned.
 
 use super::{
     ArrowLine, Extent, FrameBox, HEAD_HEIGHT, Jump, Lifeline, MARGIN, MAX_HEADING, MAX_LABEL, MAX_TITLE, PADDING,
@@ -9,18 +9,18 @@ use crate::graph::{Arrow, ArrowKind, Frame, FrameKind, Graph, Step};
 
 /// Where the heads begin, below the name of the protocol.
 const HEADS_TOP: i32 = MARGIN + 28;
-/// Between a head and what is next to it.
+/// The margin around a lifeline's head.
 const HEAD_MARGIN: i32 = 14;
 /// Height of an arrow's row, and where in it the arrow is.
 const ROW_HEIGHT: i32 = 34;
 const ARROW_OFFSET: i32 = 21;
 const TAG_ROW_HEIGHT: i32 = 28;
-/// Between a frame and what is above, below and in it.
+/// The margin above, below and inside a frame.
 const FRAME_MARGIN: i32 = 6;
 /// Pictures that are taller have heads at the bottom too.
 const REPEAT_HEADS_HEIGHT: i32 = 640;
 
-/// What must be free beside a label: half a badge, the arrowhead, some air.
+/// The space needed beside a label: half a badge, the arrowhead, and some padding.
 pub(super) fn around_label(badge: i32) -> i32 {
     badge / 2 + 28
 }
@@ -50,7 +50,7 @@ pub(super) fn picture(graph: &Graph, lifelines: Vec<Lifeline>, right: i32, exten
 
 struct Rows<'a> {
     graph: &'a Graph,
-    /// Of the frames that are still to come, in order.
+    /// The extents of the remaining frames, in order.
     extents: &'a [Extent],
     /// The left edge of each loop.
     loops: Vec<i32>,
@@ -106,7 +106,7 @@ impl Rows<'_> {
         }
         self.y += FRAME_MARGIN;
         let y = self.y;
-        // Its place among the frames is before those in it; how tall it is they will tell.
+        // Push the frame before its nested ones; its height is set once they are laid out.
         let at = self.picture.frames.len();
         self.picture.frames.push(FrameBox {
             kind: frame.kind,

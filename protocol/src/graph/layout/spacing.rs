@@ -1,20 +1,20 @@
-//! How far apart lifelines stand: the least that satisfies every distance asked for, from the left to the right.
+//! Computes the tightest spacing of lifelines that satisfies all distance constraints, from left to right.
 
 use super::{Columns, MARGIN, PADDING};
 
-/// Distances that are asked for so far.
+/// The distance constraints collected so far.
 pub(super) struct Spacing {
     /// From the edge of the picture to the first lifeline, and from the last one to the other edge.
     left: i32,
     right: i32,
-    /// Between each lifeline and the next.
+    /// The minimum gap between each lifeline and the next.
     gaps: Vec<i32>,
-    /// Between each lifeline and others to its left that are not next to it.
+    /// The minimum distances from each lifeline to non-adjacent ones on its left.
     far: Vec<Vec<(u16, i32)>>,
 }
 
 impl Spacing {
-    /// Heads of these widths, side by side.
+    /// Starts with heads of these widths, side by side.
     pub(super) fn new(heads: &[i32]) -> Spacing {
         let ends = |head: Option<&i32>| head.map_or(0, |width| width / 2) + MARGIN;
         Spacing {
@@ -35,7 +35,7 @@ impl Spacing {
         }
     }
 
-    /// Something around `columns` reaches that far beyond them, and keeps clear of the lifelines next to it.
+    /// Reserves `left` and `right` pixels beside `columns`, clear of the neighboring lifelines.
     pub(super) fn beside(&mut self, columns: Columns, left: i32, right: i32) {
         let (first, last) = (usize::from(columns.first), usize::from(columns.last));
         match first.checked_sub(1) {
@@ -48,7 +48,7 @@ impl Spacing {
         }
     }
 
-    /// The place of each lifeline, and the right edge of the picture.
+    /// The x position of each lifeline, and the right edge of the picture.
     pub(super) fn places(&self) -> (Vec<i32>, i32) {
         let mut places: Vec<i32> = Vec::with_capacity(self.far.len());
         for (index, far) in self.far.iter().enumerate() {

@@ -1,17 +1,17 @@
-//! Which single change of a deployment would make crashes cheapest: each is tried.
+//! Tries each single change to a deployment, to find the one that makes crashes cheapest.
 //!
-//! A protocol does not show whether a worker has state. So `stateless` and `fresh_at_borders` are never advised: they always look
-//! cheapest, and they silently lose the state of a worker that has any.
+//! A protocol does not show whether a worker has state. So `stateless` and `fresh_at_borders` are never advised: they
+//! always look cheapest, and they silently lose the state of a worker that has any.
 
 use super::{Analysis, Deployment, RoleDeployment, Sampling, analyse, within};
 use crate::image::{Image, RoleId};
 use crate::recovery::policy::{Mode, Retention};
 
-/// Each change is tried on fewer events than the analysis itself looks at.
+/// The event budget for trying changes, smaller than that of the analysis itself.
 const ADVICE_EVENT_BUDGET: u64 = 2_000_000;
 /// Changes are tried for this many roles: those whose crashes cost most.
 const MAX_CANDIDATE_ROLES: usize = 12;
-/// A change has to spare at least this part of the work that is done again.
+/// A change must save at least this share of the redone work.
 const MIN_SAVING: f64 = 0.05;
 
 /// A change of one key of the deployment file.
@@ -32,11 +32,11 @@ pub enum Change {
 pub struct Advice {
     /// What to change.
     pub change: Change,
-    /// Work that is done again after a crash, on average: as it is, and with the change. In events or microseconds.
+    /// The average work redone after a crash, without and with the change, in events or microseconds.
     pub redone_each: (f64, f64),
 }
 
-/// Looks for the change that spares most. `None` if none is worth it.
+/// Finds the change that saves the most work; `None` if none saves enough.
 pub fn advise(image: &Image, deployment: &Deployment, analysis: &Analysis) -> Option<Advice> {
     let mut roles: Vec<(u64, RoleId)> =
         image.role_ids().map(|role| (analysis.cost_of(|other| other == role).redone, role)).collect();
@@ -55,17 +55,17 @@ pub fn advise(image: &Image, deployment: &Deployment, analysis: &Analysis) -> Op
     let now = cost(deployment);
     let tried =
         changes.chain(retention).chain(every).chain(all).map(|change| (change, cost(&changed(deployment, change))));
-    // The first of equals, so that the same protocol gives the same advice.
+    // Ties go to the first, so that the same protocol gives the same advice.
     let best = tried.reduce(|best, next| if next.1 < best.1 { next } else { best });
     let (change, _) = best.filter(|(_, then)| *then < now * (1.0 - MIN_SAVING))?;
-    // Its figure is to stand beside that of the analysis, and is found in the same way.
+    // Recompute with the full sampling, so that the figure is comparable with the analysis.
     let (now, then) = (analysis.cost(), analyse(image, &changed(deployment, change)).cost());
     Some(Advice { change, redone_each: (now.redone_each(), then.redone_each()) })
 }
 
 /// The modes that a role could have instead. Any worker can save checkpoints; `replay` needs determinism, so it comes second.
 fn changes_of(image: &Image, role: RoleId, now: RoleDeployment) -> impl Iterator<Item = Change> {
-    // In a loop a replay from the start costs ever more, which the short runs played here do not show.
+    // In a loop, replay from the start gets ever more expensive, which these short runs do not show.
     let bounded = now.fresh_at_borders || !image.machines[role.index()].has_loop();
     let modes =
         [Mode::Checkpoint].into_iter().chain(bounded.then_some(Mode::Replay)).filter(move |mode| *mode != now.mode);

@@ -1,5 +1,5 @@
-//! An analysis as a picture: a row for each crash point, a column for each role, the colour how far back, the figure how often. At
-//! the end of the row a bar says how much work that is beside restarting all.
+//! Draws an analysis as a heat map, with a row per crash point and a column per role. The colour shows the depth of the
+//! rollback, and the number its frequency. A bar at the end of each row compares the work with restarting all roles.
 
 use std::fmt::Write as _;
 
@@ -11,22 +11,22 @@ const STYLE: &str = include_str!("heat.css");
 /// A larger heat map would be unreadable.
 const MAX_ROWS: usize = 400;
 const MAX_COLUMNS: usize = 100;
-/// Cells of a name that are shown.
+/// The most cells of a name that are shown.
 const MAX_NAME_CELLS: usize = 24;
-/// Pixels.
+/// The width of a text cell, in pixels.
 const CELL_WIDTH: usize = 7;
 const ROW_HEIGHT: usize = 22;
 const MARGIN: usize = 24;
 const TOP: usize = 118;
-/// Between the rows of two roles.
+/// The gap between the rows of two roles.
 const GAP: usize = 8;
 /// Widths of the bar that represents restarting all roles, and of the figure beside it.
 const BAR_WIDTH: usize = 120;
 const FIGURE_WIDTH: usize = 48;
 
-/// A deployment's crashes as an SVG document without anything outside it; light or dark as the surroundings are.
+/// Renders the heat map as a self-contained SVG document that follows the light or dark color scheme.
 ///
-/// What does not fit, more than 400 rows or 100 roles, is left out and said.
+/// Anything beyond 400 rows or 100 roles is omitted, with a note.
 pub fn heat_map(analysis: &Analysis, image: &Image) -> String {
     let crashes = &analysis.crashes[..analysis.crashes.len().min(MAX_ROWS)];
     let columns: Vec<&str> = image.roles.iter().take(MAX_COLUMNS).map(String::as_str).collect();
@@ -78,7 +78,7 @@ pub fn heat_map(analysis: &Analysis, image: &Image) -> String {
     out
 }
 
-/// The crashes with the places of their rows. Those of a role stand together.
+/// Each crash with the y position of its row, grouped by role.
 fn rows(crashes: &[Crash]) -> Vec<(usize, &Crash)> {
     let mut rows: Vec<(usize, &Crash)> = Vec::new();
     for crash in crashes {
@@ -109,7 +109,7 @@ fn class(back: Option<RollbackDepth>) -> &'static str {
     }
 }
 
-/// What the colours mean, and where that ends.
+/// The legend's markup, and its right edge.
 fn legend(analysis: &Analysis) -> (String, usize) {
     let (mut out, mut x) = (String::new(), MARGIN);
     let has_steps =
@@ -132,7 +132,7 @@ fn legend(analysis: &Analysis) -> (String, usize) {
     (out, x)
 }
 
-/// How much of the work of restarting all is done again.
+/// Draws the redone work as a share of restarting all roles.
 fn bar(out: &mut String, (x, y): (usize, usize), cost: &Cost) {
     let Some(percent) = (cost.redone * 100 + cost.all / 2).checked_div(cost.all) else { return };
     let full = usize::try_from(percent).unwrap_or(100).min(100) * BAR_WIDTH / 100;

@@ -10,7 +10,7 @@ use crate::image::{Image, RoleId};
 pub struct NamedAnalysis {
     /// Name of the protocol.
     pub protocol: String,
-    /// What work is counted in: `events`, or `ms` if it is known how long they take.
+    /// The unit of work: `events`, or `ms` if their duration is known.
     pub unit: &'static str,
     /// Events of the longest of the runs that were simulated.
     pub longest_run: u64,
@@ -19,18 +19,18 @@ pub struct NamedAnalysis {
     pub cost: NamedCost,
     /// By role in the order of declaration.
     pub roles: Vec<NamedRole>,
-    /// The single change that spares most; `null` if none is worth it.
+    /// The single change that saves the most work; `null` if none saves enough.
     pub advice: Option<NamedAdvice>,
 }
 
 /// A change of a deployment file.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct NamedAdvice {
-    /// The role whose table it is in; `null` for a key of the file.
+    /// The role whose table has the key; `null` for a top-level key.
     pub role: Option<String>,
-    /// As it is written there.
+    /// The setting, as it is written in the file.
     pub key: String,
-    /// Work that is done again after a crash as it is.
+    /// The work redone after a crash, without the change.
     pub redone: f64,
     /// The same with the change.
     pub redone_then: f64,
@@ -46,7 +46,7 @@ pub struct NamedCost {
     pub redone: f64,
     /// Work that restarting all would do again.
     pub restarting_all: f64,
-    /// The first as a share of the second; `null` if both are nothing.
+    /// `redone` as a share of `restarting_all`; `null` if that is zero.
     pub share: Option<f64>,
     /// Roles that are restarted.
     pub restarted: f64,
@@ -55,12 +55,11 @@ pub struct NamedCost {
 /// Crashes of one role.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct NamedRole {
-    /// Who.
     pub role: String,
-    /// In whatever state.
+    /// The average over all its states.
     #[serde(flatten)]
     pub cost: NamedCost,
-    /// Whom they restart, most often first.
+    /// The roles that these crashes restart, most frequent first.
     pub restarts: Vec<NamedEffect>,
     /// By state.
     pub states: Vec<NamedCrash>,
@@ -71,26 +70,25 @@ pub struct NamedRole {
 pub struct NamedCrash {
     /// Name of the state.
     pub state: String,
-    /// What they cost.
     #[serde(flatten)]
     pub cost: NamedCost,
-    /// Whom they restart, most often first.
+    /// The roles that these crashes restart, most frequent first.
     pub restarts: Vec<NamedEffect>,
 }
 
 /// What crashes of one role do to another one, or to itself.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct NamedEffect {
-    /// Who is restarted.
+    /// The role that is restarted.
     pub role: String,
-    /// In which part of the cases.
+    /// The share of the crashes that restart it.
     pub in_cases: f64,
-    /// How far it goes back at worst: `where it was`, `an earlier step`, `this round`, `an earlier round`, `the start`.
+    /// Its deepest rollback: `where it was`, `an earlier step`, `this round`, `an earlier round`, `the start`.
     pub worst: &'static str,
 }
 
 impl RollbackDepth {
-    /// As it is printed.
+    /// The printed description.
     pub fn word(self) -> &'static str {
         match self {
             RollbackDepth::Nowhere => "where it was",
@@ -128,17 +126,17 @@ impl NamedAdvice {
     }
 }
 
-/// A word of a deployment file, which quotes it as JSON does.
+/// Quotes a value for a deployment file, which uses JSON's quoting.
 fn quoted(word: &impl Serialize) -> String {
     serde_json::to_string(word).unwrap_or_default()
 }
 
-/// Events, or milliseconds.
+/// Converts work to the output unit: events or milliseconds.
 fn in_unit(work: f64, timed: bool) -> f64 {
     rounded(if timed { work / 1_000.0 } else { work })
 }
 
-/// More digits would only say which seeds were taken.
+/// Rounds to three decimals; more digits would only be sampling noise.
 fn rounded(figure: f64) -> f64 {
     (figure * 1_000.0).round() / 1_000.0
 }

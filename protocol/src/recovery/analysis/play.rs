@@ -1,4 +1,4 @@
-//! A run without failures, one event after the other, as chance has it.
+//! Simulates a random failure-free run, one event at a time.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -23,7 +23,7 @@ pub(super) struct Simulation<'a> {
     roles: Vec<SimulatedRole>,
     /// The roles that can do an event now, in their order.
     enabled: Vec<RoleId>,
-    /// For each role which of its states lie on a loop together: those with the same number.
+    /// Per role and state: its strongly connected component, which is the same for states on one loop.
     loops: Vec<Vec<u32>>,
     /// Whether the protocol has rounds.
     has_rounds: bool,
@@ -42,7 +42,7 @@ struct SimulatedRole {
     history: History,
     place: Base,
     checkpoints: BTreeSet<u64>,
-    /// The last border at which it was decided whether to save.
+    /// The last border at which the role decided whether to checkpoint.
     decided: u64,
     /// How many events it had done at the last border.
     border_at: u64,
@@ -59,7 +59,7 @@ impl<'a> Simulation<'a> {
         play
     }
 
-    /// Lets one role do an event. `false` if nobody can do any more.
+    /// Lets a random role perform an event. Returns `false` if none can.
     pub(super) fn step(&mut self) -> bool {
         let Some(&role) = self.rng.one_of(&self.enabled) else { return false };
         let Some(edge) = self.choose(role, self.possible(role)) else { return false };
@@ -89,21 +89,21 @@ impl<'a> Simulation<'a> {
         self.rng.one_of(if leaves { &on } else { &round }).copied()
     }
 
-    /// What so many events of a role count.
+    /// The work that `events` events of a role count as.
     pub(super) fn work(&self, role: RoleId, events: u64) -> u64 {
         let event = self.deployment.event_us.as_ref().and_then(|event_us| event_us.get(role.index()));
         events * event.copied().unwrap_or(1)
     }
 
-    /// Where a role is.
+    /// A role's current state.
     pub(super) fn state(&self, role: RoleId) -> StateId {
         self.roles[role.index()].place.state.unwrap_or(self.machine(role).initial)
     }
 
-    /// How far back a place is from where a role stands.
+    /// Classifies a rollback of a role to `position`.
     pub(super) fn back(&self, role: RoleId, position: u64) -> RollbackDepth {
         let player = &self.roles[role.index()];
-        // One that goes back to the start may only not have come past the first place where it saves its state.
+        // A role that rolls back to the start may simply not have reached its first checkpoint yet.
         let saved_since = player.place.border > 2 * self.deployment.checkpoint_every.max(1);
         if position == player.place.position {
             RollbackDepth::Nowhere
@@ -118,7 +118,7 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    /// The run so far. Nobody has failed.
+    /// The run so far, without failures.
     pub(super) fn run(&self) -> Run<'a> {
         let roles = self.roles.iter().zip(&self.deployment.roles).map(|(player, role)| {
             Some(RoleRun {
@@ -165,12 +165,13 @@ impl<'a> Simulation<'a> {
         let player = &mut self.roles[role.index()];
         let (position, border) = (player.place.position, player.place.border);
         let ahead = heard.map(|message| message.border).filter(|border| *border > player.place.border);
-        // A role that can only receive, and does not save at every border, hears at which it stands when the message is there.
+        // A role that can only receive, and does not checkpoint at every border, learns its border number when the
+        // message arrives.
         if machine.is_border(state) {
             player.decide(ahead.unwrap_or(player.place.border), every, saves);
         }
         let raised: Vec<(u64, u64)> = ahead.map(|border| (position, border)).into_iter().collect();
-        // The edge is one of the machine.
+        // Cannot fail, because the edge belongs to the machine.
         if player.place.append_steps(machine, &[edge], &raised).is_err() {
             return;
         }
@@ -184,7 +185,7 @@ impl<'a> Simulation<'a> {
             }
         }
         if taken.action.direction == Direction::Send {
-            // The border behind a send is not passed when the message leaves.
+            // The message carries the border number from before the send.
             let message = SentMessage { label: &taken.action.label, border };
             self.channels.entry((role, taken.action.peer)).or_default().push_back(message);
         }
@@ -197,7 +198,7 @@ fn loops(machine: &Machine) -> Vec<u32> {
 }
 
 impl SimulatedRole {
-    /// At each border once.
+    /// Decides whether to checkpoint, once per border.
     fn decide(&mut self, border: u64, every: u64, saves: bool) {
         if saves && border / every > self.decided / every {
             self.checkpoints.insert(self.place.position);

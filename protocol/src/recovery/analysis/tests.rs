@@ -24,14 +24,14 @@ global protocol P(role A, role B, role C, role D) {
 ";
 
 #[test]
-fn who_can_go_on_from_any_state_does_nothing_again() {
+fn a_stateless_role_redoes_nothing() {
     let image = compile(ROUNDS);
     let cost = analyse(&image, &deployment(&image, Mode::Stateless, Retention::Durable)).cost();
     assert_eq!((cost.redone, cost.restarted), (0, cost.crashes), "{cost:?}");
 }
 
 #[test]
-fn who_can_only_start_over_takes_those_along_that_it_talks_to_and_no_others() {
+fn a_role_in_restart_mode_rolls_back_only_its_peers() {
     let image = compile(ROUNDS);
     let analysis = analyse(&image, &deployment(&image, Mode::Restart, Retention::Retained));
     let crashes = analysis.crashes.iter().filter(|crash| crash.role == RoleId(0));
@@ -43,10 +43,11 @@ fn who_can_only_start_over_takes_those_along_that_it_talks_to_and_no_others() {
 }
 
 #[test]
-fn saving_at_borders_costs_less_than_two_rounds_and_is_what_is_advised() {
+fn checkpoints_at_borders_cost_less_than_two_rounds_and_are_advised() {
     let image = compile(ROUNDS);
     let all = deployment(&image, Mode::Checkpoint, Retention::Retained);
-    // A round has two events for each role. One that waits at a border for the next message has not saved there yet.
+    // A round has two events per role. A role that waits at a border for the next message has not checkpointed there
+    // yet.
     for crash in analyse(&image, &all).crashes {
         assert!(crash.cost.redone < 4 * crash.cost.restarted, "{crash:?}");
     }
@@ -58,9 +59,9 @@ fn saving_at_borders_costs_less_than_two_rounds_and_is_what_is_advised() {
     assert!(advice.redone_each.1 < advice.redone_each.0);
 }
 
-/// What is predicted is what the recovery line would do: the same over other runs than those that were played.
+/// The prediction also holds for runs other than the simulated ones.
 #[test]
-fn the_predicted_share_is_that_of_other_runs() {
+fn the_predicted_share_holds_for_other_runs() {
     let image = compile(ROUNDS);
     let deployment = deployment(&image, Mode::Checkpoint, Retention::Volatile);
     let predicted = analyse(&image, &deployment).cost().share().expect("a share");
@@ -76,7 +77,7 @@ fn the_predicted_share_is_that_of_other_runs() {
 }
 
 #[test]
-fn a_picture_names_every_crash_point_and_holds_no_markup_of_others() {
+fn the_heat_map_names_every_crash_point_and_escapes_names() {
     let image = compile(ROUNDS);
     let analysis = analyse(&image, &deployment(&image, Mode::Restart, Retention::Retained));
     let mut strange = image.clone();

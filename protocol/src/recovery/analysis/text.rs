@@ -1,4 +1,4 @@
-//! An analysis for people: what a crash costs, who restarts, and what to do about it, to be read in a minute.
+//! Formats an analysis as a short report: what a crash costs, which roles restart, and what to change.
 
 use std::fmt::Write as _;
 
@@ -117,7 +117,7 @@ fn frequency_text(in_cases: f64) -> String {
     }
 }
 
-/// Less than 1 % is not nothing.
+/// Formats a share as a percentage, without rounding a small one to zero.
 fn percent(share: f64) -> String {
     if share > 0.0 && share < 0.005 { "< 1 %".to_owned() } else { format!("{:.0} %", share * 100.0) }
 }

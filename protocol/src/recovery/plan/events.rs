@@ -56,7 +56,7 @@ pub(super) fn edge<'a>(state: &'a State, direction: Direction, peer: RoleId, lab
     })
 }
 
-/// Where an event stands in the input. Events are counted from 1, as positions are.
+/// An event's location in the input. Events are counted from 1, as positions are.
 pub(super) fn place(image: &Image, role: RoleId, position: usize) -> String {
     format!("histories.{}, event {}", image.role_name(role), position + 1)
 }

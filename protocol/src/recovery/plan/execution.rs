@@ -17,7 +17,7 @@ pub(super) fn check_executable(run: &Run<'_>) -> Result<(), PlanError> {
     while let Some(role) = queue.pop_front() {
         queue.extend(execution.advance(role));
     }
-    // The error that is wrong in itself comes before those that only wait for it.
+    // Report the root cause before errors that merely wait for it.
     let stuck = (0..execution.events.len()).filter_map(|role| execution.stuck(run.image, role));
     match stuck.min_by_key(|(rank, _)| *rank) {
         Some((_, error)) => Err(error),
@@ -30,7 +30,7 @@ struct Execution<'a> {
     events: Vec<Vec<&'a Action>>,
     /// How many of them have happened.
     done: Vec<usize>,
-    /// Labels on their way, by sender and receiver.
+    /// The labels of the messages in transit, by sender and receiver.
     channels: BTreeMap<(usize, usize), VecDeque<&'a str>>,
 }
 
@@ -73,7 +73,8 @@ impl<'a> Execution<'a> {
         reached
     }
 
-    /// Why a role cannot go on, if it should: 0 for a wrong label, 1 for a message never sent, 2 for one that waits.
+    /// Why a role with remaining events is stuck, with a rank: 0 for a wrong label, 1 for a message that is never sent,
+    /// 2 for one that is not sent yet.
     fn stuck(&self, image: &Image, role: usize) -> Option<(u8, PlanError)> {
         let position = self.done[role];
         let action = self.events[role].get(position)?;
@@ -92,7 +93,7 @@ impl<'a> Execution<'a> {
         Some((rank, PlanError::new(place(image, id, position), problem)))
     }
 
-    /// How many messages from `peer` a role has taken.
+    /// How many messages a role has received from `peer`.
     fn received(&self, role: usize, peer: usize) -> usize {
         let takes = |action: &&&Action| action.direction == Direction::Receive && action.peer.index() == peer;
         self.events[role][..self.done[role]].iter().filter(takes).count()

@@ -1,23 +1,23 @@
-//! The state in which a history begins whose first events are forgotten.
+//! Infers the state in which a history begins when its first events are omitted.
 //!
-//! Nobody writes it down, so it is found: a state that so many events can reach and from which the events that are known are
-//! possible. Where there are several, what follows is the same from each.
+//! The input does not give it, so it is a state that exactly that many events can reach, and from which the known
+//! events are possible. If there are several, what follows is the same from each.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::image::{Image, Machine, StateId};
 use crate::recovery::plan::events::{edge, parts};
 
-/// States looked at to find what exactly so many events reach. Past it, all that any number of events reaches counts.
+/// The most states visited to find those that an exact number of events reaches. Beyond it, all reachable states count.
 const MAX_VISITS: usize = 1_000_000;
 
-/// A state after `forgotten` events from which as many as possible of `events` can happen; a border before others. `None` if
-/// the machine cannot do so many events.
+/// A state after `forgotten` events from which as many as possible of `events` can happen; a border before others.
+/// `None` if the machine cannot perform that many events.
 pub(super) fn beginning(image: &Image, machine: &Machine, forgotten: u64, events: &[String]) -> Option<StateId> {
     let starts = reached(machine, forgotten);
     let first =
         |starts: &mut dyn Iterator<Item = StateId>| starts.min_by_key(|start| (!machine.is_border(*start), *start));
-    // By the state reached, where the way there began.
+    // Maps each state reached to the start state of its path.
     let mut ways: BTreeMap<StateId, StateId> = starts.iter().map(|&start| (start, start)).collect();
     for text in events {
         let event = parts(text).and_then(|(direction, peer, label)| Some((direction, image.role(peer)?, label)));
@@ -37,7 +37,7 @@ pub(super) fn beginning(image: &Image, machine: &Machine, forgotten: u64, events
     first(&mut ways.into_values())
 }
 
-/// The states that exactly so many events can reach. The sets of them repeat from some number on, so that number may be large.
+/// The states that exactly `events` events can reach. These sets are eventually periodic, so the number may be large.
 fn reached(machine: &Machine, events: u64) -> BTreeSet<StateId> {
     let mut states = BTreeSet::from([machine.initial]);
     let mut known: HashMap<BTreeSet<StateId>, u64> = HashMap::new();

@@ -1,6 +1,6 @@
-//! What JSON a run is made of: objects that are objects, keys that do not repeat, words and positions.
+//! Strict JSON deserializers for a run: real objects, unique keys, keywords and positions.
 //!
-//! What is derived would take an array for an object, or an object for a word, and name the types of this library.
+//! The derived ones would accept an array for an object or an object for a keyword, and name internal types in errors.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -13,7 +13,7 @@ use super::{PlanFailure, PlanInput, PlanRole};
 
 /// A type that is written as an object with certain keys.
 trait Object<'de>: Sized {
-    /// What is said of it where something else stands.
+    /// The expected form, for error messages.
     const EXPECTED: &'static str;
 
     /// Reads the keys.
@@ -61,7 +61,7 @@ impl<'de, T: Object<'de>> Visitor<'de> for Keys<T> {
     }
 }
 
-/// Reads an object with a key for each role; a key that stands there twice is an error, not overwritten in silence.
+/// Reads an object with a key for each role. A duplicate key is an error.
 pub(super) fn by_role<'de, D, T>(deserializer: D) -> Result<BTreeMap<String, T>, D::Error>
 where
     D: Deserializer<'de>,

@@ -1,8 +1,7 @@
-//! Rows without exploration: who can be reached at all, whatever the run.
+//! Computes rows by reachability alone, for protocols with too many configurations to explore.
 //!
-//! Used where a protocol has too many configurations. Sound, and finite for every protocol: a role that goes back can
-//! leave an orphan with everybody to whom its machine ever sends, and under `volatile` takes the mailbox with it into
-//! which everybody may have put a message that sends to it.
+//! The result is sound and finite for every protocol. A role that rolls back can leave an orphan message with any role
+//! that it ever sends to. Under `volatile` it also loses its mailbox, which affects any role that sends to it.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +10,7 @@ use crate::recovery::policy::Retention;
 use crate::recovery::table::rows::{Policy, Row};
 use crate::recovery::table::undo::Granularity;
 
-/// States of a machine up to which a row looks at how the failed role came to its state.
+/// The largest machine for which a row considers the paths to the failed role's state.
 const MAX_STATES: usize = 2_000;
 
 /// The roles to which each role can send.
@@ -39,7 +38,7 @@ impl SendGraph {
         let before = if small { leading_to(machine, state) } else { vec![true; machine.states.len()] };
         let volatile = policy.retention == Retention::Volatile;
         let mut moved = vec![false; granularities.len()];
-        // Whose mailbox is lost, and who is not where it was.
+        // Track which roles lose their mailbox, and which change position.
         let mut open = vec![role];
         let mut lost_mailbox = vec![false; granularities.len()];
         moved[role] = granularities[role] != Granularity::Fine;
@@ -73,7 +72,7 @@ impl SendGraph {
     }
 }
 
-/// The roles to whom a machine sends on its way into one of the given states.
+/// The roles to which a machine sends on its way into one of the given states.
 fn sends_before(machine: &Machine, states: &[bool]) -> BTreeSet<usize> {
     let edges = machine.states.iter().flat_map(|state| &state.edges);
     edges
@@ -82,7 +81,7 @@ fn sends_before(machine: &Machine, states: &[bool]) -> BTreeSet<usize> {
         .collect()
 }
 
-/// By state, whether it leads to `state` or is it.
+/// For each state, whether `state` is reachable from it.
 fn leading_to(machine: &Machine, state: StateId) -> Vec<bool> {
     let mut sources = vec![Vec::new(); machine.states.len()];
     for (from, edges) in machine.states.iter().map(|state| &state.edges).enumerate() {

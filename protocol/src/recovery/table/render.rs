@@ -1,4 +1,4 @@
-//! A recovery table for people and for programs.
+//! Renders a recovery table as text and JSON.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -19,9 +19,9 @@ pub struct NamedTable {
     pub protocol: String,
     /// By role in the order of declaration, then by state.
     pub rows: Vec<NamedRow>,
-    /// Roles without rows, because they would be too many: their failure may concern everybody.
+    /// Roles whose rows would be too large and are omitted. Their failure may affect every role.
     pub too_large: Vec<String>,
-    /// For each role its states that are borders, where all can go on together, as a map in the order of declaration.
+    /// Each role's border states, where all roles can resume together, as a map in the order of declaration.
     #[serde(serialize_with = "as_map")]
     pub borders: Vec<(String, Vec<String>)>,
 }
@@ -33,13 +33,13 @@ pub struct NamedRow {
     pub role: String,
     /// The state it fails in.
     pub state: String,
-    /// For each role that may go back, the states where it may resume, as a map in the order of declaration.
+    /// For each role that may roll back, the states where it may resume, as a map in the order of declaration.
     #[serde(serialize_with = "as_map")]
     pub resumes: Vec<(String, Vec<String>)>,
-    /// For each of them how far back that is at worst, as far as [`NamedTable::measure`] knows.
+    /// For each of those roles, its deepest rollback, if [`NamedTable::measure`] found one.
     #[serde(serialize_with = "as_map", skip_serializing_if = "Vec::is_empty")]
     pub back_to: Vec<(String, String)>,
-    /// The others.
+    /// The unaffected roles.
     pub untouched: Vec<String>,
 }
 
@@ -57,7 +57,7 @@ pub fn named_table(table: &RecoveryTable, image: &Image) -> NamedTable {
 }
 
 impl NamedTable {
-    /// Adds how far back it is to where roles resume, which in a protocol that goes round the name of a state does not say.
+    /// Adds the depth of each rollback, which a state's name does not show in a looping protocol.
     pub fn measure(&mut self, analysis: &NamedAnalysis) {
         for row in &mut self.rows {
             let role = analysis.roles.iter().find(|role| role.role == row.role);
@@ -81,7 +81,7 @@ pub fn table_text(named: &NamedTable, image: &Image) -> String {
             let _ = writeln!(text, "failure of {}   →   like that of {}", folded(&others), alike[0][0].role);
         }
     }
-    // In a protocol without loops nearly every state is one.
+    // Without loops nearly every state is a border, so listing them adds nothing.
     if image.machines.iter().any(Machine::has_loop) {
         let borders = named.borders.iter().filter(|(_, states)| !states.is_empty());
         let borders: Vec<String> = borders.map(|(role, states)| format!("{role}:{}", states.join("/"))).collect();

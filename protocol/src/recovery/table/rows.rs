@@ -10,7 +10,7 @@ use crate::recovery::policy::{Mode, Retention};
 /// For each role and each state of its machine, what a `worker` failure there can do to each role at worst.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryTable {
-    /// `rows[role][state]`. No rows for a role, where they would be too many: then its failure may concern every role.
+    /// `rows[role][state]`. A role whose rows would be too large has none, and its failure may affect every role.
     pub rows: Vec<Vec<Row>>,
 }
 
@@ -36,14 +36,14 @@ impl Row {
 /// What a table is computed for, besides the protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
-    /// What is kept of messages.
+    /// How messages are retained.
     pub retention: Retention,
     /// The mode of each role, in the order of [`Image::roles`](crate::image::Image::roles). A missing one counts as `restart`.
     pub modes: Vec<Mode>,
 }
 
 impl RecoveryTable {
-    /// The row for a failure of `role` in `state`; `None` if the table has no such row, and everybody may be concerned.
+    /// The row for a failure of `role` in `state`; `None` if the table has no such row, and every role may be affected.
     pub fn row(&self, role: RoleId, state: StateId) -> Option<&Row> {
         self.rows.get(role.index())?.get(state.index())
     }

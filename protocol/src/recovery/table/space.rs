@@ -1,4 +1,4 @@
-//! The reachable configurations of roles that talk to each other: their states and what lies in their channels.
+//! The reachable configurations of a group of communicating roles: their states and the contents of their channels.
 //!
 //! Invariants
 //! * a configuration's predecessors are all that reach it in one event, so every walk back from it is a real run;
@@ -11,10 +11,10 @@ use crate::image::{Direction, Image, StateId};
 use crate::recovery::policy::Mode;
 use crate::recovery::table::rows::Policy;
 
-/// Set in a role's place of a configuration once it has done an event, where its state alone does not tell.
+/// Set in a role's word of a configuration once it has performed an event, if its state alone does not show that.
 const STARTED: u32 = 1 << 31;
 
-/// Words that the configurations of a group may take, but for what lies in their channels.
+/// The most words in all configurations of a group, not counting the contents of channels.
 const MAX_WORDS: usize = 1 << 20;
 
 /// An edge of one role's machine.
@@ -50,10 +50,11 @@ pub(super) struct Space {
     sends_into: Vec<Vec<Vec<usize>>>,
     /// By configuration, how it can be reached.
     pub(super) arrivals: Vec<Vec<Arrival>>,
-    /// For each role that only its position 0 can restart, whether its initial state can be entered again.
+    /// Per role: whether it can only restart from position 0 and can re-enter its initial state, so it needs
+    /// [`STARTED`].
     tracked: Vec<bool>,
     initial: Vec<u32>,
-    /// By configuration, the places of all roles, then for each channel the number of its messages and their labels.
+    /// By configuration, the states of all roles, then for each channel the number of its messages and their labels.
     configurations: Vec<Box<[u32]>>,
     /// By configuration and channel, whether it holds a message.
     filled: Vec<Vec<bool>>,
@@ -63,7 +64,7 @@ impl Space {
     /// Explores the group; `None` if it has more than `limit` configurations, or a channel that seems to have no bound.
     pub(super) fn explore(image: &Image, policy: &Policy, group: &[usize], limit: usize) -> Option<Self> {
         let mut space = Space::empty(image, policy, group)?;
-        // Roles and channels make a configuration larger; what all of them together take is bounded too.
+        // Also bound the total size, which grows with the number of roles and channels.
         let limit = limit.min(MAX_WORDS / (space.roles.len() + space.channels.len()));
         let start: Vec<u32> = space.initial.iter().copied().chain(space.channels.iter().map(|_| 0)).collect();
         let mut numbers = HashMap::new();
@@ -155,8 +156,8 @@ impl Space {
         offsets
     }
 
-    /// Adds all that follows a configuration. `None` where a channel grows beyond what its sender can have sent without
-    /// going round a loop.
+    /// Adds the successors of a configuration. `None` if a channel holds more messages than its sender can send without
+    /// looping.
     fn expand(&mut self, before: usize, numbers: &mut HashMap<Box<[u32]>, usize>) -> Option<()> {
         let configuration = self.configurations[before].clone();
         let offsets = self.offsets(&configuration);

@@ -1,13 +1,13 @@
 //! What a failure undoes, found by running a configuration's possible pasts backwards.
 //!
 //! A node is a configuration, the roles that have failed or been moved back so far, and *claims*: "the last event of
-//! this role was that send, and it has been received". An obligation says which role must go back next; each event
-//! that may have been its last gives one successor. Every walk from a configuration with a failed role to a node
-//! without obligations is the recovery of one real run, so together they give exactly the lines of all runs. The order
-//! of the obligations is fixed, for a line does not depend on it.
+//! this role was that send, and it has been received". An obligation says which role must go back next; each event that
+//! may have been its last gives one successor. Every walk from a configuration with a failed role to a node without
+//! obligations is the recovery of one real run, so together they give exactly the lines of all runs. The order of the
+//! obligations is fixed, for a line does not depend on it.
 //!
 //! Where stored checkpoints decide, the row must hold for every set of them: a role may then stop wherever nothing
-//! forces it further, or go on.
+//! forces it further, or roll back further.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -30,7 +30,7 @@ struct Node {
     configuration: usize,
     /// Failed or moved, one bit for each role of the group.
     moved: u64,
-    /// Role and step, by role.
+    /// The claims as (role, step), sorted by role.
     claims: Vec<(usize, usize)>,
 }
 
@@ -172,7 +172,7 @@ impl<'s> Undo<'s> {
         Obligation::Done
     }
 
-    /// A claimed send can be undone once its receiver has given the message back; until then the receiver goes first.
+    /// A claimed send can be undone once its receiver has undone the receive; until then the receiver goes first.
     fn claim_obligation(&self, node: &Node, first: usize) -> Obligation {
         let mut role = first;
         for _ in 0..=node.claims.len() {

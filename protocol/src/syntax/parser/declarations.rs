@@ -133,7 +133,7 @@ impl Parser<'_> {
         self.word_at(ahead, "protocol") || ahead > 0
     }
 
-    /// `None` if it is known and not supported.
+    /// Parses a protocol; `None` if it uses a known but unsupported construct.
     fn protocol(&mut self) -> Parsed<Option<Protocol>> {
         let start = self.token().span;
         let mut aux = self.eat_word("aux").is_some();

@@ -1,4 +1,5 @@
-//! Role families: sizes, indices, ranges and quorums. Every keyword here stands where nothing else is in the grammar.
+//! Parses role families: sizes, indices, ranges and quorums. Their keywords occur only where the base grammar allows
+//! nothing else.
 
 use super::refused::INDEXED;
 use super::{MAX_NESTING, Parsed, Parser};

@@ -46,7 +46,7 @@ impl Parser<'_> {
         Ok(Payload::Type(name))
     }
 
-    /// Refuses a refinement by name if there is one here, and goes on behind it.
+    /// Reports a refinement as unsupported if there is one here, and skips it.
     pub(super) fn refinement(&mut self, open: u8, close: u8) {
         if !self.mark_at(0, open) {
             return;

@@ -1,4 +1,4 @@
-//! Constructs of relatives of Scribble that are known and refused by name: each once in a file, and without a cascade.
+//! Recognizes constructs of Scribble dialects and rejects them by name: once per file, without follow-up errors.
 
 use std::collections::HashSet;
 
@@ -14,7 +14,7 @@ const LOOKAHEAD: usize = 64;
 #[derive(Default)]
 pub(super) struct Refused {
     features: HashSet<&'static str>,
-    /// What was skipped, in the order of the text: it is in a language of its own.
+    /// The skipped spans, in text order. They have a syntax of their own.
     skipped: Vec<Span>,
 }
 
@@ -86,7 +86,7 @@ const ANNOTATIONS: Feature =
     feature("annotations without double quotes", "leave it out, or write `@\"text\"`, which is ignored");
 const ARROW: Feature = feature("arrows", "write `M() from A to B;`");
 
-/// Of a statement that begins with such a word and is no message.
+/// The feature of a statement that begins with this word and is not a message.
 fn by_first_word(word: &str) -> Option<Feature> {
     Some(match word {
         "timed" | "timer" | "delay" | "deadline" => TIMED,
@@ -114,7 +114,7 @@ fn by_first_word(word: &str) -> Option<Feature> {
     })
 }
 
-/// Of a statement that begins with a role and such a word.
+/// The feature of a statement that begins with a role followed by this word.
 fn by_second_word(word: &str) -> Option<Feature> {
     Some(match word {
         "calls" => CALLS,
@@ -126,7 +126,7 @@ fn by_second_word(word: &str) -> Option<Feature> {
     })
 }
 
-/// Of what follows the receivers of a message.
+/// The feature that this word introduces after the receivers of a message.
 fn by_last_word(word: &str) -> Option<Feature> {
     Some(match word {
         "within" | "using" | "resetting" | "reset" | "timeout" => TIMED,
@@ -149,11 +149,11 @@ fn by_stray_word(word: &str) -> Option<Feature> {
     })
 }
 
-/// Words after which what stands before a block goes on behind it.
+/// Words that continue a statement after one of its blocks.
 const BETWEEN_BLOCKS: [&str; 8] = ["or", "and", "with", "handle", "catch", "else", "interrupt", "interrupts"];
 
 impl Parser<'_> {
-    /// Refuses a construct; says so once in a file.
+    /// Rejects a construct, reporting it only once per file.
     pub(super) fn unsupported(&mut self, span: Span, feature: Feature) -> ParseFailure {
         self.unsupported_with(span, feature, feature.hint.to_owned())
     }
@@ -167,7 +167,7 @@ impl Parser<'_> {
         ParseFailure::Refused
     }
 
-    /// Notes that what stands from `start` up to here is no text of ours.
+    /// Records the text from `start` up to here as skipped.
     pub(super) fn skipped(&mut self, start: Span) {
         let end = self.previous();
         self.refused.skipped.push(start.to(end));
@@ -177,7 +177,7 @@ impl Parser<'_> {
     pub(super) fn drop_skipped_findings(&mut self, first: usize) {
         let mut skipped = std::mem::take(&mut self.refused.skipped);
         skipped.sort_unstable();
-        // What begins before a place ends at the last of these ends.
+        // A running maximum: the furthest end of any span that starts at or before each one.
         let ends = skipped.iter().scan(0, |last, span| {
             *last = span.end.max(*last);
             Some(*last)
@@ -199,7 +199,7 @@ impl Parser<'_> {
         if token.kind == TokenKind::Word { self.text_of(token) } else { "" }
     }
 
-    /// Refuses and skips the statement here, if it is known and not supported; says whether it was.
+    /// Rejects and skips the current statement if it is known but unsupported. Returns whether it did.
     pub(super) fn refused_statement(&mut self) -> bool {
         let span = self.token().span;
         if self.word(0) == "foreach" && self.variable_ahead() {
@@ -241,7 +241,7 @@ impl Parser<'_> {
             .any(|kind| kind == TokenKind::Arrow)
     }
 
-    /// What `A -> B: M(T);` is here.
+    /// A hint that rewrites `A -> B: M(T);` in the supported syntax.
     fn without_arrow(&self) -> Option<String> {
         let arrow = self.peek(1).kind == TokenKind::Arrow;
         let colon = (3..LOOKAHEAD).find(|ahead| self.mark_at(*ahead, b':')).filter(|_| arrow)?;
@@ -299,7 +299,7 @@ impl Parser<'_> {
         })
     }
 
-    /// Refuses and skips the declaration here, if it is known and not supported; says whether it was.
+    /// Rejects and skips the current declaration if it is known but unsupported. Returns whether it did.
     pub(super) fn refused_item(&mut self) -> bool {
         let span = self.token().span;
         let feature = match self.word(0) {
@@ -364,7 +364,7 @@ impl Parser<'_> {
         self.skipped(start);
     }
 
-    /// Skips annotations; says whether there were any.
+    /// Skips annotations. Returns whether there were any.
     pub(super) fn annotations(&mut self) -> bool {
         let mut any = false;
         while self.mark_at(0, b'@') && self.peek(1).kind == TokenKind::Text {

@@ -37,7 +37,7 @@ impl Parser<'_> {
                     self.advance();
                     return Ok(block);
                 }
-                // Nobody begins a protocol inside of another one.
+                // Protocols cannot be nested, so a declaration means that the block was not closed.
                 kind if kind == TokenKind::End || self.declaration_starts() => {
                     let finding = Diagnostic::new(Code::Syntax, open, "this block is never closed");
                     return Err(self.report(finding.label("opened here").hint("close it with `}`")));
@@ -199,7 +199,7 @@ impl Parser<'_> {
         Ok(StatementKind::Message { message, from, quorum, to })
     }
 
-    /// A missing `;` is reported where it belongs, and the next statement is read as if it stood there.
+    /// Expects a `;`. A missing one is reported where it belongs, and parsing continues as if it were there.
     fn semicolon(&mut self, after: &str) -> Parsed<()> {
         self.annotations();
         if self.eat_mark(b';').is_some() {

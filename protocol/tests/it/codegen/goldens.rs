@@ -1,6 +1,7 @@
-//! Goldens: `NAME.scr` in `testdata/codegen` with the code of one of its roles in both languages, and the modules of an example.
+//! Golden files: `NAME.scr` in `testdata/codegen` with one role's code in both languages, and the modules of an
+//! example.
 //!
-//! After a change, run `make bless` and read the difference.
+//! After a change, run `make bless` and review the diff.
 
 use std::path::{Path, PathBuf};
 
@@ -9,7 +10,7 @@ use rekindle_protocol::recovery::policy::Mode;
 
 use super::code;
 
-/// Compares the code of a role with the file that has it.
+/// Compares a role's generated code with its golden file.
 fn check(source: &Path, folder: &Path, (role, mode): (&str, Mode), language: Language, command: &str) {
     let read = &mut |path: &str| std::fs::read_to_string(path).ok();
     let program =
@@ -57,7 +58,7 @@ fn the_goldens_of_the_calculator_are_those_of_its_protocol() {
     }
 }
 
-/// The tests of the library for Python play a role over it.
+/// The Python library's tests use this module to play a role.
 #[test]
 fn the_golden_of_the_python_library_is_that_of_its_protocol() {
     let command = "rekindle protocol codegen ../../../examples/booking-python/booking.scr --role A --lang python -d .";

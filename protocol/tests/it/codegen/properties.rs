@@ -1,4 +1,4 @@
-//! Whatever a protocol says, Python compiles its code, and rustfmt reads it and has nothing to change.
+//! For any protocol, Python compiles the generated code, and rustfmt parses it and changes nothing.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -15,10 +15,10 @@ use super::code;
 use crate::frontend::soundness::protocol;
 use crate::recovery::random::Rng;
 
-/// The code of a role is as long as it has states.
+/// A role's code grows with its number of states.
 const STATES: usize = 1_000;
 
-/// Code that is to be looked at, all at once: tools are slow to start.
+/// Generated files that are checked in one batch, because the tools are slow to start.
 struct Pile {
     folder: TempDir,
     files: BTreeMap<&'static str, Vec<PathBuf>>,
@@ -29,7 +29,7 @@ impl Pile {
         Pile { folder: tempfile::tempdir().unwrap(), files: BTreeMap::new() }
     }
 
-    /// The code of every role in each form.
+    /// Adds the code of every role in each language and mode.
     fn add(&mut self, program: &Program, image: &Image) {
         for language in [Language::Python, Language::Rust] {
             for mode in [Mode::Restart, Mode::Checkpoint, Mode::Stateless] {
@@ -47,13 +47,13 @@ impl Pile {
     fn check(self) {
         let files = |extension: &str| self.files.get(extension).unwrap_or_else(|| panic!("nothing was written"));
         run(Command::new("python3").args(["-W", "error", "-m", "py_compile"]).args(files("py")));
-        // Not the configuration of this project.
+        // Use rustfmt's defaults rather than this project's configuration.
         std::fs::write(self.folder.path().join("rustfmt.toml"), "").unwrap();
         run(Command::new("rustfmt").args(["--check", "--edition", "2024"]).args(files("rs")));
     }
 }
 
-/// Runs a tool that has to be content. One that is missing is skipped, and told.
+/// Runs a tool that must succeed. A missing tool is skipped with a notice.
 fn run(tool: &mut Command) {
     match tool.output() {
         Ok(output) => assert!(
@@ -62,12 +62,12 @@ fn run(tool: &mut Command) {
             String::from_utf8_lossy(&output.stdout).chars().take(5_000).collect::<String>(),
             String::from_utf8_lossy(&output.stderr)
         ),
-        // Not `eprintln!`, which is shown only if a test fails.
+        // Not `eprintln!`, whose output is only shown if a test fails.
         Err(error) => drop(writeln!(std::io::stderr(), "skipped: {}: {error}", tool.get_program().display())),
     }
 }
 
-/// Every protocol below a folder that can be run, and of whose states somebody could write a worker.
+/// Collects every runnable protocol under a directory that is small enough to write a worker for.
 fn runnable(folder: &Path, found: &mut Vec<(Program, Image)>) {
     for entry in std::fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
@@ -87,7 +87,7 @@ fn runnable(folder: &Path, found: &mut Vec<(Program, Image)>) {
 }
 
 #[test]
-fn the_code_of_every_protocol_here_is_in_the_grammar() {
+fn generated_code_parses_for_every_protocol_in_the_repository() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut found = Vec::new();
     runnable(&root.join("testdata"), &mut found);
@@ -101,7 +101,7 @@ fn the_code_of_every_protocol_here_is_in_the_grammar() {
     found.iter().flat_map(|(_, image)| &image.machines).for_each(names_are_enough);
 }
 
-/// A process is told the name of its state, and no more: where two are called alike, the same can happen there.
+/// A process only gets its state's name, so states with the same name must allow the same events.
 fn names_are_enough(machine: &Machine) {
     let mut known = BTreeMap::new();
     for state in &machine.states {
@@ -112,7 +112,7 @@ fn names_are_enough(machine: &Machine) {
 }
 
 #[test]
-fn the_code_of_any_protocol_is_in_the_grammar() {
+fn generated_code_parses_for_random_protocols() {
     let programs = (0..).filter_map(|seed| crate::frontend::load(&protocol(&mut Rng::new(seed))).ok());
     let runnable = programs.filter_map(|program| program.compile(None).ok().map(|image| (program, image)));
     let mut pile = Pile::new();

@@ -1,4 +1,4 @@
-//! Whatever the text: no panic, no hang, and findings that point into it.
+//! No input causes a panic or a hang, and all diagnostics point into the text.
 
 use std::fmt::Write as _;
 
@@ -6,7 +6,7 @@ use proptest::prelude::*;
 
 use super::harness::{front, pipeline, text_of};
 
-/// Words and marks of the language, in any order.
+/// Random sequences of the language's keywords and punctuation.
 fn soup() -> impl Strategy<Value = String> {
     let words = prop::sample::select(vec![
         "module",

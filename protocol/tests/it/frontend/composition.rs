@@ -1,4 +1,5 @@
-//! Whatever the checks accept piece by piece, exhaustive exploration accepts too. `REKINDLE_SEEDS=100000` runs that many protocols.
+//! Exhaustive exploration accepts every protocol that the compositional checks accept. `REKINDLE_SEEDS=100000` runs
+//! that many protocols.
 #![allow(clippy::print_stdout, reason = "a property says what it covered")]
 
 mod writer;
@@ -14,7 +15,7 @@ use super::load;
 use crate::recovery::line::for_seeds;
 use crate::recovery::random::Rng;
 
-/// Each construct, and the text that shows it.
+/// Each construct, and the substring that identifies it.
 const CONSTRUCTS: [(&str, &str); 14] = [
     ("all", ""),
     ("multicast", "to W[*]"),

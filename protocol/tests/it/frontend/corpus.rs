@@ -1,7 +1,7 @@
-//! A corpus of existing protocols, where there is one: verdicts, kinds of findings and machines.
+//! Compares verdicts, diagnostic kinds and machines with a corpus of existing protocols, if available.
 //!
-//! The corpus is not part of the project. It is looked for in `REKINDLE_CORPUS`, then beside the checkout; where it is
-//! absent these tests say so and check nothing.
+//! The corpus is not part of the project. It is looked up in `REKINDLE_CORPUS`, then next to the checkout. If it is
+//! absent, these tests print a notice and check nothing.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
@@ -46,7 +46,7 @@ fn agrees_with_the_corpus_as_well_as_before() {
     assert!(report.agreed() >= agreed, "agreed on {} of {}, was {agreed}", report.agreed(), report.total);
 }
 
-/// A machine: per state the events and where they lead.
+/// A machine: the events and target states of each state.
 type Machine = HashMap<u64, Vec<(String, u64)>>;
 
 #[test]
@@ -84,8 +84,8 @@ fn machine(value: &Value) -> Machine {
     machine
 }
 
-/// The peer writes the empty label out, and does not put type arguments in for type parameters: payloads count, their
-/// names do not.
+/// Normalises an event to its label and payload count. The other tool spells out the empty label and does not
+/// substitute type arguments.
 fn normal(event: &str) -> String {
     let event = event.replace("EMPTY_OP", "");
     let (label, payload) = event.split_once('(').unwrap();

@@ -1,7 +1,7 @@
-//! Protocols in which somebody may crash for good: what is accepted, and why the rest is not.
+//! Protocols with permanent crashes: which are accepted, and why the others are not.
 //!
-//! The measure is the 22 examples of Teatrino, the tool that the `crash` branches come from. These are our own protocols of
-//! the same shapes, in the same order: who is reliable, who chooses, and who is told of a crash.
+//! The benchmark is the 22 examples of Teatrino, the tool that the `crash` branches come from. These are our own
+//! protocols with the same shapes, in the same order: the same roles are reliable, choose, and are notified of a crash.
 
 use rekindle_protocol::CheckOptions;
 use rekindle_protocol::code::Code;
@@ -9,17 +9,17 @@ use rekindle_protocol::diagnostics::Severity;
 
 use super::load;
 
-/// What is said of a protocol.
+/// The expected result for a protocol.
 enum Verdict {
     Valid,
-    /// Refused with this code, for a reason that stands beside it.
+    /// Rejected with this code, for the given reason.
     Refused(Code, &'static str),
 }
 
 use Verdict::{Refused, Valid};
 
-/// Somebody hears of the crash of another one from nobody, and does the same in either case. The complete check could
-/// prove that right; it is not defined for crashes.
+/// A role is never notified of another's crash, and behaves the same either way. The complete check could prove that
+/// correct, but is not defined for crashes.
 const UNTOLD: &str = "does the same whether the other one has crashed or not, and is not told";
 
 struct Shape {
@@ -523,8 +523,8 @@ const SHAPES: [Shape; 22] = [
     },
 ];
 
-/// The codes of the errors, each once, in order. Whether the machines run well is what counts, not whether each branch tells them
-/// apart: so the complete check is asked, too.
+/// The distinct error codes, in order. Also runs the complete check, because what matters is whether the machines run
+/// correctly, not whether every branch can be told apart.
 fn errors(text: &str) -> Vec<Code> {
     let report = match load(&format!("global protocol P{text}")) {
         Ok(program) => program.verdict(CheckOptions { complete: true, ..CheckOptions::default() }).report,

@@ -1,4 +1,4 @@
-//! Long checks that nobody waits for any more.
+//! Cancellation of long checks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,7 +10,8 @@ const TEXT: &str = "global protocol P(role A, role B, role C) {
     choice at B { b() from B to A, C; } or { c() from B to A, C; }
 }";
 
-/// Compiles while the answer is yes, which it is so many times. Whether it came out, and how often it was asked.
+/// Compiles with a continue check that returns true `yes` times. Returns whether compilation succeeded, and the number
+/// of calls.
 fn compile(yes: usize) -> (bool, usize) {
     let asked = Arc::new(AtomicUsize::new(0));
     let count = Arc::clone(&asked);
@@ -20,13 +21,13 @@ fn compile(yes: usize) -> (bool, usize) {
 }
 
 #[test]
-fn what_nobody_waits_for_ends_at_its_next_step() {
+fn a_cancelled_check_stops_at_its_next_step() {
     let (compiled, steps) = compile(usize::MAX);
     assert!(compiled && steps > 6, "each role is a step: {steps}");
     for yes in 0..steps {
         let (compiled, asked) = compile(yes);
         assert!(!compiled, "it ended early");
-        // On its way out it may ask once more.
+        // It may call the check once more while unwinding.
         assert!(asked <= yes + 2, "{asked} steps after {yes}");
     }
 }

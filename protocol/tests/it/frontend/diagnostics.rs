@@ -1,7 +1,6 @@
-//! Goldens: every code has a file in `testdata/diagnostics` with the exact text of its findings.
+//! Golden files: every code has a file in `testdata/diagnostics` with the exact text of its diagnostics.
 //!
-//! `NAME.scr` is the source, `NAME.txt` what is printed for it. After a change, run `make bless` and
-//! read the difference.
+//! `NAME.scr` is the source and `NAME.txt` the output. After a change, run `make bless` and review the diff.
 
 use std::collections::BTreeSet;
 
@@ -12,7 +11,7 @@ use rekindle_protocol::load;
 
 use super::{load as load_text, read, testdata};
 
-/// What is said about a source: loading, then checking, then compiling.
+/// The diagnostics for a source, from loading, checking and compiling.
 fn report(path: &str) -> Report {
     let root = testdata().join("diagnostics");
     let mut read = |path: &str| read(root.join(path).to_str()?);
@@ -78,7 +77,7 @@ fn colours_change_nothing_but_the_colour() {
     }
 }
 
-/// What is said about a text, which does not load.
+/// The diagnostics for a text that fails to load.
 fn refusal(text: &str) -> Report {
     load_text(text).err().unwrap()
 }
@@ -105,8 +104,8 @@ hint: the roles of this protocol are `A`, `B`
 }
 
 #[test]
-fn the_caret_stands_right_after_wide_and_cut_text() {
-    // Characters of several bytes on both sides of where the line is cut, and of where characters are counted.
+fn the_caret_is_aligned_after_wide_and_truncated_text() {
+    // Multi-byte characters on both sides of the truncation point and of the column.
     let text = format!(
         "/*{}*/ global protocol P(role A, role B) {{ m() from A to X; }} // {}",
         "é".repeat(5000),
@@ -135,7 +134,7 @@ fn a_finding_over_a_long_line_and_a_long_message_are_cut() {
 }
 
 #[test]
-fn controls_of_a_source_do_not_reach_the_terminal() {
+fn control_characters_in_a_source_do_not_reach_the_terminal() {
     let rendered =
         refusal("global protocol P(role A, role B) { /*\u{1b}[2J\u{7}*/ m() from A to X; }").render(Colour::Off);
     assert!(!rendered.contains(|character: char| character.is_control() && character != '\n'), "{rendered:?}");
@@ -150,7 +149,7 @@ fn many_roles_are_not_all_listed() {
 }
 
 #[test]
-fn of_very_many_findings_the_first_are_shown() {
+fn only_the_first_of_very_many_findings_are_shown() {
     let wrong = |count: usize| {
         let body = "m() from A to X;\n".repeat(count);
         refusal(&format!("global protocol P(role A, role B) {{\n{body}}}"))
@@ -167,7 +166,7 @@ fn of_very_many_findings_the_first_are_shown() {
 }
 
 #[test]
-fn a_byte_order_mark_is_passed_over() {
+fn a_byte_order_mark_is_skipped() {
     let text = "global protocol P(role A, role B) { m() from A to B; }";
     load_text(&format!("\u{feff}{text}")).unwrap().compile(None).unwrap();
     let report = refusal("\u{feff}global protocol P(role A, role B) { m() from A to X; }");
@@ -179,7 +178,7 @@ fn a_byte_order_mark_is_passed_over() {
 }
 
 #[test]
-fn json_names_the_place() {
+fn json_includes_the_location() {
     let report = report("unknown_role.scr");
     let json = serde_json::to_value(report.located()).unwrap();
     assert_eq!(json[0]["code"], "S010");

@@ -1,4 +1,4 @@
-//! What relatives of Scribble write, and how strictly it is taken.
+//! Scribble dialects, and strict versus lenient checking.
 
 use rekindle_protocol::CheckOptions;
 use rekindle_protocol::check::Method;
@@ -20,7 +20,7 @@ fn codes(report: &Report) -> Vec<(Severity, Code)> {
 }
 
 #[test]
-fn strictly_taken_names_are_errors_and_everything_else_stays_a_warning() {
+fn strict_mode_makes_name_warnings_errors_and_leaves_other_warnings() {
     let text = "module other; global protocol P(role A, role B) {
         order(Pizza) from A to B; order(Pizza) from A to B; choice at A { x() from A to B; } or { }
     }";
@@ -61,7 +61,7 @@ fn a_module_that_is_imported_has_the_name_of_its_file() {
 }
 
 #[test]
-fn any_ending_of_a_file_is_left_out_of_the_name_of_its_module() {
+fn a_module_name_excludes_any_file_extension() {
     for path in ["p.scr", "a/p.nuscr", "p"] {
         let report = said(Dialect::Strict, path, "module p; global protocol P(role A, role B) { x() from A to B; }");
         assert!(report.diagnostics.is_empty(), "{path}\n{report}");
@@ -69,7 +69,7 @@ fn any_ending_of_a_file_is_left_out_of_the_name_of_its_module() {
 }
 
 #[test]
-fn messages_that_go_astray_are_the_only_finding_unless_strictly_taken() {
+fn misdelivered_messages_are_the_only_finding_unless_strict() {
     let text = "global protocol P(role A, role B, role C) {
         choice at A { go() from A to B; x() from B to A; bye() from A to C; }
         or { go() from A to B; y() from B to A; bye() from A to C; }
@@ -102,7 +102,7 @@ fn roles_are_called_from_outside_by_their_public_names() {
     assert_eq!(program.graph(None).unwrap().to_text().lines().next().unwrap(), "P: Customer, Shop'");
 }
 
-/// Refused for `code`, unless the complete check is asked; what it accepts runs.
+/// Checks that a protocol is rejected with `code` by default, but passes the complete check and runs.
 fn only_complete(code: Code, text: &str) {
     let program = load(text).unwrap_or_else(|report| panic!("{report}"));
     let report = program.check(CheckOptions::default());
@@ -154,7 +154,7 @@ fn where_crashes_are_handled_the_merged_machines_decide() {
 }
 
 #[test]
-fn the_complete_check_refuses_what_a_role_cannot_know_and_text_that_nobody_reaches() {
+fn the_complete_check_refuses_what_a_role_cannot_know_and_unreachable_text() {
     let refused = |code: Code, text: &str| {
         let report = load(text).unwrap().check(CheckOptions { complete: true, fair: true });
         assert!(report.diagnostics.iter().any(|finding| finding.code == code), "{text}\n{report}");
@@ -171,7 +171,7 @@ fn the_complete_check_refuses_what_a_role_cannot_know_and_text_that_nobody_reach
     );
 }
 
-/// What comes from one role may overtake what another one sent before, whatever lies between.
+/// A message from one role may overtake an earlier one from another role, whatever lies between them.
 #[test]
 fn a_branch_that_ends_before_earlier_messages_have_come_is_refused() {
     let with = |rest: &str| {
@@ -208,7 +208,7 @@ fn modules_find_each_other_however_the_first_one_is_named() {
 }
 
 #[test]
-fn a_comment_ends_with_its_line_whatever_ends_that() {
+fn a_comment_ends_at_any_kind_of_line_ending() {
     let text = "module p;\r// a comment\rglobal protocol P(role A, role B) { m() from A to C; }";
     assert!(said(Dialect::Lenient, "p.scr", text).has_errors());
 }

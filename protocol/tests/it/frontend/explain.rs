@@ -1,4 +1,4 @@
-//! Explanations: complete, and true where an example is a whole source.
+//! Every code has an explanation, and the examples that are whole sources behave as described.
 
 use rekindle_protocol::CheckOptions;
 use rekindle_protocol::code::Code;
@@ -6,7 +6,8 @@ use rekindle_protocol::explain::page;
 
 use super::load;
 
-/// The codes of what is said about a source; fragments are put into a protocol. Compiled only for rules of compiling.
+/// The diagnostic codes for a source. Fragments are wrapped in a protocol. It is only compiled for rules that concern
+/// compilation.
 fn codes(rule: Code, text: &str) -> Option<Vec<Code>> {
     let whole = text.contains("global protocol");
     if text.contains('…') || text.contains("import") || !(whole || text.contains(" from ")) {

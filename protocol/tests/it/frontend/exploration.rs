@@ -16,8 +16,8 @@ pub(super) const MAX_CONFIGURATIONS: usize = 50_000;
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Orders {
     All,
-    /// A role or a lane moves alone if nothing else can change what it may do. No fault goes away when others move, so this
-    /// finds the same.
+    /// A role or lane is explored alone if nothing else can change its options. Moves of other roles never remove a
+    /// fault, so this finds the same faults.
     Representative,
 }
 
@@ -32,7 +32,7 @@ struct Channel<'a> {
 struct Configuration<'a> {
     /// `None` after a crash.
     cursors: Vec<Option<Cursor>>,
-    /// By sender and receiver; none is in its default state.
+    /// By sender and receiver. Channels in the default state are omitted.
     channels: BTreeMap<(RoleId, RoleId), Channel<'a>>,
 }
 
@@ -150,7 +150,8 @@ impl<'a> Configuration<'a> {
         options.enabled.iter().map(|transition| self.after(id, role, *transition)).chain(crashed).collect()
     }
 
-    /// Fails if the role is done and has mail, or waits for a single peer whose next message it cannot take.
+    /// Fails if the role has finished with unread messages, or waits for a single peer whose next message it cannot
+    /// take.
     fn expects(&self, id: RoleId, role: &Participant, transitions: &[Transition<'_>]) -> Result<(), String> {
         let actions = || transitions.iter().map(|transition| &transition.edge.action);
         for (&(from, _), channel) in self.channels.iter().filter(|((_, to), _)| *to == id) {

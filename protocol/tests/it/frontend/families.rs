@@ -220,7 +220,7 @@ fn an_image_has_the_members_in_order_and_refuses_what_only_apps_run() {
 }
 
 #[test]
-fn a_descending_range_is_warned_of_and_an_empty_tail_is_not() {
+fn a_descending_range_gets_a_warning_and_an_empty_tail_does_not() {
     let warnings = |body: &str| {
         let program = load(&format!("global protocol P(role A, role W[N]) {{ go() from A to W[*]; {body} }}")).unwrap();
         program.verdict(CheckOptions::default()).report.diagnostics.iter().map(|it| it.code).collect::<Vec<_>>()

@@ -1,19 +1,20 @@
-//! Well-formed protocols from choices: whatever the bytes, the text is in the grammar and most names resolve.
+//! Generates protocols from fuzzer bytes. The text always parses, and most names resolve.
 //!
-//! Most constructs are tame (a choice is told to the roles that act in it, nothing follows a loop that goes round), so that
-//! the checks on the machines of all roles are reached; each may also be wild.
+//! Most constructs are generated in a valid form (a choice is announced to the roles that act in it, and nothing
+//! follows an endless loop), so that the checks on all roles' machines are reached. Each construct may also be
+//! unconstrained.
 
 use std::fmt::Write as _;
 
 use arbitrary::Unstructured;
 
-/// Statements of one text, before calls are inlined.
+/// The limit on statements in one text, before calls are inlined.
 const MAX_STATEMENTS: u32 = 48;
 
-/// Levels of blocks.
+/// The limit on block nesting.
 const MAX_DEPTH: usize = 5;
 
-/// The text that these choices stand for.
+/// Generates the text for these bytes.
 pub(crate) fn protocols(choices: &[u8]) -> String {
     let mut writer = Writer {
         choices: Unstructured::new(choices),
@@ -33,7 +34,7 @@ pub(crate) fn protocols(choices: &[u8]) -> String {
     writer.out
 }
 
-/// A protocol as others call it: how many roles, and whether it has a parameter.
+/// A protocol's signature: its number of roles, and whether it has a parameter.
 struct Header {
     roles: usize,
     parameter: bool,
@@ -42,29 +43,29 @@ struct Header {
 struct Writer<'a> {
     choices: Unstructured<'a>,
     out: String,
-    /// How many more statements there may be.
+    /// The remaining statement budget.
     statements: u32,
     /// The roles that act in the block that is being written.
     roles: Vec<usize>,
     protocols: Vec<Header>,
     current: usize,
-    /// Loops around.
+    /// The number of enclosing loops.
     loops: usize,
     depth: usize,
     explicit: bool,
-    /// Labels end with it, so that they differ in the parts of a `par`.
+    /// A label suffix that makes labels differ between the parts of a `par`.
     part: String,
     module: bool,
     label: u32,
 }
 
 impl Writer<'_> {
-    /// One time in `of`; never when the choices are used up.
+    /// True one time in `of`. Always false once the input is exhausted.
     fn rarely(&mut self, of: u8) -> bool {
         self.below(usize::from(of)) == usize::from(of) - 1
     }
 
-    /// A number below `bound`; 0 when the choices are used up.
+    /// A number below `bound`, or 0 once the input is exhausted.
     fn below(&mut self, bound: usize) -> usize {
         self.choices.int_in_range(0..=bound.saturating_sub(1)).unwrap_or(0)
     }
@@ -99,7 +100,7 @@ impl Writer<'_> {
         (self.current, self.loops, self.depth) = (index, 0, 0);
         self.explicit = index == 0 && self.rarely(16);
         self.roles = (0..self.protocols[index].roles).collect();
-        // Crashes are part of few protocols; there most roles are reliable.
+        // Few protocols have crashes, and most of their roles are reliable.
         let crashes = index == 0 && self.rarely(12);
         let mut roles = Vec::new();
         for role in 0..self.protocols[index].roles {
@@ -114,7 +115,7 @@ impl Writer<'_> {
         self.out.push_str("}\n");
     }
 
-    /// The inside of a block. `last`: nothing follows it, so it may go round.
+    /// Writes a block's statements. With `last`, nothing follows the block, so it may continue a loop.
     fn block(&mut self, last: bool) {
         self.depth += 1;
         let count = 1 + self.below(4);
@@ -168,7 +169,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Who acts in a choice is told which branch was taken, by who chose or one by one.
+    /// Writes a choice. The roles that act in it learn the branch from the chooser, or through a chain.
     fn choice(&mut self, last: bool) {
         let at = self.role();
         let around = self.roles.clone();
@@ -226,7 +227,7 @@ impl Writer<'_> {
         let _ = writeln!(self.out, "continue X{};", self.loops - back);
     }
 
-    /// Calls one that stands further below; as a last statement also one that stands above, which makes a loop.
+    /// Calls a later protocol. A final statement may also call an earlier one, which makes a loop.
     fn call(&mut self, last: bool) {
         let first = if last && self.rarely(2) { 0 } else { self.current + 1 };
         if self.rarely(8) && self.module && self.roles.len() > 1 {
@@ -243,7 +244,7 @@ impl Writer<'_> {
         if left.len() < wanted {
             return self.message();
         }
-        // Every permutation of many roles is a call of its own.
+        // Each permutation of the roles is a separate call, so only permute a few.
         let turns = wanted <= 4 && self.rarely(2);
         let mut roles = Vec::new();
         for _ in 0..wanted {

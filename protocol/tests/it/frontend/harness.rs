@@ -1,6 +1,6 @@
-//! What must hold whatever the text: the tests here and the fuzz targets in `tools/fuzz/` run the same functions.
+//! Properties that hold for any input, shared by these tests and the fuzz targets in `tools/fuzz/`.
 //!
-//! An input of the fuzzer is a text, or choices from which [`generate`](super::generate) writes a well-formed one.
+//! A fuzzer input is either a text, or bytes from which [`generate`](super::generate) writes a well-formed one.
 
 use std::collections::BTreeSet;
 
@@ -14,10 +14,10 @@ use rekindle_protocol::{CheckOptions, Program};
 
 use super::generate;
 
-/// Longer inputs are cut.
+/// Longer inputs are truncated.
 pub(crate) const MAX_INPUT: usize = 8 * 1024;
 
-/// No text in UTF-8 begins with such a byte or a greater one: what follows are choices, not text.
+/// No UTF-8 text starts with this byte or a higher one, so it marks input for the generator.
 const GENERATED: u8 = 0xf8;
 
 /// A line that begins with this starts another file, whose path follows.
@@ -26,7 +26,7 @@ const NEXT_FILE: &str = "//// ";
 /// The path of the text before the first such line.
 const MAIN: &str = "protocol.scr";
 
-/// The text that an input stands for.
+/// Converts an input to source text.
 pub(crate) fn text_of(input: &[u8]) -> String {
     let input = &input[..input.len().min(MAX_INPUT)];
     match input.split_first() {
@@ -35,7 +35,7 @@ pub(crate) fn text_of(input: &[u8]) -> String {
     }
 }
 
-/// Reads, parses and resolves names; renders what there is to say.
+/// Parses the text, resolves names and renders the diagnostics.
 pub(crate) fn front(text: &str) -> Result<Program, Report> {
     let loaded = load(text);
     match &loaded {
@@ -48,7 +48,7 @@ pub(crate) fn front(text: &str) -> Result<Program, Report> {
     loaded
 }
 
-/// Everything: loads, checks, compiles, projects, renders.
+/// Runs the whole pipeline: load, check, compile, project and render.
 pub(crate) fn pipeline(text: &str) -> Report {
     let program = match front(text) {
         Ok(program) => program,
@@ -56,7 +56,7 @@ pub(crate) fn pipeline(text: &str) -> Report {
     };
     let report = program.check(CheckOptions::default());
     look_at(&report);
-    // The worst case comes last: fair choices leave out these findings, and bring no other.
+    // Worst-case checks run last, so fair choice removes their diagnostics and adds no others.
     let fair = if report.diagnostics.iter().any(|finding| of_the_worst_case(finding.code)) {
         let fair = program.check(CheckOptions { fair: true, ..CheckOptions::default() });
         look_at(&fair);
@@ -84,7 +84,7 @@ fn of_the_worst_case(code: Code) -> bool {
     matches!(code, Code::RoleProgress | Code::EventualReception | Code::NotProved)
 }
 
-/// The text as the file [`MAIN`], and whatever other files stand in it.
+/// Loads the text as the file [`MAIN`], plus any files embedded in it.
 fn load(text: &str) -> Result<Program, Report> {
     let mut files: Vec<(&str, &str)> = Vec::new();
     let (mut path, mut start, mut at) = (MAIN, 0, 0);
@@ -106,7 +106,7 @@ fn load(text: &str) -> Result<Program, Report> {
     rekindle_protocol::load(main, &["include".to_owned()], &mut read)
 }
 
-/// A module that is found wherever `Lib` is imported from.
+/// A library module that resolves for any import path ending in `Lib`.
 fn library(path: &str) -> Option<String> {
     let name = path.strip_suffix(".scr")?.trim_start_matches("../").replace('/', ".");
     let word = |part: &str| !part.is_empty() && part.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
@@ -120,7 +120,7 @@ fn library(path: &str) -> Option<String> {
     })
 }
 
-/// Every finding points into a source, and can be shown.
+/// Checks that every diagnostic points into a source and can be rendered.
 fn look_at(report: &Report) {
     for finding in &report.diagnostics {
         let length = report.sources[finding.span.file as usize].text.len();
@@ -136,7 +136,7 @@ fn look_at(report: &Report) {
     assert!(codes.into_iter().all(|code| code.explain().starts_with(code.as_str())));
 }
 
-/// What is valid is compiled, or refused for a reason that is no fault of the protocol; then each role is projected.
+/// Checks that a valid protocol compiles, unless it is not runnable or too large, and projects each role.
 fn compiled(program: &Program, protocol: &ProtocolSummary) {
     let image = match program.compile(Some(&protocol.name)) {
         Ok(image) => image,
@@ -159,7 +159,7 @@ fn compiled(program: &Program, protocol: &ProtocolSummary) {
     }
 }
 
-/// What an image promises: indexes in range, labels that tell what comes.
+/// Checks an image's invariants: indexes are in range, and labels distinguish a state's edges.
 fn machines(image: &Image) {
     assert_eq!(image.roles.len(), image.machines.len());
     for machine in &image.machines {

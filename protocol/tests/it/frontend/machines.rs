@@ -77,7 +77,7 @@ fn a_border_is_a_state_of_its_own() {
     check(text, "A", "1: B!x>1\n2: B!x>0");
 }
 
-/// Otherwise the role would save its state no more, and its session would forget nothing.
+/// Otherwise the role would stop taking checkpoints, and its session would never be garbage-collected.
 #[test]
 fn a_round_ends_at_a_border_though_others_choose_how() {
     for other in [
@@ -116,7 +116,7 @@ fn recursion_through_calls_becomes_a_loop() {
 }
 
 #[test]
-fn a_machine_of_a_role_without_part_in_a_loop_goes_on() {
+fn a_role_with_no_part_in_a_loop_skips_it() {
     let text = "global protocol P(role A, role B, role C) {
         rec X { choice at A { a() from A to B; continue X; } or { b() from A to B; } }
         c() from C to A;

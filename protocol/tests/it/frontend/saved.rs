@@ -1,4 +1,4 @@
-//! Inputs that the fuzzer has found to reach something new, or that once broke something: all must hold.
+//! Regression tests on saved fuzzer inputs, which either added coverage or once failed.
 
 #![allow(clippy::print_stdout, reason = "the last input printed is the one that fails")]
 

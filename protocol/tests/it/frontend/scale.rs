@@ -1,6 +1,6 @@
-//! Large protocols are checked within the bounds: no stack, no blow-up where roles do not depend on each other.
+//! Large protocols are checked within the limits: no stack overflow, and no state explosion for independent roles.
 //!
-//! No timings here: what would blow up would not come to an end at all.
+//! Nothing is timed here, because an explosion would never finish.
 
 use std::fmt::Write as _;
 
@@ -96,7 +96,7 @@ fn very_many_roles_and_receivers() {
     assert_eq!(messages, ["`R0` sends to itself"]);
 }
 
-/// Each of forty loops, one in the other, may be gone round with another connection open: 2^40 ways.
+/// Each of forty nested loops can repeat with a different connection open, giving 2^40 combinations.
 #[test]
 fn connections_in_nested_loops() {
     let count = 40;
@@ -112,8 +112,8 @@ fn connections_in_nested_loops() {
 }
 
 #[test]
-fn imports_without_end_are_refused() {
-    // As where a folder holds a link to itself: each path is another one, and imports the next.
+fn endless_imports_are_refused() {
+    // Like a directory that contains a link to itself: every path is new and imports the next.
     let mut asked = 0;
     let mut read = |_: &str| {
         asked += 1;
@@ -162,7 +162,7 @@ fn an_aux_protocol_uses_the_roles_that_its_calls_use() {
         let report = load(text).unwrap().check(CheckOptions::default());
         report.diagnostics.into_iter().map(|finding| finding.message).collect()
     };
-    // Through a call, with the roles in another order; through recursion that turns them.
+    // Through a call with reordered roles, and through recursion that rotates them.
     let called = "aux global protocol P(role A, role B, role C) { do Q(C, B); }
         aux global protocol Q(role X, role Y) { m() from X to Y; }";
     assert_eq!(unused(called), ["role `A` takes no part in `P`"]);
@@ -170,7 +170,7 @@ fn an_aux_protocol_uses_the_roles_that_its_calls_use() {
     assert!(unused(turned).is_empty());
     let kept = "aux global protocol P(role A, role B, role C) { m() from A to B; do P(B, A, C); }";
     assert_eq!(unused(kept), ["role `C` takes no part in `P`"]);
-    // To choose between nothing and nothing is to take no part.
+    // A choice between two empty branches does not count as taking part.
     let nothing =
         "aux global protocol P(role A, role B, role C) { m() from B to C; choice at A { do Q(B, C); } or { } }
         aux global protocol Q(role X, role Y) { rec L { } }";

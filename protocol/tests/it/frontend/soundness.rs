@@ -1,4 +1,4 @@
-//! What is called valid runs well: over channels without bound, nothing is stuck, left over or unexpected.
+//! Soundness: over unbounded channels, an accepted protocol has no deadlocks, orphan messages or unexpected messages.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;
@@ -15,12 +15,12 @@ const PROTOCOLS: u64 = 4_000;
 const RUNS: usize = 8;
 const STEPS: usize = 200;
 
-/// Writes a random protocol, sensible more often than not.
+/// Writes random protocols that are usually plausible.
 struct Writer<'a> {
     rng: &'a mut Rng,
     text: String,
     loops: usize,
-    /// Labels begin with it; parts of a `par` have others.
+    /// A label prefix, which differs between the parts of a `par`.
     part: String,
 }
 
@@ -29,7 +29,7 @@ impl Writer<'_> {
         ROLES[self.rng.below(ROLES.len())]
     }
 
-    /// Another role than `role`.
+    /// A random role other than `role`.
     fn other(&mut self, role: &str) -> &'static str {
         loop {
             let other = self.role();
@@ -72,7 +72,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Most often everybody is told, each branch with a label of its own.
+    /// Writes a choice. Usually all roles are notified, with a distinct label for each branch.
     fn choice(&mut self, size: usize, open: &[usize]) {
         let at = self.role();
         let receivers: Vec<&str> = ROLES.into_iter().filter(|role| *role != at && self.rng.chance(85)).collect();
@@ -119,8 +119,8 @@ pub(crate) fn protocol(rng: &mut Rng) -> String {
     format!("global protocol P({}) {{ {body}}}", used.join(", "))
 }
 
-/// Runs the machines in a random order; `Err` says what went wrong. In a hurry, nobody receives who can send, so channels
-/// fill.
+/// Runs the machines in a random order and returns any fault. With `hurry`, sends take priority over receives, so
+/// channels fill up.
 fn run(image: &Image, rng: &mut Rng, hurry: bool) -> Result<(), String> {
     let roles = image.roles.len();
     let mut states: Vec<StateId> = image.machines.iter().map(|machine| machine.initial).collect();
@@ -160,7 +160,7 @@ fn run(image: &Image, rng: &mut Rng, hurry: bool) -> Result<(), String> {
 }
 
 #[test]
-fn what_is_valid_runs_well() {
+fn accepted_protocols_run_without_faults() {
     let mut accepted = [0, 0];
     let mut with_par = 0;
     for seed in 0..PROTOCOLS {
@@ -176,6 +176,6 @@ fn what_is_valid_runs_well() {
             run(&image, &mut rng, time % 2 == 0).unwrap_or_else(|wrong| panic!("seed {seed}: {wrong}\n{text}"));
         }
     }
-    // A test of what is accepted is none where nothing is.
+    // The test would be vacuous if nothing were accepted.
     assert!(accepted[0] > 400 && accepted[1] > 5 && with_par > 50, "{accepted:?}, {with_par} with par");
 }

@@ -1,6 +1,6 @@
-//! Goldens: `NAME.scr` in `testdata/graph`, and what is drawn of it in each form.
+//! Golden files: `NAME.scr` in `testdata/graph`, and its diagram in each format.
 //!
-//! After a change, run `make bless`, read the difference and look at the pictures.
+//! After a change, run `make bless`, review the diff and look at the diagrams.
 
 use std::path::{Path, PathBuf};
 
@@ -44,9 +44,9 @@ fn every_golden_holds() {
     }
 }
 
-/// The picture that the example shows.
+/// The diagram in the crawler example.
 #[test]
-fn the_crawler_is_drawn_as_it_is() {
+fn the_crawler_diagram_is_up_to_date() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../examples/crawler");
     let text = std::fs::read_to_string(folder.join("crawler.scr")).unwrap();
     let program = rekindle_protocol::load("crawler.scr", &[], &mut |_| Some(text.clone()));
@@ -63,7 +63,7 @@ fn an_auxiliary_protocol_is_drawn_when_it_is_named() {
 }
 
 #[test]
-fn what_is_wrong_with_a_picture_is_known() {
+fn the_flaws_of_a_drawn_protocol_are_reported() {
     let flaws = |name| program(name).flaws(None, CheckOptions::default()).located();
     assert!(flaws("two_roles").is_empty());
     assert_eq!(flaws("not_valid")[0].code, "S030");

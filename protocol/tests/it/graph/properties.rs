@@ -1,4 +1,4 @@
-//! What must hold for the picture of any protocol, and at the bounds.
+//! Properties of the diagram of any protocol, including at the size limits.
 
 use std::collections::BTreeSet;
 
@@ -48,7 +48,7 @@ fn protocol() -> impl Strategy<Value = String> {
     })
 }
 
-/// Numbers of the interactions of a tree, in its order.
+/// Collects the interaction numbers of a tree, in order.
 fn numbers(steps: &Value, out: &mut Vec<u64>) {
     for step in steps.as_array().unwrap() {
         out.extend(step["number"].as_u64());
@@ -116,7 +116,7 @@ fn forty_roles_with_long_names() {
 }
 
 #[test]
-fn a_protocol_in_which_nothing_happens_is_its_roles() {
+fn an_empty_protocol_shows_only_its_roles() {
     let graph = graph("global protocol P(role A, role B) { }").unwrap();
     let picture = Picture::parse(&graph.to_svg());
     picture.check();
@@ -125,7 +125,7 @@ fn a_protocol_in_which_nothing_happens_is_its_roles() {
 }
 
 #[test]
-fn the_bounds_are_met_and_kept() {
+fn the_limits_can_be_reached_but_not_exceeded() {
     let messages = |count: usize| pair(&"m() from A to B; ".repeat(count));
     let nested =
         |depth: usize| pair(&format!("{} m() from A to B; {}", "choice at A {".repeat(depth), "}".repeat(depth)));
@@ -140,7 +140,7 @@ fn the_bounds_are_met_and_kept() {
     ] {
         let graph = graph(&within).unwrap_or_else(|report| panic!("{report}"));
         Picture::parse(&graph.to_svg());
-        // Readers stop at some depth; ours is serde's.
+        // JSON parsers limit nesting depth; test against serde's limit.
         let json = serde_json::to_string(&graph).unwrap();
         serde_json::from_str::<Value>(&json).unwrap();
         let report = super::graph(&beyond).unwrap_err();
@@ -151,7 +151,7 @@ fn the_bounds_are_met_and_kept() {
 }
 
 #[test]
-fn pictures_grow_with_the_protocol_and_not_faster() {
+fn diagrams_grow_linearly_with_the_protocol() {
     let size = |count: usize| {
         let body = "choice at A { rec X { m() from A to B; continue X; } } or { n() from B to A; } ".repeat(count);
         let graph = graph(&pair(&body)).unwrap();

@@ -1,8 +1,8 @@
-//! A reader of XML just good enough for our pictures, and strict: whatever it does not know is an error.
+//! A minimal, strict XML parser for our diagrams. Anything unknown is an error.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// An element, with the text that stands right in it.
+/// An element, with its direct text content.
 #[derive(Debug)]
 pub(super) struct Element {
     pub(super) name: String,
@@ -19,7 +19,7 @@ pub(super) struct Area {
     bottom: i32,
 }
 
-/// All elements of a picture.
+/// All elements of a diagram.
 pub(super) struct Picture {
     pub(super) elements: Vec<Element>,
 }
@@ -64,7 +64,7 @@ impl Picture {
         self.of_class("number").map(|element| element.text.parse().expect("a number")).collect()
     }
 
-    /// What must hold for any picture.
+    /// Checks the properties that every diagram must have.
     pub(super) fn check(&self) {
         let root = &self.elements[0];
         let all = Area { left: 0, top: 0, right: root.pixels("width"), bottom: root.pixels("height") };
@@ -99,7 +99,7 @@ impl Picture {
         self.labels_have_room();
     }
 
-    /// Labels end before the next thing in their row, and rows are apart.
+    /// Checks that labels fit in their row and that rows do not overlap.
     fn labels_have_room(&self) {
         let mut before = 0;
         for (label, line) in self.of_class("label").zip(self.arrows()) {
@@ -113,7 +113,7 @@ impl Picture {
         }
     }
 
-    /// From, to, and height of each arrow between roles.
+    /// The start x, end x and y of each arrow between roles.
     fn arrows(&self) -> impl Iterator<Item = (i32, i32, i32)> {
         let mut jumps = false;
         let lines = self.elements.iter().filter(move |element| {
@@ -135,7 +135,7 @@ impl Element {
         self.attributes[attribute].parse().expect("pixels")
     }
 
-    /// Of a rectangle that says where it is.
+    /// The area of a rectangle that has explicit coordinates.
     fn area(&self) -> Option<Area> {
         self.attributes.contains_key("x").then(|| {
             let (left, top) = (self.pixels("x"), self.pixels("y"));
@@ -194,7 +194,7 @@ fn unescaped(text: &str) -> String {
 }
 
 #[test]
-fn a_picture_that_is_broken_is_found_out() {
+fn a_broken_diagram_is_detected() {
     let picture = |inside: &str| format!("<svg width=\"90\" height=\"90\" viewBox=\"0 0 90 90\">{inside}</svg>");
     let frame = "<rect class=\"frame\" x=\"1\" y=\"1\" width=\"40\" height=\"40\"/>";
     let tab = "<rect class=\"tab\" x=\"1\" y=\"1\" width=\"20\" height=\"20\"/>";

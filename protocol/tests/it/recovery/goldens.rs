@@ -1,4 +1,4 @@
-//! What an analysis says of protocols that a reader knows. `REWRITE=1` writes it anew.
+//! Golden files for the analysis of well-known protocols. `REWRITE=1` regenerates them.
 
 use std::fs;
 use std::path::Path;
@@ -23,7 +23,7 @@ fn uniform(image: &Image, mode: Mode, retention: Retention) -> Deployment {
     Deployment { retention, roles: vec![role; image.roles.len()], checkpoint_every: 1, event_us: None }
 }
 
-/// As `examples/crawler/crawler.toml` has it.
+/// Mirrors `examples/crawler/crawler.toml`.
 fn crawler(image: &Image) -> Deployment {
     let role = |name: &String| match name.as_str() {
         "M" | "I" => RoleDeployment { mode: Mode::Checkpoint, fresh_at_borders: false },
@@ -36,7 +36,7 @@ fn crawler(image: &Image) -> Deployment {
 fn says(name: &str, image: &Image, deployment: &Deployment) {
     let analysis = analyse(image, deployment);
     let named = named_analysis(&analysis, advise(image, deployment, &analysis).as_ref(), image);
-    // A line for each place where a role crashes, so that a change can be read.
+    // One line per crash state, to keep diffs readable.
     let json = serde_json::to_string(&named).expect("JSON").replace("{\"state\"", "\n{\"state\"") + "\n";
     is_recorded(&format!("{name}.txt"), &analysis_text(&named));
     is_recorded(&format!("{name}.json"), &json);
@@ -57,12 +57,12 @@ fn the_example_of_the_paper_costs_what_a_reader_expects() {
 }
 
 #[test]
-fn so_does_the_crawler() {
+fn the_crawler_analysis_matches_its_golden() {
     let image = compiled(CRAWLER);
     says("crawler", &image, &crawler(&image));
 }
 
-/// The same in time, where an event of a fetcher takes a hundred times as long as others.
+/// Costs in time, where a fetcher's events take a hundred times as long as others.
 #[test]
 fn what_takes_longer_weighs_more() {
     let image = compiled(CRAWLER);
@@ -71,13 +71,13 @@ fn what_takes_longer_weighs_more() {
 }
 
 #[test]
-fn where_all_must_restart_anyway_that_is_said() {
+fn the_analysis_says_when_all_roles_must_restart() {
     let image = compiled(RING);
     says("ring", &image, &uniform(&image, Mode::Restart, Retention::Retained));
 }
 
 #[test]
-fn the_pictures_of_both_are_as_somebody_has_looked_at_them() {
+fn the_heat_maps_match_their_goldens() {
     let (talk, crawl) = (compiled(TALK), compiled(CRAWLER));
     let of_talk = analyse(&talk, &uniform(&talk, Mode::Stateless, Retention::Volatile));
     is_recorded("talk.svg", &heat_map(&of_talk, &talk));

@@ -1,10 +1,10 @@
-//! The modules of the theory of recovery come in layers: each uses only those below it, so that no circle can come back.
+//! The recovery modules are layered: each only uses those below it, which prevents dependency cycles.
 
 use std::path::Path;
 
 use crate::layers::{check, uses};
 
-/// From the bottom to the top.
+/// Lowest layer first.
 const LAYERS: [&str; 13] = [
     "policy",
     "run",
@@ -21,10 +21,10 @@ const LAYERS: [&str; 13] = [
     "endless",
 ];
 
-/// Those of the table, likewise.
+/// The layers of the table.
 const TABLE: [&str; 5] = ["rows", "space", "undo", "coarse", "render"];
 
-/// The modules right below a folder that use each other.
+/// The dependencies between the modules directly under a directory.
 fn below(folder: &str) -> Vec<(String, String)> {
     let prefix = folder.replace('/', "::") + "::";
     let named = |path: &str| {
@@ -54,6 +54,6 @@ fn modules_of_the_table_use_only_those_below() {
 
 #[test]
 #[should_panic(expected = "module `policy` uses `line`, which is not below it")]
-fn a_circle_is_found() {
+fn a_cycle_is_detected() {
     check(&LAYERS, &[("line".to_owned(), "policy".to_owned()), ("policy".to_owned(), "line".to_owned())]);
 }

@@ -17,14 +17,14 @@ use super::random::{Rng, Shape, protocol};
 use super::world::{Done, World};
 
 const CASES: u64 = 20_000;
-/// Cuts that the exhaustive search has to look at, at most.
+/// The limit on cuts that the exhaustive search examines.
 const CUTS: usize = 5_000;
 
 const MODES: [Mode; 4] = [Mode::Restart, Mode::Checkpoint, Mode::Stateless, Mode::Replay];
 const RETENTIONS: [Retention; 3] = [Retention::Volatile, Retention::Retained, Retention::Durable];
 const KINDS: [FailureKind; 3] = [FailureKind::Worker, FailureKind::Supervisor, FailureKind::Host];
 
-/// Runs `check` on every seed, or only on that of `REKINDLE_SEED`. `REKINDLE_SEEDS` sets another number of them.
+/// Runs `check` on every seed, or only on `REKINDLE_SEED`. `REKINDLE_SEEDS` overrides the number of seeds.
 pub(crate) fn for_seeds(cases: u64, check: impl Fn(u64)) {
     let number = |name: &str| Some(std::env::var(name).ok()?.parse::<u64>().expect("a number"));
     if let Some(seed) = number("REKINDLE_SEED") {
@@ -39,7 +39,7 @@ pub(crate) fn for_seeds(cases: u64, check: impl Fn(u64)) {
     }
 }
 
-/// A random player at the end of what it did.
+/// A player with this role's history and random settings.
 fn player(rng: &mut Rng, world: &World<'_>, role: usize) -> Player {
     let done = world.done[role].clone();
     let density = rng.below(60);
@@ -70,7 +70,7 @@ fn random_case(rng: &mut Rng, image: &Image) -> Case {
     case
 }
 
-/// What only a recovery after a recovery brings: lost messages, and positions that no surviving record proves.
+/// Adds what only repeated recoveries produce: lost messages, and positions that no surviving record proves.
 fn disturb(rng: &mut Rng, case: &mut Case) {
     let roles = case.players.len();
     for role in 0..roles {
@@ -102,12 +102,12 @@ pub(crate) fn run_of<'a>(image: &'a Image, case: &Case) -> Run<'a> {
     Run { image, retention: case.retention, roles: case.players.iter().map(|player| Some(role_run(player))).collect() }
 }
 
-/// Numbers by peer, from a list of all roles.
+/// Converts a list indexed by role to counts by peer.
 pub(crate) fn counts(numbers: &[usize]) -> Counts {
     (0u16..).map(RoleId).zip(numbers.iter().map(|&count| count as u64)).collect()
 }
 
-/// Everything that a line says, against the definition.
+/// Checks every part of a line against the definition.
 pub(crate) fn check_line(case: &Case, cut: &[usize], line: &RecoveryLine) {
     let found: Vec<Option<u64>> = line.roles.iter().map(|role| role.position).collect();
     let expected: Vec<Option<u64>> = cut.iter().map(|&position| Some(position as u64)).collect();
@@ -162,7 +162,7 @@ fn as_json(rng: &mut Rng, image: &Image, case: &Case) -> String {
     .to_string()
 }
 
-/// The same question through `protocol plan`, text in, text out.
+/// Checks the same case through `protocol plan`, with text input and output.
 fn check_plan(image: &Image, case: &Case, cut: &[usize], input: &str) {
     let input = PlanInput::from_json(input).expect("well-formed input");
     let text = plan(image, &input).expect("a run of the protocol").to_json();
@@ -210,7 +210,7 @@ fn line_is_the_greatest_valid_cut_with_families_too() {
 
 #[test]
 fn line_is_the_greatest_of_all_valid_cuts() {
-    // How many cases a failure reached beyond those that failed: without such cases the test would prove little.
+    // Counts the cases in which a failure spread to other roles. Without those the test would prove little.
     let spread = Cell::new(0);
     let everybody = Cell::new(0);
     let cases = Cell::new(0);

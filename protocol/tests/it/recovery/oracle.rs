@@ -1,7 +1,7 @@
-//! The recovery line by its definition: look at every cut.
+//! An oracle that computes the recovery line from its definition, by examining every cut.
 //!
-//! Written from `docs/internals/recovery.md` alone, with counting where the definition counts. It shares no code with the crate
-//! but the names of modes, retentions and kinds.
+//! Written from `docs/internals/recovery.md` alone, and counting wherever the definition counts. It shares only the
+//! names of modes, retentions and kinds with the crate.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
 
 use super::world::Done;
 
-/// What a role brings.
+/// A role's history and recovery settings.
 #[derive(Clone, Debug)]
 pub(crate) struct Player {
     pub(crate) done: Vec<Done>,
@@ -150,7 +150,7 @@ impl Case {
     }
 
     fn cuts(&self, is_point: impl Fn(usize, usize) -> bool) -> Vec<Vec<usize>> {
-        // The points are looked at once for each role, not for each cut, or the search would never end.
+        // Compute the points once per role rather than per cut, which would be far too slow.
         let points: Vec<Vec<usize>> =
             self.roles().map(|role| (0..=self.current(role)).filter(|&k| is_point(role, k)).collect()).collect();
         let mut cuts = vec![Vec::new()];
@@ -163,7 +163,7 @@ impl Case {
         cuts
     }
 
-    /// The one valid cut that is nowhere below another.
+    /// The unique valid cut that dominates all others.
     pub(crate) fn greatest(&self) -> Vec<usize> {
         self.top(&self.valid_cuts())
     }

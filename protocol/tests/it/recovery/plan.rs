@@ -1,4 +1,4 @@
-//! `protocol plan`: goldens for the answer and for each refusal.
+//! `protocol plan`: golden tests for the output and for each error.
 
 use rekindle_protocol::image::Image;
 use rekindle_protocol::recovery::plan::{PlanInput, plan};
@@ -60,7 +60,7 @@ fn maps_keep_the_order_of_declaration() {
     assert!(text.starts_with(r#"{"line":{"B":0,"A":0},"restarted":[],"untouched":["B","A"],"#), "{text}");
 }
 
-/// Two roles that ask and answer for ever.
+/// Two roles that exchange requests and replies forever.
 fn rounds() -> Image {
     let mut image = sequence("Rounds", &["A", "B"], &[("A", "B"), ("B", "A")]);
     for machine in &mut image.machines {
@@ -94,7 +94,7 @@ fn what_lies_below_the_stable_line_can_be_left_out() {
     assert!(whole.starts_with(r#"{"line":{"A":4,"B":4},"#) && whole.ends_with(r#""stable":{"A":4,"B":4}}"#), "{whole}");
     let short = ask(&round(3, 3), r#"{ "A": 4, "B": 4 }"#);
     assert!(short.starts_with(r#"{"line":{"A":4,"B":4},"#) && short.ends_with(r#""stable":{"A":4,"B":4}}"#), "{short}");
-    // However much came before: the state is that of an even number of events.
+    // However many events came before, only their parity determines the state.
     let late = ask(&round(3, 3), r#"{ "A": 4000000000000, "B": 4000000000000 }"#);
     assert!(late.starts_with(r#"{"line":{"A":4000000000000,"B":4000000000000},"#), "{late}");
     let odd = ask(&round(3, 3), r#"{ "A": 5, "B": 4 }"#);
@@ -141,7 +141,7 @@ fn an_array_is_no_object() {
 }
 
 #[test]
-fn what_is_expected_is_said_in_words_of_json() {
+fn errors_describe_the_expected_value_in_json_terms() {
     for (from, to) in [
         (GOOD, "5"),
         (r#"{ "role": "B", "kind": "worker" }"#, "5"),
@@ -169,7 +169,7 @@ fn a_role_given_twice_is_refused() {
 }
 
 #[test]
-fn unknown_roles_are_refused_where_they_stand() {
+fn unknown_roles_are_refused_with_their_location() {
     let roles = "protocol `Booking` has no role `X`; its roles are `A`, `B`";
     assert_eq!(with(r#""B": { "recovery""#, r#""X": { "recovery""#), format!("roles: {roles}"));
     assert_eq!(with(r#""B": ["A?l1""#, r#""X": ["A?l1""#), format!("histories: {roles}"));
@@ -208,7 +208,7 @@ fn histories_must_happen_together() {
         with(r#""B": ["A?l1", "A!l2"]"#, r#""B": ["A?l1"]"#),
         "histories.A, event 2: `B?l2` cannot happen; B never sends message 1 to A"
     );
-    // A message that is there, but another one.
+    // The message exists, but has a different label.
     let crossed = sequence("Crossed", &["A", "B"], &[("A", "B"), ("A", "B")]);
     let mut swapped = crossed.clone();
     for (state, label) in [(0, "l2"), (1, "l1")] {
@@ -224,7 +224,7 @@ fn histories_must_happen_together() {
 #[test]
 fn histories_that_wait_for_each_other_are_refused() {
     let mut image = sequence("Knot", &["A", "B"], &[("A", "B"), ("B", "A")]);
-    // A hears before it sends: nobody begins.
+    // A receives before it sends, so neither role can start.
     let states = &mut image.machines[0].states;
     let (first, second) = (states[0].edges[0].action.clone(), states[1].edges[0].action.clone());
     states[0].edges[0].action = second;
@@ -236,7 +236,7 @@ fn histories_that_wait_for_each_other_are_refused() {
     assert_eq!(error.to_string(), "histories.A, event 1: `B?l2` cannot happen; message 1 from B is not sent before it");
 }
 
-/// The blocks of a page that are fenced with this language.
+/// The fenced code blocks of a page in this language.
 fn fenced<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
     let fence = format!("```{language}\n");
     page.split(fence.as_str()).skip(1).filter_map(|rest| rest.split("```").next()).collect()

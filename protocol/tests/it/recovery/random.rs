@@ -1,13 +1,14 @@
-//! Random protocols, from nothing but a seed.
+//! Generates random protocols from a seed.
 //!
-//! A protocol is a graph of interactions, safe by construction: in a choice every role that goes on learns the branch
-//! from the same peer in each, before it acts. It is projected here, independently of the front end.
+//! A protocol is a graph of interactions that is safe by construction: in a choice, every role that continues learns
+//! the branch before it acts, and from the same peer in each branch. It is projected here, independently of the front
+//! end.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::{Action, Direction, Edge, Image, Machine, RoleId, State, StateId};
 
-/// `SplitMix64`: small, and the same sequence on every platform for ever.
+/// `SplitMix64`: small, and gives the same sequence on every platform and in every version.
 #[derive(Clone, Debug)]
 pub(crate) struct Rng(u64);
 
@@ -45,12 +46,12 @@ impl Rng {
     }
 }
 
-/// One place in the text of a global protocol: a message, or the first messages of a choice.
+/// A point in a global protocol: a message, or the first messages of a choice.
 #[derive(Clone, Debug)]
 struct Interaction {
     from: usize,
     to: usize,
-    /// Text number, label, what follows.
+    /// Interaction number, label and continuation.
     branches: Vec<(usize, String, Next)>,
 }
 
@@ -60,11 +61,11 @@ enum Next {
     End,
 }
 
-/// How large a random protocol gets.
+/// The size of a random protocol.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Shape {
     pub(crate) roles: usize,
-    /// About how many interactions.
+    /// The approximate number of interactions.
     pub(crate) size: usize,
     pub(crate) loops: bool,
 }
@@ -80,7 +81,7 @@ pub(crate) fn protocol(rng: &mut Rng, shape: Shape) -> Image {
     let mut text = Text { interactions: Vec::new(), number: 0, shape };
     let mut roles: Vec<usize> = (0..shape.roles).collect();
     rng.shuffle(&mut roles);
-    // Now and then two conversations that have nothing to do with each other, or a role that is in both.
+    // Occasionally generate two independent conversations, or two that share one role.
     let split = if shape.roles >= 4 && rng.chance(15) { 2 } else { 0 };
     let shared = shape.roles >= 3 && split == 0 && rng.chance(15);
     let (first, second) = if shared { (&roles[..2], &roles[1..]) } else { roles.split_at(split) };
@@ -127,7 +128,7 @@ struct Text {
 }
 
 impl Text {
-    /// Adds a random rest of a protocol between `roles`; `loops` are the heads of loops that all of them are in.
+    /// Adds a random continuation between `roles`. `loops` holds the heads of the loops that they are all in.
     fn body(&mut self, rng: &mut Rng, roles: &[usize], size: usize, loops: &[usize]) -> Next {
         if roles.len() < 2 {
             return Next::End;
@@ -158,14 +159,14 @@ impl Text {
         Next::At(here)
     }
 
-    /// A choice: a chain of messages tells each role that goes on which branch was taken, then the branches go on.
+    /// Adds a choice: a chain of messages tells each continuing role which branch was taken, followed by the branches.
     fn choice(&mut self, rng: &mut Rng, roles: &[usize], size: usize, loops: &[usize]) -> Next {
         let mut informed = roles.to_vec();
         rng.shuffle(&mut informed);
         if rng.chance(30) && informed.len() > 2 {
             informed.truncate(2 + rng.below(informed.len() - 1));
         }
-        // A loop goes on only with everybody in it.
+        // A loop can only continue if all of its roles do.
         let loops = if informed.len() == roles.len() { loops } else { &[] };
         let told: Vec<(usize, usize)> =
             (1..informed.len()).map(|last| (informed[rng.below(last)], informed[last])).collect();
@@ -253,7 +254,7 @@ impl Text {
             });
             let edges = edges.collect();
             let name = names.iter().map(usize::to_string).collect::<Vec<_>>().join("|");
-            // Which states are borders decides nothing but where a role without state may begin.
+            // Borders only determine where a role without state may start, so any choice will do.
             let border = (role + states.len()).is_multiple_of(3);
             states.push(State { name: if name.is_empty() { "end".to_owned() } else { name }, edges, border });
         }

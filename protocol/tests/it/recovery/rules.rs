@@ -16,7 +16,7 @@ use rekindle_protocol::recovery::stable::stable_line;
 use super::line::counts;
 use super::sequence::sequence;
 
-/// A run of a protocol without choice. Every role is in mode `stateless` unless told otherwise.
+/// A run of a protocol without choices. Roles are in mode `stateless` by default.
 struct Scene {
     image: Image,
     retention: Retention,
@@ -87,7 +87,7 @@ fn ring(retention: Retention, done: [usize; 3]) -> Scene {
 }
 
 #[test]
-fn nobody_moves_when_nobody_fails() {
+fn no_role_rolls_back_without_a_failure() {
     let scene = ring(Volatile, [1, 2, 0]);
     assert_eq!(scene.positions(), [1, 2, 0]);
     assert_eq!(scene.restarted(), [false, false, false]);
@@ -98,7 +98,7 @@ fn nobody_moves_when_nobody_fails() {
 }
 
 #[test]
-fn a_failed_role_restarts_even_where_it_stood() {
+fn a_failed_role_restarts_even_without_a_rollback() {
     let scene = ring(Retained, [1, 1, 0]).failed(1, Worker);
     assert_eq!(scene.positions(), [1, 1, 0]);
     assert_eq!(scene.restarted(), [false, true, false]);
@@ -120,7 +120,7 @@ fn checkpoint_goes_back_to_the_latest_checkpoint() {
 }
 
 #[test]
-fn stateless_resumes_where_it_stood() {
+fn stateless_resumes_at_its_position() {
     assert_eq!(two_messages(Retained, [2, 1]).failed(0, Worker).positions(), [2, 1]);
 }
 
@@ -145,7 +145,7 @@ fn replay_stops_before_the_first_message_that_is_not_kept() {
 }
 
 #[test]
-fn replay_needs_a_supervisor_that_lives() {
+fn replay_needs_a_surviving_agent() {
     let scene = |kind| two_messages(Retained, [2, 2]).mode(1, Replay, &[]).failed(1, kind);
     assert_eq!(scene(Worker).positions(), [2, 2]);
     assert_eq!(scene(Supervisor).positions(), [0, 0]);
@@ -158,7 +158,7 @@ fn a_role_that_has_not_failed_may_stay_without_a_recovery_point() {
 }
 
 #[test]
-fn who_received_what_is_not_sent_any_more_goes_back() {
+fn the_receiver_of_an_undone_message_rolls_back() {
     let scene = two_messages(Retained, [2, 2]).mode(0, Checkpoint, &[1]).failed(0, Worker);
     assert_eq!(scene.positions(), [1, 1]);
     assert_eq!(
@@ -188,7 +188,7 @@ fn what_a_failed_role_had_received_is_not_in_its_mailbox() {
 
 #[test]
 fn a_mailbox_is_lost_too_when_its_role_is_moved_back() {
-    // C's message waits at B; A starts over, so B goes back before A's message and takes its mailbox along.
+    // C's message is waiting at B. A restarts, so B rolls back to before A's message and loses its mailbox.
     let two = [("A", "B"), ("C", "B")];
     let scene = Scene::new(&["A", "B", "C"], &two, Volatile, &[1, 1, 1]).mode(0, Restart, &[]).failed(0, Worker);
     assert_eq!(scene.positions(), [0, 0, 0]);
@@ -220,7 +220,7 @@ fn a_mailbox_of_an_untouched_role_keeps_its_messages() {
 }
 
 #[test]
-fn retained_messages_outlive_the_worker_and_not_its_supervisor() {
+fn retained_messages_outlive_the_worker_but_not_its_agent() {
     let scene = |kind| two_messages(Retained, [2, 0]).failed(1, kind);
     assert_eq!(scene(Worker).positions(), [2, 0]);
     assert_eq!(scene(Supervisor).positions(), [0, 0]);
@@ -266,7 +266,7 @@ fn several_failures_are_one_recovery() {
 
 #[test]
 fn a_position_that_nothing_proves_leaves_orphans() {
-    // A had sent twice; after the loss of its supervisor only one send is proved.
+    // A had sent twice, but after the loss of its agent only one send can be proved.
     let scene = two_messages(Retained, [1, 2]).failed(0, Supervisor);
     assert_eq!(scene.positions(), [1, 1]);
 }
@@ -292,12 +292,12 @@ fn a_line_counts_messages_and_names_the_state() {
 }
 
 #[test]
-fn what_a_supervisor_took_stays_lost() {
+fn messages_lost_with_an_agent_stay_lost() {
     let first = two_messages(Retained, [2, 1]).mode(1, Checkpoint, &[1]).failed(1, Supervisor);
     assert_eq!(first.positions(), [1, 1], "message 2 was lost with the supervisor");
     let lost = first.line().roles[1].lost.clone();
     assert_eq!(lost, Lost { sent: counts(&[]), received: counts(&[1, 0]) });
-    // Later the worker starts over; without the memory of the first failure message 1 would be awaited for ever.
+    // Later the worker restarts. Without a record of the first failure it would wait for message 1 forever.
     let second = two_messages(Retained, [2, 1]).mode(1, Restart, &[]).failed(1, Worker).with(1, |run| run.lost = lost);
     assert_eq!(second.positions(), [0, 0]);
     assert_eq!(
@@ -308,7 +308,7 @@ fn what_a_supervisor_took_stays_lost() {
 }
 
 #[test]
-fn what_one_disk_after_the_other_took_is_lost_under_durable() {
+fn durable_messages_are_lost_if_both_disks_fail_in_turn() {
     let first = two_messages(Durable, [2, 2]).mode(1, Checkpoint, &[2]).failed(1, Host).line();
     assert_eq!(first.roles[1].lost, Lost { sent: counts(&[]), received: counts(&[2, 0]) });
     let second = two_messages(Durable, [2, 2]).failed(0, Host).with(1, |run| run.lost = first.roles[1].lost.clone());
@@ -324,7 +324,7 @@ fn what_one_disk_after_the_other_took_is_lost_under_durable() {
 }
 
 #[test]
-fn a_run_that_is_none_is_refused() {
+fn an_invalid_run_is_refused() {
     let mut short = two_messages(Retained, [1, 1]);
     short.roles.pop();
     assert_eq!(short.try_line(), Err(RunError::RoleCount { expected: 2, found: 1 }));
@@ -356,7 +356,7 @@ fn the_stable_line_needs_a_point_of_every_role_with_nothing_in_transit() {
 }
 
 #[test]
-fn who_can_only_begin_anew_holds_the_past_of_a_loop() {
+fn a_role_that_can_only_restart_blocks_garbage_collection_of_a_loop() {
     let mut image = sequence("Rounds", &["A", "B", "C", "D"], &[("A", "B"), ("B", "A"), ("C", "D")]);
     let of = |image: &Image, policy: [(Mode, bool); 4]| -> Vec<(u16, GcBlockReason)> {
         gc_blockers(image, &policy).into_iter().map(|anchor| (anchor.role.0, anchor.hold)).collect()

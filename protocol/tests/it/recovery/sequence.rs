@@ -2,7 +2,7 @@
 
 use rekindle_protocol::image::{Action, Direction, Edge, Image, Machine, RoleId, State, StateId};
 
-/// The protocol of these messages, sender and receiver of each; message `n` has the label `ln` and the number `n`.
+/// Builds a protocol from (sender, receiver) pairs. Message `n` has the label `ln` and the number `n`.
 pub(crate) fn sequence(name: &str, roles: &[&str], messages: &[(&str, &str)]) -> Image {
     let id = |name: &str| {
         let place = roles.iter().position(|role| *role == name).expect("a role of the protocol");

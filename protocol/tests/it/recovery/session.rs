@@ -1,4 +1,4 @@
-//! Sessions that crash again and again, carried out with real stores: what a store does not hold, nobody gets.
+//! Sessions that crash repeatedly, with modelled message stores: only messages that a store holds can be redelivered.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -18,7 +18,7 @@ const KINDS: [FailureKind; 3] = [FailureKind::Worker, FailureKind::Supervisor, F
 /// Messages of one channel by index.
 type Shelf = BTreeMap<usize, String>;
 
-/// Every shelf of one kind of store, by sender and receiver.
+/// The channels in one kind of store, by sender and receiver.
 type Store = BTreeMap<(usize, usize), Shelf>;
 
 struct Session<'a> {
@@ -28,7 +28,7 @@ struct Session<'a> {
     checkpoints: Vec<BTreeSet<usize>>,
     lost: Vec<Lost>,
     fresh: Vec<bool>,
-    /// The last stable line that was looked for: what lies below is forgotten.
+    /// The last computed stable line. Everything below it is garbage-collected.
     forgotten: Vec<u64>,
     at_receiver: Store,
     at_sender: Store,
@@ -52,7 +52,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Runs on for up to `steps` events, now and then with a checkpoint.
+    /// Runs up to `steps` more events, with occasional checkpoints.
     fn go_on(&mut self, rng: &mut Rng, steps: usize) {
         for _ in 0..steps {
             let before: Vec<usize> = self.world.done.iter().map(Vec::len).collect();
@@ -69,7 +69,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// A message is put into the stores when it is sent.
+    /// Stores the message that a role has just sent.
     fn keep(&mut self, role: usize) {
         let done = &self.world.done[role];
         let Some(event) = done.last().filter(|event| event.sends) else { return };
@@ -79,7 +79,7 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// What the failures take from the stores.
+    /// Removes the messages that these failures destroy.
     fn wipe(&mut self, failed: &BTreeMap<usize, FailureKind>) {
         let gone = |role: usize| {
             let least = if self.retention == Retention::Durable { FailureKind::Host } else { FailureKind::Supervisor };
@@ -106,7 +106,7 @@ impl<'a> Session<'a> {
         Case { retention: self.retention, players: (0..self.modes.len()).map(player).collect() }
     }
 
-    /// Forgets what lies below the stable line of now.
+    /// Garbage-collects everything below the current stable line.
     fn forget(&mut self) {
         let case = self.case(&BTreeMap::new());
         let run = run_of(self.world.image, &case);
@@ -126,7 +126,7 @@ impl<'a> Session<'a> {
         short
     }
 
-    /// The same line comes out of what is left when all below the last stable line is forgotten.
+    /// Checks that garbage collection below the last stable line does not change the recovery line.
     fn check_forgetting(&self, run: &Run<'_>, line: &RecoveryLine) {
         let short = self.without_forgotten(run);
         let mut expected = line.clone();
@@ -137,7 +137,7 @@ impl<'a> Session<'a> {
         assert_eq!(found, expected, "what is forgotten changes no line");
     }
 
-    /// Carries out one recovery; returns who was restarted.
+    /// Performs one recovery and returns the restarted roles.
     fn recover(&mut self, failed: &BTreeMap<usize, FailureKind>) -> BTreeSet<usize> {
         self.wipe(failed);
         let case = self.case(failed);
@@ -147,7 +147,7 @@ impl<'a> Session<'a> {
         let cut: Vec<usize> =
             line.roles.iter().map(|role| role.position.expect("asked").try_into().expect("small")).collect();
         let delivered = self.deliver_again(&case, &cut, &line);
-        // What is delivered again is kept again by its receiver's supervisor.
+        // The receiver's agent stores redelivered messages again.
         for (from, to, index) in case.in_transit(&cut) {
             let label = delivered[&(from, to)][index - 1 - case.receives(from, to, cut[to])].clone();
             self.at_receiver.entry((from, to)).or_default().insert(index, label);
@@ -179,7 +179,7 @@ impl<'a> Session<'a> {
         let mut channels: BTreeMap<(usize, usize), VecDeque<String>> = BTreeMap::new();
         for (from, to, index) in case.in_transit(cut) {
             let found = match self.retention {
-                // Only the mailbox has it, and only that of a worker that lives on.
+                // Only the mailbox holds the message, so its worker must have survived.
                 Retention::Volatile => {
                     assert!(!line.roles[to].restarted, "a mailbox is lost with its worker");
                     let first = case.receives(from, to, case.current(to)) + 1;
@@ -199,7 +199,7 @@ impl<'a> Session<'a> {
         on(&self.at_receiver).or(at_sender)
     }
 
-    /// Roles in mode `replay` are fed from the stores what they received since their base.
+    /// Feeds each role in mode `replay` the messages that it received since its base, from the stores.
     fn replay(&self, case: &Case, cut: &[usize], line: &RecoveryLine) {
         for role in (0..cut.len()).filter(|&role| self.modes[role] == Mode::Replay && line.roles[role].restarted) {
             let base: usize = line.roles[role].base.try_into().expect("small");
@@ -216,7 +216,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// The configuration is reached from the start by failure-free steps: transparency.
+/// Checks transparency: the configuration is reachable from the start by failure-free steps.
 fn assert_reachable(world: &World<'_>) {
     let mut again = World::new(world.image);
     let behind = |again: &World<'_>, role: usize| -> Option<Done> {
@@ -235,7 +235,7 @@ fn assert_reachable(world: &World<'_>) {
     assert_eq!(again.states, world.states);
 }
 
-/// One or two failures at once; a lost supervisor may leave less proved than was done.
+/// Injects one or two simultaneous failures. After a lost agent, fewer events may be provable than happened.
 fn fail(rng: &mut Rng, session: &mut Session<'_>, unfinished: &BTreeSet<usize>) -> BTreeMap<usize, FailureKind> {
     let roles = session.modes.len();
     let mut failed: BTreeMap<usize, FailureKind> = unfinished.iter().map(|&role| (role, FailureKind::Worker)).collect();
@@ -245,7 +245,7 @@ fn fail(rng: &mut Rng, session: &mut Session<'_>, unfinished: &BTreeSet<usize>) 
         failed.insert(role, kind);
         if kind != FailureKind::Worker && rng.chance(30) {
             let done = session.world.done[role].len();
-            // What lies below a stable line is proved.
+            // Events below a stable line are always provable.
             let stable = usize::try_from(session.forgotten[role]).expect("small");
             let proven = done - rng.below((done - stable).min(3) + 1);
             session.world.rewind(role, proven);
@@ -256,13 +256,13 @@ fn fail(rng: &mut Rng, session: &mut Session<'_>, unfinished: &BTreeSet<usize>) 
 }
 
 #[test]
-fn a_session_ends_well_whatever_crashes_next() {
+fn a_session_completes_after_any_sequence_of_crashes() {
     for_seeds(10_000, |seed| {
         let mut rng = Rng::new(seed);
         let shape = Shape::random(&mut rng);
         let image = protocol(&mut rng, shape);
         let mut session = Session::new(&mut rng, &image);
-        // Now and then one that goes through many more: what is forgotten early must not matter late.
+        // Occasionally use many more crashes, to check that early garbage collection has no late effects.
         let crashes = if seed % 200 == 7 { 60 } else { rng.below(8) };
         for _ in 0..crashes {
             let steps = rng.below(30);
@@ -274,7 +274,7 @@ fn a_session_ends_well_whatever_crashes_next() {
             }
             let failed = fail(&mut rng, &mut session, &BTreeSet::new());
             let mut restarted = session.recover(&failed);
-            // Crashes while the recovery is carried out: who has not acknowledged yet counts as failed once more.
+            // Crashes during the recovery: a role that has not acknowledged yet counts as failed again.
             while rng.chance(35) {
                 restarted.retain(|_| rng.chance(60));
                 let failed = fail(&mut rng, &mut session, &restarted);
@@ -292,7 +292,7 @@ fn a_session_ends_well_whatever_crashes_next() {
 }
 
 #[test]
-fn nobody_restarts_whom_some_valid_cut_leaves_alone() {
+fn no_role_restarts_that_some_valid_cut_leaves_unaffected() {
     for_seeds(3_000, |seed| {
         let mut rng = Rng::new(seed);
         let shape = Shape { roles: 2 + rng.below(3), size: 2 + rng.below(6), loops: rng.chance(50) };

@@ -21,7 +21,7 @@ use super::world::World;
 const MODES: [Mode; 4] = [Mode::Restart, Mode::Checkpoint, Mode::Stateless, Mode::Replay];
 const RETENTIONS: [Retention; 3] = [Retention::Volatile, Retention::Retained, Retention::Durable];
 
-/// The example of the talk on which the idea rests.
+/// The example from the talk that this project is based on.
 fn talk() -> Image {
     let messages = [("B", "E"), ("C", "E"), ("B", "A"), ("C", "A"), ("A", "D"), ("D", "B")];
     sequence("Talk", &["A", "B", "C", "D", "E"], &messages)
@@ -58,7 +58,7 @@ fn policy(image: &Image, mode: Mode, retention: Retention) -> Policy {
 }
 
 #[test]
-fn the_example_of_the_talk_reads_as_there() {
+fn the_example_of_the_talk_gives_the_published_table() {
     let image = talk();
     let table = recovery_table(&image, &policy(&image, Mode::Stateless, Retention::Volatile));
     let expected = "\
@@ -123,7 +123,7 @@ fn random_policy(rng: &mut Rng, image: &Image) -> Policy {
     Policy { retention: *rng.pick(&RETENTIONS), modes }
 }
 
-/// The run at some moment, nobody failed yet.
+/// The current run as a case without failures.
 fn case_of(world: &World<'_>, policy: &Policy, checkpoints: &[BTreeSet<usize>]) -> Case {
     let none = vec![0; world.done.len()];
     let player = |role: usize| Player {
@@ -138,14 +138,14 @@ fn case_of(world: &World<'_>, policy: &Policy, checkpoints: &[BTreeSet<usize>]) 
     Case { retention: policy.retention, players: (0..world.done.len()).map(player).collect() }
 }
 
-/// Where the line puts each role that it restarts.
+/// The state in which the line restarts each affected role.
 fn resumes(image: &Image, case: &Case) -> BTreeMap<usize, StateId> {
     let line = recovery_line(&run_of(image, case)).expect("a run of the protocol");
     let restarted = line.roles.iter().enumerate().filter(|(_, role)| role.restarted);
     restarted.map(|(role, at)| (role, at.state.expect("asked"))).collect()
 }
 
-/// The union of the rows for these roles in their present states, as the run time unites them.
+/// The union of the rows for these roles in their current states, as the runtime computes it.
 fn united(table: &RecoveryTable, world: &World<'_>, failed: &BTreeSet<usize>) -> Vec<BTreeSet<StateId>> {
     let mut all = vec![BTreeSet::new(); world.done.len()];
     for &role in failed {
@@ -285,7 +285,7 @@ fn all_checkpoints(world: &World<'_>, policy: &Policy) -> Option<Vec<Vec<BTreeSe
     Some(sets)
 }
 
-/// For each role and state, what its failure there does in some run with some set of checkpoints.
+/// For each role and state, the effects of a failure there over all runs and all sets of checkpoints.
 fn exact(image: &Image, policy: &Policy) -> Option<Vec<Vec<Vec<BTreeSet<StateId>>>>> {
     let row = vec![BTreeSet::new(); image.roles.len()];
     let mut exact: Vec<Vec<Vec<BTreeSet<StateId>>>> =
@@ -333,7 +333,7 @@ fn rows_are_exact_on_protocols_small_enough_to_enumerate() {
 }
 
 #[test]
-fn without_effort_the_rows_still_hold() {
+fn rows_are_sound_with_a_zero_budget() {
     let image = talk();
     let policy = policy(&image, Mode::Stateless, Retention::Volatile);
     let rough = recovery_table_within(&image, &policy, TableBudget { configurations: 0, visits: 0 });
@@ -347,7 +347,7 @@ fn without_effort_the_rows_still_hold() {
 }
 
 #[test]
-fn conversations_apart_do_not_concern_each_other() {
+fn independent_conversations_do_not_affect_each_other() {
     let image = sequence("Apart", &["A", "B", "C", "D"], &[("A", "B"), ("C", "D"), ("B", "A"), ("D", "C")]);
     for effort in [TableBudget::default(), TableBudget { configurations: 0, visits: 0 }] {
         let table = recovery_table_within(&image, &policy(&image, Mode::Restart, Retention::Volatile), effort);

@@ -1,4 +1,4 @@
-//! A session as the outside sees it: what each role did, and what lies in the channels.
+//! A model of a session: each role's events and the contents of the channels.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -6,15 +6,15 @@ use rekindle_protocol::image::{Direction, Image, StateId};
 
 use super::random::Rng;
 
-/// One completed event, spelt out.
+/// One completed event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Done {
     pub(crate) sends: bool,
     pub(crate) peer: usize,
     pub(crate) label: String,
-    /// Which edge of its state it was.
+    /// The index of the edge taken.
     pub(crate) edge: u16,
-    /// The state it left.
+    /// The state before the event.
     pub(crate) before: StateId,
 }
 
@@ -24,7 +24,7 @@ pub(crate) struct World<'a> {
     pub(crate) image: &'a Image,
     pub(crate) done: Vec<Vec<Done>>,
     pub(crate) states: Vec<StateId>,
-    /// Labels on their way, by sender and receiver.
+    /// Labels of the messages in transit, by sender and receiver.
     pub(crate) channels: BTreeMap<(usize, usize), VecDeque<String>>,
 }
 
@@ -67,14 +67,14 @@ impl<'a> World<'a> {
         self.done[role].push(Done { sends, peer, label, edge: u16::try_from(number).expect("few edges"), before });
     }
 
-    /// The positions at which a role stood at a border.
+    /// The positions at which a role was at a border.
     pub(crate) fn borders(&self, role: usize) -> BTreeSet<usize> {
         let done = &self.done[role];
         let states = done.iter().map(|event| event.before).chain([self.states[role]]);
         states.enumerate().filter(|(_, state)| self.image.machines[role].is_border(*state)).map(|(at, _)| at).collect()
     }
 
-    /// Forgets a role's events past `position`; its channels are left as they are.
+    /// Drops a role's events after `position`, without changing its channels.
     pub(crate) fn rewind(&mut self, role: usize, position: usize) {
         if let Some(first) = self.done[role].get(position) {
             self.states[role] = first.before;
