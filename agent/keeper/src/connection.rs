@@ -1,4 +1,4 @@
-//! The supervisor's end of the socket.
+//! The agent's end of the socket to the keeper.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -15,20 +15,21 @@ use nix::unistd::Pid;
 use crate::messages::{Event, Order, Program};
 use crate::{frames, process_tree};
 
-/// A running keeper. Dropping it ends the keeper and all that it started.
+/// A running keeper. Dropping it ends the keeper and every process that it started.
 ///
-/// An order waits for as long as the keeper takes none: after half of one, no other would be understood.
+/// Sending an order has no timeout, because a partly written one would corrupt the stream.
 #[derive(Debug)]
 pub struct Connection {
     socket: UnixStream,
-    /// One order at a time.
+    /// Serializes the sending of orders.
     sending: Mutex<()>,
     guard: Mutex<Child>,
 }
 
 impl Connection {
-    /// Starts a keeper: `command` is a program, with arguments, that calls [`run`](crate::run). It keeps `held` open, and with it
-    /// a lock on that file, until all that it started has ended. Nothing that it starts has the variables `without`.
+    /// Starts a keeper. `command` is a program, with arguments, that calls [`run`](crate::run). The keeper holds `held`
+    /// open, and thus any lock on that file, until all its processes have exited. The variables in `without` are
+    /// removed from the environment.
     pub fn start(command: &[OsString], held: Option<&File>, without: &[&str]) -> io::Result<Self> {
         let (program, arguments) =
             command.split_first().ok_or_else(|| io::Error::other("the keeper's command is empty"))?;
@@ -42,25 +43,25 @@ impl Connection {
             .args(arguments)
             .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(output)
-            // What a terminal sends to the group of the supervisor is the supervisor's business.
+            // A separate process group, so that terminal signals reach only the agent.
             .process_group(0)
             .spawn()?;
         Ok(Connection { socket: ours, sending: Mutex::new(()), guard: Mutex::new(guard) })
     }
 
-    /// Starts a process that has these as its standard input, output and error.
+    /// Starts a process with `files` as its standard input, output and error.
     pub fn launch(&self, number: u64, program: Program, files: &[OwnedFd; 3]) -> io::Result<()> {
         let _sending = self.sending.lock().unwrap_or_else(PoisonError::into_inner);
         frames::send(&self.socket, &Order::Start { number, program }, &files.each_ref().map(AsFd::as_fd))
     }
 
-    /// Gives an order that comes with nothing.
+    /// Sends an order without file descriptors.
     pub fn order(&self, order: &Order) -> io::Result<()> {
         let _sending = self.sending.lock().unwrap_or_else(PoisonError::into_inner);
         frames::send(&self.socket, order, &[])
     }
 
-    /// Waits for the next event; `None` when the keeper has ended, with all that it started.
+    /// Waits for the next event; `None` once the keeper and all its processes have exited.
     pub fn next(&self) -> Option<Event> {
         if let Ok(Some((event, _))) = frames::receive(&self.socket) {
             return Some(event);
@@ -69,17 +70,17 @@ impl Connection {
         None
     }
 
-    /// Wakes the guard, should somebody have stopped it. It wakes the keeper.
+    /// Resumes the guard in case it was stopped. The guard resumes the keeper.
     pub fn wake(&self) {
-        // Whoever has it waits for its end, and has woken it.
+        // If the lock is held, its holder has already resumed the guard and is waiting for it to exit.
         if let Ok(mut guard) = self.guard.try_lock() {
             wake(&mut guard);
         }
     }
 
-    /// Lets the keeper end, with all that it started. [`Connection::next`] tells when it has.
+    /// Tells the keeper to exit with all its processes. [`Connection::next`] reports when it has.
     pub fn hang_up(&self) {
-        // It may have ended by itself.
+        // The keeper may already have exited.
         let _ = self.socket.shutdown(std::net::Shutdown::Both);
     }
 
@@ -98,7 +99,7 @@ impl Drop for Connection {
 }
 
 fn wake(guard: &mut Child) {
-    // The id of one that is reaped may be somebody else's.
+    // The pid of a reaped process may have been reused.
     if matches!(guard.try_wait(), Ok(None)) {
         let _ = kill(Pid::from_raw(process_tree::pid(guard)), Signal::SIGCONT);
     }

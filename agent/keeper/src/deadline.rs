@@ -1,6 +1,6 @@
-//! Until when anything may run: written by the keeper, read by its guard, who has it kept.
+//! The lease deadline, written by the keeper and enforced by its guard.
 //!
-//! It lies in memory that both have, so that neither ever waits for the other.
+//! It lives in shared memory, so that neither process ever waits for the other.
 
 use std::fs::File;
 use std::io;
@@ -18,24 +18,24 @@ use crate::messages::since_boot;
 pub(crate) struct Deadline(File);
 
 impl Deadline {
-    /// The guard's. Its keeper, the only process that it starts, has the descriptor too.
+    /// Creates the deadline in the guard. The keeper, its only child, inherits the descriptor.
     pub(crate) fn make() -> io::Result<Self> {
         let deadline = Deadline(memfd_create("rekindle-deadline", MFdFlags::empty())?.into());
         deadline.set(None)?;
         Ok(deadline)
     }
 
-    /// What the keeper is told to find it by.
+    /// The name by which the keeper finds the descriptor.
     pub(crate) fn name(&self) -> String {
         self.0.as_raw_fd().to_string()
     }
 
-    /// The keeper's. What it starts does not have it.
+    /// Opens the deadline in the keeper. Workers do not inherit the descriptor.
     pub(crate) fn join(name: &str) -> io::Result<Self> {
         inherited::take(name, File::options().read(true).write(true)).map(Deadline)
     }
 
-    /// `None` while nothing runs, and before there is a lease.
+    /// Sets the deadline; `None` while nothing runs, and before there is a lease.
     pub(crate) fn set(&self, until: Option<Duration>) -> io::Result<()> {
         let until = until.map_or(u64::MAX, |until| u64::try_from(until.as_millis()).unwrap_or(u64::MAX));
         self.0.write_all_at(&until.to_ne_bytes(), 0)

@@ -1,5 +1,5 @@
-//! Messages on the socket between supervisor and keeper: the length in four bytes, then the message. Open files come with the
-//! length.
+//! Framing on the socket between agent and keeper: a four-byte length, then the message. File descriptors are attached
+//! to the length.
 
 use std::io::{self, IoSlice, IoSliceMut, Read, Write};
 use std::mem::MaybeUninit;
@@ -16,10 +16,10 @@ use serde::de::DeserializeOwned;
 
 /// Maximum number of descriptors that accompany one message.
 const MAX_FILES: usize = 3;
-/// Bytes of one message: a command and its environment, several times over.
+/// The maximum message size: several times that of a command and its environment.
 const MAX_MESSAGE_BYTES: usize = 8 << 20;
 
-/// Sends a message with open files.
+/// Sends a message with file descriptors.
 pub(crate) fn send<T: Serialize>(mut socket: &UnixStream, message: &T, files: &[BorrowedFd<'_>]) -> io::Result<()> {
     let body = postcard::to_stdvec(message).map_err(io::Error::other)?;
     let length = u32::try_from(body.len()).map_err(io::Error::other)?.to_be_bytes();
@@ -33,7 +33,7 @@ pub(crate) fn send<T: Serialize>(mut socket: &UnixStream, message: &T, files: &[
     socket.write_all(&body)
 }
 
-/// The next message; `None` at the end.
+/// Receives the next message; `None` at the end of the stream.
 pub(crate) fn receive<T: DeserializeOwned>(mut socket: &UnixStream) -> io::Result<Option<(T, Vec<OwnedFd>)>> {
     let (mut length, mut known, mut files) = ([0; 4], 0, Vec::new());
     while known < length.len() {

@@ -1,11 +1,12 @@
-//! Control groups of the kernel (cgroup v2). Each unit is one: whatever it starts belongs to it, also what leaves its session and
-//! its environment behind.
+//! Cgroups (v2). Each unit gets one, which contains everything that the worker starts, even processes that leave its
+//! session or clear their environment.
 //!
-//! They lie below the group in which the supervisor was started, if it may make any there, as `rekindle-PID-TIME/NUMBER`; the first
-//! part is the guard's. Guard and keeper hold a lock on it: what nobody holds is left over, and whoever comes next ends it.
+//! They are created as `rekindle-PID-TIME/NUMBER` below the agent's original cgroup, if permitted; the guard creates
+//! the first component. Guard and keeper hold a lock on it, so an unlocked one is a leftover, which the next guard
+//! removes.
 //!
-//! Limits need controllers, and the kernel gives them only to groups whose parent has no process of its own. So whoever is there,
-//! the supervisor and its children, moves to a group beside those of the units, when the first limit is asked for.
+//! Limits need controllers, which the kernel enables only for cgroups whose parent has no processes of its own. When
+//! the first limit is requested, the agent and its children therefore move to a sibling cgroup.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File};
@@ -24,19 +25,19 @@ use crate::process_tree;
 const NAME_PREFIX: &str = "rekindle-";
 /// Suffix of the names of the cgroups that contain agents.
 const AGENT_SUFFIX: &str = "-supervisor";
-/// How long processes that an earlier keeper left are waited for, once they are killed.
+/// How long to wait for an earlier keeper's leftover processes to exit after killing them.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 const CREATE_ATTEMPTS: u32 = 5;
-/// What limits are made of.
+/// The controllers that implement limits.
 const CONTROLLERS: [&str; 3] = ["cpu", "memory", "pids"];
 
 /// The cgroups of one keeper.
 #[derive(Debug)]
 pub(crate) struct Cgroups {
-    /// In which the supervisor was started.
+    /// The cgroup in which the agent was started.
     above: Cgroup,
     own: Cgroup,
-    /// Locked for as long as guard or keeper is there.
+    /// Locked while the guard or the keeper is alive.
     _held: File,
 }
 
@@ -45,21 +46,21 @@ pub(crate) struct Cgroups {
 pub(crate) struct Cgroup(PathBuf);
 
 impl Cgroups {
-    /// Makes a place for groups, and ends what earlier keepers left there. `None` where the kernel has no such groups, or this
-    /// process may make none.
+    /// Creates the parent cgroup for units, and removes what earlier keepers left. `None` without cgroup v2, or without
+    /// permission to create cgroups.
     pub(crate) fn make() -> Option<Self> {
         let above = Cgroup::here()?.without_agent();
-        // Who may make groups may be forbidden to fill them.
+        // Permission to create cgroups does not imply permission to move processes into them.
         access(&above.0.join("cgroup.procs"), AccessFlags::W_OK).ok()?;
         above.sweep();
-        // Another guard may take it for left over before it is locked.
+        // Retry, because another guard may remove it as a leftover before it is locked.
         let groups = (0..CREATE_ATTEMPTS).find_map(|_| {
             let name = format!("{NAME_PREFIX}{}-{}", std::process::id(), since_boot().as_micros());
             let own = Cgroup(above.0.join(name));
             fs::create_dir(&own.0).ok()?;
             Cgroups::join(own.0.clone()).filter(|groups| groups.own.read("cgroup.events").is_some())
         })?;
-        // Linux before 5.14 cannot kill a group at once.
+        // Linux before 5.14 lacks `cgroup.kill`.
         if groups.own.0.join("cgroup.kill").exists() {
             return Some(groups);
         }
@@ -67,7 +68,7 @@ impl Cgroups {
         None
     }
 
-    /// The place that the guard has made.
+    /// Opens and locks the parent cgroup that the guard created.
     pub(crate) fn join(own: PathBuf) -> Option<Self> {
         let held = File::open(&own).ok()?;
         held.lock_shared().ok()?;
@@ -78,24 +79,24 @@ impl Cgroups {
         &self.own.0
     }
 
-    /// Whoever is in a unit.
+    /// The pids of all processes in all units.
     pub(crate) fn members(&self) -> Vec<i32> {
         self.own.members()
     }
 
-    /// Freezes or thaws all units at once. A unit that is frozen by itself stays frozen.
+    /// Freezes or thaws all units at once. A unit that is frozen individually stays frozen.
     pub(crate) fn freeze(&self, frozen: bool) {
         self.own.freeze(frozen);
     }
 
-    /// A new group for a unit.
+    /// Creates the cgroup for a unit.
     pub(crate) fn unit(&self, number: u64) -> io::Result<Cgroup> {
         let group = Cgroup(self.own.0.join(number.to_string()));
         fs::create_dir(&group.0)?;
         Ok(group)
     }
 
-    /// Has the kernel offer this controller to units. If it does not, says why.
+    /// Enables this controller for units, or returns why that is impossible.
     pub(crate) fn enable(&self, controller: &str) -> Result<(), String> {
         if self.own.offers("cgroup.subtree_control", controller) {
             return Ok(());
@@ -117,7 +118,7 @@ impl Cgroups {
     /// they leave.
     fn move_agent_out(&self) -> Result<(), String> {
         let failed = |error: io::Error| format!("the agent cannot move to its own cgroup: {error}");
-        // The parent of the keeper is the guard, whose parent is the supervisor.
+        // The keeper's parent is the guard, whose parent is the agent.
         let guard = getppid().as_raw();
         let agent = process_tree::Process::find(guard).map_or(guard, |guard| guard.parent);
         let mut ours: Vec<i32> = process_tree::descendants(&[agent]).into_iter().map(|process| process.pid).collect();
@@ -136,7 +137,7 @@ impl Cgroups {
         }
         for pid in self.above.own_members() {
             match beside.write("cgroup.procs", &pid.to_string()) {
-                // It has ended meanwhile.
+                // The process has exited meanwhile.
                 Err(error) if error.raw_os_error() == Some(nix::errno::Errno::ESRCH as i32) => {}
                 moved => moved.map_err(failed)?,
             }
@@ -150,7 +151,7 @@ impl Cgroups {
         Cgroup(name.into())
     }
 
-    /// Removes all of it, with every process that is in a unit.
+    /// Kills every process in a unit, and removes the cgroups.
     pub(crate) fn remove(self) {
         self.own.end();
         let beside = self.agent_cgroup();
@@ -158,11 +159,11 @@ impl Cgroups {
             return;
         }
         for controller in CONTROLLERS {
-            // Another supervisor in this group may still need it; then that one stays where it is.
+            // This fails if another agent in this cgroup still needs the controller, which then stays enabled.
             let _ = self.above.write("cgroup.subtree_control", &format!("-{controller}"));
         }
         for pid in beside.own_members() {
-            // As above.
+            // Best effort, as above.
             let _ = self.above.write("cgroup.procs", &pid.to_string());
         }
         beside.remove();
@@ -170,7 +171,7 @@ impl Cgroups {
 }
 
 impl Cgroup {
-    /// The group of a process, where the kernel shows it.
+    /// The cgroup of a process, if it is mounted here.
     pub(crate) fn of(pid: i32) -> Option<Self> {
         let groups = fs::read(format!("/proc/{pid}/cgroup")).ok()?;
         find(&groups, &fs::read("/proc/self/mountinfo").ok()?).map(Cgroup)
@@ -198,7 +199,7 @@ impl Cgroup {
         &self.0
     }
 
-    /// Takes this process in.
+    /// Moves this process into the cgroup.
     pub(crate) fn enter(&self) -> io::Result<()> {
         self.write("cgroup.procs", "0")
     }
@@ -222,37 +223,37 @@ impl Cgroup {
         self.read(file).is_some_and(|list| list.split_ascii_whitespace().any(|offered| offered == controller))
     }
 
-    /// Whether no process is left. One that has ended and is not reaped does not count.
+    /// Whether no process is left. Zombies do not count.
     pub(crate) fn is_empty(&self) -> bool {
         self.value("cgroup.events", "populated").is_none_or(|populated| populated == 0)
     }
 
-    /// Kills all that is in it, also what is stopped.
+    /// Kills all processes in the cgroup, including stopped ones.
     pub(crate) fn kill(&self) {
-        // One that is gone has nobody to kill.
+        // A cgroup that is gone has nothing to kill.
         let _ = self.write("cgroup.kill", "1");
     }
 
-    /// Stops all that is in it, or lets it go on.
+    /// Freezes or thaws all processes in the cgroup.
     pub(crate) fn freeze(&self, frozen: bool) {
-        // As above.
+        // A cgroup that is gone has nothing to freeze.
         let _ = self.write("cgroup.freeze", if frozen { "1" } else { "0" });
     }
 
-    /// Whether all that is in it is stopped.
+    /// Whether the cgroup is completely frozen.
     pub(crate) fn is_frozen(&self) -> bool {
         self.value("cgroup.events", "frozen") == Some(1)
     }
 
-    /// Sends a signal to all that is in it.
+    /// Sends a signal to all processes in the cgroup.
     pub(crate) fn signal(&self, signal: Signal) {
         for pid in self.members() {
-            // One that is gone does not matter.
+            // The process may have exited.
             let _ = kill(Pid::from_raw(pid), signal);
         }
     }
 
-    /// The processes in it and in those below it.
+    /// The processes in the cgroup and its descendants.
     pub(crate) fn members(&self) -> Vec<i32> {
         let below = self.below().flat_map(|group| group.members()).collect::<Vec<_>>();
         self.own_members().into_iter().chain(below).collect()
@@ -260,7 +261,7 @@ impl Cgroup {
 
     fn own_members(&self) -> Vec<i32> {
         let list = self.read("cgroup.procs").unwrap_or_default();
-        // 0 is a process that cannot be seen from here.
+        // A process in another pid namespace is listed as 0.
         list.lines().filter_map(|pid| pid.parse().ok()).filter(|pid| *pid > 0).collect()
     }
 
@@ -269,14 +270,14 @@ impl Cgroup {
         entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir())).map(|entry| Cgroup(entry.path()))
     }
 
-    /// Removes it with those below it, if nobody is in them.
+    /// Removes the cgroup and its descendants, if they are empty.
     pub(crate) fn remove(&self) {
         self.below().for_each(|group| group.remove());
-        // Whoever is still in it keeps it; the next guard looks again.
+        // This fails while it has processes; the next guard retries.
         let _ = fs::remove_dir(&self.0);
     }
 
-    /// Kills all that is in it, waits for that, and removes it.
+    /// Kills all processes in the cgroup, waits for them to exit, and removes it.
     fn end(&self) {
         let end = Instant::now() + KILL_TIMEOUT;
         while !self.is_empty() && Instant::now() < end {
@@ -286,7 +287,7 @@ impl Cgroup {
         self.remove();
     }
 
-    /// Ends the groups in this one that a keeper has left.
+    /// Removes the child cgroups that earlier keepers left behind.
     fn sweep(&self) {
         for group in self.below() {
             let name = group.0.file_name().and_then(|name| name.to_str()).unwrap_or_default();
@@ -294,7 +295,7 @@ impl Cgroup {
                 continue;
             }
             if name.ends_with(AGENT_SUFFIX) {
-                // It stays if anybody is in it.
+                // It stays if it has any process.
                 group.remove();
             } else if File::open(&group.0).is_ok_and(|held| held.try_lock().is_ok()) {
                 group.end();
@@ -338,7 +339,7 @@ mod tests {
     const PART: &str = "31 24 0:27 /docker/7 /sys/fs/cgroup ro,nosuid master:4 - cgroup2 cgroup rw,nsdelegate\n";
 
     #[test]
-    fn the_folder_of_a_group_is_found_where_it_is_shown() {
+    fn the_directory_of_a_cgroup_is_found_under_its_mount() {
         let folder = |groups: &str, mounts: &str| {
             find(groups.as_bytes(), mounts.as_bytes()).map(|folder| folder.display().to_string())
         };

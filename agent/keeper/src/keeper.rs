@@ -1,10 +1,13 @@
-//! The keeper itself: one thread that decides, one that hears the supervisor, one that watches the guard, and one for each
-//! process, which starts it and waits for its end.
+//! The keeper's main loop. One thread decides, one reads from the agent, one watches the guard, and one per process
+//! starts it and waits for its exit.
 //!
 //! Invariants
-//! * past the end of the lease no process runs, but for the moment that it takes to stop them. The guard sees to that;
-//! * the leader of a group is reaped when nothing else of its unit is left: until then its id is nobody else's;
-//! * an orphan is reaped only while no process is being started: it might be one that could not be, which its thread reaps.
+//! * no process runs past the end of the lease, except for the moment that it takes to stop it; the guard enforces
+//!   this;
+//! * a process group's leader is reaped only after the rest of its unit is gone, so its pid cannot be reused until
+//!   then;
+//! * orphans are reaped only while no process is being started, because a failed start looks like one and is reaped by
+//!   its own thread.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::os::fd::{AsFd, OwnedFd};
@@ -33,11 +36,11 @@ use crate::shared_limit::{self, SharedLimit};
 use crate::stopped::Stopped;
 use crate::worker::{self, Spawned, Start};
 
-/// How often the lease is looked at. The machine may have been suspended, which no timer notices.
+/// The interval between lease checks. Polling is needed because timers do not notice a suspended machine.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
-/// How often it is looked whether killed processes are gone.
+/// The interval between checks whether killed processes are gone.
 const KILL_POLL_INTERVAL: Duration = Duration::from_millis(2);
-/// How often it is looked whether those have ended that were asked to.
+/// The interval between checks whether processes that were asked to exit have done so.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// How often exited orphans are reaped.
 const REAP_INTERVAL: Duration = Duration::from_millis(500);
@@ -48,49 +51,49 @@ const HANG_THRESHOLD: Duration = Duration::from_secs(2);
 const MAX_CONCURRENT_STARTS: usize = 16;
 /// Idle launchers that are kept ready while other processes run, because a crash may restart several at once.
 const SPARE_LAUNCHERS: usize = 2;
-/// They are started once nothing else has been for so long.
+/// Spare launchers are started after this long without another start.
 const IDLE_DELAY: Duration = Duration::from_millis(30);
 const MAX_IDLE_DELAY: Duration = Duration::from_secs(5);
-/// How long the end of killed processes is waited for at the end.
+/// How long to wait at shutdown for killed processes to exit.
 const KILL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An input of the keeper's main loop.
 enum Input {
-    /// The supervisor has an order, which may come with open files.
+    /// An order from the agent, with any file descriptors attached to it.
     Order(Order, Vec<OwnedFd>),
     /// The agent or the guard has exited.
     PeerGone,
-    /// A process was started, or not.
+    /// The result of starting a process.
     Spawned(u64, Result<Box<Spawned>, SpawnError>),
     /// The leader of a unit has exited.
     Exited(u64),
 }
 
-/// A process and what it started.
+/// A worker process and all its descendants.
 struct Unit {
     marks: BTreeMap<String, String>,
-    /// Once it runs.
+    /// The worker process, once it runs.
     leader: Option<Box<Spawned>>,
     /// Whether its leader has exited.
     exited: bool,
     /// Whether the leader exited right after an OOM kill on this host, or was killed at the shared memory limit.
     oom_killed: bool,
-    /// Since when it is to be no more.
+    /// When the unit was killed.
     killed: Option<Instant>,
     /// Whether the agent has been told that it hangs.
     hang_reported: bool,
-    /// When the time is over that it was given to end.
+    /// The end of its grace period.
     deadline: Option<Instant>,
 }
 
 struct Keeper {
-    /// Told to the supervisor by a thread of its own: one that does not listen keeps nobody from the end of the lease.
+    /// Sent to the agent by a separate thread, so that an agent that does not read cannot delay enforcing the lease.
     events: Sender<Event>,
     inputs: Sender<Input>,
     units: BTreeMap<u64, Unit>,
     /// Number of processes that are being started.
     in_flight: usize,
-    /// Where the kernel has such groups.
+    /// `None` if cgroups are unavailable.
     groups: Option<Arc<Cgroups>>,
     launchers: Vec<Launcher>,
     /// Number of the next group.
@@ -98,21 +101,21 @@ struct Keeper {
     last_start: Instant,
     /// Time without a start after which another launcher is started. It grows each time that this fails.
     idle_delay: Duration,
-    /// On the clock of [`since_boot`].
+    /// The end of the lease, on the clock of [`since_boot`].
     lease: Option<Duration>,
-    /// The same for the guard, as long as anything runs.
+    /// The guard's copy of the lease's end, set while anything runs.
     deadline: Deadline,
     oom_kills: OomKills,
     shared_limit: Option<SharedLimit>,
     pacer: Pacer,
-    /// Outside of any group and stopped because the lease was over, each with when it started.
+    /// `Some` while the lease is over: the processes outside any cgroup that were stopped by signal.
     stopped: Option<Stopped>,
-    /// To be started when the lease stands, and it is their turn.
+    /// Processes that wait for a valid lease, or for their turn to start.
     waiting: VecDeque<(u64, Program, Vec<OwnedFd>)>,
     last_reap: Instant,
 }
 
-/// Serves the supervisor at the other end of a socket until it is gone, or the guard.
+/// Serves the agent at the other end of the socket until the agent or the guard is gone.
 pub(crate) fn run(agent: OwnedFd, guard: i32, groups: Option<Cgroups>, deadline: Deadline) {
     let socket = Arc::new(UnixStream::from(agent));
     let (inputs, inbox) = channel();
@@ -121,7 +124,7 @@ pub(crate) fn run(agent: OwnedFd, guard: i32, groups: Option<Cgroups>, deadline:
     let guard_watch = inputs.clone();
     std::thread::spawn(move || {
         wait_for_guard_exit(guard);
-        // The keeper has ended if nobody hears it.
+        // Fails only if the keeper's loop has already ended.
         let _ = guard_watch.send(Input::PeerGone);
     });
     let (events, outgoing) = channel();
@@ -148,7 +151,7 @@ pub(crate) fn run(agent: OwnedFd, guard: i32, groups: Option<Cgroups>, deadline:
     };
     keeper.run(&inbox);
     process_tree::end_all(KILL_TIMEOUT);
-    // A process may be being started, with them: then the guard removes what is left.
+    // A thread that is starting a process may still hold the cgroups; then the guard removes them.
     if let Some(groups) = groups.and_then(Arc::into_inner) {
         groups.remove();
     }
@@ -165,7 +168,7 @@ fn receive_orders(agent: &UnixStream, inputs: &Sender<Input>) {
 
 fn send_events(agent: &UnixStream, events: &Receiver<Event>) {
     for event in events {
-        // A supervisor that does not listen any more is about to be gone.
+        // An agent that has closed the socket is about to exit.
         let _ = frames::send(agent, &event, &[]);
     }
 }
@@ -263,7 +266,7 @@ impl Keeper {
         self.in_flight += 1;
         self.last_start = Instant::now();
         let launcher = self.launchers.pop();
-        // If there is none, its thread starts one: a session begins with many at once.
+        // Without a spare launcher, the process's own thread starts one, since a session starts many at once.
         let start = Start { program, files, launcher, group: self.next_group, groups: self.groups.clone() };
         self.next_group += 1;
         let (spawned, exited) = (self.inputs.clone(), self.inputs.clone());
@@ -273,7 +276,7 @@ impl Keeper {
         }
     }
 
-    /// One for the next process, in a group of its own where there are any.
+    /// Starts a spare launcher, in its own cgroup if cgroups are available.
     fn launcher(&mut self) -> Option<Launcher> {
         let number = self.next_group;
         self.next_group += 1;
@@ -338,7 +341,7 @@ impl Keeper {
         let unit = self.units.get_mut(&number).filter(|unit| unit.killed.is_none() && can_run);
         let Some(unit) = unit else { return self.kill(number) };
         unit.deadline = Some(Instant::now() + grace);
-        // One that is being started is asked once it runs.
+        // A process that is still starting gets the signal once it runs.
         let Some(leader) = unit.leader.as_ref() else { return };
         leader.signal(Signal::SIGTERM);
         if leader.group.is_none() {
@@ -369,7 +372,7 @@ impl Keeper {
             && self.last_start.elapsed() >= self.idle_delay
         {
             let more = self.launcher();
-            // Without one the next process waits for its own.
+            // Back off on failure; without a spare, the next process just waits for its own launcher.
             self.idle_delay = if more.is_some() { IDLE_DELAY } else { (self.idle_delay * 2).min(MAX_IDLE_DELAY) };
             self.last_start = now;
             self.launchers.extend(more);
@@ -403,7 +406,7 @@ impl Keeper {
         if !unit.exited {
             if is_hung {
                 unit.hang_reported = true;
-                // It may have children that do not hang.
+                // Its children may still be killable.
                 process_tree::signal_all(&process_tree::descendants(&[leader]), Signal::SIGKILL);
                 self.send_event(Event::Hung { number, pid: u32::try_from(leader).unwrap_or_default() });
             }
@@ -417,7 +420,7 @@ impl Keeper {
             let may_restart = end != End::Status(0);
             self.send_event(Event::Ended { number, end, used });
             if may_restart && self.launchers.is_empty() && self.stopped.is_none() {
-                // It gets ready while the cluster decides.
+                // Prepare a launcher for the restart while the cluster decides.
                 self.launchers = self.launcher().into_iter().collect();
             }
             return;
@@ -462,7 +465,8 @@ impl Keeper {
         left
     }
 
-    /// Whether another unit is older than an orphan. One that nothing tells apart ends with the last unit that may have started it.
+    /// Whether another unit is older than this orphan. An orphan that cannot be attributed is killed with the last unit
+    /// that may have started it.
     fn may_be_of_another(&self, number: u64, orphan: &Process) -> bool {
         let others = self.units.iter().filter(|(other, _)| **other != number);
         let mut leaders = others.filter_map(|(_, unit)| Process::find(unit.leader.as_ref()?.pid));
@@ -470,7 +474,7 @@ impl Keeper {
         self.in_flight > 0 || leaders.any(|leader| leader.started <= orphan.started)
     }
 
-    /// Children of the keeper that it has not started.
+    /// The keeper's adopted children: those that it did not start.
     fn orphans(&self) -> impl Iterator<Item = Process> {
         let leaders = self.units.values().filter_map(|unit| Some(unit.leader.as_ref()?.pid));
         let started: BTreeSet<i32> = leaders.chain(self.launchers.iter().map(Launcher::pid)).collect();
@@ -481,13 +485,13 @@ impl Keeper {
     fn reap_orphans(&self) {
         if self.in_flight == 0 {
             for process in self.orphans().filter(Process::is_zombie) {
-                // Whoever is no zombie any more was no orphan.
+                // If it is no longer a zombie, it was not an orphan.
                 let _ = waitpid(Pid::from_raw(process.pid), Some(WaitPidFlag::WNOHANG));
             }
         }
     }
 
-    /// The lease is over, as far as anybody here can tell: nothing may act until it is known to stand.
+    /// Freezes all workers because the lease has run out here. None may act until it is renewed.
     fn stop_all(&mut self) {
         self.freeze(true);
         let me = i32::try_from(std::process::id()).unwrap_or(i32::MAX);
@@ -500,11 +504,11 @@ impl Keeper {
 
     /// Publishes the time until which workers may run.
     fn set_guard_deadline(&self, until: Option<Duration>) {
-        // It is in memory: a guard that it does not reach takes this process for one that hangs.
+        // The write goes to memory. Should it fail, the guard treats this process as hung.
         let _ = self.deadline.set(until);
     }
 
-    /// Whatever has a group; others have to be found.
+    /// Freezes or thaws the units that have a cgroup. The caller must find the other processes.
     fn freeze(&self, frozen: bool) {
         let groups = self.units.values().filter_map(|unit| unit.leader.as_ref()?.group.as_ref());
         groups.for_each(|group| group.freeze(frozen));
@@ -518,7 +522,7 @@ impl Keeper {
     }
 
     fn send_event(&self, event: Event) {
-        // The thread that takes them ends after this one.
+        // The receiving thread outlives this one.
         let _ = self.events.send(event);
     }
 }

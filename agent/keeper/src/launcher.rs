@@ -1,6 +1,6 @@
-//! A process that becomes a worker's. It enters the group of its unit before it knows what it is to run, and limits itself before
-//! it runs that, so that nothing of the unit was ever outside or unlimited. Entering takes the kernel milliseconds: launchers are
-//! started before they are needed.
+//! A launcher is a process that later executes a worker's program. It enters its unit's cgroup before it knows the
+//! program, and applies its limits before `exec`, so no part of the unit ever runs outside them. Entering a cgroup
+//! takes milliseconds, so launchers are started in advance.
 
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
@@ -36,12 +36,12 @@ pub(crate) struct Launcher {
 pub(crate) enum LauncherError {
     /// The launcher is not in its cgroup, and has run nothing.
     NotInCgroup,
-    /// The program does not start.
+    /// The program cannot be started.
     SpawnError(SpawnError),
 }
 
 impl Launcher {
-    /// Starts one for this group, or for none.
+    /// Starts a launcher for this cgroup, if any.
     pub(crate) fn start(group: Option<Cgroup>) -> io::Result<Self> {
         let (ours, theirs) = UnixStream::pair()?;
         let mut command = Command::new("/proc/self/exe");
@@ -63,7 +63,7 @@ impl Launcher {
         }
     }
 
-    /// The same in a new group of this number, where there are any.
+    /// Starts a launcher in a new cgroup with this number, if cgroups are available.
     pub(crate) fn start_in(groups: Option<&Cgroups>, number: u64) -> io::Result<Self> {
         Self::start(groups.and_then(|groups| groups.unit(number).ok()))
     }
@@ -77,7 +77,7 @@ impl Launcher {
         self.group.as_ref()
     }
 
-    /// Has it become this program, with these files as its standard input, output and error.
+    /// Makes the launcher execute this program, with `files` as its standard input, output and error.
     pub(crate) fn launch(
         mut self,
         program: &Program,
@@ -86,10 +86,10 @@ impl Launcher {
         let files: Vec<_> = files.iter().map(AsFd::as_fd).collect();
         let answer = frames::send(&self.socket, program, &files).and_then(|()| frames::receive(&self.socket));
         match answer {
-            // Its end of the socket is closed as the program takes its place.
+            // A successful `exec` closes the launcher's end of the socket.
             Ok(None) => Ok((self.process, self.group, self.kill_switch)),
             Ok(Some((failed, _))) => {
-                // It ends by itself.
+                // The launcher exits after reporting the error.
                 let _ = self.process.wait();
                 self.group.iter().for_each(Cgroup::remove);
                 Err(failed)
@@ -101,7 +101,7 @@ impl Launcher {
         }
     }
 
-    /// It is not needed.
+    /// Kills an unused launcher.
     pub(crate) fn end(mut self) {
         let _ = self.process.kill();
         let _ = self.process.wait();
@@ -109,7 +109,7 @@ impl Launcher {
     }
 }
 
-/// Is a launcher. Comes back only if it is not needed, or if the program does not start.
+/// The launcher's main function. Returns only if it is not needed, or if the program cannot be started.
 pub(crate) fn run(socket: OwnedFd, group: PathBuf) {
     // Covers a worker that joins another process group. The keeper's thread that started it lives as long as it does.
     let _ = set_pdeathsig(Signal::SIGKILL);
@@ -122,13 +122,13 @@ pub(crate) fn run(socket: OwnedFd, group: PathBuf) {
         Ok(()) => LauncherError::SpawnError(become_worker(&program, files, group.as_ref())),
         Err(_) => LauncherError::NotInCgroup,
     };
-    // A keeper that is gone needs no answer.
+    // If the keeper is gone, it needs no reply.
     let _ = frames::send(&socket, &failed, &[]);
 }
 
 fn become_worker(program: &Program, files: Vec<OwnedFd>, group: Option<&Cgroup>) -> SpawnError {
     match crate::program::command(program, files) {
-        // The C library would have the shell run it, which it does nowhere else.
+        // Report the defect here; otherwise the C library would fall back to running the file with the shell.
         Ok((path, _)) if crate::script::defect(&path).is_some() => {
             crate::program::spawn_error(&path, &Errno::ENOEXEC.into())
         }

@@ -1,23 +1,24 @@
-//! The keeper: a small process beside an agent that starts its workers, is their parent, and ends them when the
-//! supervisor is gone. When the supervisor cannot prove its lease, the keeper stops them before anybody else may run their roles,
-//! and lets them go on if the lease turns out to stand.
+//! The keeper: a small helper process of an agent that starts its workers, is their parent, and kills them when the
+//! agent is gone. When the agent's lease runs out, the keeper freezes the workers before any other agent may run their
+//! roles, and thaws them if the lease is renewed.
 //!
-//! * [`orders`] is what supervisor and keeper tell each other, over a socket; [`connection`] is the supervisor's end of it.
-//! * [`guard`] is the process between the two: should the keeper be killed, it ends what the keeper has started, and it sees to it
-//!   that the keeper keeps to the end of the lease.
-//! * [`keeper`] is the keeper itself; [`family`] finds and signals processes by what `/proc` says of them.
-//! * [`lookup`] finds the program of a command; [`launcher`] is a process that becomes the worker's.
+//! * [`messages`] is the protocol on the socket between agent and keeper; [`connection`] is the agent's end of it.
+//! * [`guard`] is the process between the two: it kills the workers if the keeper dies, and enforces the lease if the
+//!   keeper is late.
+//! * [`keeper`] is the keeper itself; [`process_tree`] finds and signals processes through `/proc`.
+//! * [`lookup`] finds the program of a command; [`launcher`] is the process that executes it.
 //!
-//! A worker and all that it started are one unit, also what has a session of its own. Where the kernel lets the keeper make control
-//! groups ([`groups`]), a unit is one of them, and can be limited as a whole ([`limits`]). Elsewhere, and for what has left its group,
-//! orphans come to the keeper, which knows them by their [`lineage`], or by the marks in their environment.
+//! A worker and all its descendants form a *unit*, including those in their own session. If the keeper may create
+//! cgroups ([`groups`]), each unit is one, and can be limited as a whole ([`limits`]). Otherwise, and for processes
+//! that leave their cgroup, the keeper adopts orphans and attributes them by their [`lineage`] or by markers in their
+//! environment.
 //!
 //! Invariants
-//! * no process of a unit is left when its end is told;
-//! * a process id is signalled only while it cannot belong to somebody else: leaders are reaped last;
-//! * of supervisor, guard and keeper any two may be killed at once, and no worker is left;
+//! * no process of a unit is left when its exit is reported;
+//! * a pid is signalled only while it cannot have been reused: group leaders are reaped last;
+//! * if any two of agent, guard and keeper are killed at once, no worker survives;
 //! * if all three are killed, the kernel kills each worker's process group, and the `sentinel` its cgroup;
-//! * any two of them may be stopped at once, and no worker runs past the lease.
+//! * if any two of them are stopped at once, no worker runs past the lease.
 
 pub mod connection;
 mod deadline;

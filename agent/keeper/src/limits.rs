@@ -1,7 +1,7 @@
-//! What a unit may take of its host.
+//! Resource limits for a unit.
 //!
-//! Memory, processors and the number of processes are limited for the whole unit, by its control group. Where there is none, memory
-//! is limited for each process; the others cannot be, and that is said.
+//! Memory, CPU and the number of processes are limited for the whole unit by its cgroup. Without one, memory is limited
+//! per process, and the other limits are reported as unenforced.
 
 use std::hint::black_box;
 
@@ -10,12 +10,12 @@ use rustix::process::{Resource, Rlimit, getrlimit, prlimit, setrlimit};
 use crate::groups::{Cgroup, Cgroups};
 use crate::messages::Limits;
 
-/// Over so many microseconds the time on processors is counted.
+/// The period of the CPU quota, in microseconds.
 const PERIOD_US: u64 = 100_000;
 /// The smallest quota that the kernel accepts.
 const MIN_QUOTA_US: u64 = 1_000;
 
-/// Bytes that a process may need to become another: several times what the kernel takes as arguments and environment.
+/// Memory reserved for `exec`: several times the kernel's limit on arguments and environment.
 const EXEC_RESERVE_BYTES: usize = 8 << 20;
 /// A size that the allocator retains when it is freed, as long as memory above it is in use.
 const RESERVE_CHUNK_BYTES: usize = 64 << 10;
@@ -24,7 +24,7 @@ const RESERVE_CHUNK_BYTES: usize = 64 << 10;
 const ADDRESS_SPACE_WARNING: &str = "; the address space of each process is limited instead, and programs that reserve more than they use, \
                              as Java and Node.js do, may not start";
 
-/// Limits the unit that is to run in this group. Gives the limits that this host cannot keep to, each with the reason.
+/// Applies limits to a unit's cgroup. Returns those that this host cannot enforce, each with the reason.
 pub(crate) fn set(limits: &Limits, place: Option<(&Cgroups, &Cgroup)>) -> Vec<String> {
     let mut unlimited = Vec::new();
     let mut set = |key: &str, controller: &str, file: &str, value: Option<String>| {
@@ -44,7 +44,7 @@ pub(crate) fn set(limits: &Limits, place: Option<(&Cgroups, &Cgroup)>) -> Vec<St
     set("processes", "pids", "pids.max", limits.processes.map(|most| most.to_string()));
     set("memory", "memory", "memory.max", limits.memory_bytes.map(|most| most.to_string()));
     if let Some((_, group)) = place.filter(|(_, group)| memory(group).is_some()) {
-        // Neither is there on every kernel: what does not fit is not to be swapped, and nobody is killed alone.
+        // Disable swap, and make the OOM killer kill the whole unit. Not every kernel has these files.
         let _ = group.write("memory.swap.max", "0");
         let _ = group.write("memory.oom.group", "1");
     }
@@ -54,7 +54,8 @@ pub(crate) fn set(limits: &Limits, place: Option<(&Cgroups, &Cgroup)>) -> Vec<St
     unlimited
 }
 
-/// Limits each process of a unit, beginning with this one, for good. Returns a warning if `open_files` cannot be granted.
+/// Permanently applies per-process limits to `pid` and its future children. Returns a warning if `open_files` cannot be
+/// granted.
 pub(crate) fn set_of_processes(pid: i32, limits: &Limits, group: Option<&Cgroup>) -> Option<String> {
     limit(pid, Resource::As, address_space(limits, group));
     let hard = getrlimit(Resource::Nofile).maximum;
@@ -69,11 +70,12 @@ pub(crate) fn set_of_processes(pid: i32, limits: &Limits, group: Option<&Cgroup>
     ))
 }
 
-/// Has this process become another, which has its limits from its first moment on. If it cannot, it has none again.
+/// Calls `exec` with the limits applied, so that the program has them from the start. Restores the old limits if it
+/// returns.
 pub(crate) fn while_limited<T>(limits: &Limits, group: Option<&Cgroup>, exec: impl FnOnce() -> T) -> T {
     let most = [(Resource::As, address_space(limits, group)), (Resource::Nofile, limits.open_files)];
     let usual = most.map(|(resource, _)| (resource, getrlimit(resource)));
-    // This process has more memory than most limits allow, and gets no more then: what it needs has to be there.
+    // This process already exceeds most memory limits and cannot grow under them, so reserve heap space first.
     let reserve: Vec<Vec<u8>> =
         (0..EXEC_RESERVE_BYTES / RESERVE_CHUNK_BYTES).map(|_| Vec::with_capacity(RESERVE_CHUNK_BYTES)).collect();
     let above = black_box(Vec::<u8>::with_capacity(RESERVE_CHUNK_BYTES));
@@ -81,26 +83,26 @@ pub(crate) fn while_limited<T>(limits: &Limits, group: Option<&Cgroup>, exec: im
     for (resource, most) in most {
         let Some(most) = most else { continue };
         let hard = getrlimit(resource).maximum;
-        // Raising the hard limit needs a privilege. Without it the worker gets as much as there is.
+        // Raising the hard limit needs a privilege. Without it, the worker gets the hard limit.
         if setrlimit(resource, Rlimit { current: Some(most), maximum: hard.map(|hard| hard.max(most)) }).is_err() {
             let _ = setrlimit(resource, Rlimit { current: hard, maximum: hard });
         }
     }
     let outcome = exec();
     for (resource, usual) in usual {
-        // It was so before.
+        // This only restores the earlier value.
         let _ = setrlimit(resource, usual);
     }
     drop(above);
     outcome
 }
 
-/// Most address space of each process; `None` if the group limits memory.
+/// The address space limit per process; `None` if the cgroup limits memory.
 fn address_space(limits: &Limits, group: Option<&Cgroup>) -> Option<u64> {
     limits.memory_bytes.filter(|_| group.and_then(memory).is_none())
 }
 
-/// Most memory of a group; `None` if it has no limit of its own.
+/// A cgroup's memory limit; `None` if it has none of its own.
 pub(crate) fn memory(group: &Cgroup) -> Option<u64> {
     group.read("memory.max")?.trim().parse().ok()
 }

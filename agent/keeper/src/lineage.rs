@@ -1,7 +1,8 @@
-//! Which worker a process descends from, where no control group says it.
+//! Identifies the worker that a process descends from, when no cgroup does.
 //!
-//! A daemon leaves its parent and its process group behind, and may clear or overwrite its environment. What it keeps are its limits. That
-//! of file locks has had no effect since Linux 2.4.25 (`getrlimit(2)`), so a worker's is set to a number that names it.
+//! A daemon leaves its parent and process group, and may clear its environment, but it keeps its resource limits. The
+//! limit on file locks has had no effect since Linux 2.4.25 (`getrlimit(2)`), so each worker's is set to a number that
+//! identifies it.
 
 use std::fs;
 
@@ -13,7 +14,7 @@ use crate::process_tree::Process;
 /// Higher than any real limit. The worker's process id is added to it.
 const MARK_BASE: u64 = 1 << 30;
 
-/// The limit of all that descends from the worker with this id.
+/// The limit that marks the descendants of the worker with this pid.
 pub fn mark(worker: u32) -> u64 {
     MARK_BASE + u64::from(worker)
 }
@@ -21,13 +22,14 @@ pub fn mark(worker: u32) -> u64 {
 /// Marks this process, and all that it starts.
 pub(crate) fn begin() {
     let mark = mark(std::process::id());
-    // Where the hard limit is lower, process group and environment are all that tells.
+    // If the hard limit is lower, only the process group and the environment identify the worker.
     let _ = setrlimit(Resource::Locks, Rlimit { current: Some(mark), ..getrlimit(Resource::Locks) });
 }
 
-/// What is left of the worker that had this id, and was started then. The caller knows that nobody else has the id now.
+/// The surviving descendants of the worker with this pid and start time. The caller ensures that the pid has not been
+/// reused.
 pub fn descendants(worker: i32, started: u64) -> Vec<Process> {
-    // Ids in another namespace name other workers.
+    // The same pid in another namespace is a different worker.
     let namespace = |pid: &str| fs::read_link(format!("/proc/{pid}/ns/pid")).ok();
     let is_here = |process: &Process| namespace(&process.pid.to_string()) == namespace("self");
     Process::all()

@@ -9,15 +9,15 @@ use std::path::{Path, PathBuf};
 /// The directories in which commands are looked up, in this order.
 #[derive(Clone, Debug)]
 pub struct SearchPath {
-    /// The folder of the deployment file.
+    /// The directory of the deployment file.
     pub deployment: PathBuf,
-    /// The folder of the running binary, where known; only for commands without a slash.
+    /// The directory of the running binary, where known; only for commands without a slash.
     pub beside_binary: Option<PathBuf>,
-    /// The folders of `PATH`; only for commands without a slash.
+    /// The directories of `PATH`; only for commands without a slash.
     pub path: Vec<PathBuf>,
 }
 
-/// Nothing that can be run was found.
+/// No executable was found.
 #[derive(Debug, PartialEq, Eq)]
 pub struct NotFound {
     command: String,
@@ -65,7 +65,7 @@ impl fmt::Display for NotFound {
 }
 
 impl SearchPath {
-    /// The places for a deployment in `folder`; `path` as in the environment variable of that name.
+    /// The search path for a deployment in `folder`; `path` is the value of `PATH`.
     pub fn new(folder: &Path, path: Option<&OsStr>) -> Self {
         let binary = std::env::current_exe().ok();
         SearchPath {
@@ -99,7 +99,7 @@ impl SearchPath {
             return vec![PathBuf::from(command)];
         }
         if command.contains('/') {
-            // As in a shell: who names a folder means no program of that name elsewhere.
+            // As in a shell, a command with a slash is not searched for elsewhere.
             return vec![self.deployment.join(command.trim_start_matches("./"))];
         }
         std::iter::once(&self.deployment)
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_said_with_every_place() {
+    fn the_not_found_error_lists_every_candidate() {
         let root = tempfile::tempdir().expect("a folder");
         let places = SearchPath {
             deployment: root.path().join("d"),

@@ -1,4 +1,4 @@
-//! What an agent and its keeper tell each other.
+//! The messages between an agent and its keeper.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -6,29 +6,27 @@ use std::time::Duration;
 use nix::time::ClockId;
 use serde::{Deserialize, Serialize};
 
-/// From the supervisor. Each process has a number that no other one of this keeper had.
+/// A message from the agent. Each process is identified by a number that is unique within this keeper.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Order {
-    /// Start a process. Its standard input, output and error come with the order.
+    /// Start a process. Its standard input, output and error are attached as file descriptors.
     Start {
-        /// Its number.
         number: u64,
         /// What to run.
         program: Program,
     },
-    /// Kill its whole unit.
+    /// Kill a process's whole unit.
     Kill {
-        /// Its number.
+        /// The unit to kill.
         number: u64,
     },
-    /// Ask its whole unit to end (SIGTERM), and kill what is left after a while.
+    /// Send SIGTERM to a process's whole unit, and kill what is left after a grace period.
     Stop {
-        /// Its number.
         number: u64,
         /// How long to wait, in milliseconds.
         grace_ms: u64,
     },
-    /// Let all processes run until then.
+    /// Let all processes run until this deadline.
     Lease {
         /// On the clock of [`since_boot`], in milliseconds.
         until_ms: u64,
@@ -38,39 +36,39 @@ pub enum Order {
 /// A process to start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Program {
-    /// What it is called in messages.
+    /// Its name in messages.
     pub name: String,
     /// Program and arguments.
     pub command: Vec<String>,
-    /// In which folder it runs and is looked for.
+    /// Its working directory, where the program is also looked up first.
     pub folder: String,
     /// Added to the environment of the keeper.
     pub environment: BTreeMap<String, String>,
-    /// Added too; whatever carries all of them belongs to the unit of the process.
+    /// Also added to the environment. A process that has all of them belongs to this unit.
     pub marks: BTreeMap<String, String>,
-    /// What it may take.
+    /// Its resource limits.
     pub limits: Limits,
 }
 
-/// What a process and all that it starts may take; as much as there is where there is no limit.
+/// Resource limits for a process and its descendants. `None` means unlimited.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limits {
-    /// Most bytes of memory of all together; where this host cannot limit that, of address space of each process.
+    /// Maximum total memory; or address space per process, if this host cannot limit the total.
     pub memory_bytes: Option<u64>,
-    /// Most time on processors of all together, in thousandths of one processor.
+    /// Maximum total CPU, in thousandths of one CPU.
     pub cpu_thousandths: Option<u64>,
-    /// Most processes and threads at a time.
+    /// Maximum number of processes and threads.
     pub processes: Option<u64>,
-    /// Most open files of each process.
+    /// Maximum open files per process.
     pub open_files: Option<u64>,
-    /// How many each may have unless it asks for more; as many as the keeper if `None`.
+    /// The default soft limit on open files; the keeper's own if `None`.
     pub usual_open_files: Option<u64>,
 }
 
 /// Why a process cannot be started.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SpawnError {
-    /// As a sentence.
+    /// The reason, as a sentence.
     pub message: String,
     /// Whether retrying is useless until something changes on this host.
     pub is_permanent: bool,
@@ -88,37 +86,33 @@ impl SpawnError {
     }
 }
 
-/// From the keeper.
+/// A message from the keeper.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
     /// A process runs.
     Started {
-        /// Its number.
         number: u64,
         /// Its process id, which is its group's too.
         pid: u32,
-        /// Limits that this host cannot keep to, each with the reason.
+        /// The limits that this host cannot enforce, each with the reason.
         unlimited: Vec<String>,
     },
     /// A process could not be started.
     NotStarted {
-        /// Its number.
+        /// The unit's number.
         number: u64,
-        /// Why.
+        /// Why it could not be started.
         spawn_error: SpawnError,
     },
     /// A process has ended, and nothing of its unit is left.
     Ended {
-        /// Its number.
         number: u64,
-        /// How.
         end: End,
-        /// What it took, with all that it started.
+        /// The resources that it and its descendants used.
         used: Usage,
     },
     /// A killed process has not exited: it is blocked in the kernel.
     Hung {
-        /// Its number.
         number: u64,
         /// The process that hangs.
         pid: u32,
@@ -142,14 +136,14 @@ pub enum End {
 /// The resource usage of a process and, as far as this host can tell, of its descendants.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Usage {
-    /// Most bytes of memory at a time.
+    /// Peak memory, in bytes.
     pub memory_bytes: u64,
-    /// Time on processors, in milliseconds.
+    /// CPU time, in milliseconds.
     pub cpu_ms: u64,
 }
 
-/// Time since the machine started, also while it was suspended.
+/// The time since boot, including time spent suspended.
 pub fn since_boot() -> Duration {
-    // Linux has had this clock since 2.6.39; without it leases are over.
+    // Linux has had this clock since 2.6.39. Without it, every lease counts as expired.
     ClockId::CLOCK_BOOTTIME.now().map_or(Duration::MAX, Duration::from)
 }

@@ -1,10 +1,11 @@
-//! How often the kernel has killed a process of this machine because there was no memory left.
+//! Tracks the host's count of OOM kills.
 //!
-//! It does not say whom. So only a process that was killed just then, and not from here, counts as one of them.
+//! The count does not identify the victim. A process is therefore considered OOM-killed only if it was killed at about
+//! that time, and not by the keeper.
 
 use rekindle_os::read_proc;
 
-/// Looks that are remembered: it may take a moment until a process is gone that was killed with all its memory.
+/// The number of samples kept. A killed process with much memory can take a moment to exit.
 const SAMPLES: usize = 4;
 
 /// The latest samples of the host's OOM kill counter, oldest first.
@@ -21,7 +22,7 @@ impl OomKills {
         self.note(count());
     }
 
-    /// Whether somebody was killed since the oldest look.
+    /// Whether there was an OOM kill since the oldest sample.
     pub(crate) fn is_recent(&self) -> bool {
         self.is_more(count())
     }
@@ -47,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_was_killed_long_ago_says_nothing_of_who_is_killed_now() {
+    fn an_old_oom_kill_is_not_attributed_to_a_new_exit() {
         let mut seen = OomKills([7; SAMPLES]);
         assert!(!seen.is_more(7));
         assert!(seen.is_more(8));

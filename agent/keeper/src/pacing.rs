@@ -34,7 +34,8 @@ impl Pacer {
         self.starting.push_back((pid, Instant::now()));
     }
 
-    /// Whether another worker may start, `since_last` after the previous one and with so many `launching` that have no process yet.
+    /// Whether another worker may start. `since_last` is the time since the previous start, and `launching` counts the
+    /// workers that have no process yet.
     pub(crate) fn allows(&mut self, load: Load, launching: usize, since_last: Duration) -> bool {
         if !load.is_overload() || since_last >= STARTUP_TIMEOUT {
             return true;

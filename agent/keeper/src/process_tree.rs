@@ -1,4 +1,4 @@
-//! Processes and whose children they are, from `/proc`.
+//! Reads the process tree from `/proc`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -12,20 +12,19 @@ use procfs_core::FromRead;
 use procfs_core::process::Stat;
 use rekindle_os::read_proc;
 
-/// What `/proc/PID/stat` says.
+/// The fields of `/proc/PID/stat`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Process {
-    /// Its id.
     pub pid: i32,
     /// `R`, `S`, `D`, `T`, `Z` and others.
     pub state: char,
-    /// Who gets its exit status.
+    /// The parent's pid.
     pub parent: i32,
     /// Its process group.
     pub group: i32,
-    /// When it started, in clock ticks since boot: with the id it names a process for good.
+    /// Its start time, in clock ticks since boot. Together with the pid, it identifies a process uniquely.
     pub started: u64,
-    /// Its time on processors, in clock ticks.
+    /// Its CPU time, in clock ticks.
     pub ticks: u64,
 }
 
@@ -35,13 +34,13 @@ impl Process {
         parse(&fs::read(format!("/proc/{pid}/stat")).ok()?)
     }
 
-    /// Every process that there is.
+    /// All processes.
     pub fn all() -> impl Iterator<Item = Self> {
         let files = fs::read_dir("/proc").into_iter().flatten().flatten();
         files.filter_map(|file| Process::find(file.file_name().to_str()?.parse().ok()?))
     }
 
-    /// Whether it has ended, and nobody has asked for its exit status.
+    /// Whether it has exited and has not been reaped.
     pub fn is_zombie(&self) -> bool {
         self.state == 'Z'
     }
@@ -53,7 +52,7 @@ impl Process {
     /// Whether its environment had all of these when it started.
     pub fn is_marked(&self, marks: &BTreeMap<String, String>) -> bool {
         let mut environment = self.environment();
-        // It is empty for a moment while the process begins another program.
+        // The environment is briefly empty during `exec`.
         for _ in 0..READ_ATTEMPTS {
             if !environment.is_empty() {
                 break;
@@ -66,7 +65,7 @@ impl Process {
     }
 }
 
-/// How often an empty environment is looked at again.
+/// How often an empty environment is reread.
 const READ_ATTEMPTS: u32 = 5;
 
 /// The program's name in it may contain any bytes.
@@ -74,7 +73,7 @@ fn parse(stat: &[u8]) -> Option<Process> {
     let stat = Stat::from_read(stat).ok()?;
     Some(Process {
         pid: stat.pid,
-        // The state is that of the first thread, which may end before the others.
+        // The state is that of the main thread, which may exit before the others.
         state: if stat.state == 'Z' && stat.num_threads > 1 { 'S' } else { stat.state },
         parent: stat.ppid,
         group: stat.pgrp,
@@ -83,7 +82,8 @@ fn parse(stat: &[u8]) -> Option<Process> {
     })
 }
 
-/// All that descends from one of these, without them. Zombies are not among them: their children have gone to somebody else.
+/// All descendants of these processes, excluding themselves. Zombies are skipped, since their children have been
+/// reparented.
 pub(crate) fn descendants(ancestors: &[i32]) -> Vec<Process> {
     let mut children: BTreeMap<i32, Vec<Process>> = BTreeMap::new();
     for process in Process::all().filter(|process| !process.is_zombie()) {
@@ -98,15 +98,15 @@ pub(crate) fn descendants(ancestors: &[i32]) -> Vec<Process> {
     found
 }
 
-/// Sends a signal to each of these. One that is gone does not matter.
+/// Sends a signal to each process, ignoring those that are gone.
 pub(crate) fn signal_all(processes: &[Process], signal: Signal) {
     for process in processes {
-        // Nor does one that runs as somebody else: nothing here can end it.
+        // Also ignore a process of another user, which cannot be signalled.
         let _ = kill(Pid::from_raw(process.pid), signal);
     }
 }
 
-/// Children of this process: orphans of workers come to its first thread, as the kernel lists them.
+/// The children of this process's main thread, which adopts the workers' orphans.
 pub(crate) fn own_children() -> Vec<i32> {
     let me = std::process::id();
     match read_proc(format!("/proc/{me}/task/{me}/children")) {
@@ -119,8 +119,8 @@ pub(crate) fn own_children() -> Vec<i32> {
     }
 }
 
-/// Kills whatever descends from this process, and buries it. Gives up on what does not die within `timeout`: it hangs in the
-/// kernel, and is dead when it comes back.
+/// Kills and reaps all descendants of this process. Gives up after `timeout`: a survivor is stuck in the kernel, and
+/// dies when it returns.
 pub(crate) fn end_all(timeout: Duration) {
     let end = Instant::now() + timeout;
     let me = i32::try_from(std::process::id()).unwrap_or(i32::MAX);
@@ -136,7 +136,7 @@ pub(crate) fn end_all(timeout: Duration) {
 }
 
 pub(crate) fn pid(process: &Child) -> i32 {
-    // The kernel has none above 4 million.
+    // Linux pids are at most about 4 million.
     i32::try_from(process.id()).unwrap_or(i32::MAX)
 }
 

@@ -12,12 +12,12 @@ use crate::lookup::SearchPath;
 use crate::messages::{Program, SpawnError};
 use crate::{script, variables};
 
-/// Why a program does not start that is there.
+/// Explains why a program that was found cannot be started.
 pub(crate) fn spawn_error(path: &Path, error: &io::Error) -> SpawnError {
     let is_permanent =
         matches!(error.raw_os_error().map(Errno::from_raw), Some(Errno::ENOENT | Errno::EACCES | Errno::ENOEXEC));
     let why = match error.raw_os_error().map(Errno::from_raw) {
-        // The program is there: it was found. What is not is named in its first line.
+        // The program was found, so the missing file is the interpreter in its first line.
         Some(Errno::ENOENT) => script::missing_interpreter(path),
         Some(Errno::ENOEXEC) => script::defect(path).unwrap_or(script::NOT_A_PROGRAM).to_owned(),
         _ => error.to_string(),
@@ -25,7 +25,7 @@ pub(crate) fn spawn_error(path: &Path, error: &io::Error) -> SpawnError {
     SpawnError { message: format!("`{}` does not start: {why}", path.display()), is_permanent }
 }
 
-/// The file of a program, and how to run it.
+/// Resolves a program's file, and builds the command that runs it.
 pub(crate) fn command(program: &Program, files: Vec<OwnedFd>) -> Result<(PathBuf, Command), SpawnError> {
     let Ok([input, output, error]) = <[OwnedFd; 3]>::try_from(files) else {
         return Err(SpawnError::transient("the start request did not include its pipes"));

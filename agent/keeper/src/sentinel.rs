@@ -1,8 +1,8 @@
 //! Kills the workers' cgroups if guard and keeper die together.
 //!
-//! The kernel then kills each worker's process group by itself (see [`KillSwitch`](rekindle_os::KillSwitch)). The sentinel covers
-//! descendants that have left that group. It is a shell, so that killing every `rekindle` process spares it. It waits for the end of a
-//! pipe whose write end only guard and keeper hold.
+//! The kernel then kills each worker's process group automatically (see [`KillSwitch`](rekindle_os::KillSwitch)). The
+//! sentinel covers descendants that have left that group. It is a shell, so that killing every `rekindle` process
+//! spares it. It waits for the end of a pipe whose write end only guard and keeper hold.
 
 use std::io::{self, PipeWriter};
 use std::os::fd::AsRawFd;

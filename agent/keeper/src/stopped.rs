@@ -8,7 +8,7 @@ use crate::groups::{Cgroup, Cgroups};
 use crate::process_tree::{Process, descendants, signal_all};
 
 impl Process {
-    /// Whether it is stopped, by a signal or with its control group.
+    /// Whether it is stopped, by a signal or with its cgroup.
     pub fn is_stopped(&self) -> bool {
         matches!(self.state, 'T' | 't') || Cgroup::of(self.pid).is_some_and(|group| group.is_frozen())
     }

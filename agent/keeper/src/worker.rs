@@ -1,4 +1,4 @@
-//! The thread of one process: starts it, and waits for its end.
+//! The thread for one process, which starts it and waits for its exit.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -30,9 +30,9 @@ pub(crate) struct Spawned {
     /// Its id, and that of its process group.
     pub(crate) pid: i32,
     pub(crate) process: Child,
-    /// With all that it starts, where the kernel has such groups.
+    /// The cgroup of the process and its descendants, if cgroups are available.
     pub(crate) group: Option<Cgroup>,
-    /// Limits that are not kept to, in words.
+    /// Descriptions of the limits that are not enforced.
     pub(crate) unlimited: Vec<String>,
     /// Kills its process group if the keeper dies.
     _kill_switch: KillSwitch,
@@ -88,9 +88,9 @@ impl Spawned {
 pub(crate) struct Start {
     pub(crate) program: Program,
     pub(crate) files: Vec<OwnedFd>,
-    /// One that waits for it, if there is one.
+    /// A spare launcher, if there is one.
     pub(crate) launcher: Option<Launcher>,
-    /// Number of the group if there is none.
+    /// The cgroup number to use if there is no spare launcher.
     pub(crate) group: u64,
     pub(crate) groups: Option<Arc<Cgroups>>,
 }
@@ -109,7 +109,7 @@ pub(crate) fn start(
             return;
         }
         if let Some(pid) = pid {
-            // Not reaped here. Any other answer than an interruption means that there is nothing to wait for.
+            // Wait without reaping. Any result other than `EINTR` means that there is nothing left to wait for.
             while waitid(Id::Pid(Pid::from_raw(pid)), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) == Err(Errno::EINTR)
             {
             }

@@ -65,7 +65,7 @@ fn deadline_of(guard: i32) -> std::fs::File {
     std::fs::File::options().write(true).open(path).expect("writable")
 }
 
-/// The guard sees what it sees of a keeper that gets no CPU time: a deadline that has passed, and a process that is not stopped.
+/// Simulates a keeper that gets no CPU time: the guard sees an expired deadline and a process that is not stopped.
 #[test]
 fn the_workers_of_a_late_keeper_are_frozen_and_resume_with_the_next_lease() {
     for connection in [keeper(), keeper_without_groups()] {

@@ -1,4 +1,4 @@
-//! A keeper with real processes. The keeper is this very program: see [`is_the_keeper`].
+//! Tests of the keeper with real processes. This test binary doubles as the keeper: see [`is_the_keeper`].
 
 mod hosts;
 
@@ -25,7 +25,7 @@ fn keeper() -> Connection {
     keeper_under(&[])
 }
 
-/// One that is started by this command.
+/// Starts a keeper through a wrapper command.
 fn keeper_under(command: &[&str]) -> Connection {
     let me = std::env::current_exe().expect("this program");
     let arguments = ["is_the_keeper", "--exact", "--ignored", "--nocapture"].map(Into::into);
@@ -33,14 +33,15 @@ fn keeper_under(command: &[&str]) -> Connection {
     Connection::start(&command, None, &[]).expect("a keeper")
 }
 
-/// One that can make no control groups, as in most containers. Who may not hide them from it mostly has none.
+/// Starts a keeper that cannot create cgroups, as in most containers. A user who may not hide them usually cannot
+/// create them anyway.
 fn keeper_without_groups() -> Connection {
     let hide = ["unshare", "--mount", "sh", "-c", "umount --lazy /sys/fs/cgroup && exec \"$@\"", "-"];
     let can = Command::new(hide[0]).args(&hide[1..]).arg("true").output().is_ok_and(|it| it.status.success());
     keeper_under(if can { &hide } else { &[] })
 }
 
-/// A shell script that runs, and its output.
+/// Starts a shell script and returns its output.
 fn start(keeper: &Connection, number: u64, script: &str) -> BufReader<std::io::PipeReader> {
     start_within(keeper, number, script, Limits::default())
 }
@@ -54,7 +55,7 @@ fn start_within(keeper: &Connection, number: u64, script: &str, limits: Limits) 
         command: ["sh", "-c", script].map(str::to_owned).to_vec(),
         folder: "/".to_owned(),
         marks: BTreeMap::from([("KEEPER_TEST".to_owned(), format!("{}-{number}", std::process::id()))]),
-        // More than a process has at hand that is limited before it becomes the program.
+        // A large environment: more than the process could allocate if its limits applied before `exec`.
         environment: (0..10).map(|n| (format!("MUCH_{n}"), "x".repeat(100_000))).collect(),
         limits,
     };
@@ -87,7 +88,7 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
     panic!("waited in vain for {what}");
 }
 
-/// Says its own id, and that of a child with a session of its own, whose parent is gone.
+/// Prints the pid of an orphaned child in its own session, and then its own pid.
 const DAEMON: &str = "(setsid sleep 1000 & echo $!) ; echo $$; exec sleep 1000";
 
 #[test]
@@ -96,7 +97,7 @@ fn a_unit_ends_with_all_that_it_started() {
     let mut output = start(&keeper, 1, "(setsid sleep 1000 & echo $!); read line; exit 3");
     let daemon = pid(&mut output);
     assert!(matches!(keeper.next(), Some(Event::Started { number: 1, .. })));
-    // Its input is at its end: it exits.
+    // Its stdin is closed, so it exits.
     assert!(matches!(keeper.next(), Some(Event::Ended { number: 1, end: End::Status(3), .. })));
     assert!(!is_alive(daemon), "what it started outlives it");
 }
@@ -109,14 +110,14 @@ fn without_groups_a_daemon_that_has_cleared_its_environment_ends_with_its_own_un
     keeper.order(&Order::Kill { number: 1 }).expect("an order");
     while !matches!(keeper.next().expect("the keeper lives"), Event::Ended { number: 1, .. }) {}
     assert_eq!((is_alive(first), is_alive(second)), (false, true));
-    // It has its time, too.
+    // The daemon is stopped gracefully too.
     keeper.order(&Order::Stop { number: 2, grace_ms: 600_000 }).expect("an order");
     until("it to be asked to end", || !is_alive(second));
 }
 
-/// As after `su`, which sets limits anew.
+/// As after `su`, which resets resource limits.
 #[test]
-fn without_groups_a_daemon_that_nothing_tells_apart_ends_with_the_last_unit_that_may_have_started_it() {
+fn without_cgroups_an_unattributable_daemon_ends_with_the_last_unit_that_may_own_it() {
     let keeper = keeper_without_groups();
     let _older = line(&mut start(&keeper, 1, "echo; exec sleep 1000"));
     let script = "(env -i setsid bash -c 'ulimit -x 5; echo $$; exec sleep 1000' &) | head -n 1; exec sleep 1000";
@@ -129,7 +130,7 @@ fn without_groups_a_daemon_that_nothing_tells_apart_ends_with_the_last_unit_that
     assert_eq!(lives_after, [true, false]);
 }
 
-/// The control group of a process, if its keeper could make one.
+/// The cgroup of a process, if its keeper could create one.
 fn group(pid: i32) -> Option<PathBuf> {
     let groups = std::fs::read_to_string(format!("/proc/{pid}/cgroup")).expect("its groups");
     let path = groups.lines().find_map(|line| line.strip_prefix("0::/")).filter(|path| path.contains("rekindle-"))?;
@@ -137,9 +138,9 @@ fn group(pid: i32) -> Option<PathBuf> {
     Some(roots.into_iter().find(|root| root.join("cgroup.procs").exists()).expect("where groups are"))
 }
 
-/// On a machine that has none for keepers there is nothing to see.
+/// Checks nothing on a machine where keepers cannot create cgroups.
 #[test]
-fn a_unit_is_a_control_group_and_nothing_is_left_of_it() {
+fn a_unit_runs_in_a_cgroup_that_is_removed_afterwards() {
     let keeper = keeper();
     let script = "trap 'exit 3' USR1; (env -i setsid sleep 1000 & echo $!); echo $$; while :; do sleep 0.01; done";
     let mut output = start(&keeper, 1, script);
@@ -158,9 +159,9 @@ fn a_unit_is_a_control_group_and_nothing_is_left_of_it() {
     until("the groups of the keeper to be removed", || !all.exists());
 }
 
-/// What a machine cannot limit it says, so one of the two is seen wherever this runs.
+/// A limit that the machine cannot enforce is reported, so this test checks something on every machine.
 #[test]
-fn limits_hold_for_a_unit_or_it_is_said_that_they_do_not() {
+fn limits_are_enforced_or_reported_as_unsupported() {
     let keeper = keeper();
     let unlimited = |keeper: &Connection| match keeper.next() {
         Some(Event::Started { unlimited, .. }) => unlimited,
@@ -209,12 +210,12 @@ fn what_a_killed_keeper_and_its_guard_left_is_ended_by_the_next() {
         let _next = keeper();
         until("the end of all", || !is_alive(worker) && !is_alive(daemon) && !group.exists());
     } else {
-        // Where there are no groups, the next supervisor knows them by its records.
+        // Without cgroups, the next agent finds these processes through its records.
         kill(daemon);
     }
 }
 
-/// With the terminal of whoever started the supervisor, a worker that asks there would be stopped by it, and wait for ever.
+/// If a worker inherited the agent's terminal, prompting there would stop it forever.
 #[test]
 fn a_unit_has_no_terminal() {
     let keeper = keeper();
@@ -228,7 +229,7 @@ fn kill(pid: i32) {
     signal(pid, Signal::SIGKILL);
 }
 
-/// Neither gets to react to the death of the other.
+/// Kills both so that neither can react to the other's death.
 fn kill_together(guard: i32, keeper: i32) {
     for pid in [guard, keeper] {
         signal(pid, Signal::SIGSTOP);
@@ -258,7 +259,7 @@ fn nothing_is_left_whichever_two_of_three_are_killed() {
             kill(parent);
         }
         if supervisor {
-            // What the kernel does when it is gone.
+            // The kernel closes the connection when the agent dies.
             drop(connection);
         } else {
             while connection.next().is_some() {}
@@ -274,11 +275,11 @@ fn nobody_runs_past_the_lease_and_all_go_on_if_it_stands() {
     let connection = keeper();
     let mut output = start(&connection, 1, DAEMON);
     let both = [pid(&mut output), pid(&mut output)];
-    // Only now: what is stopped before it has said its id never says it.
+    // Expire the lease only now: a process that is stopped earlier never prints its pid.
     connection.order(&Order::Lease { until_ms: millis(since_boot()) }).expect("an order");
     let is_stopped = |pid: &i32| Process::find(*pid).expect("a process").is_stopped();
     until("the end of the lease", || both.iter().all(is_stopped));
-    // What is to be started waits, and what is to end does not.
+    // Starts are deferred, but kills are not.
     let mut later = start(&connection, 2, "echo here; exit 0");
     let _third = start(&connection, 3, "exit 0");
     connection.order(&Order::Kill { number: 3 }).expect("an order");
@@ -289,7 +290,7 @@ fn nobody_runs_past_the_lease_and_all_go_on_if_it_stands() {
     until("all to go on", || !both.iter().any(is_stopped));
 }
 
-/// Whoever looks after the lease can be stopped alone. The others wake it, or end it.
+/// The process that enforces the lease can itself be stopped. The others then resume or kill it.
 #[test]
 fn nobody_runs_past_the_lease_though_those_who_see_to_it_were_stopped() {
     for guard_too in [false, true] {
@@ -299,7 +300,7 @@ fn nobody_runs_past_the_lease_though_those_who_see_to_it_were_stopped() {
         let keeper = Process::find(both[1]).expect("the worker").parent;
         let until_ms = u64::try_from((since_boot() + Duration::from_secs(1)).as_millis()).expect("a time");
         connection.order(&Order::Lease { until_ms }).expect("an order");
-        // Orders are taken in turn.
+        // Requests are processed in order, so the lease is now set.
         assert_eq!(line(&mut start(&connection, 2, "echo here")), "here");
         if guard_too {
             signal(Process::find(keeper).expect("the keeper").parent, Signal::SIGSTOP);
@@ -307,12 +308,12 @@ fn nobody_runs_past_the_lease_though_those_who_see_to_it_were_stopped() {
         signal(keeper, Signal::SIGSTOP);
         until("the end of the lease", || {
             if guard_too && since_boot().as_millis() > u128::from(until_ms) {
-                // As the supervisor does then.
+                // The agent would do this.
                 connection.wake();
             }
             both.iter().all(|pid| Process::find(*pid).is_none_or(|process| process.is_zombie() || process.is_stopped()))
         });
-        // They do not outlive their supervisor either.
+        // The workers do not outlive their agent either.
         signal(keeper, Signal::SIGSTOP);
         drop(connection);
         assert!(!both.iter().any(|pid| is_alive(*pid)));
@@ -320,7 +321,7 @@ fn nobody_runs_past_the_lease_though_those_who_see_to_it_were_stopped() {
 }
 
 #[test]
-fn who_is_asked_to_end_has_time_for_it() {
+fn a_stopped_unit_gets_its_grace_period() {
     let connection = keeper();
     let mut polite =
         start(&connection, 1, "exec 2>/dev/null; trap 'echo bye; exit 7' TERM; echo up; while :; do sleep 0.01; done");
@@ -330,7 +331,7 @@ fn who_is_asked_to_end_has_time_for_it() {
     assert!(matches!(connection.next(), Some(Event::Started { number: 1, .. })));
     assert!(matches!(connection.next(), Some(Event::Ended { number: 1, end: End::Status(7), .. })));
 
-    // The shell ends at once, and what it started tidies up.
+    // The wrapper shell exits at once, while its child cleans up.
     let polite = "trap 'echo bye; exit 0' TERM; echo up; while :; do sleep 0.01; done";
     let mut wrapped = start(&connection, 3, &format!("exec 2>/dev/null; sh -c \"{polite}\"; true"));
     assert_eq!(line(&mut wrapped), "up");
@@ -347,7 +348,7 @@ fn who_is_asked_to_end_has_time_for_it() {
 }
 
 #[test]
-fn what_cannot_be_started_is_said() {
+fn a_failed_start_is_reported() {
     let connection = keeper();
     let mut output = start(&connection, 1, "exit 0");
     output.read_to_string(&mut String::new()).expect("its output");
