@@ -65,30 +65,29 @@ pub struct AgentConfig {
     pub id: AgentId,
     /// Nodes of the cluster, each `host:port`. At least one; the leader is found from any.
     pub endpoints: Vec<String>,
-    /// What nodes and agents know each other by; without one, whoever reaches this agent may speak for them.
+    /// Authenticates nodes and agents. Without a secret, any client that reaches this agent can impersonate them.
     pub secret: Option<ClusterSecret>,
-    /// How connections to nodes and between agents are made.
+    /// The transport for connections to nodes and between agents.
     pub transport: Transport,
-    /// Where worker processes are written down, so that a restarted agent kills what its predecessor left behind, and where
-    /// sessions with retention `durable` have their messages.
-    /// One agent at a time uses it.
+    /// The data directory. It records worker processes, so that a restarted agent can kill its predecessor's leftovers,
+    /// and holds the messages of sessions with retention `durable`. Only one agent may use it at a time.
     pub data_dir: Option<PathBuf>,
-    /// Where checkpoints go that are larger than 64 KiB: `file:///FOLDER`, which several agents may share, or
-    /// `s3://BUCKET/PREFIX`. Needs a data folder, from which workers read files that they have saved.
+    /// The store for checkpoints larger than 64 KiB: `file:///DIRECTORY`, which several agents may share, or
+    /// `s3://BUCKET/PREFIX`. Needs a data directory, through which workers read their checkpoint files.
     pub blobs: Option<String>,
-    /// What its host has, such as `gpu` or `zone=a`.
+    /// The host's labels, such as `gpu` or `zone=a`.
     pub labels: Vec<String>,
-    /// How many roles it is given at most.
+    /// The maximum number of roles.
     pub capacity: Option<NonZeroU32>,
     /// Counted resources for the roles of apps, such as `gpu`. With `None` it takes every session and assigns no GPU.
     pub resources: Option<Resources>,
-    /// Of the connections of other agents to this one.
+    /// Limits on incoming connections from other agents.
     pub connections: ConnectionLimits,
-    /// Where the words of workers go.
+    /// Where worker logs go.
     pub log: LogSink,
-    /// Is told of local events, from the agent's tasks: it must not block for long.
+    /// Called for local events, on the agent's tasks; it must not block for long.
     pub hook: EventHook,
-    /// How much of everything.
+    /// Size and count limits.
     pub limits: Limits,
     /// Faults to inject.
     pub faults: Vec<CrashAt>,
@@ -97,7 +96,7 @@ pub struct AgentConfig {
 }
 
 impl AgentConfig {
-    /// An agent with defaults: no data folder, worker logs to `tracing`, no faults.
+    /// A configuration with defaults: no data directory, worker logs to `tracing`, no faults.
     pub fn new(id: AgentId, endpoints: Vec<String>, keeper: Vec<OsString>) -> Self {
         AgentConfig {
             id,
@@ -164,7 +163,7 @@ impl Agent {
         let inventory = Inventory::new(config.resources.take()).map_err(StartError::Resources)?;
         let cluster = Client::connect(&config.endpoints).map_err(StartError::Endpoint)?;
         descriptors::raise();
-        // Workers, which are told of files there, run in other folders.
+        // Make the path absolute, because workers get paths below it and run in other directories.
         config.data_dir = config.data_dir.map(|folder| std::path::absolute(&folder).unwrap_or(folder));
         let dialer = Dialer { transport: config.transport, credential: Credential::new(config.secret.as_ref()) };
         let (cluster, transport) = (cluster.with_dialer(dialer.clone()), dialer.transport.clone());
@@ -285,44 +284,45 @@ pub struct RunningAgent {
     stop: CancellationToken,
     leader: watch::Receiver<Option<NodeId>>,
     failure: Arc<OnceLock<AgentError>>,
-    /// Held for as long as the data folder is used.
+    /// The lock on the data directory.
     lock: Option<File>,
-    /// Ends once every task has.
+    /// The store's writer thread, which ends after all tasks have.
     writer: Mutex<Option<JoinHandle<()>>>,
-    /// Completes once what workers said is written, after every task has ended.
+    /// Completes once the worker logs are written, after every task has ended.
     archived: Mutex<Option<oneshot::Receiver<()>>>,
-    /// Until the agent has stopped: they hold on to the store, whose writer ends when nobody can write any more.
+    /// Dropped when the agent stops, because sessions hold the store, whose writer ends only with its last handle.
     sessions: Mutex<Option<Sessions>>,
     keeper: KeeperGuard,
     /// Ends with the keeper.
     keeper_thread: Mutex<Option<JoinHandle<()>>>,
-    /// Cuts those of other agents, which hold on to the sessions too.
+    /// Closes the connections of other agents, which also hold the sessions.
     connections: CancellationToken,
     _stop_on_drop: [tokio_util::sync::DropGuard; 2],
 }
 
 impl RunningAgent {
-    /// The leader of the cluster, as last heard from it.
+    /// The last known leader of the cluster.
     pub fn leader(&self) -> Option<NodeId> {
         *self.leader.borrow()
     }
 
-    /// Why the agent cannot go on, if it cannot. Known at the latest when [`RunningAgent::wait`] returns.
+    /// Why the agent cannot continue, if it has failed. Set by the time [`RunningAgent::wait`] returns.
     pub fn failed(&self) -> Option<AgentError> {
         self.failure.get().cloned()
     }
 
-    /// Waits until the agent has stopped because it cannot go on; every worker is gone then, and
-    /// [`RunningAgent::failed`] says why.
+    /// Waits until the agent has stopped because it cannot continue. Every worker is gone by then, and
+    /// [`RunningAgent::failed`] gives the reason.
     pub async fn wait(&self) {
         self.tasks.wait().await;
-        // Sessions have waited for their processes: what is left hangs in the kernel.
+        // Sessions have already waited for their processes, so any that are left are stuck in the kernel.
         drop(tokio::time::timeout(CLOSE_TIMEOUT, self.workers.wait()).await);
         self.connections.cancel();
         drop(self.sessions.lock().unwrap_or_else(PoisonError::into_inner).take());
         let writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(writer) = writer {
-            // A database that is open while the process ends may take it down. A panic there was told by its hook.
+            // A database that is still open at exit may crash the process. The panic hook has reported any panic in the
+            // writer.
             if !join_with_timeout(CLOSE_TIMEOUT, writer).await {
                 tracing::error!(
                     "the message store is still in use: the agent exits without closing it; no data is lost"
@@ -331,26 +331,26 @@ impl RunningAgent {
         }
         let archived = self.archived.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(archived) = archived {
-            // Nothing that others count on: a disk that hangs is not waited for.
+            // Nothing depends on the logs, so do not wait long for a stalled disk.
             drop(tokio::time::timeout(LOG_FLUSH_TIMEOUT, archived).await);
         }
         let keeper_thread = self.keeper_thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(keeper_thread) = keeper_thread {
             self.keeper.0.end();
-            // The keeper stays with a process that hangs, until that has ended.
+            // The keeper does not exit while a process is stuck, so the wait is bounded.
             join_with_timeout(CLOSE_TIMEOUT, keeper_thread).await;
         }
     }
 
-    /// What it holds now; nothing once it has stopped.
+    /// The agent's current statistics; empty once it has stopped.
     pub async fn stats(&self) -> AgentStats {
         let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let Some(sessions) = sessions else { return AgentStats::default() };
         sessions.stats().await
     }
 
-    /// Lets every role leave for another agent where nothing is lost by it, and waits until none can any more, or until
-    /// `timeout` is over.
+    /// Moves every role that can move without losing work to another agent. Returns when no more can, or after
+    /// `timeout`.
     pub async fn drain(&self, timeout: Duration) {
         let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let Some(sessions) = sessions else { return };
@@ -360,7 +360,7 @@ impl RunningAgent {
         }
     }
 
-    /// Ends every worker with all that it started, and waits until they are gone and every task has ended.
+    /// Stops every worker with its descendants, and waits until they are gone and every task has ended.
     pub async fn shutdown(self) {
         self.shutdown_or_kill(std::future::pending()).await;
     }
@@ -386,9 +386,9 @@ impl RunningAgent {
 async fn join_with_timeout(timeout: Duration, thread: JoinHandle<()>) -> bool {
     let (ends, ended) = oneshot::channel();
     let waits = std::thread::Builder::new().name("last-wait".to_owned()).spawn(move || {
-        // A panic there was told by its hook.
+        // The panic hook has already reported any panic in the thread.
         drop(thread.join());
-        // Nobody may wait for it any more.
+        // The waiter may have timed out.
         let _ = ends.send(());
     });
     waits.is_ok() && tokio::time::timeout(timeout, ended).await.is_ok()
@@ -418,20 +418,20 @@ async fn wait_for_leftovers(folder: Option<&Path>) -> Result<Option<File>, Start
 fn open_data_dir(folder: &Path) -> Result<(File, WorkerRecords), StartError> {
     let unusable = |source| StartError::DataDir { folder: folder.to_owned(), source };
     rekindle_files::ensure_private_dir(folder, &["lock", "processes", "workers"], Links::Followed).map_err(unusable)?;
-    // Whatever stands there stays as it is: a lock has no content.
+    // Do not truncate: the lock file's content is irrelevant.
     let lock = rekindle_files::open_private(&folder.join("lock"), File::options().write(true)).map_err(unusable)?;
     match lock.try_lock() {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => return Err(StartError::DataDirInUse { folder: folder.to_owned() }),
         Err(TryLockError::Error(source)) => return Err(unusable(source)),
     }
-    // Only who holds the lock makes the key of the records: a second one would make the first one's worthless.
+    // Open the records only under the lock: a second key would invalidate the records made with the first.
     let records = WorkerRecords::open(folder).map_err(unusable)?;
     records.kill_leftovers().map_err(unusable)?;
     Ok((lock, records))
 }
 
-/// Takes messages of other agents until this one stops, which it does if that fails.
+/// Serves other agents until this agent stops. A failure of the server stops the agent.
 async fn serve(
     (service, workers): (ChannelService, WorkerService),
     guard: Guard,
@@ -454,14 +454,14 @@ async fn serve(
         .add_service(InterceptedService::new(service, guard.clone()))
         .add_service(InterceptedService::new(RemoteWorkersServer::new(workers), guard));
     let serving = server.serve_with_incoming(incoming);
-    // Streams of other agents are cut, not finished: they are made to be.
+    // Abort the streams of other agents instead of draining them; they are designed to survive that.
     if let Some(Err(error)) = stop.run_until_cancelled(serving).await {
         failure.get_or_init(|| AgentError::Serving(error.to_string()));
         stop.cancel();
     }
 }
 
-/// Opens what is kept on disk of sessions, if there is a folder for that. Should it fail later, the agent ends.
+/// Opens the message store, if there is a data directory. A later failure of the store stops the agent.
 fn open_store(
     data_dir: Option<&Path>,
     failure: &Arc<OnceLock<AgentError>>,
@@ -479,14 +479,14 @@ fn open_store(
     opened.map(Some).map_err(|reason| StartError::Messages { folder, reason })
 }
 
-/// Opens what is kept of the words of workers.
+/// Opens the archive of worker logs.
 fn open_archive(data_dir: Option<&Path>, limits: &Limits) -> Result<(Archive, oneshot::Receiver<()>), StartError> {
     let folder = data_dir.map(|folder| folder.join("logs"));
     let opened = Archive::start(folder.as_deref(), limits);
     opened.map_err(|source| StartError::DataDir { folder: folder.unwrap_or_default(), source })
 }
 
-/// Removes blobs that nobody needs, until this agent ends.
+/// Spawns the task that garbage-collects blobs until the agent stops.
 fn remove_garbage(blobs: Option<&Blobs>, cluster: Client, tasks: &TaskTracker, stop: &CancellationToken) {
     if let Some(blobs) = blobs {
         let (janitor, stop) = (Janitor::new(blobs.clone(), cluster), stop.clone());
@@ -502,7 +502,7 @@ fn open_blobs(url: &str, data_dir: Option<&Path>) -> Result<Blobs, StartError> {
     opened.map_err(|reason| StartError::Blobs { url: url.to_owned(), reason })
 }
 
-/// What the cluster knows processes with this data folder by; without a folder, this process alone.
+/// The token that identifies processes with this data directory to the cluster; without a directory, only this process.
 fn token(data_dir: Option<&Path>) -> Result<ClusterSecret, StartError> {
     let new = ClusterSecret::generate();
     let Some(folder) = data_dir else { return Ok(new) };
@@ -514,7 +514,7 @@ fn token(data_dir: Option<&Path>) -> Result<ClusterSecret, StartError> {
     }
 }
 
-/// Whose agent this is.
+/// The identity of the cluster that this agent belongs to.
 fn identity(data_dir: Option<&Path>) -> Result<ClusterIdentity, StartError> {
     let unusable = |source| StartError::DataDir { folder: data_dir.unwrap_or(Path::new("")).to_owned(), source };
     ClusterIdentity::open(data_dir).map_err(unusable)

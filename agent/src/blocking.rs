@@ -1,8 +1,8 @@
-//! Nothing waits for a disk on the threads that carry messages and renew the lease: there may be only one.
+//! Moves disk access off the threads that carry messages and renew the lease, of which there may be only one.
 
 use std::io;
 
-/// Runs what may wait for a disk.
+/// Runs work that may block on a disk.
 pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {

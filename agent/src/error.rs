@@ -1,4 +1,4 @@
-//! Why an agent does not start, or cannot go on.
+//! Why an agent does not start, or cannot continue.
 
 use std::io;
 use std::path::PathBuf;
@@ -11,10 +11,10 @@ use rekindle_statemachine::ids::AgentId;
 /// Why an agent does not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// There is no node to talk to.
+    /// No node endpoint is configured.
     #[error("an agent needs the endpoint of at least one node")]
     NoEndpoints,
-    /// A node's endpoint is none.
+    /// A node's endpoint is invalid.
     #[error(transparent)]
     Endpoint(ClientError),
     /// The cluster would refuse it: the name or the address is not well-formed.
@@ -23,41 +23,40 @@ pub enum StartError {
     /// The declared resources contradict its environment.
     #[error("{0}")]
     Resources(String),
-    /// The data folder cannot be used.
+    /// The data directory cannot be used.
     #[error("cannot use the data directory `{}`: {source}", .folder.display())]
     DataDir {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// What is known of this agent from its last run cannot be read.
+    /// The agent's token file cannot be used.
     #[error("{0}\nhint: remove the file to continue; the agent then waits for its previous lease to expire")]
     Token(SecretError),
-    /// What is kept of sessions cannot be opened.
+    /// The message store cannot be opened.
     #[error(
         "cannot open the message store in `{}`: {reason}\n\
          hint: if the disk is full, free some space; no data is lost. If you remove that directory, the agent \
          starts as if its disk were lost", .folder.display()
     )]
     Messages {
-        /// The folder.
         folder: PathBuf,
-        /// What the database said.
+        /// The database's error.
         reason: String,
     },
     /// The blob store cannot be used.
     #[error("cannot use the blob store {url}: {reason}")]
     Blobs {
-        /// As it was given.
+        /// The store's URL, as configured.
         url: String,
         /// What is wrong.
         reason: String,
     },
-    /// Another process uses the data folder.
+    /// Another process uses the data directory.
     #[error("the data directory `{}` is in use by another agent", .folder.display())]
     DataDirInUse {
-        /// The folder.
+        /// The data directory.
         folder: PathBuf,
     },
     /// The listener does not work.
@@ -71,7 +70,7 @@ pub enum StartError {
     Keeper(#[source] io::Error),
 }
 
-/// Why an agent that ran cannot go on.
+/// Why a running agent cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AgentError {
     /// Another process of the same name holds the lease; every worker here is killed.
@@ -80,15 +79,14 @@ pub enum AgentError {
          hint: give each agent of a cluster a unique name"
     )]
     Superseded {
-        /// The name.
         agent: AgentId,
-        /// Where the other one is reached.
+        /// The other process's address.
         address: String,
     },
-    /// Messages of other agents cannot be taken any more.
+    /// The server for other agents' messages failed.
     #[error("cannot accept messages from other agents any more: {0}")]
     Serving(String),
-    /// What has to be on disk cannot be put there, or not be read.
+    /// A write to or read from the disk failed.
     #[error(
         "the disk failed: {0}; all workers of this agent were stopped\n\
          hint: no acknowledged data is lost; restart the agent once the disk works and has free space"

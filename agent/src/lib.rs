@@ -1,17 +1,17 @@
-//! The agent (agent): runs the workers of one host.
+//! The agent: runs the workers of one host.
 //!
-//! It starts worker processes and sees them exit, checks every event against the role's machine, carries messages to
-//! other agents, keeps and replays them, and carries out what the leader of the cluster orders. What it
-//! decides itself is only that its lease may be over; everything else is decided by the replicated state machine.
+//! It starts and monitors worker processes, checks every event against the role's machine, carries messages to other
+//! agents, retains and replays them, and carries out the leader's directives. The only thing that it decides itself is
+//! that its lease may have ended; the replicated state machine decides everything else.
 //!
-//! * [`agent`]: configuration, start, shutdown; `error`: why not; [`LocalEvent`] is what happens meanwhile.
-//! * `link`: the stream to the leader, the lease, reports and orders.
-//! * `session`: one actor per session, around the core that decides (`rekindle-session`); `inbox`: its inputs.
+//! * [`agent`]: configuration, start and shutdown; `error`: their errors; [`LocalEvent`]: notifications.
+//! * `link`: the stream to the leader, with the lease, reports and directives.
+//! * `session`: one actor per session, around the pure core (`rekindle-session`); `inbox`: its inputs.
 //! * `worker`: worker processes, the keeper that starts and stops them (`rekindle-keeper`), and their [`signals`].
 //! * `channel`: the streams that carry messages between agents.
 //! * `blobs`: checkpoints that are too large for the log.
 //! * [`python`], [`cache`]: interpreters, dependencies and unpacked code of apps.
-//! * `store`: what is kept on disk of sessions with retention `durable`.
+//! * `store`: the on-disk data of sessions with retention `durable`.
 //! * [`log`]: worker logs, forwarded to a sink and archived.
 //!
 //! Invariant: no event of a worker counts, and no message leaves the host, before the monitor has checked it.

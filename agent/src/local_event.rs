@@ -1,45 +1,43 @@
-//! What happens on this host, told to whoever runs the agent.
+//! Local events, reported to the program that embeds the agent.
 
 use std::sync::Arc;
 
 use rekindle_statemachine::ids::{Incarnation, NodeId, SessionId};
 
-/// Takes local events.
+/// Receives local events.
 pub type EventHook = Arc<dyn Fn(&LocalEvent) + Send + Sync>;
 
-/// What happens on this host, told as it happens.
+/// An event on this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LocalEvent {
     /// A worker process runs.
     WorkerStarted {
-        /// Its session.
         session: SessionId,
         /// The role that it plays.
         role: String,
-        /// Which process of that role.
+        /// The role's incarnation.
         incarnation: Incarnation,
         /// Its process id, which is its group's too.
         pid: u32,
     },
-    /// A worker is about to be killed by [`AgentConfig::faults`](crate::AgentConfig::faults). Told before it happens.
+    /// A worker is about to be killed by [`AgentConfig::faults`](crate::AgentConfig::faults). Reported before the kill.
     WorkerCrashedByFault {
-        /// Its session.
         session: SessionId,
         /// The role that it plays.
         role: String,
-        /// Which process of that role.
+        /// The role's incarnation.
         incarnation: Incarnation,
         /// Its completed events.
         events: u64,
-        /// The leader of the cluster, as last heard from it.
+        /// The last known leader of the cluster.
         leader: Option<NodeId>,
     },
-    /// The cluster refuses what was reported of a role, for good. Its session ends, unless the report was only a
+    /// The cluster permanently rejected a report about a role. The session ends, unless the report was only a
     /// checkpoint.
     ReportRefused {
-        /// Its session.
+        /// The session that the report was about.
         session: SessionId,
-        /// Why.
+        /// Why the cluster rejected it.
         reason: String,
     },
     /// Another node leads.
@@ -47,13 +45,13 @@ pub enum LocalEvent {
         /// The leader.
         node: NodeId,
     },
-    /// No leader renewed the lease in time: the workers are stopped until one says that it stands.
+    /// No leader renewed the lease in time: the workers are frozen until one confirms it.
     Suspended,
     /// The lease was renewed, and the workers resume.
     Resumed,
-    /// The lease ended; every worker of this agent is gone, and it goes on as a new instance.
+    /// The lease ended. Every worker of this agent is gone, and it continues as a new instance.
     LeaseLost {
-        /// Why.
+        /// Why the lease was lost.
         why: String,
     },
 }

@@ -1,4 +1,4 @@
-//! Bytes from one place to another, measured on the way. Never more than a chunk of them is in memory.
+//! Streams bytes from a reader to a writer, computing their size and hash. Holds one chunk in memory at a time.
 
 use std::io;
 
@@ -20,14 +20,14 @@ impl ContentDigest {
     }
 }
 
-/// Where a copy came to its end.
+/// Why a copy failed.
 #[derive(Debug)]
 pub(super) enum CopyError {
-    /// More bytes came than were allowed.
+    /// The source exceeds the limit.
     TooLong,
-    /// The source fails.
+    /// Reading failed.
     From(io::Error),
-    /// The destination fails.
+    /// Writing failed.
     To(io::Error),
 }
 

@@ -1,6 +1,6 @@
-//! Blobs in a folder, which several hosts may share.
+//! A blob store in a directory, which several hosts may share.
 //!
-//! Invariant: a blob has its name only once it is whole and synced.
+//! Invariant: a blob gets its name only once it is complete and synced.
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Read, Write};
@@ -27,7 +27,7 @@ pub(super) struct Directory {
 }
 
 impl Directory {
-    /// Opens the store in a folder, or makes one there.
+    /// Opens the store in a directory, or creates one there.
     pub(super) fn open(root: &Path) -> io::Result<Self> {
         rekindle_files::ensure_private_dir(root, &[ID_FILE], Links::Followed)?;
         let folder = Directory { root: root.to_owned() };
@@ -59,7 +59,7 @@ impl Directory {
         }
     }
 
-    /// Read each time: a folder that is not mounted any more is empty, and another store.
+    /// Reads the store's id. It is not cached, because an unmounted directory is empty and no longer the same store.
     pub(super) fn id(&self) -> io::Result<StoreId> {
         let text = rekindle_files::read_text(&self.root.join(ID_FILE), MAX_ID_FILE_BYTES, Links::Refused)?;
         let id = u64::from_str_radix(text.trim(), 16);
@@ -162,7 +162,7 @@ impl Directory {
         blocking(move || match fs::remove_dir_all(&path) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
             Ok(()) | Err(_) => {
-                // That of the session, if this was its only generation here.
+                // Also remove the session's directory, if this was its only generation here.
                 drop(path.parent().map(fs::remove_dir));
                 Ok(())
             }

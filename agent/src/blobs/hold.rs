@@ -1,10 +1,10 @@
 //! Holds: while a backup copies blobs out of a store, agents delete none.
 //!
-//! A hold is an empty object `hold-EXPIRY-RANDOM` at the top of the store. It expires, so that a backup that was killed does not stop
-//! garbage collection for ever.
+//! A hold is an empty object `hold-EXPIRY-RANDOM` at the top of the store. It expires, so that a backup that was killed
+//! does not stop garbage collection forever.
 //!
-//! Invariant: a backup places its hold before it reads the cluster's state, and an agent checks for holds after it has learned what is
-//! garbage. So an agent that sees no hold deletes only blobs that the backup's state does not refer to.
+//! Invariant: a backup places its hold before it reads the cluster's state, and an agent checks for holds after it has
+//! learned what is garbage. So an agent that sees no hold deletes only blobs that the backup's state does not refer to.
 
 use std::io;
 use std::time::{Duration, SystemTime};

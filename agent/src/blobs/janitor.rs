@@ -1,11 +1,11 @@
-//! Removes blobs that nobody can need any more.
+//! Garbage-collects blobs.
 //!
-//! Whoever runs a role removes what the cluster no longer refers to, when an order says so. Whoever runs a role of a session that
-//! ends removes all of it. What neither of them came to, because it was killed or lost, or because the role runs now where another
-//! store is, is found by looking through the store now and then.
+//! A role's agent deletes the blobs that a directive no longer refers to, and all of a session's blobs when it ends. A
+//! periodic sweep of the store finds what was missed, because an agent was killed or lost, or a role moved to a host
+//! with another store.
 //!
-//! Invariant: a session that the store knows is over only if the cluster says so *after* it was found there. Generations do not
-//! come back.
+//! Invariant: a session found in the store counts as finished only if the cluster says so *after* it was found.
+//! Generations are never reused.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -25,9 +25,9 @@ use tokio::time::{Instant, sleep_until};
 use super::{Blobs, UNNAMED_CLUSTER, cluster_directory, describe};
 use crate::channel::carrier::SessionKey;
 
-/// Between two looks through the whole store.
+/// The interval between sweeps of the whole store.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
-/// Before the next one if the cluster or the store did not answer.
+/// The delay before the next sweep if the cluster or the store did not respond.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// Between two checks whether a backup still holds the store.
 const HOLD_INTERVAL: Duration = Duration::from_secs(2);
@@ -59,13 +59,13 @@ impl CleanupQueue {
 }
 
 impl Blobs {
-    /// An order says what is needed of a role's blobs.
+    /// Queues a cleanup of a role's blobs, according to a directive.
     pub(crate) fn blob_cleanup(&self, (session, generation): &SessionKey, role: RoleId, blob_cleanup: BlobCleanup) {
         let key = (session.clone(), *generation, role);
         self.0.cleanup.change(|list| _ = list.roles.insert(key, blob_cleanup));
     }
 
-    /// A session is over for good.
+    /// Queues the deletion of a finished session's blobs.
     pub(crate) fn forget(&self, session: SessionKey) {
         self.0.cleanup.change(|list| _ = list.finished.insert(session));
     }
@@ -117,7 +117,7 @@ impl Janitor {
     async fn sweep(&self) -> Duration {
         let Some(cluster) = self.blobs.0.cluster.get() else { return CLUSTER_POLL_INTERVAL };
         if cluster == UNNAMED_CLUSTER {
-            // Whose they are cannot be told.
+            // Without a cluster identity, the blobs' owner is unknown.
             return SWEEP_INTERVAL;
         }
         let found = match self.sessions(cluster).await {
@@ -135,7 +135,8 @@ impl Janitor {
             return RETRY_INTERVAL;
         };
         if cluster_directory(&who) != *cluster {
-            // Another one answers there now. What it does not know may be needed where these are from.
+            // A different cluster answers at these endpoints now. Blobs that it does not know may still be needed by
+            // their own.
             return SWEEP_INTERVAL;
         }
         if self.blobs.is_held().await {
@@ -156,7 +157,7 @@ impl Janitor {
 
     /// Deletes the obsolete blobs of a live session. The agents that run its roles now may use another store.
     async fn clean_live_session(&self, session: &SessionKey) {
-        // What cannot be asked now is found again.
+        // If the query fails, the next sweep retries.
         let Ok(known) = self.cluster.get_session(&session.0.0, false).await else { return };
         if known.summary.as_ref().is_none_or(|summary| session_key(summary) != *session) || self.blobs.is_held().await {
             return;
@@ -192,7 +193,7 @@ impl Blobs {
 
     pub(super) async fn delete_obsolete(&self, path: &str, blob_cleanup: &BlobCleanup) -> io::Result<()> {
         for name in self.0.backend.list(path).await? {
-            // What was being written when somebody was killed has the name that it would have got.
+            // A partial file left by a killed agent has the blob's name plus `.part`.
             let Ok(blob) = name.trim_end_matches(".part").parse::<BlobName>() else { continue };
             if blob.is_garbage(blob_cleanup.incarnation, blob_cleanup.stable, &blob_cleanup.known) {
                 self.0.backend.remove(&format!("{path}/{name}")).await?;

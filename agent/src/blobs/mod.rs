@@ -1,12 +1,12 @@
-//! Checkpoints that are too large for the log: blobs in a store that the agent was given, a folder or S3.
+//! The blob store, a directory or S3 bucket, for checkpoints that are too large for the log.
 //!
-//! A blob is called `CLUSTER/SESSION/GENERATION/ROLE/PROCESS-NUMBER-POSITION`, so that whoever finds it knows whose it is.
+//! A blob is named `CLUSTER/SESSION/GENERATION/ROLE/PROCESS-NUMBER-POSITION`, so its name identifies its owner.
 //!
 //! Invariants
-//! * a blob is whole and synced before the cluster hears of it, unless a session begins with it; what is given to a worker has the hash
-//!   that the cluster has;
-//! * a name is given once, so what is garbage stays garbage;
-//! * what is not in the store counts as lost only if it is the store that the blob was written to.
+//! * a blob is complete and synced before the cluster learns of it, unless a session starts from it;
+//! * data given to a worker has the hash that the cluster recorded;
+//! * names are never reused, so garbage stays garbage;
+//! * a missing blob counts as lost only if this is the store that it was written to.
 
 mod copy;
 mod directory;
@@ -55,7 +55,7 @@ const MAX_CONCURRENT_TRANSFERS: usize = 8;
 /// The directory name for clusters that have no identity.
 const UNNAMED_CLUSTER: &str = "unnamed";
 
-/// Bytes on their way.
+/// A stream of bytes.
 type Reader = Box<dyn AsyncRead + Send + Unpin>;
 
 /// The blob store of an agent. Clones share it.
@@ -64,7 +64,7 @@ pub(crate) struct Blobs(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
-    /// As it was given.
+    /// The store's URL, as configured.
     url: String,
     backend: Backend,
     /// Where workers find their files.
@@ -83,11 +83,11 @@ enum Backend {
 /// Why a blob cannot be fetched.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum FetchError {
-    /// It is gone, or not what it was: nobody will have it again.
+    /// The blob is permanently missing or corrupt.
     Lost(String),
-    /// It is in another store.
+    /// The blob is in another store.
     Elsewhere(String),
-    /// The store does not give it now.
+    /// The store is temporarily unavailable.
     Failed(String),
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct FetchedFile {
 impl Drop for FetchedFile {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.path);
-        // The worker may have taken it away. What is left when the agent ends goes at its next start.
+        // The worker may have moved the file. Files left at exit are deleted at the agent's next start.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn_blocking(|| std::fs::remove_file(path));
         }
@@ -113,7 +113,8 @@ fn cluster_directory(cluster: &[u8]) -> String {
 }
 
 impl Blobs {
-    /// Opens the store at `url`: `file:///FOLDER` or `s3://BUCKET/PREFIX`. Files for workers go to `fetched`, which is emptied.
+    /// Opens the store at `url`: `file:///DIRECTORY` or `s3://BUCKET/PREFIX`. Files for workers go to `fetched`, which
+    /// is emptied.
     pub(crate) fn open(url: &str, fetched: PathBuf) -> Result<Self, String> {
         Self::at(Backend::open(url)?, url, fetched)
     }
@@ -149,7 +150,7 @@ impl Blobs {
         self.0.cluster.get_or_init(|| cluster_directory(cluster));
     }
 
-    /// Puts something into the store. It is there for good when this returns.
+    /// Saves a blob. It is durable when this returns.
     pub(crate) async fn save(
         &self,
         session: &SessionKey,
@@ -279,7 +280,7 @@ impl Blobs {
     }
 }
 
-/// What a store can do. Paths are relative to it; what is below one are the names that continue it.
+/// The operations of a store. Paths are relative to its root, and a path's children are the names that extend it.
 impl Backend {
     fn open(url: &str) -> Result<Self, String> {
         match url.split_once("://") {
@@ -291,7 +292,7 @@ impl Backend {
         }
     }
 
-    /// Which store it is.
+    /// The store's id.
     async fn id(&self) -> io::Result<StoreId> {
         match self {
             Backend::Directory(folder) => folder.id(),
@@ -328,7 +329,7 @@ impl Backend {
         }
     }
 
-    /// Removes a blob, if it is there.
+    /// Removes a blob, if it exists.
     async fn remove(&self, path: &str) -> io::Result<()> {
         match self {
             Backend::Directory(folder) => folder.remove(path).await,

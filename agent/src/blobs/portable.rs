@@ -30,16 +30,14 @@ pub struct BlobStore {
 pub struct BlobOwner {
     /// Identity of the cluster.
     pub cluster: Vec<u8>,
-    /// Which session.
     pub session: (SessionId, Generation),
-    /// Which role.
     pub role: RoleId,
 }
 
-/// Why a state is not copied.
+/// Why a blob cannot be copied.
 #[derive(Debug, thiserror::Error)]
 pub enum BlobError {
-    /// It is not in the store as it was written: the session may have gone on to a later one.
+    /// The blob is missing or corrupt; the session may have advanced to a later checkpoint.
     #[error("{0}")]
     Gone(String),
     /// The store or the file cannot be used.
@@ -48,7 +46,7 @@ pub enum BlobError {
 }
 
 impl BlobStore {
-    /// Opens the one at `url`: `file:///FOLDER` or `s3://BUCKET/PREFIX`. It is for one cluster.
+    /// Opens the store at `url`, `file:///DIRECTORY` or `s3://BUCKET/PREFIX`, for use with one cluster.
     pub fn open(url: &str) -> Result<Self, BlobError> {
         // An agent has created it. Creating it here would hide a mistyped path.
         let Some(directory) = url.strip_prefix("file://") else { return Self::create(url) };
@@ -89,7 +87,7 @@ impl BlobStore {
     async fn replace_hold(&self, new: Option<String>) {
         let old = std::mem::replace(&mut *self.hold.lock().unwrap_or_else(PoisonError::into_inner), new);
         if let Some(old) = old {
-            // A hold that stays expires.
+            // A hold that cannot be removed expires by itself.
             drop(self.blobs.0.backend.remove(&old).await);
         }
     }
@@ -121,7 +119,7 @@ impl BlobStore {
         }
     }
 
-    /// Which store it is.
+    /// The store's id.
     pub async fn id(&self) -> Result<StoreId, BlobError> {
         self.blobs.0.backend.id().await.map_err(|error| self.failed(&error))
     }

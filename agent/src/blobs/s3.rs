@@ -1,6 +1,6 @@
-//! Blobs in S3, or in what speaks like it. Credentials, region and endpoint come from the usual variables, `AWS_…`.
+//! A blob store in S3 or a compatible service. Credentials, region and endpoint come from the usual `AWS_…` variables.
 //!
-//! Invariant: an object has its name only once it is whole; the service sees to that.
+//! Invariant: an object is visible only once it is complete, which the service guarantees.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -30,7 +30,7 @@ pub(super) struct Bucket {
 }
 
 impl Bucket {
-    /// The bucket and the prefix of `s3://BUCKET/PREFIX`. Nothing is asked of the service yet.
+    /// Parses `s3://BUCKET/PREFIX`. No request is sent yet.
     pub(super) fn open(url: &str) -> Result<Self, String> {
         let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
         Self::with(std::env::vars_os().map(|(name, value)| (text(name), text(value))), url)
@@ -69,7 +69,7 @@ impl Bucket {
             .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("its object `{ID_OBJECT}` is damaged")))
     }
 
-    /// Of several hosts that do this at once, one wins.
+    /// Creates the store's id. If several hosts race, one wins.
     async fn create_id(&self) -> io::Result<()> {
         let (mark, id) = (self.at(ID_OBJECT), PutPayload::from(format!("{:016x}", rand::random_range(1..u64::MAX))));
         let new = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
@@ -95,7 +95,7 @@ impl Bucket {
                 Ok(digest)
             }
             Err(error) => {
-                // Parts that stay behind have no name; the service can be told to forget them after a while.
+                // If the abort fails, the leftover parts are invisible, and a lifecycle rule can expire them.
                 drop(to.abort().await);
                 Err(error)
             }

@@ -1,4 +1,4 @@
-//! What holds for every blob store, on a folder and on a server that speaks like S3.
+//! Tests that apply to every blob store, run on a directory and on an S3-compatible server.
 
 mod s3_servers;
 
@@ -40,7 +40,7 @@ fn in_directory(folder: &TempDir) -> (Blobs, PathBuf) {
 
 async fn keeps_what_it_is_given(blobs: &Blobs, folder: &Path) {
     let s1 = session("s1");
-    // Small, and in several parts where a store has parts.
+    // A small blob, and one large enough for a multipart upload.
     for (number, bytes) in [(1, 2), (2, 25 << 20)] {
         let source = json(bytes);
         let saved = blobs.save(&s1, ROLE, name(number), &source, 1 << 30).await.expect("saved");
@@ -93,7 +93,7 @@ async fn removes_what_nobody_needs(blobs: &Blobs) {
 }
 
 #[tokio::test]
-async fn a_folder_is_a_store() {
+async fn a_directory_is_a_store() {
     let folder = tempfile::tempdir().expect("a folder");
     let (blobs, _) = in_directory(&folder);
     keeps_what_it_is_given(&blobs, folder.path()).await;
@@ -101,7 +101,7 @@ async fn a_folder_is_a_store() {
 }
 
 #[tokio::test]
-async fn what_is_missing_is_lost_only_if_the_store_is_the_same() {
+async fn a_missing_blob_is_lost_only_if_the_store_is_the_same() {
     let folder = tempfile::tempdir().expect("a folder");
     let (blobs, root) = in_directory(&folder);
     let s1 = session("s1");
@@ -111,7 +111,7 @@ async fn what_is_missing_is_lost_only_if_the_store_is_the_same() {
     assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(FetchError::Lost(why)) if why.ends_with("is damaged")));
     fs::remove_file(&file).expect("it is there");
     assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(FetchError::Lost(why)) if why.ends_with("is missing")));
-    // As if it were not mounted.
+    // Simulate an unmounted directory.
     fs::rename(&root, folder.path().join("elsewhere")).expect("it is there");
     fs::create_dir(&root).expect("a folder");
     assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(FetchError::Failed(_))));
@@ -121,7 +121,7 @@ async fn what_is_missing_is_lost_only_if_the_store_is_the_same() {
 }
 
 #[tokio::test]
-async fn what_a_killed_agent_was_writing_is_garbage_like_the_rest() {
+async fn a_partial_blob_of_a_killed_agent_is_garbage_collected() {
     let folder = tempfile::tempdir().expect("a folder");
     let (blobs, root) = in_directory(&folder);
     blobs.save(&session("s1"), ROLE, name(1), &json(9), 1 << 10).await.expect("saved");
@@ -133,9 +133,9 @@ async fn what_a_killed_agent_was_writing_is_garbage_like_the_rest() {
     assert_eq!(left, ["1-1-10"]);
 }
 
-/// Whoever runs the role now deletes nothing here.
+/// The role's current agent uses another store, and deletes nothing in this one.
 #[tokio::test]
-async fn what_a_role_left_in_the_folder_of_another_host_goes_once_the_stable_line_has_passed_it() {
+async fn blobs_left_on_a_former_host_are_deleted_once_the_stable_line_passes_them() {
     let folder = tempfile::tempdir().expect("a folder");
     let (blobs, root) = in_directory(&folder);
     for number in 1..=4 {
@@ -171,14 +171,14 @@ fn s3_variables(endpoint: &str) -> HashMap<String, String> {
     variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
 }
 
-/// `pip install 'moto[server]'`.
+/// A local S3 server. Install it with `pip install 'moto[server]'`.
 struct S3 {
     process: Child,
     port: u16,
 }
 
 impl S3 {
-    /// `None` if this machine has none.
+    /// `None` if `moto_server` is not installed.
     fn start() -> Option<Self> {
         let port = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("an address").port();
         let mut command = Command::new("moto_server");
@@ -213,7 +213,7 @@ impl Drop for S3 {
 #[tokio::test]
 async fn s3_is_a_store() {
     let Some(server) = S3::start() else {
-        // Not captured, other than what `eprintln` writes.
+        // Unlike `eprintln`, this is not captured by the test harness.
         writeln!(std::io::stderr(), "skipped: S3 is not tested, there is no `moto_server` on this machine")
             .expect("stderr");
         return;

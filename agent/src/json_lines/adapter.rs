@@ -355,7 +355,7 @@ fn variables(
     own.into_iter().chain(index).map(|(name, value)| (format!("REKINDLE_{name}"), value)).chain(sizes).collect()
 }
 
-/// A value as it can stand in a line. A client's JSON may have line breaks, but only between tokens.
+/// Prepares a JSON value for embedding in a line. A client's JSON may have line breaks, but only between tokens.
 fn json(content_type: &str, body: &[u8], what: &str) -> Result<Box<RawValue>, String> {
     if content_type.is_empty() {
         return Ok(RawValue::NULL.to_owned());

@@ -25,11 +25,11 @@ use crate::log::LogLines;
 
 /// Between SIGTERM and SIGKILL, when a session is cancelled.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
-/// After this silence, an object counts as a line without its line break.
+/// After this long without output, a complete object counts as a line even without its line break.
 const LINE_TIMEOUT: Duration = Duration::from_millis(200);
 /// How long the pipes of a process that has exited are read: a daemon may have inherited them.
 const PIPE_TIMEOUT: Duration = Duration::from_secs(1);
-/// With so many bytes unread, the process's own lines are not read either.
+/// While this many bytes of the process's input are unread, its output is not read either.
 const MAX_UNREAD_BYTES: usize = 1 << 20;
 
 pub(super) async fn run(

@@ -1,7 +1,8 @@
 //! The cluster that an agent belongs to: the first one that granted it a lease.
 //!
-//! Another one may answer at the same endpoints, for example one that was restored from a snapshot. It knows nothing of what this agent
-//! has, or less than it did, and would have it forget that. So the agent says whose it is, and a stranger refuses it.
+//! Another one may answer at the same endpoints, for example one that was restored from a snapshot. That cluster knows
+//! less than this agent, or nothing, and would make it discard its data. The agent therefore sends its cluster's
+//! identity, and any other cluster rejects it.
 
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
@@ -23,9 +24,9 @@ const MAX_MEMBERS_BYTES: u64 = 1 << 20;
 /// The identity and the members of an agent's cluster, kept in its data directory.
 #[derive(Debug, Default)]
 pub(crate) struct ClusterIdentity {
-    /// Where the next process on this folder finds it.
+    /// The file in which the identity is stored for the next process.
     file: Option<PathBuf>,
-    /// Empty before there was one.
+    /// Empty until the first lease is granted.
     cluster: Vec<u8>,
     members: Vec<String>,
     /// The latest write of `members`, which waits for the one before it.
@@ -33,7 +34,7 @@ pub(crate) struct ClusterIdentity {
 }
 
 impl ClusterIdentity {
-    /// As the data folder has it, if there is one.
+    /// Loads the identity from the data directory, if there is one.
     pub(crate) fn open(folder: Option<&Path>) -> io::Result<Self> {
         let Some(file) = folder.map(|folder| folder.join(IDENTITY_FILE)) else { return Ok(Self::default()) };
         let cluster = match rekindle_files::read_text(&file, MAX_IDENTITY_BYTES, Links::Refused) {

@@ -25,9 +25,9 @@ const SEND_QUEUE_CAPACITY: usize = 64;
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(2);
-/// Orders carry a compiled protocol, histories and checkpoints. Longer ones come in several messages.
+/// The maximum message size. Directives carry a compiled protocol, histories and checkpoints; larger ones are split.
 const MAX_ORDER_BYTES: usize = 64 << 20;
-/// How long one endpoint may take; grows while nobody answers, since the leader may just be slow.
+/// The initial timeout per endpoint. It grows while no node responds, since the leader may just be slow.
 const MIN_ATTACH_TIMEOUT: Duration = Duration::from_millis(300);
 const MAX_ATTACH_TIMEOUT: Duration = Duration::from_secs(3);
 /// Delay after a round in which no node granted the lease: an election takes a few hundred milliseconds.
@@ -40,10 +40,11 @@ const MAX_REJECTION_BACKOFF: Duration = Duration::from_secs(5);
 /// Longer than an election takes.
 const SLOW_SEARCH_THRESHOLD: Duration = Duration::from_secs(5);
 
-/// Rounds in which only the leader itself will do. An election takes about as many.
+/// The number of rounds in which only a direct connection to the leader is accepted; about as long as an election.
 const DIRECT_ROUNDS: u32 = 3;
 
-/// In every so many rounds the fallback endpoints are tried even though a preferred one answers: it may have been removed.
+/// The fallback endpoints are tried once in this many rounds even if a preferred one responds, since that node may have
+/// been removed.
 const FALLBACK_ROUNDS: u32 = 8;
 
 /// Whether the agent may attach through a node that forwards everything to the leader.
@@ -64,11 +65,11 @@ pub(crate) struct Endpoints {
     fallback: Vec<String>,
     dialer: Dialer,
     channels: HashMap<String, Channel>,
-    /// Where to ask next, besides the known ones in turn.
+    /// The endpoint that a node named as the leader, to be tried next.
     hint: Option<String>,
     turn: usize,
     current: Option<String>,
-    /// After rounds in vain; like the next one, it starts over when a renewal shows that all is well.
+    /// The backoff after failed rounds. Like `rejection_backoff`, it is reset by a successful renewal.
     rounds: Backoff,
     rejection_backoff: Backoff,
     /// The rejection that was logged last.
@@ -79,7 +80,7 @@ pub(crate) struct Endpoints {
 pub(crate) struct Attached {
     pub(crate) sender: mpsc::Sender<v1::AgentMessage>,
     pub(crate) receiver: Streaming<v1::NodeMessage>,
-    /// What it said first.
+    /// The leader's first message.
     pub(crate) first: v1::NodeMessage,
     /// When `hello` was sent.
     pub(crate) hello_at: Moment,
@@ -91,7 +92,7 @@ pub(crate) struct Attached {
 struct LeaderSearch {
     started_at: Instant,
     logged: bool,
-    /// What went wrong last, by endpoint.
+    /// The last error of each endpoint.
     failures: BTreeMap<String, String>,
 }
 
@@ -122,7 +123,7 @@ impl LeaderSearch {
 }
 
 impl Endpoints {
-    /// Each `host:port`, with or without `http://`.
+    /// `known` lists `host:port` endpoints, with or without `http://`.
     pub(crate) fn new(known: &[String], dialer: Dialer) -> Self {
         let seeds: Vec<String> = known.iter().map(|endpoint| strip_scheme(endpoint)).collect();
         Endpoints {
@@ -140,10 +141,10 @@ impl Endpoints {
         }
     }
 
-    /// Takes over the cluster's current members.
+    /// Adopts the cluster's current members.
     ///
-    /// Behind address translation the agent cannot reach the members at their own addresses, and waiting for them would cost its
-    /// lease. So they come before the seeds only while the agent is attached at one of them.
+    /// Behind address translation the agent cannot reach the members at their own addresses, and waiting for them would
+    /// cost its lease. So they come before the seeds only while the agent is attached at one of them.
     pub(crate) fn set_members(&mut self, members: &[String]) {
         let reachable = self.current.as_ref().is_some_and(|current| members.contains(current));
         let (known, others) = if reachable { (members, &self.seeds[..]) } else { (&self.seeds[..], members) };
@@ -161,12 +162,13 @@ impl Endpoints {
         let mut rounds = 0;
         let mut search = LeaderSearch::begin();
         loop {
-            // A leader that cannot be reached from here is reached through the others. That is a detour, so it comes last.
+            // If the leader is unreachable from here, other nodes can relay. That is slower, so it is allowed only
+            // after the direct rounds.
             let relays = if rounds < DIRECT_ROUNDS { RelayPolicy::Deny } else { RelayPolicy::Allow };
             rounds += 1;
             let (mut timed_out, mut refused, mut answered) = (false, false, false);
             let tries_all = rounds % FALLBACK_ROUNDS == 0 && !self.fallback.is_empty();
-            // One more than there are, for a hint.
+            // One extra attempt, for a hint.
             let preferred = std::iter::repeat_n(None, self.known.len() + 1);
             for fallback in preferred.chain(self.fallback.clone().into_iter().map(Some)) {
                 if fallback.is_some() && answered && !tries_all {
@@ -207,7 +209,8 @@ impl Endpoints {
         }
     }
 
-    /// A node said no; it may have said who leads. Whether the cluster refuses this agent, which is told once.
+    /// Handles a node's rejection, which may name the leader. Returns whether the cluster refuses this agent; each new
+    /// reason is logged once.
     pub(crate) fn learn(&mut self, status: &Status) -> bool {
         match verdict(status) {
             Verdict::NotLeader { endpoint, .. } => {
@@ -219,19 +222,19 @@ impl Endpoints {
                     tracing::warn!(reason = message, "the cluster rejected this agent; retrying");
                     self.logged = Some(message);
                 }
-                // Somebody else answers at that endpoint; that is no word of the cluster.
+                // A rejection by some other service at that endpoint does not come from the cluster.
                 reason != FOREIGN_REFUSAL
             }
             Verdict::Overloaded { .. } | Verdict::Unknown { .. } => false,
         }
     }
 
-    /// Waits before the next round: nobody granted the lease, or the stream to who did ended.
+    /// Backs off before the next round, after no node granted the lease or the stream ended.
     pub(crate) async fn pause(&mut self) {
         tokio::time::sleep(self.rounds.next_wait()).await;
     }
 
-    /// Waits, longer each time: the cluster refused this agent, or ended its lease.
+    /// Backs off after the cluster rejected this agent or ended its lease.
     pub(crate) async fn back_off(&mut self) {
         tokio::time::sleep(self.rejection_backoff.next_wait()).await;
     }
@@ -243,7 +246,7 @@ impl Endpoints {
         self.logged = None;
     }
 
-    /// The node that this agent was attached to hangs: it is asked last, over a new connection.
+    /// Marks the current node as unresponsive: it is tried last, over a new connection.
     pub(crate) fn avoid_current(&mut self) {
         if let Some(endpoint) = self.current.take() {
             self.channels.remove(&endpoint);
@@ -253,7 +256,7 @@ impl Endpoints {
         }
     }
 
-    /// The node that was attached to last, unless it is to be avoided; then the hint; then the others in turn.
+    /// The next endpoint to try: the last attached node unless it is avoided, then the hint, then the others in turn.
     fn next(&mut self) -> String {
         if let Some(next) = self.current.take().or_else(|| self.hint.take()) {
             return next;
@@ -319,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_leader_and_the_hint_come_before_the_turn() {
+    fn the_last_leader_and_the_hint_are_tried_before_the_other_endpoints() {
         let mut endpoints =
             Endpoints::new(&["http://a:1/".to_owned(), "b:2".to_owned(), "c:3".to_owned()], Dialer::default());
         assert_eq!([endpoints.next(), endpoints.next()], ["a:1", "b:2"]);

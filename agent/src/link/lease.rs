@@ -1,8 +1,8 @@
 //! The agent's side of its lease.
 //!
-//! A lease runs from when the message was sent that asked for it, so this side never believes it longer than the leader
-//! does. Workers are stopped a little before its end. Whether it is over then only the cluster can tell: it may not have ended
-//! it, because nobody would have been helped.
+//! A lease counts from when its request was sent, so it always ends here no later than on the leader. Workers are
+//! frozen shortly before that. Only the cluster knows whether the lease has really ended: the leader does not expire it
+//! if that would help no session.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -11,14 +11,16 @@ use rekindle_keeper::messages::since_boot;
 use rekindle_os::load::Load;
 use tokio::time::Instant;
 
-/// A leader that leaves a renewal unanswered for so long is left: another one leads by then, if one can.
+/// A leader that leaves a renewal unanswered for this long is abandoned; by then another has been elected, if possible.
 const RENEWAL_TIMEOUT: Duration = Duration::from_millis(360);
-/// Whoever depends on the leader asks one that has said nothing for so long: by the next renewal another one would have led for long.
+/// An agent that runs sessions probes a leader that has been silent for this long. Waiting for the next renewal would
+/// notice a new leader far too late.
 const LEADER_PROBE_DELAY: Duration = Duration::from_millis(180);
 /// Workers are stopped when `ttl / MARGIN_DIVISOR` of the lease is left, because stopping them takes time.
 const MARGIN_DIVISOR: u32 = 5;
 
-/// When something was, also on the clock that goes on while the machine is suspended: an answer may be read long after it came.
+/// An instant on both the monotonic clock and the boot clock, which also runs during suspend. A response may be read
+/// long after it arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Moment {
     pub(crate) at: Instant,
@@ -34,7 +36,7 @@ impl Moment {
 #[derive(Debug, Default)]
 pub(crate) struct Lease {
     ttl: Duration,
-    /// When the last request was sent that was granted.
+    /// When the last granted request was sent.
     since: Option<Moment>,
     /// Unanswered requests of this stream and when they were sent, oldest first.
     asked: VecDeque<(u64, Moment)>,
@@ -42,12 +44,12 @@ pub(crate) struct Lease {
     renew_at: Option<Instant>,
     /// When the last message arrived on this stream.
     last_received: Option<Instant>,
-    /// Of this host. Under overload a late answer says nothing about the leader, and reconnecting adds work.
+    /// This host's load. Under overload, a late response says nothing about the leader, and reconnecting adds work.
     pub(crate) load: Load,
 }
 
 impl Lease {
-    /// A new stream; its `hello`, number 0, was sent then. It is the caller's to wait for the answer to it.
+    /// Records a new stream, whose `hello` (request 0) was sent at `hello_at`. The caller times out the response to it.
     pub(crate) fn attached(&mut self, hello_at: Moment) {
         self.asked = VecDeque::from([(0, hello_at)]);
         self.last_number = 0;
@@ -73,7 +75,7 @@ impl Lease {
         self.asked.front().is_none_or(|(number, _)| *number > 0)
     }
 
-    /// A renewal is sent now; gives its number.
+    /// Records that a renewal is sent now, and returns its number.
     pub(crate) fn renew(&mut self, now: Moment) -> u64 {
         self.last_number += 1;
         self.asked.push_back((self.last_number, now));
@@ -81,7 +83,7 @@ impl Lease {
         self.last_number
     }
 
-    /// When to ask for it again. Who runs sessions asks sooner, to know that the leader is still there.
+    /// When to send the next renewal. An agent that runs sessions sends it sooner, to detect a failed leader.
     pub(crate) fn renew_at(&self, runs_sessions: bool) -> Option<Instant> {
         let probe_at = self
             .last_received
@@ -90,12 +92,12 @@ impl Lease {
         self.renew_at.map(|at| probe_at.map_or(at, |probe_at| probe_at.min(at)))
     }
 
-    /// When workers have to be stopped.
+    /// When workers must be frozen.
     pub(crate) fn lapses_at(&self) -> Option<Instant> {
         self.since.map(|since| since.at + self.usable_ttl())
     }
 
-    /// The same as the time since the machine started.
+    /// The same instant, as time since boot.
     pub(crate) fn lapses_since_boot(&self) -> Option<Duration> {
         self.since.map(|since| since.since_boot.saturating_add(self.usable_ttl()))
     }
@@ -104,7 +106,7 @@ impl Lease {
         self.ttl.saturating_sub(self.ttl / MARGIN_DIVISOR)
     }
 
-    /// When the leader counts as hanging.
+    /// When the leader counts as unresponsive.
     pub(crate) fn overdue_at(&self) -> Option<Instant> {
         let (_, sent) = self.asked.front().filter(|(number, _)| *number > 0)?;
         Some(
@@ -120,13 +122,13 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    /// So long after the start, on a machine that was not suspended.
+    /// The moment `after` the start, on a machine that was not suspended.
     fn moment(start: Instant, after: Duration) -> Moment {
         Moment { at: start + after, since_boot: 100 * SECOND + after }
     }
 
     #[test]
-    fn the_lease_runs_from_when_it_was_asked_for() {
+    fn the_lease_runs_from_when_it_was_requested() {
         let start = Instant::now();
         let mut lease = Lease::default();
         assert_eq!(lease.lapses_at(), None);
@@ -146,13 +148,13 @@ mod tests {
     }
 
     #[test]
-    fn answers_out_of_place_do_not_extend_it() {
+    fn unmatched_grants_do_not_extend_the_lease() {
         let start = Instant::now();
         let mut lease = Lease::default();
         lease.attached(moment(start, Duration::ZERO));
         lease.granted(0, 10_000, start);
         lease.renew(moment(start, 2 * SECOND));
-        // The stream breaks; the answer to its renewal says nothing on the next one.
+        // The stream breaks; a grant for its renewal is ignored on the next stream.
         lease.attached(moment(start, 3 * SECOND));
         lease.granted(1, 10_000, start + 4 * SECOND);
         assert_eq!(lease.lapses_at(), Some(start + 8 * SECOND));
@@ -169,13 +171,13 @@ mod tests {
         lease.attached(moment(start, Duration::ZERO));
         lease.granted(0, 10_000, start);
         lease.renew(moment(start, SECOND));
-        // The answer lay here for an hour that one of the clocks has not noticed.
+        // The grant was read an hour late, during a suspend that the monotonic clock did not count.
         lease.granted(1, 10_000, start + 2 * SECOND);
         assert_eq!(lease.lapses_since_boot(), Some(109 * SECOND));
     }
 
     #[test]
-    fn who_runs_sessions_leaves_a_silent_leader_however_long_the_lease_is() {
+    fn an_agent_with_sessions_abandons_a_silent_leader_however_long_the_lease_is() {
         let start = Instant::now();
         let mut lease = Lease::default();
         lease.attached(moment(start, Duration::ZERO));
@@ -191,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_says_other_things_does_not_hang() {
+    fn a_leader_that_sends_other_messages_is_not_unresponsive() {
         let start = Instant::now();
         let mut lease = Lease::default();
         lease.attached(moment(start, Duration::ZERO));

@@ -1,13 +1,13 @@
-//! The link to the cluster: one stream to the leader, whoever that is.
+//! The link to the cluster: one stream to the current leader.
 //!
 //! Invariants
-//! * a report is sent again, under the same request id, on every new stream until it is answered;
-//! * the orders that follow the answer to `hello` are all that stand: a session without one is over for this agent;
-//! * no worker runs without a lease: before it can have ended, the keeper stops every worker. They go on if the cluster says
-//!   that it stands. If it has ended it, they are killed and every session is forgotten, and the agent goes on as a new
-//!   instance, which owns nothing;
-//! * an agent whose name another process took over ends;
-//! * an agent belongs to one cluster, and hears of no other.
+//! * a report is resent with the same request id on every new stream, until it is answered;
+//! * the directives that follow the response to `hello` are complete: a session without one has ended for this agent;
+//! * no worker runs without a lease: the keeper freezes all workers before the lease can end. They resume if the
+//!   cluster confirms the lease. Otherwise they are killed, all sessions are dropped, and the agent continues as a new,
+//!   empty instance;
+//! * an agent exits when another process takes over its name;
+//! * an agent belongs to one cluster, and attaches to no other.
 
 mod cluster_identity;
 mod endpoints;
@@ -78,7 +78,7 @@ pub(crate) struct Link {
     partial: Vec<u8>,
     keeper: Keeper,
     blobs: Option<Blobs>,
-    /// Answers to questions, on their way.
+    /// Responses to the leader's queries, waiting to be sent.
     answers: (mpsc::Sender<AgentMessageKind>, mpsc::Receiver<AgentMessageKind>),
     /// The last session for which the agent asked whether the cluster still knows it.
     last_queried: Option<SessionKey>,
@@ -88,7 +88,7 @@ pub(crate) struct Link {
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Answers to the leader's queries that wait to be sent.
 const ANSWER_QUEUE_CAPACITY: usize = 16;
-/// Whoever asks for logs waits no longer than this.
+/// The timeout for reading worker logs; the requester does not wait longer.
 const LOG_READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Number of ended sessions per lease renewal for which the agent asks whether the cluster still knows them.
 const SESSIONS_PER_RENEWAL: usize = 16;
@@ -97,7 +97,7 @@ const SESSIONS_PER_RENEWAL: usize = 16;
 struct InitialSync {
     missing: u32,
     active: HashMap<SessionId, Generation>,
-    /// Whether what is on disk of other sessions is over too.
+    /// Whether the on-disk data of all other sessions may be discarded too.
     settled: bool,
 }
 
@@ -109,9 +109,9 @@ pub(crate) struct LinkSetup {
     pub(crate) dialer: Dialer,
     pub(crate) client: Client,
     pub(crate) token: ClusterSecret,
-    /// What is on disk here.
+    /// The agent's on-disk store.
     pub(crate) store: Option<Store>,
-    /// Whose agent it is.
+    /// The cluster that the agent belongs to.
     pub(crate) identity: ClusterIdentity,
     pub(crate) labels: Vec<String>,
     pub(crate) capacity: Option<NonZeroU32>,
@@ -125,11 +125,11 @@ pub(crate) struct LinkSetup {
 
 /// Why a stream ended.
 enum StreamEnd {
-    /// It broke, or its leader does not answer: attach again.
+    /// The stream broke, or the leader is unresponsive: attach again.
     Broken,
-    /// The cluster refuses what this agent says: attach again, later.
+    /// The cluster rejected this agent: attach again after a backoff.
     Refused,
-    /// The lease may be over before it can be renewed.
+    /// The lease may end before it can be renewed.
     Lapsed,
     /// The cluster ended the lease.
     Dismissed(String),
@@ -171,7 +171,7 @@ impl Link {
         }
     }
 
-    /// Holds the link until it is dropped, or until the agent is not to go on.
+    /// Keeps the link up until this future is dropped, or the agent must stop.
     pub(crate) async fn run(&mut self) -> AgentError {
         loop {
             let hello = self.hello().await;
@@ -228,7 +228,7 @@ impl Link {
             load: self.measure_load(),
             blobs: self.blobs.as_ref().map(Blobs::url).unwrap_or_default().to_owned(),
             exiting: false,
-            // A process that has held a lease has seen to its disk.
+            // A process that has held a lease has already had its disk checked.
             on_disk: if self.held.is_none() { self.store.reached().await } else { None },
         }
     }
@@ -238,12 +238,13 @@ impl Link {
         self.lease.load.0
     }
 
-    /// When the workers have to be stopped, if they are not.
+    /// When the workers must be frozen, unless they already are.
     fn lapses_at(&self) -> Option<Instant> {
         self.lease.lapses_at().filter(|_| !self.sessions.mode().suspended)
     }
 
-    /// Nobody has renewed the lease: the keeper stops the workers, and the cluster will say what becomes of them.
+    /// Handles a lease that was not renewed in time: the keeper freezes the workers until the cluster decides their
+    /// fate.
     async fn suspend(&mut self) {
         let load = Load::current();
         let cause = if load.is_overload() { format!(" (this host is overloaded: {load})") } else { String::new() };
@@ -270,7 +271,7 @@ impl Link {
         }
     }
 
-    /// Pauses while there is a lease.
+    /// Backs off, but no longer than until the lease lapses.
     async fn back_off(&mut self) {
         let lapse = self.lapses_at();
         tokio::select! {
@@ -297,7 +298,7 @@ impl Link {
         self.pending.start_over();
         self.initial_sync = None;
         self.partial.clear();
-        // This agent may have missed that it is to take roles again. If it is not, that is said once more.
+        // This agent may have missed the end of its drain. If it is still being drained, the leader says so again.
         if self.sessions.mode().draining {
             self.sessions.set_mode(AgentMode { draining: false, ..self.sessions.mode() }).await;
         }
@@ -335,7 +336,7 @@ impl Link {
                     Err(_) => return StreamEnd::Broken,
                 },
                 Some(answer) = self.answers.1.recv() => {
-                    // A stream that is full has more important things to say.
+                    // Drop the response if the stream is full: renewals and reports matter more.
                     let _ = sender.try_send(v1::AgentMessage { kind: Some(answer) });
                 }
                 Some(report) = self.reports.recv(), if self.pending.len() < MAX_PENDING_REPORTS => self.pending.push(report),
@@ -376,7 +377,8 @@ impl Link {
                 self.lease.granted(granted.number, granted.ttl_ms, Instant::now());
                 self.set_leader(NodeId(granted.node_id));
                 self.held = Some(self.instance);
-                // Those that run go on while all orders come, which may be many. Those that are stopped wait for them.
+                // Running workers continue while the directives arrive, which may be many. Frozen workers wait for
+                // them.
                 if !self.sessions.mode().suspended {
                     self.extend_keeper_lease();
                 }
@@ -432,25 +434,25 @@ impl Link {
         None
     }
 
-    /// Somebody wants to know how the roles of a session are getting on. The session answers when it comes to it.
+    /// Handles a query for the status of a session's roles. The session responds asynchronously.
     fn describe(&self, describe: v1::Describe) {
         let number = describe.number;
         let (sessions, sender) = (self.sessions.clone(), self.answers.0.clone());
         tokio::spawn(async move {
             let roles = sessions.describe(describe).await;
-            // Whoever asked does not wait for long.
+            // Drop the response if the queue is full; the requester times out soon.
             let _ = sender.try_send(AgentMessageKind::Description(v1::Description { number, roles }));
         });
     }
 
-    /// Somebody wants to know what workers said. The answer comes from the disk, if it comes.
+    /// Handles a query for worker logs, which are read from disk asynchronously.
     fn read_logs(&self, asked: v1::AskLogs) {
         let v1::AskLogs { number, session, generation, from } = asked;
         let (archive, sender) = (self.sessions.archive().clone(), self.answers.0.clone());
         tokio::spawn(async move {
             let read = archive.read((SessionId(session), Generation(generation)), from);
             if let Ok(processes) = timeout(LOG_READ_TIMEOUT, read).await {
-                // As above.
+                // Drop the response if the queue is full; the requester times out soon.
                 let _ = sender.try_send(AgentMessageKind::Logs(v1::Logs { number, processes }));
             }
         });
@@ -534,7 +536,7 @@ impl Link {
     }
 }
 
-/// Never 0, which stands for none.
+/// A random instance id. Never 0, which means none.
 fn new_instance() -> AgentInstance {
     AgentInstance(rand::random_range(1..=u64::MAX))
 }

@@ -1,4 +1,4 @@
-//! The store of this agent, as the cluster is told of it.
+//! This agent's store, as reported to the cluster.
 
 use rekindle_proto::convert::disk;
 use rekindle_proto::v1;
@@ -25,17 +25,17 @@ impl OwnStore {
         self.id
     }
 
-    /// How far roles got by what is there.
+    /// The progress of each role according to the data on disk.
     pub(super) async fn reached(&self) -> Option<v1::OnDisk> {
-        // A store that has failed takes the agent down.
+        // A failed store stops the agent anyway.
         let reached = self.store.as_ref()?.reached().await.ok()?;
         (reached.len() <= MAX_REPORTED_ROLES).then(|| disk::to_wire(reached))
     }
 
-    /// Gives up all that is there.
+    /// Discards the store's content, which gives it a new id.
     pub(super) async fn start_over(&mut self) {
         let Some(store) = &self.store else { return };
-        // As above.
+        // A failed store stops the agent anyway.
         if let Ok(id) = store.start_over().await {
             self.id = id;
         }

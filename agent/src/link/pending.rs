@@ -8,7 +8,7 @@ use rekindle_proto::v1;
 use rekindle_session::Report;
 use rekindle_statemachine::command::AgentReport;
 
-/// Reports that are not answered, oldest first. On each stream they are sent in that order.
+/// Unanswered reports, oldest first. Each stream sends them in that order.
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
     queue: VecDeque<Waiting>,
@@ -31,7 +31,7 @@ impl Pending {
         self.queue.push_back(Waiting { request_id: rand::random(), report });
     }
 
-    /// There is a new stream: everything goes again.
+    /// Marks all reports as unsent, for a new stream.
     pub(crate) fn start_over(&mut self) {
         self.sent = 0;
     }
@@ -40,7 +40,7 @@ impl Pending {
         self.sent < self.queue.len()
     }
 
-    /// The next one to send; it counts as sent.
+    /// Returns the next report to send, and marks it as sent.
     pub(crate) fn send_next(&mut self, now: Instant) -> Option<v1::AgentCommand> {
         let next = self.queue.get_mut(self.sent)?;
         self.sent += 1;
@@ -52,7 +52,7 @@ impl Pending {
         Some(v1::AgentCommand { request_id: next.request_id.to_vec(), command })
     }
 
-    /// The answer came: the report is done.
+    /// Removes and returns the report that was answered.
     pub(crate) fn answered(&mut self, request_id: &[u8]) -> Option<Report> {
         let at = self.queue.iter().position(|waiting| waiting.request_id == request_id)?;
         if at < self.sent {
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn unanswered_reports_go_again_with_their_id_and_their_age() {
+    fn unanswered_reports_are_resent_with_their_id_and_age() {
         let now = Instant::now();
         let mut pending = Pending::default();
         for session in ["a", "b", "c"] {

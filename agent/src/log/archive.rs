@@ -1,8 +1,9 @@
-//! What workers say is kept, for who asks later.
+//! Archives worker logs, so that clients can read them later.
 //!
 //! Invariants
-//! * who speaks never waits for the disk: what the queue has no room for is dropped, and its numbers are missing;
-//! * one thread owns the logs, and does what it is told in the order in which it was told.
+//! * logging never blocks on the disk: lines that do not fit in the queue are dropped, which leaves a gap in their
+//!   numbers;
+//! * one thread owns the logs, and executes jobs in the order in which they were queued.
 
 mod line;
 mod logs;
@@ -51,7 +52,7 @@ impl Process {
     }
 }
 
-/// A handle on what is kept. The thread behind it ends when every clone is gone.
+/// A handle to the archive. Its thread ends when every clone is dropped.
 #[derive(Clone, Debug)]
 pub(crate) struct Archive {
     shared: Arc<CloseOnDrop>,
@@ -69,18 +70,18 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Queue {
     batch: Batch,
-    /// Sessions of which something is kept.
+    /// The sessions that have archived logs.
     sessions: BTreeSet<Arc<SessionKey>>,
     closed: bool,
 }
 
-/// What the thread does next.
+/// The thread's next batch of jobs.
 #[derive(Debug, Default)]
 struct Batch {
     jobs: Vec<Job>,
-    /// Of lines among the jobs.
+    /// The size of the log lines among the jobs.
     bytes: usize,
-    /// Lines that were dropped since there was no room for them; they come after all jobs.
+    /// The number of lines dropped per process because the queue was full. They come after all jobs.
     dropped: BTreeMap<Process, u64>,
 }
 
@@ -94,8 +95,7 @@ enum Job {
 }
 
 impl Archive {
-    /// Keeps what workers say in a folder of its own, or in memory. Whoever waits for the end of the thread hears that it is
-    /// gone.
+    /// Starts an archive in `folder`, or in memory. The returned receiver completes when its thread has ended.
     pub(crate) fn start(folder: Option<&Path>, limits: &Limits) -> io::Result<(Self, oneshot::Receiver<()>)> {
         let (medium, total) = match folder {
             Some(folder) => {
@@ -110,7 +110,7 @@ impl Archive {
         let (ends, ended) = oneshot::channel();
         let run = move || {
             shared.run(medium, capacity);
-            // Nobody may wait for it.
+            // The receiver may have been dropped.
             let _ = ends.send(());
         };
         thread::Builder::new().name("worker-logs".to_owned()).spawn(run)?;
@@ -125,11 +125,11 @@ impl Archive {
         });
     }
 
-    /// It says something.
+    /// Archives a log line of a process.
     pub(crate) fn keep(&self, process: Process, text: &str) {
         self.shared.0.update_queue(|queue| {
             let batch = &mut queue.batch;
-            // Once one was dropped the next ones are too, until the gap is noted: so it is in the right place.
+            // After one drop, drop all lines until the gap is recorded, so that it ends up in the right place.
             if !batch.dropped.is_empty() || batch.bytes + text.len() > MAX_QUEUE_BYTES {
                 *batch.dropped.entry(process).or_default() += 1;
                 return;
@@ -139,22 +139,21 @@ impl Archive {
         });
     }
 
-    /// It says nothing more.
+    /// Records that a process logs nothing more.
     pub(crate) fn end(&self, process: Process) {
         self.shared.0.update_queue(|queue| queue.batch.jobs.push(Job::End { process }));
     }
 
-    /// Lines of processes of a session from these places on, as many as one answer holds; without places, which processes
-    /// there are.
+    /// Reads one page of a session's logs from the given positions. Without positions, lists its processes.
     pub(crate) async fn read(&self, session: SessionKey, from: Vec<v1::LogPlace>) -> Vec<v1::ProcessLog> {
         let (answer, answered) = oneshot::channel();
         let session = Arc::new(session);
         self.shared.0.update_queue(|queue| queue.batch.jobs.push(Job::Read { session, from, answer }));
-        // The thread ends after the last handle.
+        // The thread outlives every handle, so it always responds.
         answered.await.unwrap_or_default()
     }
 
-    /// Forgets what was said in a session.
+    /// Deletes a session's logs.
     pub(crate) fn forget(&self, session: SessionKey) {
         let session = Arc::new(session);
         self.shared.0.update_queue(|queue| {
@@ -163,7 +162,7 @@ impl Archive {
         });
     }
 
-    /// Some of the sessions of which something is kept: the next `wanted` ones after `last`, in a circle.
+    /// Up to `count` archived sessions that are `wanted`, starting after `last` and wrapping around.
     pub(crate) fn sessions_after(
         &self,
         last: Option<&SessionKey>,
@@ -195,7 +194,7 @@ impl Shared {
         self.more.notify_one();
     }
 
-    /// Until every handle is gone and everything is done.
+    /// Runs until every handle is dropped and the queue is empty.
     fn run(&self, medium: Medium, capacity: Capacity) {
         let mut logs = Logs::open(medium, capacity);
         self.queue().sessions.extend(logs.sessions().cloned());
@@ -233,7 +232,7 @@ impl Job {
             Job::Begin { process, role } => logs.begin(&process, &role),
             Job::Line { process, at, text } => logs.add(&process, millis(at), &text),
             Job::End { process } => logs.end(&process),
-            // A disk that was slow may have kept them waiting for too long.
+            // The requester may have timed out while the disk was slow.
             Job::Read { answer, .. } if answer.is_closed() => {}
             Job::Read { session, from, answer } => drop(answer.send(logs.read(&session, &from))),
             Job::Forget { session } => logs.forget(&session),
@@ -256,8 +255,8 @@ mod tests {
     }
 
     #[test]
-    fn who_speaks_does_not_wait_for_the_disk_and_what_is_dropped_is_missing() {
-        // Nobody empties the queue.
+    fn logging_does_not_block_on_the_disk_and_dropped_lines_leave_a_gap() {
+        // No thread drains the queue.
         let shared = Arc::<Shared>::default();
         let archive = Archive { shared: Arc::new(CloseOnDrop(Arc::clone(&shared))) };
         let process = process(named("s", 7));
@@ -284,7 +283,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn sessions_come_in_a_circle_until_they_are_forgotten() {
+    async fn sessions_are_listed_round_robin_until_they_are_deleted() {
         let (archive, ended) = Archive::start(None, &Limits::default()).expect("a thread");
         let sessions = [named("a", 3), named("a", 9), named("b", 5)];
         for session in &sessions {

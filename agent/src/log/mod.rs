@@ -1,4 +1,4 @@
-//! Where the words of workers go: their standard error and their `log` lines.
+//! Routes worker logs: their standard error and their `log` lines.
 
 pub(crate) mod archive;
 pub(crate) mod rate_limit;
@@ -22,13 +22,12 @@ use rekindle_session::Limits;
 /// One line of a worker's log, without its line break.
 #[derive(Clone, Copy, Debug)]
 pub struct WorkerLog<'a> {
-    /// The worker's session.
     pub session: &'a SessionId,
     /// The role that it plays.
     pub role: &'a str,
-    /// Which process of that role.
+    /// The role's incarnation.
     pub incarnation: Incarnation,
-    /// What it wrote, with control characters as escapes.
+    /// The text, with control characters escaped.
     pub text: &'a str,
 }
 
@@ -38,7 +37,7 @@ impl fmt::Display for WorkerLog<'_> {
     }
 }
 
-/// Takes the lines. Called from the tasks of the agent: it must not block, whoever reads or does not.
+/// Receives log lines. Called on the agent's tasks, so it must not block, even if its reader stalls.
 pub type LogSink = Arc<dyn Fn(&WorkerLog<'_>) + Send + Sync>;
 
 /// A sink that hands the lines to `tracing`, at level `info` with target `worker`.
@@ -52,7 +51,7 @@ pub fn tracing_sink() -> LogSink {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LogSource<'a> {
     pub(crate) role: RoleId,
-    /// Of the role.
+    /// The role's name.
     pub(crate) name: &'a str,
     pub(crate) incarnation: Incarnation,
 }
@@ -78,7 +77,7 @@ impl SessionLogs {
         SessionLogs { session, sink, archive, longest_line, burst, per_second, roles, secrets }
     }
 
-    /// A role was given these values, which nobody is to read in a log.
+    /// Registers a role's secret values, which are redacted from its logs.
     pub(crate) fn hide(&self, role: &str, values: &[String]) {
         self.secrets.lock().unwrap_or_else(PoisonError::into_inner).set(role, values);
     }
@@ -99,7 +98,7 @@ impl SessionLogs {
         self.with(log_source.name, now, |limiter| limiter.take(text, now, |text| self.emit(log_source, text)));
     }
 
-    /// A text for the log, of one line or several.
+    /// Logs a text of one or more lines.
     pub(crate) fn log(&self, log_source: LogSource<'_>, text: &str) {
         let mut lines = LogLines::new(self.longest_line);
         let write_line = |text: &str| self.write_line(log_source, &self.redact(log_source.name, text));
@@ -107,14 +106,14 @@ impl SessionLogs {
         lines.finish(write_line);
     }
 
-    /// The standard error of a process is at its end.
+    /// Reports dropped lines when a process's standard error ends.
     pub(crate) fn pause(&self, log_source: LogSource<'_>) {
         self.with(log_source.name, Instant::now(), |limiter| {
             limiter.report_dropped(&mut |text: &str| self.emit(log_source, text));
         });
     }
 
-    /// A process says nothing more, in no way.
+    /// Marks a process's log as finished.
     pub(crate) fn end(&self, log_source: LogSource<'_>) {
         self.archive.end(self.process(log_source));
     }
@@ -153,7 +152,7 @@ impl LogLines {
         LogLines { partial: Vec::new(), longest: longest.max(1) }
     }
 
-    /// Takes bytes, gives every line that they complete.
+    /// Adds bytes, and calls `line` for every line that they complete.
     pub(crate) fn push(&mut self, bytes: &[u8], mut line: impl FnMut(&str)) {
         for piece in bytes.split_inclusive(|&byte| byte == b'\n') {
             let (text, ended) = match piece.strip_suffix(b"\n") {
@@ -174,7 +173,7 @@ impl LogLines {
         }
     }
 
-    /// Gives what is left, at the end of the stream.
+    /// Emits the remaining partial line at the end of the stream.
     pub(crate) fn finish(&mut self, mut line: impl FnMut(&str)) {
         if !self.partial.is_empty() {
             self.flush(&mut line);
@@ -209,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_cannot_command_a_terminal() {
+    fn control_characters_in_a_line_are_escaped() {
         assert_eq!(cut(80, &["\u{1b}[2Jé\u{7}\r\n"]), [r"\u{1b}[2Jé\u{7}"]);
     }
 }

@@ -1,9 +1,9 @@
-//! How much of a role's words go to the log.
+//! Limits the rate of a role's log output with a token bucket.
 //!
 //! Invariants
-//! * over any time, no more than `burst` and `per_second` for each second of it are let through;
-//! * what is left out is counted and told before the next line, or at the end of the process, with its newest lines:
-//!   the last words before a crash say the most.
+//! * in any period, at most `burst` bytes plus `per_second` for each second pass;
+//! * dropped lines are counted and reported before the next line or when the process ends, along with the newest of
+//!   them, because the last lines before a crash are the most useful.
 
 use std::collections::VecDeque;
 
@@ -36,12 +36,12 @@ impl LogRateLimiter {
         LogRateLimiter { burst, per_second, left: burst, filled_at: now, dropped: DroppedLines::default() }
     }
 
-    /// Gives to `out` what goes to the log now that the role says `line`.
+    /// Handles a line from the role, and passes whatever should be logged to `out`.
     pub(crate) fn take(&mut self, line: &str, now: Instant, mut out: impl FnMut(&str)) {
         self.fill(now);
-        // Its place in the log costs something too, or empty lines would be free.
+        // Charge a fixed overhead per line, or empty lines would be free.
         let cost = line.len() as u64 + 16;
-        // Once something is missing, a tenth must be free again: else every second line would be about the ones missing.
+        // After a drop, wait for a tenth of the burst; otherwise every other line would be a notice about dropped ones.
         let enough = if self.dropped.lines > 0 { (self.burst / 10).max(cost) } else { cost };
         if self.left < enough {
             self.dropped.add(line);

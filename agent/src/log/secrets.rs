@@ -1,7 +1,7 @@
-//! What the roles of a session must not say in a log: the values of their `secrets`.
+//! Redacts the values of a role's `secrets` from its logs.
 //!
-//! A value is found as it is, as JSON and as a URL write it, line by line if it has several, and in halves where a long line
-//! was cut. A program that changes it in another way says it.
+//! A value is recognized verbatim, JSON-escaped and URL-encoded; line by line if it has several lines; and in two
+//! halves where a long line was split. Any other transformation is not detected.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap};
@@ -19,15 +19,16 @@ const URL_ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remov
 
 #[derive(Default)]
 pub(super) struct Secrets {
-    /// Of each role, as they would be written, the longest first: one may be a part of another.
+    /// Per role, the spellings of its secrets, longest first because one may contain another.
     written: HashMap<String, Vec<String>>,
 }
 
 impl Secrets {
-    /// A role was given these values.
+    /// Registers a role's secret values.
     pub(super) fn set(&mut self, role: &str, values: &[String]) {
         let whole = values.iter().map(String::as_str).filter(|value| !value.is_empty());
-        // A value of several lines, such as a key, is written line by line. Beside the worker API only the beginning is quoted.
+        // A multi-line value, such as a key, is logged line by line. Of stray text on standard output, only the part
+        // before a JSON value is quoted.
         let lines = values.iter().flat_map(|value| value.lines());
         let beginnings = values.iter().filter_map(|value| value.split(JSON_VALUE_STARTS).next());
         let parts = lines.chain(beginnings).filter(|part| part.trim().len() >= MIN_FRAGMENT_BYTES);
@@ -37,7 +38,7 @@ impl Secrets {
         self.written.insert(role.to_owned(), written);
     }
 
-    /// A line of a role without them.
+    /// Redacts a role's secrets from a line.
     pub(super) fn hide(&self, role: &str, line: &str) -> String {
         let mut line = line.to_owned();
         for secret in self.written.get(role).into_iter().flatten() {
@@ -55,7 +56,7 @@ impl Secrets {
     }
 }
 
-/// A value as programs write it.
+/// The spellings in which programs commonly write a value.
 fn spellings(value: &str) -> [String; 4] {
     let json = serde_json::Value::from(value).to_string();
     let json = json[1..json.len() - 1].to_owned();
@@ -70,13 +71,13 @@ fn spellings(value: &str) -> [String; 4] {
     [printable(value).into_owned(), json, ascii, utf8_percent_encode(value, URL_ENCODED).to_string()]
 }
 
-/// Where a line goes on that begins with the end of a secret, whose beginning is on the line before.
+/// If the line starts with the end of a secret that began on the previous line, the offset after it.
 fn rest_after_end_of(secret: &str, line: &str) -> Option<usize> {
     let ends = secret.char_indices().map(|(at, _)| &secret[at..]).take_while(|end| end.len() >= MIN_FRAGMENT_BYTES);
     ends.filter(|end| line.starts_with(end)).map(str::len).next()
 }
 
-/// Where a line ends but for the beginning of a secret, whose end is on the next line.
+/// If the line ends with the start of a secret that continues on the next line, the offset before it.
 fn end_before_beginning_of(secret: &str, line: &str) -> Option<usize> {
     let beginnings = secret.char_indices().rev().map(|(at, _)| &secret[..at]);
     let mut beginnings = beginnings.take_while(|beginning| beginning.len() >= MIN_FRAGMENT_BYTES);
@@ -104,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_that_lies_on_the_end_of_a_line_is_in_neither_half() {
+    fn a_secret_split_across_lines_is_redacted_in_both() {
         assert_eq!(hidden("tok-123456789", "a long line with tok-123"), "a long line with ***");
         assert_eq!(hidden("tok-123456789", "456789 and more"), "*** and more");
         assert_eq!(hidden("tok-123456789", "789 and more of tok"), "789 and more of tok");

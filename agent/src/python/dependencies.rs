@@ -34,7 +34,7 @@ pub struct Dependencies {
     pub(super) names_rekindle: bool,
     /// Files and directories that they refer to, as written in the project's directory.
     paths: Vec<String>,
-    /// Of the declaring files.
+    /// The digest of the declaring files.
     digest: blake3::Hash,
 }
 

@@ -1,4 +1,4 @@
-//! How many files this process may have open. Each worker takes three, so many workers need more than what is usual.
+//! How many files this process may have open. Each worker takes three, so many workers need more than the usual limit.
 
 use std::io;
 use std::os::fd::AsRawFd;
@@ -6,7 +6,7 @@ use std::sync::OnceLock;
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// More than any agent needs.
+/// The target limit, higher than any agent needs.
 const MAX_OPEN_FILES: u64 = 1 << 16;
 
 /// Reserved for the disk store and for connections, but at most a quarter of the limit.
@@ -14,7 +14,7 @@ const RESERVED_DESCRIPTORS: u64 = 256;
 
 static ORIGINAL_LIMIT: OnceLock<Option<u64>> = OnceLock::new();
 
-/// Raises the limit of this process as far as it may. Gives what it was: workers are to have what they would have without this.
+/// Raises this process's soft limit as far as allowed. Returns the original one, which workers get.
 pub(crate) fn raise() -> Option<u64> {
     *ORIGINAL_LIMIT.get_or_init(|| {
         let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).ok()?;

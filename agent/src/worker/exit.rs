@@ -1,4 +1,4 @@
-//! How a worker ended, and what it took.
+//! How a worker exited, and the resources that it used.
 
 use rekindle_keeper::messages::{End, Usage};
 use rekindle_session::Exit;
@@ -48,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_worker_took_comes_after_its_words() {
+    fn resource_usage_follows_the_stderr_tail() {
         let used = Usage { memory_bytes: 3 << 30, cpu_ms: 1_234 };
         let took = "it used at most 3.0 GiB of memory and 1.2 s of CPU time";
         assert_eq!(append_usage("oh\nno".to_owned(), Some((End::Status(1), used))), format!("oh\nno\n[{took}]"));
@@ -59,7 +59,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_there_however_much_a_worker_said() {
+    fn resource_usage_survives_a_long_stderr_tail() {
         let used = Usage { memory_bytes: 1, cpu_ms: 1 };
         assert!(append_usage("x".repeat(10_000), Some((End::Status(1), used))).ends_with("CPU time]"));
     }

@@ -23,8 +23,8 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// Ends with the worker, or with its handle. A worker that has closed its input and asks for nothing just reads nothing any
-    /// more.
+    /// Runs until the worker exits or its handle is dropped. A worker may close its input as long as it requests
+    /// nothing.
     pub(super) async fn run(mut self, start: Vec<u8>, mut unread: mpsc::Receiver<Vec<u8>>, dead: CancellationToken) {
         let (mut next, mut unreported) = (Some(start), 0);
         while let Some(mut text) = next.filter(|text| *text != END_OF_INPUT) {
@@ -73,7 +73,7 @@ impl Writer {
     /// Called when a reply cannot be written. Usually the worker has just exited, but it may still be running.
     async fn report_closed(self, dead: &CancellationToken) {
         if timeout(EXIT_AFTER_CLOSE_TIMEOUT, dead.cancelled()).await.is_err() {
-            // A session that is gone has no use for it either.
+            // Fails only if the session is gone.
             let _ = self.inputs.send(Input::StdinClosed { role: self.role, incarnation: self.incarnation }).await;
         }
     }

@@ -1,10 +1,9 @@
-//! The agent's side of its keeper: starts it, starts it again when it is gone, and tells each worker's task what becomes of
-//! its process.
+//! The agent's side of its keeper: starts and restarts it, and forwards its events to each worker's task.
 //!
 //! Invariants
-//! * whoever waits for a process hears of its end, whatever ended it, the keeper's end included;
-//! * orders are queued while the table is held, so none overtakes another, and none is lost while the keeper lives;
-//! * who gives an order does not wait for the keeper.
+//! * a task that waits for a process always learns of its exit, even if the keeper dies;
+//! * orders are queued under the table's lock, so they stay in order, and none is lost while the keeper lives;
+//! * sending an order never blocks on the keeper.
 
 use std::collections::HashMap;
 use std::ffi::OsString;
@@ -32,7 +31,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Spawned {
     pub(crate) pid: u32,
-    /// Limits that this host cannot keep it to, each with the reason.
+    /// The limits that this host cannot enforce, each with the reason.
     pub(crate) unlimited: Vec<String>,
 }
 
@@ -63,7 +62,7 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Table {
     connection: Option<Arc<Connection>>,
-    /// To the thread that gives orders. It holds a few for each process, and one lease.
+    /// The queue of the thread that sends orders. It holds at most a few per process, and one lease.
     queue: Option<mpsc::Sender<(Arc<Connection>, Queued)>>,
     lease_is_queued: bool,
     /// On the keeper's clock, in milliseconds.
@@ -82,11 +81,11 @@ impl Table {
     }
 }
 
-/// An order that the keeper has not taken yet.
+/// An order that has not been sent to the keeper yet.
 enum Queued {
     Start(u64, Program, [OwnedFd; 3]),
     End(Order),
-    /// The newest one by the time that it is given.
+    /// Stands for the latest lease at the time that it is sent.
     Lease,
 }
 
@@ -103,17 +102,17 @@ pub(crate) struct Launched<Input = OwnedFd> {
     pub(crate) stdin: Input,
     pub(crate) stdout: OwnedFd,
     pub(crate) stderr: OwnedFd,
-    /// Or why it does not run.
+    /// Resolves when the process runs, or with the reason why it does not.
     pub(crate) started: oneshot::Receiver<Result<Spawned, SpawnError>>,
-    /// How it ended, and what it took; nothing that it started is left then. Nobody says it if its keeper was killed, and the process
-    /// with it.
+    /// Resolves with its exit and resource usage, once its whole unit is gone. Closed without a value if the keeper was
+    /// killed, and the process with it.
     pub(crate) ended: oneshot::Receiver<(End, Usage)>,
-    /// Told if it was killed and does not end: the id of a process that hangs.
+    /// Resolves with the pid of a process that was killed but does not exit.
     pub(crate) hangs: oneshot::Receiver<u32>,
 }
 
 impl Keeper {
-    /// Starts a keeper with this command, and a thread that hears it until [`Keeper::end`].
+    /// Starts a keeper with this command, and a thread that reads its events until [`Keeper::end`].
     pub(crate) fn start(command: Vec<OsString>, held: Option<File>) -> io::Result<(Self, JoinHandle<()>)> {
         let connection = Arc::new(Connection::start(&command, held.as_ref(), &variables::ALL)?);
         let (queue, queued) = mpsc::channel();
@@ -177,7 +176,7 @@ impl Keeper {
         Ok(Launched { stdin, stdout, stderr, started, ended, hangs })
     }
 
-    /// Kills a process and all that it started. One that is not started yet never is.
+    /// Kills a process and its descendants. A process that has not started yet never will.
     pub(crate) fn kill(&self, number: u64) {
         self.end_process(number, Order::Kill { number });
     }
@@ -196,12 +195,12 @@ impl Keeper {
         }
     }
 
-    /// A process that was not started before will not be: nobody has to remember that it was to be stopped.
+    /// Releases the number of a process that will not be started, along with any pending stop.
     pub(crate) fn forget(&self, number: u64) {
         self.table().expected.remove(&number);
     }
 
-    /// Lets all processes run until then, on the clock of [`rekindle_keeper::messages::since_boot`], and no longer.
+    /// Lets all processes run until this deadline, on the clock of [`rekindle_keeper::messages::since_boot`].
     pub(crate) fn lease(&self, until: Duration) {
         let mut table = self.table();
         table.lease.send_replace(Some(millis(until)));
@@ -223,7 +222,7 @@ impl Keeper {
         }
     }
 
-    /// Lets the keeper end with all that it started; the thread that hears it ends then.
+    /// Tells the keeper to exit with all its processes, which also ends the reading thread.
     pub(crate) fn end(&self) {
         self.0.stopping.store(true, Ordering::Release);
         let connection = {
@@ -256,7 +255,7 @@ impl Keeper {
                 }
             };
             if order.is_some_and(|order| connection.order(&order).is_err()) {
-                // What was to end does so with its keeper.
+                // If an order cannot be sent, end the keeper, which kills its processes.
                 connection.hang_up();
             }
         }
@@ -308,14 +307,14 @@ impl Keeper {
             }
             Event::Ended { number, end, used } => {
                 let Some(waiting) = table.processes.remove(&number).and_then(|process| process.ended) else { return };
-                // Nobody waits for a worker that was left.
+                // The worker's task may be gone.
                 let _ = waiting.send((end, used));
             }
             Event::Hung { number, pid } => {
                 let Some(process) = table.processes.get_mut(&number) else { return };
                 tracing::warn!(role = process.name, pid, "a killed worker has not exited: it is blocked in the kernel");
                 if let Some(waiting) = process.hangs.take() {
-                    // Nobody waits for a worker that was left.
+                    // The worker's task may be gone.
                     let _ = waiting.send(pid);
                 }
             }
@@ -351,7 +350,7 @@ mod tests {
     fn a_keeper_that_takes_no_orders_holds_nobody_up_and_misses_none() {
         let folder = tempfile::tempdir().expect("a folder");
         let (go, taken) = (folder.path().join("go"), folder.path().join("taken"));
-        // Takes nothing until it is told to, and then says when it has the last order.
+        // A fake keeper that reads nothing until told to, and then signals that it received the last order.
         let script = r#"until [ -e "$0" ] || [ ! -d "${0%/*}" ]; do sleep 0.01; done; grep -aq LAST && : > "$1"; cat"#;
         let command = vec!["sh".into(), "-c".into(), script.into(), go.clone().into(), taken.clone().into()];
         let (keeper, thread) = Keeper::start(command, None).expect("a keeper");

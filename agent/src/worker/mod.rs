@@ -1,9 +1,9 @@
-//! The tasks around one worker process: they read what it writes, write what it is to read, and see it end.
+//! The tasks around one worker process, which read its output, write its input, and watch for its exit.
 //!
 //! Invariants
 //! * lines reach the session in the order in which they were written, and the exit after all of them;
-//! * a pipe that a stranger holds open delays nothing: after the end of the group only what is in the pipe is read;
-//! * dropping the handle kills the process with all that it started.
+//! * a pipe that an outside process holds open delays nothing: once the unit has exited, only buffered data is read;
+//! * dropping the handle kills the process and its descendants.
 
 pub(crate) mod descriptors;
 mod exit;
@@ -66,7 +66,7 @@ const EXIT_AFTER_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) struct Worker {
     incarnation: Incarnation,
     pid: Option<u32>,
-    /// It was killed, and hangs in the kernel: it does nothing more when it comes back from there.
+    /// The process was killed but is stuck in the kernel. It cannot run any more of its own code.
     hangs: bool,
     process: Arc<Process>,
     grace: Duration,
@@ -112,11 +112,10 @@ impl Process {
 #[derive(Clone)]
 pub(crate) struct WorkerContext {
     pub(crate) session: SessionId,
-    /// Which session of that name.
     pub(crate) generation: Generation,
     pub(crate) inputs: mpsc::Sender<Input>,
     pub(crate) logs: Arc<SessionLogs>,
-    /// Those of the session.
+    /// The session's limits.
     pub(crate) limits: Limits,
     pub(crate) blobs: Option<Blobs>,
     pub(crate) keeper: Keeper,
@@ -129,7 +128,7 @@ pub(crate) struct WorkerContext {
 }
 
 impl Worker {
-    /// Starts a process; what becomes of it comes as inputs of the session.
+    /// Starts a process. Its events arrive as inputs of the session.
     pub(crate) fn start(launch: Launch, standby: Option<Standby>, ctx: WorkerContext) -> Self {
         let process = Arc::new(Process::new(ctx.keeper.clone()));
         let (lines, unread) = mpsc::channel(2 * ctx.limits.unread_lines);
@@ -169,7 +168,7 @@ impl Worker {
         self.pid
     }
 
-    /// It was killed, and does not end.
+    /// Records that the process was killed but does not exit.
     pub(crate) fn hangs(&mut self) {
         self.hangs = true;
     }
@@ -184,35 +183,36 @@ impl Worker {
         self.process.kill();
     }
 
-    /// Asks it to end, with all that it started, and kills what is left after its time of grace.
+    /// Asks the process and its descendants to exit, and kills what is left after the grace period.
     pub(crate) fn stop(&self, why: &str) {
         if self.grace.is_zero() {
             return self.kill();
         }
-        // One that does not read its lines is told by the signal.
+        // A worker that does not read its input still gets the signal.
         let _ = self.lines.try_send(AgentLine::Stop { why }.to_bytes());
         self.process.stop_requested.cancel();
         self.process.keeper.stop(self.process.running_number(), self.grace);
     }
 
-    /// How long it has to end when it is asked to.
+    /// Its grace period.
     pub(crate) fn grace(&self) -> Duration {
         self.grace
     }
 
-    /// Queues a line. There is room for every line that the session allows itself; a process that is gone reads none.
+    /// Queues a line for the worker. The queue can hold every line that the session may send; lines to an exited
+    /// process are dropped.
     pub(crate) fn write(&self, line: Vec<u8>) {
         if let Err(mpsc::error::TrySendError::Full(_)) = self.lines.try_send(line) {
             tracing::error!("a worker's queue is full");
         }
     }
 
-    /// So many bytes of its output are done with: as many more may be read.
+    /// Releases read-ahead budget for `bytes` of output that were processed.
     pub(crate) fn consumed(&self, bytes: usize) {
         self.budget.add_permits(bytes);
     }
 
-    /// Completes when the process is gone with all that it started and its exit is told, or when it never started.
+    /// Cancelled once the process and its descendants are gone and its exit is reported, or if it never started.
     pub(crate) fn gone(&self) -> CancellationToken {
         self.gone.clone()
     }
@@ -235,9 +235,9 @@ struct WorkerTask {
 impl WorkerTask {
     async fn run(self, standby: Option<Standby>, unread: mpsc::Receiver<Vec<u8>>) {
         let ready = async {
-            // Also a sleep of no time takes until the next tick of the timer, and a session waits for this process.
+            // Even a zero sleep lasts until the timer's next tick, and a session is waiting for this process.
             if !self.launch.delay.is_zero() {
-                // Those that have lost the same thing do not come back together.
+                // Add jitter, so that roles that failed for the same reason do not restart together.
                 sleep(Backoff::new(self.launch.delay, self.launch.delay).next_wait()).await;
             }
             self.ctx.may_start.cancelled().await;
@@ -289,7 +289,8 @@ impl WorkerTask {
         Ok(StartData { line: AgentLine::Start(&start).to_bytes(), version: self.version().await?, _file: file })
     }
 
-    /// The version of the worker's code, if the cluster does not know it. Other code does not repeat what was done.
+    /// The version of the worker's code, if the cluster does not know it yet. Fails if changed code would have to
+    /// replay.
     async fn version(&self) -> Result<Option<Version>, LaunchError> {
         let start = &self.launch.start;
         if start.mode != Mode::Replay {
@@ -342,7 +343,7 @@ impl WorkerTask {
         Ok((pipes, ExitWatch { ended, hangs }))
     }
 
-    /// What is run, with the values that only this host knows.
+    /// The program to run, with the secrets that only this host knows.
     async fn program(&self) -> Result<Program, SpawnError> {
         let Launch { name, command, environment, folder, process, incarnation, .. } = &self.launch;
         let mut environment = environment.clone();
@@ -438,12 +439,12 @@ impl WorkerTask {
         tokio::task::spawn_blocking(move || records?.enter(pid, &session, &name))
     }
 
-    /// Waits for the end of the process. Tells if it is overdue.
+    /// Waits for the process to exit, and notifies the session if it hangs.
     async fn end(&self, exit_watch: &mut ExitWatch) -> ExitReport {
         loop {
             tokio::select! {
                 biased;
-                // Without a keeper there is no process.
+                // If the keeper is gone, so is the process.
                 report = &mut exit_watch.ended => return report.ok(),
                 Ok(pid) = &mut exit_watch.hangs, if !exit_watch.hangs.is_terminated() => {
                     self.send_input(Input::Hangs { role: self.launch.role, pid }).await;
@@ -462,7 +463,7 @@ impl WorkerTask {
             if process.is_some_and(|process| !process.is_zombie()) {
                 break;
             }
-            // The keeper will tell.
+            // The keeper reports the exit later.
         }
         self.send_input(Input::StdoutClosed { role: self.launch.role, incarnation: self.launch.incarnation }).await;
         self.end(exit_watch).await
@@ -490,7 +491,7 @@ impl WorkerTask {
                 self.process.kill();
                 return;
             };
-            // Given back line by line as they are done.
+            // The permits are returned line by line, as the session processes them.
             permits.forget();
             let lines = std::mem::take(&mut output.lines);
             place.send(Input::Lines { role: self.launch.role, incarnation: self.launch.incarnation, lines });
@@ -509,16 +510,16 @@ impl WorkerTask {
 struct StartData {
     line: Vec<u8>,
     version: Option<Version>,
-    /// There as long as the process is.
+    /// Keeps the checkpoint file for the lifetime of the process.
     _file: Option<FetchedFile>,
 }
 
 /// Why a process is not started.
 enum LaunchError {
     SpawnError(SpawnError),
-    /// The state that it was to go on from is lost, and why.
+    /// The checkpoint to resume from is lost, with the reason.
     Lost(String),
-    /// It was to repeat what other code did.
+    /// The process would have to replay events of different code.
     CodeChanged,
 }
 

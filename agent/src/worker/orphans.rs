@@ -1,12 +1,13 @@
-//! Workers that an earlier agent on the same data folder left behind.
+//! Kills the workers that an earlier agent on the same data directory left behind.
 //!
-//! The keeper ends them when an agent is killed. Only if it is killed too, with its guard, are workers left: so the agent writes
-//! down each process group, with the start time of its leader and the boot of the machine, and its successor kills what is left.
+//! The keeper normally kills them when an agent dies, so workers survive only if the keeper and its guard are killed
+//! too. The agent therefore records each process group, with its leader's start time and the boot id, and its successor
+//! kills what is left.
 //!
-//! Invariant: a group is killed only if its record was written by an agent of this folder, or a process of the group
-//! carries the session in its environment, and the group is the one that was meant. A process id proves nothing: it may
-//! be somebody else's by now. A record proves nothing either: whoever may write here could name any process. So each is
-//! sealed with a key that only the folder's user can read.
+//! Invariant: a group is killed only if it is still the recorded group, and either an agent of this directory wrote the
+//! record or a process of the group has the session in its environment. A pid alone proves nothing, because it may have
+//! been reused. Neither does a record alone, because anyone who can write here could name any process. Each record
+//! therefore has a MAC, with a key that only the directory's owner can read.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -40,7 +41,7 @@ pub(crate) struct WorkerRecords {
 /// A record's size is bounded, because its session and role names are.
 const MAX_RECORD_BYTES: u64 = 64 << 10;
 
-/// One worker that is written down.
+/// The record of one worker.
 #[derive(Debug)]
 pub(crate) struct Record {
     file: PathBuf,
@@ -50,14 +51,14 @@ pub(crate) struct Record {
 struct Entry {
     boot: String,
     group: i32,
-    /// Of the group's leader, in clock ticks since boot.
+    /// The start time of the group's leader, in clock ticks since boot.
     started: u64,
     session: String,
-    /// Which session of that name. Records of earlier releases do not say it.
+    /// The session's generation. Absent in records of earlier releases.
     #[serde(default)]
     generation: Generation,
     role: String,
-    /// Proves that an agent of this folder wrote it.
+    /// A MAC that proves that an agent of this directory wrote the record.
     #[serde(default)]
     seal: String,
 }
@@ -65,11 +66,11 @@ struct Entry {
 /// The result of comparing a record with the running processes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum GroupStatus {
-    /// It is what was left behind.
+    /// The group is the recorded leftover.
     Ours,
-    /// Nothing of it is left: the process that has the id is another one.
+    /// The group is gone; any process with its id is a different one.
     Gone,
-    /// The process is there as described, and nothing proves that an agent started it.
+    /// The process matches the record, but nothing proves that an agent started it.
     Unproven,
 }
 
@@ -83,7 +84,7 @@ impl WorkerRecords {
         Ok(WorkerRecords { folder, boot, key })
     }
 
-    /// Kills every worker that is written down and still runs; gives their roles.
+    /// Kills every recorded worker that still runs. Returns their roles.
     pub(crate) fn kill_leftovers(&self) -> io::Result<Vec<String>> {
         let mut killed = Vec::new();
         for file in fs::read_dir(&self.folder)? {
@@ -92,7 +93,7 @@ impl WorkerRecords {
             let entry = bytes.ok().and_then(|bytes| serde_json::from_slice::<Entry>(&bytes).ok());
             let Some(entry) = entry else {
                 tracing::warn!(file = %file.display(), "this is not a valid worker record; no process is killed");
-                // A link or a pipe is removed itself; a folder stays.
+                // This removes a symbolic link or a pipe, but not a directory.
                 let _ = fs::remove_file(&file);
                 continue;
             };
@@ -123,14 +124,14 @@ impl WorkerRecords {
         let is_taken = Process::find(entry.group).is_some_and(|leader| leader.started != entry.started);
         if entry.boot == self.boot && entry.seal == self.seal(entry) && !is_taken {
             for daemon in lineage::descendants(entry.group, entry.started).iter().filter(|it| it.group != entry.group) {
-                // It may have ended by itself.
+                // It may have exited already.
                 let _ = kill(Pid::from_raw(daemon.pid), Signal::SIGKILL);
             }
         }
     }
 
     fn group_status(&self, entry: &Entry) -> GroupStatus {
-        // 0 and 1 would mean this agent's own group, and every process there is.
+        // 0 and 1 would signal this agent's own group and all processes.
         if entry.boot != self.boot || entry.group <= 1 {
             return GroupStatus::Gone;
         }
@@ -153,7 +154,7 @@ impl WorkerRecords {
         blake3::keyed_hash(&self.key, text.to_string().as_bytes()).to_hex().to_string()
     }
 
-    /// Writes down a process that was just started.
+    /// Records a process that was just started.
     pub(crate) fn enter(&self, pid: u32, (session, generation): &SessionKey, role: &str) -> Option<Record> {
         let group = i32::try_from(pid).ok()?;
         let started = Process::find(group)?.started;
@@ -162,7 +163,7 @@ impl WorkerRecords {
         entry.seal = self.seal(&entry);
         let file = self.folder.join(pid.to_string());
         let bytes = serde_json::to_vec(&entry).ok()?;
-        // Nothing of it needs to outlive the machine, so it is not synced.
+        // The record need not survive a reboot, so it is not synced.
         let removed = match fs::remove_file(&file) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             Ok(()) | Err(_) => Ok(()),
@@ -178,7 +179,7 @@ impl WorkerRecords {
 }
 
 impl Record {
-    /// The process is gone.
+    /// Deletes the record once the process is gone.
     pub(crate) fn erase(self) {
         if let Err(error) = fs::remove_file(&self.file) {
             tracing::warn!(%error, file = %self.file.display(), "cannot delete a worker's record");
@@ -196,7 +197,7 @@ impl Entry {
     }
 }
 
-/// The key of a data folder; made where there is none.
+/// Reads the MAC key of a data directory, or creates one.
 fn key(file: &Path) -> io::Result<[u8; 32]> {
     match rekindle_files::read(file, 32, Links::Refused) {
         Ok(bytes) => bytes.try_into().map_err(|_| {
@@ -231,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_left_behind_is_killed_and_forgotten() {
+    fn a_leftover_worker_is_killed_and_its_record_deleted() {
         let data = tempfile::tempdir().expect("a folder");
         let records = WorkerRecords::open(data.path()).expect("records");
         let mut child = sleeper();
@@ -242,7 +243,7 @@ mod tests {
     }
 
     #[test]
-    fn so_is_what_it_has_started_in_a_group_of_its_own() {
+    fn a_leftover_daemon_in_its_own_group_is_killed() {
         let data = tempfile::tempdir().expect("a folder");
         let records = WorkerRecords::open(data.path()).expect("records");
         let mut worker = sleeper();
@@ -257,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stranger_with_the_same_id_is_left_alone() {
+    fn an_unrelated_process_with_the_same_pid_is_not_killed() {
         let data = tempfile::tempdir().expect("a folder");
         let records = WorkerRecords::open(data.path()).expect("records");
         let mut child = sleeper();
@@ -281,13 +282,13 @@ mod tests {
     }
 
     #[test]
-    fn a_forged_record_kills_nobody() {
+    fn a_forged_record_kills_nothing() {
         let data = tempfile::tempdir().expect("a folder");
         let records = WorkerRecords::open(data.path()).expect("records");
         let mut child = sleeper();
         let group = i32::try_from(child.id()).expect("an id");
         let started = Process::find(group).expect("it runs").started;
-        // True in all that can be looked up, but not written by an agent of this folder.
+        // Correct in every public field, but not written by an agent of this directory.
         let stranger = WorkerRecords { key: [7; 32], ..records.clone() };
         let mut forged = entry(records.boot.clone(), group, started);
         for seal in [String::new(), stranger.seal(&forged)] {
@@ -307,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_of_an_earlier_release_names_no_generation_and_counts() {
+    fn a_record_of_an_earlier_release_without_a_generation_is_accepted() {
         let data = tempfile::tempdir().expect("a folder");
         let records = WorkerRecords::open(data.path()).expect("records");
         let mut child = sleeper();
@@ -324,7 +325,7 @@ mod tests {
     }
 
     #[test]
-    fn a_worker_of_another_session_of_the_name_is_not_meant() {
+    fn a_worker_of_another_generation_is_not_matched() {
         let mut child = Command::new("sleep")
             .arg("1000")
             .env("REKINDLE_SESSION", "s")
@@ -334,7 +335,7 @@ mod tests {
             .expect("a process");
         let pid = i32::try_from(child.id()).expect("an id");
         let record = |generation| Entry { generation, ..entry(String::new(), pid, 0) };
-        // It can be seen a moment before its environment is there.
+        // The process is visible a moment before its environment is.
         while !record(Generation(8)).has_marked_member() {
             assert!(child.try_wait().expect("a look").is_none(), "it ended unmarked");
             std::thread::yield_now();
@@ -345,7 +346,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_record_is_neither_read_without_end_nor_waited_for() {
+    fn special_files_among_the_records_do_not_block() {
         let data = tempfile::tempdir().expect("a folder");
         let records = WorkerRecords::open(data.path()).expect("records");
         std::os::unix::fs::symlink("/dev/zero", records.folder.join("1")).expect("a link");
@@ -356,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_dead_leader_left_in_its_group_is_known_by_its_environment() {
+    fn members_of_a_dead_leaders_group_are_recognized_by_their_environment() {
         let data = tempfile::tempdir().expect("a folder");
         let records = WorkerRecords::open(data.path()).expect("records");
         let mut leader = Command::new("sh")

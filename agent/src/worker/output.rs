@@ -1,4 +1,4 @@
-//! What a worker writes to its standard output.
+//! Reads a worker's standard output.
 
 use std::fs::File;
 use std::io::{self, Read};
@@ -13,9 +13,9 @@ use tokio::time::timeout;
 
 use super::CHUNK_BYTES;
 
-/// As much as a pipe can hold, by default settings of Linux even for a process that enlarged it.
+/// The most that a pipe can hold under Linux's default limits, even if the process enlarged it.
 const MAX_DRAIN_BYTES: usize = 1 << 20;
-/// A worker that has written nothing for so long has not just stopped for breath within a line.
+/// After this long without output, an unterminated line is no longer assumed to be still in progress.
 const PARTIAL_LINE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// A worker's standard output.
@@ -23,7 +23,7 @@ pub(super) struct Output {
     pipe: pipe::Receiver,
     chunk: BytesMut,
     cutter: LineSplitter,
-    /// Read and not handed on.
+    /// Lines that were read but not yet passed on.
     pub(super) lines: Vec<(WorkerLine, usize)>,
 }
 
@@ -37,7 +37,7 @@ impl Output {
         }
     }
 
-    /// Waits for more; `false` at the end. May be dropped while it waits.
+    /// Reads more output; returns `false` at the end. Cancel-safe.
     pub(super) async fn read(&mut self) -> io::Result<bool> {
         self.chunk.clear();
         self.chunk.reserve(CHUNK_BYTES);

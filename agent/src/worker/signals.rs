@@ -1,7 +1,7 @@
-//! What people have roles say, for the workers that say it.
+//! Delivers signals to the workers that play external roles.
 //!
-//! A worker has no right to ask the cluster anything; its agent has, and asks for it. Workers come to a socket that
-//! has a name and no file, and that answers processes of the same user only.
+//! A worker has no credentials for the cluster, so its agent queries on its behalf. Workers connect to an abstract Unix
+//! socket, which serves only processes of the same user.
 
 use std::io;
 use std::os::linux::net::SocketAddrExt;
@@ -22,7 +22,7 @@ use tokio_util::task::TaskTracker;
 pub const SOCKET_VARIABLE: &str = "REKINDLE_SAYINGS";
 /// Far above the size of any valid request.
 const MAX_REQUEST_BYTES: u64 = 4 << 10;
-/// How long a worker has to ask.
+/// How long a worker may take to send its request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Requests the signal that a role is to send after `after` messages.
@@ -30,9 +30,9 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct SignalRequest {
     /// Its session.
     pub session: String,
-    /// The generation of that.
+    /// The session's generation.
     pub generation: u64,
-    /// Its name.
+    /// The role's name.
     pub role: String,
     /// How many messages it has sent.
     pub after: u64,
@@ -52,7 +52,7 @@ pub struct SignalReply {
 /// The message that an external role is to send next.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ExternalMessage {
-    /// To whom.
+    /// The receiver.
     pub to: String,
     /// The message's label.
     pub label: String,
@@ -60,7 +60,7 @@ pub struct ExternalMessage {
     pub payload: String,
 }
 
-/// Answers workers until told to stop. Gives the name of the socket.
+/// Serves workers until `stop` is cancelled. Returns the name of the socket.
 pub(crate) fn answer(cluster: Client, tasks: &TaskTracker, stop: &CancellationToken) -> io::Result<String> {
     let name = format!("rekindle-{:032x}", rand::random::<u128>());
     let listener = StdListener::bind_addr(&SocketAddr::from_abstract_name(&name)?)?;
@@ -74,11 +74,11 @@ pub(crate) fn answer(cluster: Client, tasks: &TaskTracker, stop: &CancellationTo
                 Ok((worker, _)) => {
                     backoff.reset();
                     let answering = serve_request(cluster.clone(), worker);
-                    // Who breaks off needs no answer.
+                    // Ignore errors from a worker that disconnects.
                     let answering = async move { drop(answering.await) };
                     each.spawn(over.clone().run_until_cancelled_owned(answering));
                 }
-                // Out of descriptors, most likely. A worker asks again.
+                // Most likely out of file descriptors. The worker retries.
                 Err(_) => tokio::time::sleep(backoff.next_wait()).await,
             }
         }
@@ -105,7 +105,8 @@ async fn serve_request(cluster: Client, mut worker: UnixStream) -> io::Result<()
     write.write_all(&serde_json::to_vec(&SignalReply { next, skipped_questions: reply.skipped_questions })?).await
 }
 
-/// What a role is to say next, if somebody has said it; for a worker, which has the name of the socket from its environment.
+/// The worker's side: requests a role's next signal, if there is one. The socket's name comes from the worker's
+/// environment.
 pub async fn ask(socket: &str, question: &SignalRequest) -> io::Result<SignalReply> {
     let stream = StdStream::connect_addr(&SocketAddr::from_abstract_name(socket)?)?;
     stream.set_nonblocking(true)?;

@@ -21,7 +21,7 @@ use crate::blocking::blocking;
 /// A standby starts this long after a launch, so that the two do not compete for the CPU. The delay grows each time that it dies.
 const INITIAL_START_DELAY: Duration = Duration::from_millis(200);
 const MAX_START_DELAY: Duration = Duration::from_secs(60);
-/// Of its standard error, for the warning about its death.
+/// How much of its standard error is kept, for the warning about its death.
 const TAIL_BYTES: usize = 2 << 10;
 
 /// The standbys of one session on this agent, by the incarnation that their environment names.
@@ -38,7 +38,7 @@ pub(crate) struct Standby {
 struct Loaded {
     pipes: Pipes,
     exit_watch: ExitWatch,
-    /// Of the code that it has loaded.
+    /// The digest of the code that it has loaded.
     digest: Option<u64>,
     guard: KillOnDrop,
 }
@@ -82,7 +82,7 @@ impl Standby {
         (command, environment, folder, process) == (&other.command, &other.environment, &other.folder, &other.process)
     }
 
-    /// Makes it the attendant's process, unless it is not running or its code has changed since it started.
+    /// Hands the standby's process to `task`, unless it is not running or its code has changed since it started.
     pub(super) async fn hand_to(self, task: &WorkerTask) -> Option<(Pipes, ExitWatch)> {
         let (reply, loaded) = oneshot::channel();
         self.claim.send(reply).ok()?;

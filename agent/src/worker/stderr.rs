@@ -1,4 +1,4 @@
-//! A worker's standard error, on its way to the log.
+//! Forwards a worker's standard error to the log.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use super::output::drain;
 use crate::log::{LogLines, LogSource, SessionLogs};
 use rekindle_session::Limits;
 
-/// Reads it line by line.
+/// Reads a worker's standard error line by line.
 pub(super) struct Stderr {
     role: RoleId,
     name: String,
@@ -39,7 +39,7 @@ impl Stderr {
         Stderr { role, name: name.to_owned(), incarnation, logs, lines, last, tail_sender }
     }
 
-    /// Reads until the worker closes it or is dead, and then what is left in the pipe.
+    /// Reads until the worker closes the pipe or exits, and then drains what is left.
     pub(super) async fn run(mut self, mut pipe: pipe::Receiver, dead: CancellationToken) {
         let mut chunk = vec![0; CHUNK_BYTES];
         loop {
@@ -49,7 +49,7 @@ impl Stderr {
                     Ok(0) | Err(_) => break,
                     Ok(count) => {
                         self.take(&chunk[..count]);
-                        // One that writes all the time is not to keep others from their turn.
+                        // Yield, so that a worker that writes constantly does not starve other tasks.
                         tokio::task::yield_now().await;
                     }
                 },
@@ -60,7 +60,7 @@ impl Stderr {
         let log_source = LogSource { role, name: &name, incarnation };
         lines.finish(|text| logs.write_line(log_source, &last.remember(&logs, &name, text)));
         logs.pause(log_source);
-        // Nobody may wait for them any more.
+        // The receiver may have been dropped.
         let _ = tail_sender.send(last.lines.into_iter().collect::<Vec<_>>().join("\n"));
     }
 
@@ -75,12 +75,12 @@ impl Stderr {
 #[derive(Default)]
 struct StderrTail {
     lines: VecDeque<String>,
-    /// Of all of them, with their line ends.
+    /// The total size of the lines, including their line breaks.
     bytes: usize,
 }
 
 impl StderrTail {
-    /// Keeps a line; gives it without the secrets of its role.
+    /// Redacts a line, adds it to the tail, and returns it.
     fn remember(&mut self, logs: &SessionLogs, role: &str, text: &str) -> String {
         let text = logs.redact(role, text);
         self.bytes += text.len() + 1;

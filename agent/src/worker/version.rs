@@ -1,4 +1,4 @@
-//! Which code a worker runs: the content of its files.
+//! Computes a worker's code version from the content of its files.
 
 use std::collections::HashMap;
 use std::fs::{self, Metadata};
@@ -9,12 +9,12 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use rekindle_files::Links;
 
-/// Files whose content is remembered.
+/// The most file digests that are cached.
 const MAX_CACHED_FILES: usize = 1_024;
-/// Of one file. Each is read to its end before the worker starts.
+/// The maximum size of one file, since each is read completely before the worker starts.
 const MAX_FILE_BYTES: u64 = 1 << 30;
 
-/// What files held when they were read last: a worker that is started anew does not wait for that.
+/// A cache of file digests, so that a restarted worker need not wait for its files to be hashed again.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Versions(Arc<Mutex<HashMap<PathBuf, (FileStamp, blake3::Hash)>>>);
 
@@ -29,9 +29,10 @@ impl From<&Metadata> for FileStamp {
 }
 
 impl Versions {
-    /// What the code of a worker is known by: these files, or the first that its command names in its folder. `None` without any.
+    /// The version of a worker's code: a digest of the `named` files, or else of the first file in `folder` that its
+    /// command names. `None` if there is no such file.
     pub(super) fn of(&self, folder: &Path, command: &[String], named: &[String]) -> io::Result<Option<u64>> {
-        // The interpreter of a script is no part of it: it is another one on every host. What comes after the script is data.
+        // A script's interpreter is excluded, because it differs between hosts. Arguments after the script are data.
         let is_here = |word: &&String| Path::new(word).is_relative() && folder.join(word).is_file();
         let found = command.iter().find(is_here).filter(|_| named.is_empty());
         let files: Vec<&String> = named.iter().chain(found).collect();
@@ -96,7 +97,7 @@ mod tests {
         assert_ne!(of(other.path(), "work.py lib.py").expect("readable"), before);
         let missing = of(one.path(), "work.py lib.py").expect_err("it is not there").to_string();
         assert!(missing.starts_with("cannot read `lib.py`, which is listed in `version`: "), "{missing}");
-        // Nobody writes into it, and nobody waits for that.
+        // A pipe without a writer must not block.
         nix::unistd::mkfifo(&one.path().join("pipe"), nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
         let refused = of(one.path(), "pipe").expect_err("no regular file").to_string();
         assert!(refused.contains("it is a pipe"), "{refused}");

@@ -28,7 +28,7 @@ pub(crate) fn stream() -> Image {
     )
 }
 
-/// Numbers up to [`MESSAGES`], then the end.
+/// Sends the numbers up to [`MESSAGES`], then `end`.
 pub(crate) const SOURCE: &str = r#"
 read start
 i=0
@@ -39,7 +39,7 @@ done
 echo '{"type":"send","to":"B","label":"end"}'
 "#;
 
-/// Takes numbers in their order and nothing else; says when it has seen each hundredth.
+/// Accepts only consecutive numbers, and logs every hundredth.
 pub(crate) const SINK: &str = r#"
 read start
 i=0
@@ -95,7 +95,7 @@ impl TcpProxy {
 async fn a_connection_that_is_cut_loses_and_doubles_nothing() {
     let leader = Leader::start(1, LEASE).await;
     let west = Host::start(&leader, "west").await;
-    // Little may be under way, so that every cut meets messages of every kind.
+    // Use small windows, so that every cut hits messages in every stage.
     let small = |config: &mut rekindle_agent::AgentConfig| {
         config.limits.window_bytes = 2_000;
         config.limits.channel_bytes = 4_000;
@@ -128,7 +128,7 @@ async fn a_frozen_role_answers_while_its_channel_is_full() {
         let mut plan = west.plan(stream(), Mode::Restart, &[("west", &west), second], &[SOURCE, &gated]);
         run(&leader, agents, &mut plan).await;
 
-        // Its receiver receives nothing, so it gets stuck somewhere.
+        // The receiver never receives, so the sender eventually blocks.
         let mut last = 0;
         loop {
             let freeze = plan.freeze(&[A]);
@@ -148,12 +148,12 @@ async fn a_frozen_role_answers_while_its_channel_is_full() {
 }
 
 #[tokio::test]
-async fn messages_of_before_a_restart_do_not_come_after_it() {
+async fn messages_from_before_a_restart_are_not_delivered_after_it() {
     let leader = Leader::start(1, LEASE).await;
     let west = Host::start(&leader, "west").await;
     let east = Host::with("east", &[&leader.address], Arc::clone(&west.folder), |_| {}).await;
     gate(west.folder.path(), "gate");
-    // The first process of A sends something else than the second, and B looks at it only when A has restarted.
+    // A's first process sends different payloads from its second, and B only reads after A has restarted.
     let source = SOURCE.replace("read start", "read start\n[ $REKINDLE_INCARNATION -eq 1 ] && while :; do echo '{\"type\":\"send\",\"to\":\"B\",\"label\":\"m\",\"payload\":0}'; done");
     let gated = SINK.replace("read start", "read start; read go < gate");
     let proxy = TcpProxy::to(east.address.clone()).await;

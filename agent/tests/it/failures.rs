@@ -1,4 +1,4 @@
-//! Workers that fail, in every way.
+//! Every kind of worker failure.
 
 use std::time::Duration;
 
@@ -20,10 +20,10 @@ use crate::plan::{Plan, ping_pong};
 
 const LEASE: Duration = Duration::from_secs(30);
 
-/// Does all the events of `A`, and fails.
+/// Performs all of `A`'s events, then exits with status 3.
 const DONE_WITH_3: &str = "echo '{\"type\":\"send\",\"to\":\"B\",\"label\":\"done\"}'; exit 3";
 
-/// Runs `script` as `A` against an idle `B`, and gives how it failed and at which position. It begins when all run.
+/// Runs `script` as `A` against an idle `B`, once all roles are running. Returns the failure cause and position.
 async fn fails(script: &str, change: impl FnOnce(&mut Plan)) -> (FailureCause, u64, Host, Leader) {
     let leader = Leader::start(1, LEASE).await;
     let host = Host::start(&leader, "one").await;
@@ -32,7 +32,7 @@ async fn fails(script: &str, change: impl FnOnce(&mut Plan)) -> (FailureCause, u
     let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[&script, IDLER]);
     change(&mut plan);
     run(&leader, &["one"], &mut plan).await;
-    // When `Run` has done its work, a freeze is answered.
+    // The freeze is only answered after `Run` has taken effect.
     let freeze = plan.freeze(&[B]);
     order(&leader, &["one"], &freeze).await;
     position(&leader, B).await;
@@ -41,7 +41,7 @@ async fn fails(script: &str, change: impl FnOnce(&mut Plan)) -> (FailureCause, u
     (cause, position, host, leader)
 }
 
-/// It waited for an answer that it could never read, and with it the session.
+/// Such a worker used to hang the session, waiting for a reply that it could never read.
 #[tokio::test]
 async fn a_worker_that_asks_and_closes_its_input_has_failed() {
     let (cause, ..) = fails("exec 0<&-; echo '{\"type\":\"border\"}'; exec sleep 1000", |_| {}).await;
@@ -105,7 +105,7 @@ async fn an_exit_before_the_end_is_a_failure_whatever_its_status() {
 }
 
 #[tokio::test]
-async fn who_did_all_its_events_is_done_and_how_it_exited_is_told() {
+async fn a_worker_that_did_all_its_events_is_done_and_its_exit_is_reported() {
     let leader = Leader::start(1, LEASE).await;
     let host = Host::start(&leader, "one").await;
     let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[DONE_WITH_3, PONGER]);
@@ -131,7 +131,7 @@ exit 7
     assert_eq!((cause, position), (FailureCause::Exited { status: 7 }, 1));
     let number = |line: String| line.rsplit(' ').next().unwrap().parse::<u32>().unwrap();
     gone(number(host.logged("child").await)).await;
-    // Whatever session it has.
+    // Even a process in another session.
     gone(number(host.logged("stranger").await)).await;
     host.agent.shutdown().await;
 }
@@ -166,7 +166,7 @@ read never
 }
 
 #[tokio::test]
-async fn an_oversized_checkpoint_is_refused_and_its_worker_goes_on() {
+async fn an_oversized_checkpoint_is_refused_and_its_worker_continues() {
     let script = r#"
 printf '{"type":"checkpoint","data":"'
 head -c 70000 /dev/zero | tr '\0' x
@@ -197,7 +197,7 @@ async fn a_worker_that_could_act_and_does_not_is_stuck() {
     let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[IDLER, IDLER]);
     plan.spec.roles[0].stall_timeout_ms = Some(50);
     run(&leader, &["one"], &mut plan).await;
-    // It never says anything, so it may still be loading for a while.
+    // It never writes anything, so it gets extra time for loading.
     assert_eq!(failed(&leader, A).await, (silent(500), 0));
     gone(host.pid("A", 1).await).await;
     assert_eq!(leader.untaken(), []);
@@ -224,7 +224,7 @@ async fn a_worker_that_says_that_it_is_alive_is_not_stuck() {
 }
 
 #[tokio::test]
-async fn the_last_words_of_a_worker_go_with_its_failure() {
+async fn a_failure_report_includes_the_stderr_tail() {
     let leader = Leader::start(1, LEASE).await;
     let host = Host::start(&leader, "one").await;
     let script = "echo \"token $TOKEN\" >&2; seq 5000 >&2; echo TypeError >&2; exit 1";
@@ -244,14 +244,14 @@ async fn the_last_words_of_a_worker_go_with_its_failure() {
     assert_eq!(host.logged("token").await, "A: token ***");
 }
 
-/// The cluster remembers how a worker failed, and shows it to everybody who may look at its session.
+/// The cluster stores how a worker failed, and shows it to everyone who may read the session.
 #[tokio::test]
-async fn what_a_worker_prints_beside_the_protocol_is_told_without_secrets() {
+async fn stray_worker_output_is_reported_without_secrets() {
     let leader = Leader::start(1, LEASE).await;
     let host = Host::start(&leader, "one").await;
     let script = "read start; echo \"token $TOKEN\"; exec sleep 1000";
     let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[script, IDLER]);
-    // Beside the deployment file, like all that this names.
+    // Paths are relative to the deployment file.
     std::fs::write(format!("{}/token", plan.spec.folder), "hunter2\n").unwrap();
     plan.spec.roles[0].process.secrets = [("TOKEN".to_owned(), Secret::File("token".to_owned()))].into();
     run(&leader, &["one"], &mut plan).await;
@@ -280,7 +280,7 @@ async fn a_worker_that_is_killed_with_its_keeper_has_not_failed_itself() {
 }
 
 #[tokio::test]
-async fn a_program_that_is_not_there_is_named_with_the_places_looked_at() {
+async fn a_missing_program_is_reported_with_the_paths_searched() {
     let leader = Leader::start(1, LEASE).await;
     let host = Host::start(&leader, "one").await;
     let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[IDLER, IDLER]);
@@ -299,7 +299,7 @@ async fn a_program_that_is_not_there_is_named_with_the_places_looked_at() {
     let message = cannot_start(&leader, B).await;
     assert_eq!(message, "its working directory `/no/such/folder` is not a directory on this host");
 
-    // Once it is there, it is started, and nobody has to ask for that.
+    // Once the program exists, it is started automatically.
     write_script(host.folder.path(), "no-such-program", IDLER);
     host.pid("A", 1).await;
     let released =
@@ -307,7 +307,7 @@ async fn a_program_that_is_not_there_is_named_with_the_places_looked_at() {
     leader.command(released).await;
 }
 
-/// Why a role waits for its host.
+/// Waits for a report that a role cannot start, and returns its message.
 async fn cannot_start(leader: &Leader, wanted: RoleId) -> String {
     let hold = |command: &AgentReport| match command {
         AgentReport::ReportHold { role, hold: Some(Hold::CannotStart { message }), .. } if *role == wanted => {

@@ -1,4 +1,4 @@
-//! Strangers at both ends of a channel: what they say of a session is refused, and the session goes on.
+//! Unauthenticated peers at either end of a channel: their messages are rejected, and the session continues.
 
 use std::pin::Pin;
 use std::time::Duration;
@@ -20,7 +20,7 @@ use crate::plan::{GENERATION, session_id};
 
 const LEASE: Duration = Duration::from_secs(30);
 
-/// What `A` is about to send to `B`, but for the payload.
+/// The next message that `A` would send to `B`, with a different payload.
 fn next_message(seal: Vec<u8>) -> v1::Envelope {
     v1::Envelope {
         border: 0,
@@ -49,7 +49,7 @@ async fn a_forged_message_is_refused_and_the_session_goes_on() {
 
     for seal in [vec![], vec![0; 32], vec![5; 32]] {
         let mut stranger = ChannelsClient::connect(format!("http://{}", east.address)).await.unwrap();
-        // The call is answered as a whole only once it has begun.
+        // The rejection may arrive as the call's status or on its stream.
         let forged = stream::iter([next_message(seal)]).chain(stream::pending());
         let refusal = match stranger.carry(forged).await {
             Ok(answers) => answers.into_inner().message().await.unwrap_err(),
@@ -61,7 +61,7 @@ async fn a_forged_message_is_refused_and_the_session_goes_on() {
     assert_eq!(logs::lines("rejected a message:").len(), 1, "one line says it all");
 
     open_gate(west.folder.path(), "gate").await;
-    // `B` ends well only if it got every number of `A` once, and no other.
+    // `B` only finishes if it received each of `A`'s numbers exactly once, and no others.
     assert_eq!((finished(&leader, A).await, finished(&leader, B).await), (MESSAGES + 1, MESSAGES + 1));
     assert_eq!(leader.untaken(), []);
 }
@@ -90,7 +90,7 @@ impl Channels for UnauthenticatedPeer {
 }
 
 #[tokio::test]
-async fn who_listens_where_an_agent_was_cannot_make_messages_vanish() {
+async fn an_impostor_at_an_agents_old_address_cannot_make_messages_vanish() {
     logs::listen();
     let leader = Leader::start(1, LEASE).await;
     let west = Host::start(&leader, "west").await;

@@ -1,4 +1,4 @@
-//! A host: an agent, its folder with scripts, what its workers say.
+//! A test host: an agent, a directory of worker scripts, and the workers' logs.
 
 use std::ffi::OsString;
 use std::os::unix::fs::PermissionsExt;
@@ -31,7 +31,7 @@ done
 echo '{"type":"send","to":"B","label":"done"}'
 "#;
 
-/// `B` of ping-pong: answers with what it got.
+/// `B` of ping-pong: echoes what it receives.
 pub(crate) const PONGER: &str = r#"
 read start
 echo "$start" >&2
@@ -97,7 +97,7 @@ impl Host {
         Host { agent, address, folder, recorded }
     }
 
-    /// A plan that launches scripts from this host's folder; one per role.
+    /// A plan that launches one script per role from this host's directory.
     pub(crate) fn plan(&self, image: Image, mode: Mode, hosts: &[(&str, &Host)], scripts: &[&str]) -> Plan {
         let agents: Vec<&str> = hosts.iter().map(|(agent, _)| *agent).collect();
         let mut plan = Plan::launch(image, mode, Retention::Retained, &agents);
@@ -126,7 +126,7 @@ impl Host {
         self.recorded.events.lock().unwrap().clone()
     }
 
-    /// The process of a role.
+    /// The pid of a role's process with this incarnation.
     pub(crate) async fn pid(&self, name: &str, number: u64) -> u32 {
         self.event(|event| match event {
             LocalEvent::WorkerStarted { role, incarnation, pid, .. } if role == name && incarnation.0 == number => {
@@ -162,7 +162,7 @@ pub(crate) fn write_script(folder: &Path, name: &str, script: &str) {
     std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o755)).unwrap();
 }
 
-/// A pipe in the folder on which scripts wait: `read go < NAME`.
+/// Creates a named pipe on which scripts can wait with `read go < NAME`.
 pub(crate) fn gate(folder: &Path, name: &str) {
     assert!(std::process::Command::new("mkfifo").arg(folder.join(name)).status().unwrap().success());
 }
@@ -173,7 +173,7 @@ pub(crate) async fn open_gate(folder: &Path, name: &str) {
     tokio::task::spawn_blocking(move || std::fs::write(file, "go\n").unwrap()).await.unwrap();
 }
 
-/// Waits until a process is gone, or dead and not reaped by a parent that is no concern of ours.
+/// Waits until a process is gone or is a zombie.
 pub(crate) async fn gone(pid: u32) {
     let alive = || {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
@@ -187,7 +187,7 @@ pub(crate) async fn gone(pid: u32) {
     tokio::time::timeout(TEST_TIMEOUT, waiting).await.unwrap_or_else(|_| panic!("process {pid} lives"));
 }
 
-/// Sends an order to every host.
+/// Sends a directive to each of these agents.
 pub(crate) async fn order(leader: &Leader, agents: &[&str], order: &Order) {
     for agent in agents {
         leader.order(agent, order).await;
@@ -207,7 +207,7 @@ pub(crate) async fn acknowledged(leader: &Leader, number: u32, roles: &[RoleId])
     }
 }
 
-/// Launches, waits for every acknowledgement, lets run.
+/// Launches a session, waits for all acknowledgements, and sends `Run`.
 pub(crate) async fn run(leader: &Leader, agents: &[&str], plan: &mut Plan) {
     order(leader, agents, &plan.order()).await;
     let roles: Vec<RoleId> = plan.image.role_ids().collect();
@@ -216,7 +216,7 @@ pub(crate) async fn run(leader: &Leader, agents: &[&str], plan: &mut Plan) {
     order(leader, agents, &go).await;
 }
 
-/// Waits for a role to finish; gives its number of events.
+/// Waits for a role to finish and returns its position.
 pub(crate) async fn finished(leader: &Leader, wanted: RoleId) -> u64 {
     let finish = |command: &AgentReport| match command {
         AgentReport::FinishRole { role, history, .. } if *role == wanted => Some(history.position()),
@@ -225,7 +225,7 @@ pub(crate) async fn finished(leader: &Leader, wanted: RoleId) -> u64 {
     leader.command(finish).await.1
 }
 
-/// Waits for a role's failure; gives the cause and its number of events.
+/// Waits for a role to fail and returns the cause and position.
 pub(crate) async fn failed(leader: &Leader, wanted: RoleId) -> (FailureCause, u64) {
     let failure = |command: &AgentReport| match command {
         AgentReport::ReportFailure { role, cause, history, .. } if *role == wanted => {

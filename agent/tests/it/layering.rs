@@ -1,10 +1,10 @@
-//! The modules of this crate come in layers: each uses only those below it, so that no circle can come back.
+//! This crate's modules are layered: each only uses those below it, which prevents dependency cycles.
 
 use std::path::Path;
 
 use crate::layers::{check, uses};
 
-/// From the bottom to the top. Submodules that are not listed belong to the layer of their parent.
+/// Lowest layer first. Submodules that are not listed belong to their parent's layer.
 const LAYERS: [&str; 28] = [
     "blocking",
     "inbox",

@@ -1,4 +1,4 @@
-//! A leader under the control of a test: grants leases, records what agents say, sends the orders that it is given.
+//! A fake leader: it grants leases, records what agents send, and sends the directives that a test gives it.
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -47,7 +47,7 @@ struct State {
 struct Received {
     hellos: Vec<v1::Hello>,
     commands: Vec<(Vec<u8>, AgentReport)>,
-    /// What an agent that attaches is told to make true.
+    /// The directives that an agent receives when it attaches.
     standing: Vec<Order>,
     streams: HashMap<String, mpsc::Sender<Result<v1::NodeMessage, Status>>>,
 }
@@ -70,33 +70,33 @@ impl Leader {
         Leader { address, state, server }
     }
 
-    /// Whether hellos and renewals are answered.
+    /// Sets whether hellos and renewals are answered.
     pub(crate) fn grant(&self, grants: bool) {
         self.state.grants.store(grants, Ordering::SeqCst);
     }
 
-    /// Whether hellos are refused for good.
+    /// Sets whether hellos are rejected with a non-retryable error.
     pub(crate) fn refuse(&self, refuses: bool) {
         self.state.refuses.store(refuses, Ordering::SeqCst);
     }
 
-    /// Whether commands are answered.
+    /// Sets whether commands are answered.
     pub(crate) fn reply(&self, replies: bool) {
         self.state.replies.store(replies, Ordering::SeqCst);
     }
 
-    /// Whether commands are answered with a refusal.
+    /// Sets whether commands are rejected.
     pub(crate) fn reject(&self, rejects: bool) {
         self.state.rejects.store(rejects, Ordering::SeqCst);
     }
 
-    /// It is no more: every stream breaks, and no new one is taken.
+    /// Simulates a crash: all streams break, and no new ones are accepted.
     pub(crate) fn die(&self) {
         self.state.dead.cancel();
         self.state.received.lock().unwrap().streams.clear();
     }
 
-    /// Sends an order as soon as the agent is attached: in pieces, as long ones come.
+    /// Sends a directive once the agent is attached. It is split into chunks, as large directives are.
     pub(crate) async fn order(&self, agent: &str, order: &Order) {
         let mut whole = encode_order(order);
         let mut begin = std::mem::take(&mut whole.order);
@@ -109,7 +109,7 @@ impl Leader {
         }
     }
 
-    /// The orders that agents get when they attach: all that stand.
+    /// Sets the directives that agents receive when they attach.
     pub(crate) fn stand(&self, orders: Vec<Order>) {
         self.state.received.lock().unwrap().standing = orders;
     }
@@ -133,7 +133,7 @@ impl Leader {
         self.say(agent, v1::NodeMessage { kind }).await;
     }
 
-    /// How often an agent said hello.
+    /// The number of hellos from an agent.
     pub(crate) fn hellos(&self, agent: &str) -> usize {
         self.state.received.lock().unwrap().hellos.iter().filter(|hello| hello.agent == agent).count()
     }
@@ -158,7 +158,7 @@ impl Leader {
         .await
     }
 
-    /// Commands that nobody has taken.
+    /// Commands that the test has not consumed.
     pub(crate) fn untaken(&self) -> Vec<AgentReport> {
         self.state.received.lock().unwrap().commands.iter().map(|(_, command)| command.clone()).collect()
     }

@@ -1,4 +1,4 @@
-//! The link to the cluster: leases, leaders that die.
+//! The link to the cluster: leases and leader failures.
 
 use std::time::{Duration, Instant};
 
@@ -17,7 +17,7 @@ use crate::plan::ping_pong;
 
 const LEASE: Duration = Duration::from_secs(30);
 
-/// Whether a process of a worker is stopped.
+/// Whether a worker process is stopped.
 fn is_stopped(pid: u32) -> bool {
     Process::find(pid.cast_signed()).expect("a process").is_stopped()
 }
@@ -32,18 +32,18 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 #[tokio::test]
-async fn without_a_lease_no_worker_runs_and_all_go_on_if_it_stands() {
+async fn workers_stop_without_a_lease_and_resume_if_it_has_not_expired() {
     let leader = Leader::start(1, Duration::from_secs(3)).await;
     let host = Host::start(&leader, "one").await;
     let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[IDLER, IDLER]);
-    // Whoever cannot act is not stuck.
+    // A stopped worker must not count as stalled.
     plan.spec.roles[0].stall_timeout_ms = Some(60_000);
     run(&leader, &["one"], &mut plan).await;
     let (pids, before) = ([host.pid("A", 1).await, host.pid("B", 1).await], leader.hello("one", 0).await);
     leader.grant(false);
     host.event(|event| matches!(event, LocalEvent::Suspended).then_some(())).await;
     until("the workers to be stopped", || pids.iter().all(|pid| is_stopped(*pid))).await;
-    // The leader has not ended the lease: the same agent is there, with what it had.
+    // The leader has not expired the lease, so the same instance resumes with its sessions.
     leader.stand(vec![plan.next(Goal::Run)]);
     leader.grant(true);
     host.event(|event| matches!(event, LocalEvent::Resumed).then_some(())).await;
@@ -54,7 +54,7 @@ async fn without_a_lease_no_worker_runs_and_all_go_on_if_it_stands() {
 }
 
 #[tokio::test]
-async fn a_dismissed_agent_kills_its_workers_and_begins_anew() {
+async fn a_dismissed_agent_kills_its_workers_and_starts_afresh() {
     let leader = Leader::start(1, LEASE).await;
     let host = Host::start(&leader, "one").await;
     let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[IDLER, IDLER]);
@@ -67,7 +67,7 @@ async fn a_dismissed_agent_kills_its_workers_and_begins_anew() {
 }
 
 #[tokio::test]
-async fn an_agent_whose_name_another_took_over_ends() {
+async fn a_superseded_agent_exits() {
     let leader = Leader::start(1, LEASE).await;
     let host = Host::start(&leader, "one").await;
     let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[IDLER, IDLER]);
@@ -104,7 +104,7 @@ async fn an_agent_that_is_refused_again_and_again_backs_off() {
     let begin = Instant::now();
     let host = Host::start(&leader, "one").await;
     leader.hello("one", 6).await;
-    // Pauses of at least half of 20, 40, 80, 160, 320 and 640 ms; a slow machine only makes them longer.
+    // The delays are at least half of 20, 40, 80, 160, 320 and 640 ms. A slow machine only lengthens them.
     assert!(begin.elapsed() >= Duration::from_millis(630), "in {:?}", begin.elapsed());
     leader.refuse(false);
     host.event(|event| matches!(event, LocalEvent::LeaderChanged { .. }).then_some(())).await;
@@ -126,7 +126,7 @@ async fn a_name_or_address_that_the_cluster_would_refuse_is_refused_at_the_start
 }
 
 #[tokio::test]
-async fn what_a_dead_leader_left_unanswered_goes_to_the_next_under_the_same_id() {
+async fn unanswered_reports_are_resent_to_the_next_leader_with_the_same_id() {
     let (first, second) = (Leader::start(1, LEASE).await, Leader::start(2, LEASE).await);
     // The second one does not lead until the first is dead.
     second.grant(false);
@@ -155,7 +155,7 @@ async fn what_a_dead_leader_left_unanswered_goes_to_the_next_under_the_same_id()
 }
 
 #[tokio::test]
-async fn a_worker_that_dies_while_nobody_leads_is_reported_with_its_age() {
+async fn a_failure_while_there_is_no_leader_is_reported_with_its_age() {
     let (first, second) = (Leader::start(1, LEASE).await, Leader::start(2, LEASE).await);
     second.grant(false);
     let host = Host::with("one", &[&first.address, &second.address], folder(), |_| {}).await;
@@ -172,7 +172,7 @@ async fn a_worker_that_dies_while_nobody_leads_is_reported_with_its_age() {
 }
 
 #[tokio::test]
-async fn a_session_that_no_longer_stands_when_the_next_leader_comes_is_over() {
+async fn a_session_without_a_directive_from_the_next_leader_is_dropped() {
     let (first, second) = (Leader::start(1, LEASE).await, Leader::start(2, LEASE).await);
     second.grant(false);
     let host = Host::with("one", &[&first.address, &second.address], folder(), |_| {}).await;
@@ -199,7 +199,7 @@ async fn a_session_that_no_longer_stands_when_the_next_leader_comes_is_over() {
 }
 
 #[tokio::test]
-async fn a_data_folder_serves_one_agent() {
+async fn a_data_directory_serves_one_agent() {
     let leader = Leader::start(1, LEASE).await;
     let data = tempfile::tempdir().unwrap();
     let here = data.path().to_owned();

@@ -1,4 +1,4 @@
-//! What agents write into their log, from warnings on.
+//! Captures the agents' log at level `WARN` and above.
 
 use std::io::{self, Write};
 use std::sync::{Mutex, OnceLock};
@@ -21,7 +21,7 @@ impl Write for Log {
     }
 }
 
-/// Keeps what is logged from now on, by any test of this process.
+/// Starts capturing the log of all tests in this process.
 pub(crate) fn listen() {
     static ONCE: OnceLock<()> = OnceLock::new();
     ONCE.get_or_init(|| {

@@ -1,4 +1,4 @@
-//! The agent with real worker processes, against a leader that the tests script.
+//! Tests of the agent with real worker processes and a scripted leader.
 
 #![allow(clippy::unwrap_used, clippy::missing_panics_doc)]
 
@@ -17,7 +17,7 @@ mod recovery;
 mod sessions;
 mod standby;
 
-/// The keeper of the agents of these tests is this very program.
+/// This test binary doubles as the agents' keeper.
 #[test]
 #[ignore = "it is the keeper of the other tests"]
 fn is_the_keeper() {

@@ -1,4 +1,4 @@
-//! Orders to recover, written by hand.
+//! Hand-written recovery directives.
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;
@@ -7,7 +7,7 @@ use rekindle_statemachine::effect::{Floor, Order, Place, RestartOrder, RestartOu
 use crate::plan::Plan;
 
 impl Plan {
-    /// The next recovery: these roles restart with these events, from these bases.
+    /// The directive for the next recovery, which restarts each given role with its history and base.
     pub(crate) fn recover(&mut self, restarts: &[(RoleId, History, u64)]) -> Order {
         self.revision += 1;
         self.recovery += 1;

@@ -1,4 +1,4 @@
-//! Recoveries, as a leader orders them.
+//! Recoveries directed by the leader.
 
 use std::time::Duration;
 
@@ -27,13 +27,13 @@ async fn crashed(events: u64, mode: Mode, ponger: &str) -> (Leader, Host, Plan) 
     (leader, host, plan)
 }
 
-/// Ping and pong in turn.
+/// A history of alternating pings and pongs.
 fn rounds(steps: usize) -> History {
     History::of(vec![0; steps])
 }
 
 #[tokio::test]
-async fn a_worker_runs_again_up_to_its_position_and_its_peer_notices_nothing() {
+async fn a_worker_replays_to_its_position_and_its_peer_is_unaffected() {
     let (leader, host, mut plan) = crashed(4, Mode::Replay, PONGER).await;
     let freeze = plan.freeze(&[A]);
     order(&leader, &["one"], &freeze).await;
@@ -74,7 +74,7 @@ done
 }
 
 #[tokio::test]
-async fn a_stateless_worker_goes_on_in_the_state_it_is_told() {
+async fn a_stateless_worker_resumes_in_the_given_state() {
     const STATELESS: &str = r#"
 read start
 case "$start" in *'"next":["A!pong"]'*) echo '{"type":"send","to":"A","label":"pong","payload":0}';; esac
@@ -95,7 +95,7 @@ done
 }
 
 #[tokio::test]
-async fn everybody_from_the_start_under_new_incarnations() {
+async fn all_roles_restart_from_the_start_with_new_incarnations() {
     let (leader, host, mut plan) = crashed(3, Mode::Restart, PONGER).await;
     let old = host.pid("A", 1).await;
     let restore = plan.recover(&[(A, rounds(0), 0), (B, rounds(0), 0)]);
@@ -108,7 +108,7 @@ async fn everybody_from_the_start_under_new_incarnations() {
 }
 
 #[tokio::test]
-async fn a_role_that_moves_away_is_dropped_and_comes_up_where_it_belongs() {
+async fn a_moved_role_stops_on_its_old_agent_and_starts_on_the_new_one() {
     let leader = Leader::start(1, LEASE).await;
     let (west, east) = (Host::start(&leader, "west").await, Host::start(&leader, "east").await);
     let mut plan = west.plan(ping_pong(), Mode::Restart, &[("west", &west), ("east", &east)], &[IDLER, IDLER]);

@@ -24,7 +24,7 @@ async fn workers_exchange_messages_and_finish() {
 
     order(&leader, &["one"], &plan.order()).await;
     acknowledged(&leader, 0, &[A, B]).await;
-    // Nobody moves before `Run`.
+    // No role advances before `Run`.
     let freeze = plan.freeze(&[A, B]);
     order(&leader, &["one"], &freeze).await;
     assert_eq!((position(&leader, A).await, position(&leader, B).await), (0, 0));
@@ -47,7 +47,7 @@ async fn workers_exchange_messages_and_finish() {
 }
 
 #[tokio::test]
-async fn the_same_order_again_is_acknowledged_again_and_not_redone() {
+async fn a_repeated_directive_is_acknowledged_but_not_executed_again() {
     let leader = Leader::start(1, LEASE).await;
     let host = Host::start(&leader, "one").await;
     let plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[IDLER, IDLER]);
@@ -119,10 +119,10 @@ read never
     host.agent.shutdown().await;
 }
 
-/// The name of a session that the cluster forgot is started again: whatever is left of the one before goes, and the new one
-/// runs, though its orders have low numbers.
+/// A deleted session's name is reused. The old session's remains are removed, and the new one runs even though its
+/// directives have lower revisions.
 #[tokio::test]
-async fn another_session_of_the_same_name_takes_the_place_of_the_one_before() {
+async fn a_new_session_with_the_same_name_replaces_the_old_one() {
     let leader = Leader::start(1, LEASE).await;
     let host = Host::start(&leader, "one").await;
     let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[IDLER, IDLER]);
@@ -136,7 +136,7 @@ async fn another_session_of_the_same_name_takes_the_place_of_the_one_before() {
     order(&leader, &["one"], &next).await;
     gone(old).await;
     acknowledged(&leader, 0, &[A, B]).await;
-    // An order to the one before comes late and changes nothing.
+    // A late directive for the old session has no effect.
     order(&leader, &["one"], &late).await;
     let end = plan.next(Goal::End);
     order(&leader, &["one"], &rekindle_statemachine::effect::Order { generation: next.generation, ..end }).await;
@@ -146,9 +146,9 @@ async fn another_session_of_the_same_name_takes_the_place_of_the_one_before() {
     host.agent.shutdown().await;
 }
 
-/// Somebody cancels a session, deletes it, and starts it again: what the old worker does at its end is not cut short.
+/// Cancelling, deleting and restarting a session does not cut the old worker's cleanup short.
 #[tokio::test]
-async fn a_worker_has_its_grace_though_the_name_of_its_session_is_used_again() {
+async fn a_worker_keeps_its_grace_period_when_its_sessions_name_is_reused() {
     let leader = Leader::start(1, LEASE).await;
     let host = Host::start(&leader, "one").await;
     let script = "if [ -e begun ]; then [ -e cleaned ] && echo anew >&2; exec sleep 1000; fi
@@ -170,15 +170,15 @@ while :; do sleep 0.02; done";
     host.agent.shutdown().await;
 }
 
-/// The leader hears of an agent whatever its processes do: one that does not end would cost the lease, and with it all others.
+/// Lease renewal must not wait for a process to exit, or one stuck process would cost the lease and all other workers.
 #[tokio::test]
-async fn a_process_that_does_not_end_keeps_no_lease_from_being_renewed() {
+async fn a_process_that_does_not_exit_does_not_block_lease_renewal() {
     let leader = Leader::start(1, Duration::from_secs(3)).await;
     let host = Host::start(&leader, "one").await;
     let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[IDLER, IDLER]);
     run(&leader, &["one"], &mut plan).await;
     let old = host.pid("A", 1).await;
-    // Nobody is killed before it is woken.
+    // No worker can be killed until the keeper is resumed.
     let keeper = Process::find(old.cast_signed()).expect("the worker").parent;
     kill(Pid::from_raw(keeper), Signal::SIGSTOP).expect("ours");
     plan.revision = 1;
@@ -191,9 +191,10 @@ async fn a_process_that_does_not_end_keeps_no_lease_from_being_renewed() {
     host.agent.shutdown().await;
 }
 
-/// A refusal that is not merely late ends the session, whose reason the cluster is told, and is an event.
+/// A rejection, unless the report was merely stale, ends the session. The reason is reported to the cluster and as an
+/// event.
 #[tokio::test]
-async fn a_report_that_is_refused_is_told_and_never_hangs_the_session() {
+async fn a_rejected_report_is_surfaced_and_never_hangs_the_session() {
     let leader = Leader::start(1, LEASE).await;
     let host = Host::start(&leader, "one").await;
     let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[PINGER, PONGER]);

@@ -1,4 +1,4 @@
-//! Processes that are started before their incarnations.
+//! Standby processes, which are started ahead of their incarnations.
 
 use std::time::Duration;
 

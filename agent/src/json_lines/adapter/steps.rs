@@ -23,18 +23,18 @@ const COMPENSATION_KEY: &str = "undoable 1";
 /// By key. The outcome of a step is its own result and those of the steps inside it.
 type Results = BTreeMap<String, Box<RawValue>>;
 
-/// Serialised, it is what a checkpoint keeps.
+/// The step state, which a checkpoint stores in serialised form.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Steps {
     /// Counts the borders and checkpoints that followed a step. A worker that resumes may repeat its border, which does not count.
     round: u64,
     /// Branches that the runtime has taken. The rounds that they ended have used the keys of the next one.
     taken: u64,
-    /// Of the steps before the first border or checkpoint, which a resumed worker reaches again.
+    /// The results of the steps before the first border or checkpoint, which a resumed worker reaches again.
     first: Option<Results>,
     #[serde(skip)]
     has_passed_border: bool,
-    /// Of this round.
+    /// The results of this round's steps.
     #[serde(skip)]
     known: Results,
     #[serde(skip)]

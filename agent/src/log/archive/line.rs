@@ -1,7 +1,7 @@
-//! One line of a log as it is kept, fit for `less` and `grep`: `12 2026-12-17T12:16:16.123Z fetched 12 pages`.
+//! The stored format of a log line, suitable for `less` and `grep`: `12 2026-12-17T12:16:16.123Z fetched 12 pages`.
 //!
-//! Invariant: the lines of a process are numbered from 1 in the order in which it said them, those that are not kept too: a
-//! number that is missing is a line that is missing.
+//! Invariant: a process's lines are numbered consecutively from 1, including dropped ones, so a gap in the numbers
+//! shows missing lines.
 
 use std::io::Write;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -15,14 +15,14 @@ pub(super) fn millis(time: SystemTime) -> u64 {
     u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// Adds a line to a log. The text has no line break: control characters are escapes in it.
+/// Appends a line to a log. The text must already have its line breaks and other control characters escaped.
 pub(super) fn write(log: &mut Vec<u8>, number: u64, at_ms: u64, text: &str) {
     let at = format_rfc3339_millis(UNIX_EPOCH + Duration::from_millis(at_ms));
     // Writing to memory does not fail.
     let _ = writeln!(log, "{number} {at} {text}");
 }
 
-/// The lines of a part of a log, each with its number. One that was not written to its end is none.
+/// The lines of a segment, each with its number. A torn last line is skipped.
 pub(super) fn numbered(log: &[u8]) -> impl Iterator<Item = (u64, &str)> {
     let whole = log.iter().rposition(|byte| *byte == b'\n').map_or(0, |end| end + 1);
     log[..whole].split(|byte| *byte == b'\n').filter_map(|line| {
@@ -31,7 +31,7 @@ pub(super) fn numbered(log: &[u8]) -> impl Iterator<Item = (u64, &str)> {
     })
 }
 
-/// What follows the number of a line.
+/// Parses the rest of a line after its number.
 pub(super) fn read(number: u64, rest: &str) -> Option<v1::LogLine> {
     let (at, text) = rest.split_once(' ')?;
     Some(v1::LogLine { number, at_ms: millis(parse_rfc3339(at).ok()?), text: text.to_owned() })
@@ -42,7 +42,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_is_read_again_and_a_torn_line_is_not() {
+    fn lines_round_trip_and_a_torn_line_is_skipped() {
         let mut log = Vec::new();
         write(&mut log, 7, 1_797_509_776_123, "two words");
         write(&mut log, 9, 1_797_509_776_124, "");

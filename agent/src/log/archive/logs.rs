@@ -1,10 +1,10 @@
-//! The logs of all processes that ran here, in parts of bounded size.
+//! The logs of all processes that ran here, in segments of bounded size.
 //!
 //! Invariants
-//! * the newest process of a role takes no more than half of what its role may take, and all earlier ones no more than the
-//!   other half: whatever a process says after a restart, the last words of the one before stay;
-//! * all logs together take no more than they may: what was written longest ago goes first;
-//! * what cannot be written is dropped, and its numbers are missing.
+//! * a role's newest process uses at most half of the role's capacity, and all earlier ones at most the other half, so
+//!   output after a restart never displaces the end of the previous process's log;
+//! * all logs together stay within the total capacity; the oldest segments are deleted first;
+//! * lines that cannot be written are dropped, which leaves a gap in their numbers.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -30,11 +30,11 @@ const MAX_PAGE_BYTES: usize = 64 << 10;
 /// Retention limits. Sizes are in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Capacity {
-    /// Of one role.
+    /// The most bytes per role.
     pub(super) role: u64,
-    /// Of all together.
+    /// The most bytes in total.
     pub(super) total: u64,
-    /// Number of processes that have exited. Each has at least one file.
+    /// The most exited processes whose logs are kept. Each has at least one file.
     pub(super) exited: usize,
 }
 
@@ -45,25 +45,25 @@ pub(super) struct Logs {
     processes: BTreeMap<Process, Log>,
     /// Processes with lines that are not written yet.
     unwritten: Vec<Process>,
-    /// What all parts cost.
+    /// The total size of all segments, including overhead.
     cost: u64,
-    /// Somebody was told that nothing can be written; once, until something can.
+    /// A write error was logged. Suppresses further warnings until a write succeeds.
     failing: bool,
 }
 
-/// What one process said.
+/// The log of one process.
 #[derive(Debug, Default)]
 struct Log {
     label: String,
     /// Oldest first.
     segments: VecDeque<SegmentInfo>,
-    /// Number of its next line. Of what an earlier agent left, which is over, it is looked up when somebody asks.
+    /// The number of its next line. For a log left by an earlier agent, it is looked up on demand.
     next: Option<u64>,
     /// Lines that are not written yet, and the number of the first.
     unwritten: (u64, Vec<u8>),
-    /// Its last part may end in the middle of a line.
+    /// Its last segment may end in the middle of a line.
     torn: bool,
-    /// It says nothing more.
+    /// The process logs nothing more.
     over: bool,
 }
 
@@ -76,7 +76,7 @@ struct SegmentInfo {
 }
 
 impl Logs {
-    /// With what an earlier agent left there.
+    /// Opens the logs, including those that an earlier agent left.
     pub(super) fn open(medium: Medium, capacity: Capacity) -> Self {
         let found = medium.found().unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the worker logs of an earlier agent");
@@ -99,12 +99,12 @@ impl Logs {
         logs
     }
 
-    /// Sessions of which something is kept.
+    /// The sessions that have archived logs.
     pub(super) fn sessions(&self) -> impl Iterator<Item = &Arc<SessionKey>> {
         self.processes.keys().map(|process| &process.session)
     }
 
-    /// A process was started. One that never says anything is known by its empty log.
+    /// Creates the log of a new process, so that it is listed even if it never logs anything.
     pub(super) fn begin(&mut self, process: &Process, role: &str) {
         let log = self.processes.entry(process.clone()).or_default();
         log.over = false;
@@ -116,7 +116,7 @@ impl Logs {
         }
     }
 
-    /// A process said something. What comes after its session is forgotten is of no interest.
+    /// Appends a line. Lines that arrive after their session was deleted are ignored.
     pub(super) fn add(&mut self, process: &Process, at_ms: u64, text: &str) {
         let next = self.next(process);
         let Some(log) = self.processes.get_mut(process) else { return };
@@ -132,7 +132,7 @@ impl Logs {
         }
     }
 
-    /// A process said more, which was dropped.
+    /// Skips the numbers of dropped lines.
     pub(super) fn skip(&mut self, process: &Process, lines: u64) {
         let next = self.next(process);
         if let Some(log) = self.processes.get_mut(process) {
@@ -140,7 +140,7 @@ impl Logs {
         }
     }
 
-    /// A process says nothing more.
+    /// Marks a process's log as finished.
     pub(super) fn end(&mut self, process: &Process) {
         if let Some(log) = self.processes.get_mut(process) {
             log.over = true;
@@ -148,7 +148,7 @@ impl Logs {
         self.limit_exited();
     }
 
-    /// Forgets a session.
+    /// Deletes a session's logs.
     pub(super) fn forget(&mut self, session: &Arc<SessionKey>) {
         let gone: Vec<_> = self.processes.range(Process::all_of(session)).map(|(process, _)| process.clone()).collect();
         for process in gone {
@@ -157,7 +157,7 @@ impl Logs {
         }
     }
 
-    /// Writes what is not written yet.
+    /// Writes the buffered lines.
     pub(super) fn flush(&mut self) {
         for process in std::mem::take(&mut self.unwritten) {
             let Some(log) = self.processes.get_mut(&process) else { continue };
@@ -168,8 +168,8 @@ impl Logs {
         self.enforce_total_capacity();
     }
 
-    /// Lines from these places on, as many as fit; without places, which processes there are. A process that the answer
-    /// does not name had no room in it.
+    /// Reads one page of lines from the given positions; without positions, lists the processes. Processes that do not
+    /// fit in the page are omitted.
     pub(super) fn read(&mut self, session: &Arc<SessionKey>, from: &[v1::LogPlace]) -> Vec<v1::ProcessLog> {
         self.flush();
         if from.is_empty() {
@@ -204,12 +204,12 @@ impl Logs {
         }
     }
 
-    /// Lines of one process from a number on: what there is in the first part that has any.
+    /// Reads a process's lines from number `from` on, from the first segment that has any.
     fn lines(&self, process: &Process, from: u64, capacity: &mut usize) -> Vec<v1::LogLine> {
         let Some(log) = self.processes.get(process).filter(|log| log.next.is_none_or(|next| from < next)) else {
             return Vec::new();
         };
-        // The part before the first that begins later has the line, if any has.
+        // The line can only be in the last segment that starts at or before it.
         let begin = log.segments.partition_point(|segment| segment.first <= from).saturating_sub(1);
         let mut lines = Vec::new();
         for segment in log.segments.range(begin..) {
@@ -230,7 +230,7 @@ impl Logs {
     }
 
     fn bytes_of(&self, process: &Process, log: &Log, segment: &SegmentInfo) -> Vec<u8> {
-        // A line may begin before the end of a part and end after it.
+        // The last write may take a segment past its nominal size.
         let longest = 2 * (self.capacity.segment() + FLUSH_BYTES);
         self.medium.read(&name(process, log, segment.first), longest).unwrap_or_else(|error| {
             tracing::warn!(%error, session = %process.session.0, "cannot read a segment of a worker log");
@@ -254,7 +254,7 @@ impl Logs {
         next
     }
 
-    /// Writes lines to the last part of a log, or to a new one.
+    /// Appends lines to the last segment of a log, or to a new one.
     fn write(&mut self, process: &Process, first: u64, lines: &[u8]) {
         let Some(log) = self.processes.get_mut(process) else { return };
         let fits = |segment: &SegmentInfo| !log.torn && segment.bytes < self.capacity.segment();
@@ -334,7 +334,8 @@ impl Logs {
         }
     }
 
-    /// Removes the oldest part of a log, and the log with its last one if nothing more comes; whether there was one.
+    /// Removes the oldest segment of a log, and a finished log along with its last segment. Returns whether there was
+    /// one.
     fn drop_oldest(&mut self, process: &Process) -> bool {
         let Some(log) = self.processes.get_mut(process) else { return false };
         let Some(segment) = log.segments.pop_front() else { return false };
@@ -394,7 +395,7 @@ mod tests {
         logs.end(process);
     }
 
-    /// All lines of a process, read piece by piece, and how many pieces there were.
+    /// Reads all lines of a process page by page. Also returns the number of pages.
     fn read_all(logs: &mut Logs, process: &Process) -> (Vec<v1::LogLine>, usize) {
         let (mut lines, mut pieces, mut next) = (Vec::new(), 0, 1);
         loop {
@@ -409,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn the_process_before_keeps_its_last_words_however_much_the_next_one_says() {
+    fn a_verbose_process_does_not_displace_the_end_of_its_predecessors_log() {
         let mut logs = in_memory(CAPACITY);
         for incarnation in 1..=3 {
             write_lines(&mut logs, &process(0, incarnation), 10_000);
@@ -425,11 +426,11 @@ mod tests {
     }
 
     #[test]
-    fn all_logs_together_have_their_bound_and_the_oldest_go_first() {
+    fn the_total_size_is_bounded_and_the_oldest_logs_go_first() {
         let mut logs = in_memory(Capacity { total: 3 << 20, ..CAPACITY });
         for role in 0..8 {
             write_lines(&mut logs, &process(role, 1), 900);
-            // Times have a resolution.
+            // Age the segments, since timestamps have only millisecond resolution.
             logs.processes.values_mut().flat_map(|log| &mut log.segments).for_each(|segment| segment.written_ms -= 1);
         }
         assert!(logs.cost <= 3 << 20, "{}", logs.cost);
@@ -438,7 +439,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_agent_on_the_folder_finds_everything_and_forgets_what_it_is_told_to() {
+    fn the_next_agent_finds_the_logs_on_disk_and_can_delete_them() {
         let folder = tempfile::tempdir().expect("a folder");
         let open = || Logs::open(Medium::Directory(folder.path().to_owned()), CAPACITY);
         let (loud, silent) = (process(0, 1), process(1, 4));

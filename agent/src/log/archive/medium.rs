@@ -1,6 +1,6 @@
-//! Where the parts of logs are: files in a folder, or memory.
+//! The storage of log segments: files in a directory, or memory.
 //!
-//! Invariant: no name that somebody else chose is a part of a path as it is.
+//! Invariant: session and role names are always escaped or sanitized before they become part of a path.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -29,9 +29,9 @@ pub(super) enum Medium {
 /// The location of one segment of a process's log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct SegmentPath {
-    /// Which session, as a folder.
+    /// The session's directory.
     pub(super) folder: String,
-    /// Which role, incarnation, and first line.
+    /// The file name: role, incarnation and first line.
     pub(super) file: String,
 }
 
@@ -55,7 +55,7 @@ pub(super) struct FoundSegment {
 }
 
 impl Medium {
-    /// Adds to a part, which begins with this if it is not there.
+    /// Appends to a segment, creating it if necessary.
     pub(super) fn append(&mut self, segment: &SegmentPath, bytes: &[u8]) -> io::Result<()> {
         match self {
             Medium::Memory(segments) => segments.entry(segment.clone()).or_default().extend_from_slice(bytes),
@@ -75,7 +75,7 @@ impl Medium {
         Ok(())
     }
 
-    /// A part of at most `longest` bytes.
+    /// Reads a segment of at most `longest` bytes.
     pub(super) fn read(&self, segment: &SegmentPath, longest: u64) -> io::Result<Vec<u8>> {
         match self {
             Medium::Memory(segments) => Ok(segments.get(segment).cloned().unwrap_or_default()),
@@ -85,7 +85,7 @@ impl Medium {
         }
     }
 
-    /// Removes a part, and its folder with the last one.
+    /// Removes a segment, and its directory if that becomes empty.
     pub(super) fn remove(&mut self, segment: &SegmentPath) -> io::Result<()> {
         match self {
             Medium::Memory(segments) => drop(segments.remove(segment)),
@@ -95,7 +95,7 @@ impl Medium {
                     Err(error) if error.kind() != ErrorKind::NotFound => return Err(error),
                     Ok(()) | Err(_) => {}
                 }
-                // Fails as long as there are others in it.
+                // Fails while the directory has other segments.
                 let _ = fs::remove_dir(folder);
             }
         }
@@ -105,11 +105,11 @@ impl Medium {
     /// Whether the disk has free space beyond the reserve for other data.
     pub(super) fn has_free_space(&self) -> bool {
         let Medium::Directory(root) = self else { return true };
-        // A disk that does not say so is tried.
+        // If the free space is unknown, try the write anyway.
         volume(root).map_or(true, |disk| disk.free >= MIN_FREE_BYTES.min(disk.total / 16))
     }
 
-    /// What an earlier agent left here.
+    /// Lists the segments that an earlier agent left.
     pub(super) fn found(&self) -> io::Result<Vec<FoundSegment>> {
         let Medium::Directory(root) = self else { return Ok(Vec::new()) };
         let mut found = Vec::new();
@@ -131,7 +131,7 @@ impl Medium {
 }
 
 impl SegmentKey {
-    /// The name of the part.
+    /// The segment's path.
     pub(super) fn segment(&self) -> SegmentPath {
         let SegmentKey { session: (session, generation), role, label, incarnation, first } = self;
         let folder = format!("{generation}.{}", escaped(&session.0));
@@ -139,7 +139,7 @@ impl SegmentKey {
     }
 }
 
-/// What of a role's name stands in file names. The role's number is what counts.
+/// A role's name, sanitized for file names. It is only informative: the role's number identifies it.
 pub(super) fn label(role: &str) -> String {
     let fits = |char: char| if char.is_ascii_alphanumeric() { char } else { '_' };
     role.chars().take(MAX_LABEL_CHARS).map(fits).collect()
@@ -153,7 +153,7 @@ fn content(session: &SessionKey, file: &str) -> Option<SegmentKey> {
     Some(SegmentKey { session, role: RoleId(role), label, incarnation: Incarnation(incarnation), first })
 }
 
-/// Every byte but letters, digits and `-` as `%` and two digits.
+/// Percent-encodes every byte except letters, digits and `-`.
 fn escaped(name: &str) -> String {
     let escape = |byte: u8| match byte {
         b'-' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
@@ -179,7 +179,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_cannot_leave_the_folder_and_are_found_again() {
+    fn names_cannot_escape_the_directory_and_round_trip() {
         for (session, role) in [("s-1", "Buyer"), ("../../etc", "../B"), ("a%2fb.7", ""), ("é\n", &"x".repeat(256))] {
             let session = (SessionId(session.to_owned()), Generation(57));
             let content = SegmentKey {
