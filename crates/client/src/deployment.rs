@@ -1,4 +1,4 @@
-//! The deployment file: which protocol, and for each role how it is run.
+//! The deployment file: names a protocol, and how each of its roles is run.
 //!
 //! Every key is listed in `docs/reference/deployment.md`; a test compares the two.
 
@@ -61,19 +61,19 @@ pub struct DeploymentFile {
     /// Which global protocol of the module.
     #[serde(default)]
     pub name: Option<String>,
-    /// Folders in which imported modules are looked up, relative to the file.
+    /// Directories in which imported modules are looked up, relative to the file.
     #[serde(default)]
     pub include: Vec<PathBuf>,
     #[serde(default)]
     pub retention: Retention,
-    /// Who is restarted when a role fails.
+    /// Which roles are restarted when one fails.
     #[serde(default, alias = "recovery")]
     pub strategy: StrategyName,
     #[serde(default = "default_max_restarts")]
     pub max_restarts: u32,
     #[serde(default = "default_window", with = "duration_text")]
     pub(crate) window: Duration,
-    /// Answer the next failures by sending ever more roles back, before the session pauses.
+    /// Whether further failures roll back ever more roles before the session pauses.
     #[serde(default)]
     pub(crate) widen: bool,
     #[serde(default)]
@@ -82,16 +82,16 @@ pub struct DeploymentFile {
     pub(crate) lost_after: Duration,
     #[serde(default)]
     pub checkpoint_every: CheckpointEvery,
-    /// Most saved states that a failure may take from a role.
+    /// The most checkpoints that a failure may undo for a role.
     #[serde(default)]
     pub(crate) max_rollback: Option<NonZeroU32>,
     /// The label over whose values its roles are spread; over hosts without it.
     #[serde(default)]
     pub spread: Option<String>,
-    /// Most bytes of a worker's line, and so of a message.
+    /// The maximum size of a worker's line, and thus of a message.
     #[serde(default = "default_max_line", with = "bytes_text")]
     pub(crate) max_line: u64,
-    /// Most bytes of a checkpoint in a blob store.
+    /// The maximum size of a checkpoint in a blob store.
     #[serde(default = "default_max_checkpoint", with = "bytes_text")]
     pub(crate) max_checkpoint: u64,
     /// Environment of every worker.
@@ -114,12 +114,12 @@ pub struct RoleTable {
     pub fresh_at_borders: bool,
     #[serde(default)]
     pub agent: Option<String>,
-    /// What its host has.
+    /// The label that its host should have.
     #[serde(default)]
     pub place: Option<PlaceTable>,
     #[serde(default, with = "optional_duration_text")]
     pub(crate) stall_timeout: Option<Duration>,
-    /// Whether a line for the log shows that the worker is alive.
+    /// Whether a log line counts as a heartbeat.
     #[serde(default = "yes")]
     pub(crate) alive_by_log: bool,
     #[serde(default = "default_grace", with = "span_text")]
@@ -134,10 +134,10 @@ pub struct RoleTable {
     pub memory: Option<u64>,
     #[serde(default)]
     pub(crate) open_files: Option<u64>,
-    /// Most time on processors.
+    /// The CPU limit.
     #[serde(default)]
     pub(crate) cpu: Option<MilliCpus>,
-    /// Most processes and threads at a time.
+    /// The maximum number of processes and threads.
     #[serde(default)]
     pub processes: Option<NonZeroU64>,
     /// Files whose content is the version of the worker.
@@ -174,13 +174,13 @@ impl From<MilliCpus> for f64 {
     }
 }
 
-/// What the host of a role has.
+/// A role's requirement on its host's labels.
 #[derive(Clone, Debug, Deserialize, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PlaceTable {
-    /// This label. The role waits for such a host.
+    /// The role waits for a host with this label.
     Label(String),
-    /// This label if there is one with room. The role runs elsewhere meanwhile.
+    /// The role prefers a host with this label and spare capacity, and runs elsewhere meanwhile.
     Prefer(String),
 }
 
@@ -193,7 +193,7 @@ impl From<&PlaceTable> for LabelConstraint {
     }
 }
 
-/// Pauses before the restarts of a role that gets no further.
+/// The restart delays for a role that makes no progress.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub struct BackoffTable {
@@ -209,18 +209,18 @@ impl Default for BackoffTable {
     }
 }
 
-/// Who is restarted when a role fails.
+/// Which roles are restarted when one fails.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum StrategyName {
-    /// Those that the recovery line sends back.
+    /// The roles that the recovery line rolls back.
     #[default]
     Protocol,
-    /// That role alone.
+    /// Only the failed role.
     OneForOne,
-    /// That role and those that the protocol declares after it.
+    /// The failed role and those that the protocol declares after it.
     RestForOne,
-    /// Everybody.
+    /// All roles.
     AllForOne,
 }
 
@@ -235,14 +235,14 @@ impl From<StrategyName> for Strategy {
     }
 }
 
-/// What the exit status of a worker means that has done its last event.
+/// How the exit status counts once a worker has performed its last event.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 pub enum ExitStatus {
-    /// It is done, however it ends.
+    /// The role is done, however the worker exits.
     #[default]
     #[serde(rename = "any")]
     Any,
-    /// Another one than 0 is a failure.
+    /// A non-zero status is a failure.
     #[serde(rename = "must be 0")]
     MustBe0,
 }
@@ -358,7 +358,8 @@ impl Serialize for CommandLine {
     }
 }
 
-/// Whether a key stands at the top of a file. An unknown one there is answered with all that there are.
+/// Whether a key is valid at the top level of the file. Found through serde's error for an unknown key, which lists the
+/// valid ones.
 fn is_key_of_the_file(key: &str) -> bool {
     let unknown = toml::from_str::<DeploymentFile>("unknown-key = 1").err();
     unknown.is_some_and(|error| error.message().contains(&format!("`{key}`")))

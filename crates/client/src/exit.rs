@@ -1,5 +1,5 @@
-//! Exit statuses: 0 done, 1 refused or invalid, 2 usage, 3 outcome unknown, 4 no leader reachable; a node has its own for
-//! what whoever starts it again should know (`docs/reference/cli.md`).
+//! Exit statuses: 0 success, 1 rejected or invalid, 2 usage, 3 outcome unknown, 4 no leader reachable. A node has
+//! further ones that tell its process supervisor whether a restart helps (`docs/reference/cli.md`).
 
 use std::ffi::OsString;
 use std::fmt;
@@ -16,9 +16,9 @@ use crate::terminal::format::Format;
 use crate::terminal::output::{Output, Tone};
 use crate::terminal::stderr_log::print_error;
 
-/// Characters of an error that are shown.
+/// The most characters of an error that are shown.
 const MAX_ERROR_CHARS: usize = 20_000;
-/// Characters that are shown of one line of it.
+/// The most characters that are shown of each of its lines.
 const MAX_LINE_CHARS: usize = 2_000;
 const USAGE_EXIT_CODE: u8 = 2;
 
@@ -53,7 +53,7 @@ impl fmt::Display for WatchAbandoned {
 
 impl std::error::Error for WatchAbandoned {}
 
-/// The error for a watched session whose watcher is gone.
+/// The error for a session whose watch was abandoned.
 pub(crate) fn unwatched(session: &str) -> anyhow::Error {
     anyhow::Error::new(WatchAbandoned { session: session.to_owned() })
 }
@@ -63,7 +63,7 @@ pub fn usage(message: impl Into<String>) -> anyhow::Error {
     anyhow::Error::new(UsageError(message.into()))
 }
 
-/// An error as people and programs are told it.
+/// An error as it is reported, in text or JSON.
 #[derive(Debug, Serialize)]
 pub struct Failure {
     /// What went wrong, with its causes.
@@ -71,10 +71,10 @@ pub struct Failure {
     /// What to do next.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     hints: Vec<String>,
-    /// Code of the cluster's refusal, if it is one.
+    /// The reason code, if the cluster rejected the request.
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
-    /// What is wrong with a protocol.
+    /// The findings, if a protocol is invalid.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     errors: Vec<Located>,
     exit_status: u8,
@@ -111,15 +111,15 @@ pub fn bounded(message: &str) -> String {
 
 const HINT_PREFIX: &str = "\nhint: ";
 
-/// Tells an error and gives its exit status. People read it on standard error; programs that asked for JSON have it on standard
-/// output too, as their answer. `status` overrides the exit status that is derived from the error.
+/// Reports an error on standard error and returns its exit status. With JSON output, the error also goes to standard
+/// output. `status` overrides the exit status that is derived from the error.
 pub fn report(error: &anyhow::Error, status: Option<u8>, output: &Output) -> ExitCode {
     let mut failure = Failure::new(error);
     failure.exit_status = status.unwrap_or(failure.exit_status);
     if let Some(invalid) = error.downcast_ref::<InvalidProtocol>() {
         print_error(invalid.render(output.colour_on_stderr()).trim_end());
     } else {
-        // It may repeat what others named.
+        // The message may quote untrusted names, so escape control characters.
         let text = printable::lines(&failure.text(), MAX_ERROR_CHARS);
         // A diagnostic that a node has rendered brings its own label.
         let label = output.paint_error(Tone::Bad, "error:");
@@ -168,7 +168,7 @@ fn status(error: &anyhow::Error) -> u8 {
     }
 }
 
-/// Prints what clap answers instead of a command: help, the version, wrong usage; gives the exit status.
+/// Prints clap's help, version or usage error, and returns the exit status.
 pub fn clap(answer: &clap::Error) -> ExitCode {
     let (full, said) = (answer.to_string(), bounded(&answer.to_string()));
     let printed = if answer.use_stderr() && said != full { write!(io::stderr(), "{said}") } else { answer.print() };
@@ -176,18 +176,18 @@ pub fn clap(answer: &clap::Error) -> ExitCode {
         let error = said.trim().trim_start_matches("error: ").to_owned();
         let failure =
             Failure { error, hints: Vec::new(), reason: None, errors: Vec::new(), exit_status: USAGE_EXIT_CODE };
-        // It is on standard error too, and the status says it.
+        // Ignore a write error: the message is also on standard error, and the status shows the failure.
         let _ = serde_json::to_string(&failure).map(|line| writeln!(io::stdout(), "{line}"));
     }
     match (u8::try_from(answer.exit_code()), printed) {
-        // Who asked for help and has gone does not want the rest of it.
+        // A reader that closes the pipe while help is printed is not an error.
         (Ok(0), Err(error)) if error.kind() != std::io::ErrorKind::BrokenPipe => ExitCode::FAILURE,
         (Ok(code), _) => ExitCode::from(code),
         (Err(_), _) => ExitCode::FAILURE,
     }
 }
 
-/// Whether a command line that is not understood asks for JSON.
+/// Whether a command line that failed to parse asks for JSON.
 fn wants_json(arguments: impl Iterator<Item = OsString>) -> bool {
     let words: Vec<String> = arguments.map(|word| word.to_string_lossy().into_owned()).collect();
     let pair = |pair: &[String]| ["-o", "--output"].contains(&pair[0].as_str()) && pair[1] == "json";
@@ -204,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_cause_is_said_once() {
+    fn a_cause_is_reported_once() {
         let source = std::io::Error::other("it is a link");
         let refused = StartError::DataDir { path: "/data".into(), source };
         let (said, _) = message_and_hints(&anyhow::Error::new(refused).context("the node does not start"));
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn hints_come_last_whoever_gives_them() {
+    fn hints_from_every_level_come_last() {
         let cause = anyhow::anyhow!("the port is taken\nhint: by whom?").context("cannot listen\nhint: take another");
         let failure = Failure::new(&cause.context("no node"));
         assert_eq!(failure.text(), "no node: cannot listen: the port is taken\nhint: take another\nhint: by whom?");

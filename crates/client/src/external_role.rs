@@ -15,7 +15,8 @@ pub struct RoleProgram {
     pub machine: Machine,
 }
 
-/// How such a role recovers: fed with the same messages it says the same, and at a border it knows nothing but how much it has said.
+/// How an external role recovers. Replay works because it repeats the same answers to the same messages, and at a
+/// border its only state is its send count.
 pub const POLICY: (Mode, bool) = (Mode::Replay, true);
 
 /// Whether a command in a deployment file denotes an external role.
@@ -23,7 +24,7 @@ pub(crate) fn is_external(command: &[String]) -> bool {
     command == EXTERNAL_COMMAND || command == ["rekindle", "external"]
 }
 
-/// Gives a role whose command is `rekindle outside` what it needs to know, and the only way in which it can recover.
+/// If a role's command is `rekindle outside`, passes it its machine and sets its recovery policy.
 pub fn prepare(image: &Image, id: RoleId, role: &mut RoleSpec) -> Result<()> {
     if !is_external(&role.command) {
         return Ok(());

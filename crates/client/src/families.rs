@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_family_is_one_row_unless_a_member_stands_out() {
+    fn a_family_is_one_row_unless_a_member_differs() {
         let row = |role: &str, outcome: &str| vec![role.to_owned(), outcome.to_owned()];
         let trainers =
             (1..=1000).map(|index| row(&format!("trainer[{index}]"), if index == 7 { "failed" } else { "ok" }));

@@ -1,9 +1,9 @@
-//! What the workers of a session said, from the agents that keep it.
+//! Reads a session's worker logs from the agents that store them.
 //!
 //! Invariants
-//! * nothing is held but one answer for each process: a log of any length is read piece by piece;
-//! * an agent that does not answer holds up the others for a moment only, and is named;
-//! * whoever follows a session hears every process that is started later, wherever that is.
+//! * at most one page per process is buffered, so a log of any length can be read;
+//! * an unresponsive agent delays the others only briefly, and is reported;
+//! * following a session includes every process that starts later, on any agent.
 
 mod merge;
 
@@ -28,7 +28,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// How long to wait for further worker logs after the session has ended.
 const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(10);
-/// Processes that are asked for at once.
+/// The most processes in one request.
 const MAX_PROCESSES_PER_REQUEST: usize = 64;
 
 /// Selects which worker logs of a session to read.
@@ -36,18 +36,18 @@ const MAX_PROCESSES_PER_REQUEST: usize = 64;
 pub struct LogQuery {
     /// All roles if none is named.
     pub roles: Vec<String>,
-    /// Of the process before the newest one of each role.
+    /// Read each role's previous process instead of its newest.
     pub previous: bool,
-    /// Only so many lines of each process that has been started.
+    /// Read only this many of the last lines of each existing process.
     pub tail: Option<u64>,
 }
 
-/// Until when a session is followed.
+/// How long a session is followed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Until {
     /// Until it ends.
     Ended,
-    /// Or until it waits for an operator.
+    /// Until it ends or is paused.
     Paused,
 }
 
@@ -56,7 +56,7 @@ pub enum Until {
 pub struct LogEntry {
     pub role: String,
     pub incarnation: u64,
-    /// Who keeps them.
+    /// The agent that stores the log.
     pub agent: String,
     pub content: LogContent,
 }
@@ -68,15 +68,15 @@ pub struct Reader {
     wanted: LogQuery,
     /// The session as it was last seen.
     seen: v1::ListLogsReply,
-    /// Of each role, the newest process when the reader was opened.
+    /// Each role's newest incarnation when the reader was opened.
     newest: BTreeMap<u32, u64>,
     merge: Merge,
-    /// Agents that did not answer last.
+    /// The agents that did not respond to the last request.
     silent: BTreeSet<String>,
 }
 
 impl Reader {
-    /// Finds the processes whose words are wanted.
+    /// Finds the processes whose logs are requested.
     pub async fn open(client: Client, session: &str, wanted: LogQuery) -> Result<Self> {
         let mut reader = Reader {
             client,
@@ -100,12 +100,12 @@ impl Reader {
         Ok(reader)
     }
 
-    /// Which session of the name it is.
+    /// The session's generation.
     pub fn generation(&self) -> u64 {
         self.seen.generation
     }
 
-    /// The next words by time; `None` if there are none for now.
+    /// The next entry in time order; `None` if there is none for now.
     pub async fn next(&mut self) -> Result<Option<LogEntry>> {
         loop {
             let wanted = self.merge.wanted();
@@ -146,7 +146,7 @@ impl Reader {
         }
     }
 
-    /// Whose words are missing because an agent does not answer, each as a sentence.
+    /// One sentence for each unresponsive agent whose logs are missing.
     pub fn unheard(&self) -> impl Iterator<Item = String> {
         self.silent.iter().filter_map(|agent| {
             let hosted = |(number, role): &(u32, &v1::LoggedRole)| {
@@ -191,13 +191,13 @@ impl Reader {
         Ok(reply)
     }
 
-    /// Begins with one process of each role.
+    /// Selects the first process to read for each role.
     fn choose(&mut self) -> Result<()> {
         let mut found = 0;
         for (number, role) in (0..).zip(&self.seen.roles) {
             let mut processes: Vec<_> = processes(&self.seen).filter(|(_, log)| log.role == number).collect();
             processes.sort_by_key(|(_, log)| log.incarnation);
-            // Where its host does not answer, the newest process that is known is not the newest one.
+            // If the role's agent does not respond, the newest known process may not be the role's current one.
             let newest =
                 processes.pop_if(|(_, log)| log.incarnation == role.incarnation || !self.silent.contains(&role.agent));
             let before = if self.silent.contains(&role.agent) { role.incarnation.saturating_sub(1) } else { 0 };
@@ -218,9 +218,9 @@ impl Reader {
         Ok(())
     }
 
-    /// Reads more of what one agent keeps.
+    /// Reads the next page from one agent.
     async fn read(&mut self, agent: String, mut places: Vec<v1::LogPlace>) -> Result<()> {
-        // The others come in the next round.
+        // The rest are read in the next round.
         places.truncate(MAX_PROCESSES_PER_REQUEST);
         let timeout = if self.silent.contains(&agent) { Duration::ZERO } else { AGENT_TIMEOUT };
         let deadline = Instant::now() + timeout;
@@ -228,7 +228,7 @@ impl Reader {
         let request = v1::ReadLogsRequest { session, generation, agent, from: places };
         loop {
             let answer = self.client.read_logs(request.clone()).await?;
-            // An agent that ends may answer with nothing.
+            // An agent that is shutting down may respond with no processes.
             if !answer.silent && !answer.processes.is_empty() {
                 self.silent.remove(&request.agent);
                 answer.processes.into_iter().for_each(|log| self.merge.take(log));
@@ -247,7 +247,7 @@ impl Reader {
     async fn refresh(&mut self) -> Result<()> {
         let mut seen = self.list(self.is_over(Until::Ended)?).await?;
         if seen.roles != self.seen.roles {
-            // A role that moved may have been elsewhere in between.
+            // A role that moved may have run on other agents in between.
             seen = self.list(true).await?;
         }
         self.seen = seen;

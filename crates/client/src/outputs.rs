@@ -1,4 +1,4 @@
-//! Reading what roles have given out, once no failure can undo it.
+//! Reads the released outputs of roles, which no failure can undo.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,10 +16,10 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 #[derive(Clone, Debug, Serialize)]
 pub struct RoleOutput {
     pub role: String,
-    /// From 1 for each role.
+    /// Numbers each role's outputs from 1.
     pub number: u64,
     pub data: Box<RawValue>,
-    /// How many right before it the cluster has forgotten.
+    /// How many outputs directly before this one the cluster has already deleted.
     #[serde(skip)]
     pub missed: u64,
 }
@@ -28,7 +28,7 @@ pub struct RoleOutput {
 pub struct Reader {
     session: String,
     generation: u64,
-    /// Empty for all.
+    /// The role to read; empty for all.
     role: String,
     /// Number of the last one that was read, by role.
     positions: BTreeMap<String, u64>,
@@ -37,14 +37,14 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Of all roles, or of one after a number.
+    /// Reads all roles, or `only` one role after a given output number.
     pub fn new(session: &str, only: Option<(&str, u64)>) -> Self {
         let positions = only.iter().map(|&(role, after)| (role.to_owned(), after)).collect();
         let role = only.map(|(role, _)| role.to_owned()).unwrap_or_default();
         Reader { session: session.to_owned(), generation: 0, role, positions, over: false }
     }
 
-    /// Some more, if there are any now. None is lost if this is cancelled.
+    /// The next available outputs. Cancel-safe.
     pub async fn more(&mut self, client: &Client) -> Result<Vec<RoleOutput>> {
         let from = self.positions.iter().map(|(role, &after)| v1::OutputPlace { role: role.clone(), after }).collect();
         let (session, role) = (self.session.clone(), self.role.clone());
@@ -59,7 +59,7 @@ impl Reader {
         read.outputs.into_iter().map(given).collect()
     }
 
-    /// All that are left of a session that gives out no more.
+    /// All remaining outputs of a session that emits no more.
     pub async fn rest(&mut self, client: &Client) -> Result<Vec<RoleOutput>> {
         let mut all = Vec::new();
         loop {
@@ -73,7 +73,7 @@ impl Reader {
 }
 
 impl RoleOutput {
-    /// What is missing before it, as a sentence.
+    /// A sentence about the deleted outputs before this one, if any.
     pub fn gap(&self) -> Option<String> {
         let RoleOutput { role, number, missed, .. } = self;
         let role = crate::terminal::output::shown(role);

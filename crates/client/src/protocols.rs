@@ -13,7 +13,7 @@ const MAX_MODULE_BYTES: u64 = 16 << 20;
 
 /// Reads a module and all that it imports.
 ///
-/// The outer error is about the file itself, the inner one about what stands in it.
+/// The outer error is about the file itself, the inner one about its content.
 pub fn read(file: &Path, include: &[PathBuf]) -> Result<Result<Program, Report>> {
     read_as(Dialect::Lenient, file, include)
 }
@@ -22,7 +22,7 @@ pub fn read(file: &Path, include: &[PathBuf]) -> Result<Result<Program, Report>>
 pub fn read_as(dialect: Dialect, file: &Path, include: &[PathBuf]) -> Result<Result<Program, Report>> {
     let main = utf8(file)?;
     let include = include.iter().map(|folder| utf8(folder)).collect::<Result<Vec<_>>>()?;
-    // The main file must be there and be text; whether an imported one is, is for the front end to say.
+    // The main file must exist and be text. Missing imports are reported by the front end.
     module(&main).with_context(|| format!("cannot read the protocol {}", file.display()))?;
     let mut unreadable = None;
     let loaded = load_as(dialect, &main, &include, &mut |path| match module(path) {
@@ -53,12 +53,12 @@ fn utf8(path: &Path) -> Result<String> {
 pub struct InvalidProtocol(Report);
 
 impl InvalidProtocol {
-    /// Each finding with its place, for programs.
+    /// The findings with their locations, for JSON output.
     pub fn located(&self) -> Vec<Located> {
         self.0.located()
     }
 
-    /// With or without colour.
+    /// Renders the findings, with or without colour.
     pub fn render(&self, colour: bool) -> String {
         self.0.render(if colour { Colour::On } else { Colour::Off })
     }

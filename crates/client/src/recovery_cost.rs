@@ -1,10 +1,11 @@
 //! What a recovery cost, and what it would have cost to restart by a fixed rule instead.
 //!
-//! Work is the time that roles had spent on what they do again, waits included: the part of the time since the session began that
-//! those events are of all that the role had done.
+//! Work is the time that roles had spent on the events that they redo, including waits. It is estimated as those
+//! events' share of the role's events, times the age of the session.
 //!
-//! The baseline is to restart all roles from their last common checkpoint, the stable line. A recovery does not record that line,
-//! so its cost is estimated from below: it is no later than where this recovery restarted roles, nor than the stable line now.
+//! The baseline is to restart all roles from their last common checkpoint, the stable line. A recovery does not record
+//! that line, so its cost is estimated from below: it is no later than where this recovery restarted roles, nor than
+//! the stable line now.
 
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
@@ -19,19 +20,19 @@ const RESTART_ALL: &str = "restart-all";
 /// What one way to recover costs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Cost {
-    /// `this` for what was done.
+    /// The strategy's name; `this` for the actual recovery.
     strategy: &'static str,
     restarted: Vec<String>,
     /// Where the restarted roles resume.
     from: &'static str,
     redone_ms: u64,
-    /// A role that starts over may wait for ever for messages that the others do not send again.
+    /// A role that starts over may wait forever for messages that the others do not send again.
     may_wait_for_ever: bool,
 }
 
-/// This recovery, the baseline, and each fixed rule; nothing before the decision, or if the session has forgotten it.
+/// This recovery, the baseline, and each fixed rule; empty before the decision, or if the session no longer has it.
 pub fn costs(recovery: &v1::Recovery, session: &v1::Session) -> Vec<Cost> {
-    // The launch is a recovery in which nobody failed.
+    // The launch is a recovery without failed roles.
     let is_decided = !recovery.line.is_empty() && !recovery.failed.is_empty();
     let Some(since_start_ms) = recovery.detected_ms.filter(|_| is_decided) else { return Vec::new() };
     let restarted = || recovery.line.iter().filter(|line| line.restarted);
@@ -65,7 +66,7 @@ pub fn costs(recovery: &v1::Recovery, session: &v1::Session) -> Vec<Cost> {
     vec![this, baseline, starting_over(Strategy::OneForOne), starting_over(Strategy::RestForOne), all_for_one]
 }
 
-/// Events of a role before the recovery, if it was asked.
+/// A role's position before the recovery, if it was queried.
 fn done(line: &v1::RoleLine) -> Option<u64> {
     line.position.map(|position| position + line.undone)
 }
@@ -105,7 +106,7 @@ fn restart_all(recovery: &v1::Recovery, session: &v1::Session, since_start_ms: u
     }
 }
 
-/// As a table.
+/// Formats the costs as a table.
 pub fn text(costs: &[Cost], took_ms: Option<u64>) -> String {
     let Some(all) = costs.last().map(|all| all.restarted.len()) else { return String::new() };
     let heading = ["STRATEGY", "RESTARTS", "FROM", "WORK REPEATED", ""].map(str::to_owned).to_vec();
@@ -143,7 +144,7 @@ mod tests {
     #[test]
     fn a_recovery_is_compared_with_what_fixed_rules_would_have_done() {
         let failed = vec![v1::FailedRole { role: "B".to_owned(), ..Default::default() }];
-        // B had done 10 events and does one again, C 20 and 5. Nobody asked A and D.
+        // B had done 10 events and redoes 1; C had done 20 and redoes 5. A and D were not queried.
         let roles = [line("A", None, false, 0), line("B", Some(9), true, 1), line("C", Some(15), true, 5)];
         let roles = roles.into_iter().chain([line("D", None, false, 0)]).collect();
         let recovery = v1::Recovery { failed, line: roles, detected_ms: Some(2_000), ..Default::default() };
@@ -177,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn of_what_is_not_decided_nothing_is_said() {
+    fn an_undecided_recovery_has_no_costs() {
         assert_eq!(costs(&v1::Recovery { detected_ms: Some(1), ..Default::default() }, &v1::Session::default()), []);
         assert_eq!(text(&[], None), "");
     }

@@ -35,14 +35,13 @@ fn run_in<T>(runtime: &mut Builder, future: impl Future<Output = Result<T>>) -> 
     result
 }
 
-/// SIGINT, SIGTERM and SIGHUP, held from when this is made: one that comes before anybody waits is not lost.
+/// Handlers for SIGINT, SIGTERM and SIGHUP. They are registered on creation, so an early signal is not lost.
 pub struct Interrupts {
     interrupt: Signal,
     terminate: Signal,
-    /// None for who was started to outlive its terminal.
+    /// `None` if SIGHUP is ignored, as under `nohup`.
     hangup: Option<Signal>,
-    /// Never waited for: a file that has grown as far as it may is an error of the write then, and not the silent end of the
-    /// process.
+    /// Never awaited. Handling SIGXFSZ turns the file size limit into a write error instead of a silent exit.
     _limited: Signal,
 }
 
@@ -60,7 +59,7 @@ impl Interrupts {
         Ok(Interrupts { interrupt, terminate, hangup, _limited: limited })
     }
 
-    /// Waits for one; gives its number.
+    /// Waits for a signal, and returns its number.
     pub async fn next(&mut self) -> i32 {
         tokio::select! {
             _ = self.interrupt.recv() => SignalKind::interrupt().as_raw_value(),
@@ -70,7 +69,7 @@ impl Interrupts {
     }
 }
 
-/// Whether whoever started this process lets it ignore a signal, as `nohup` does.
+/// Whether this process was started with the signal ignored, as `nohup` does.
 fn is_ignored(kind: SignalKind) -> bool {
     let status = rekindle_os::read_proc("/proc/self/status").unwrap_or_default();
     let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).map(str::trim);

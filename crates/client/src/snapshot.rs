@@ -1,4 +1,5 @@
-//! A session on its stable line, as a file that people can read. States that are too large for the log lie beside it.
+//! A session's state at its stable line, as a human-readable file. States that are too large for the log are stored
+//! beside it.
 
 mod states;
 
@@ -67,8 +68,8 @@ fn present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Box<RawValue>>,
     Deserialize::deserialize(value).map(Some)
 }
 
-/// Writes a snapshot. `blobs` is the store of the session's agents, for who has large states. One that was there stays whole
-/// until this one is.
+/// Writes a snapshot, replacing an existing one atomically. `blobs` is the agents' blob store, needed if a role has a
+/// large state.
 pub async fn write(saved: &v1::SavedSession, path: &Path, blobs: Option<&str>) -> Result<()> {
     let (file, states) = (File::new(saved)?, StatesDirectory::beside(path));
     if let Some(store) = file.store(blobs)? {
@@ -79,14 +80,14 @@ pub async fn write(saved: &v1::SavedSession, path: &Path, blobs: Option<&str>) -
     states.keep_only(file.large().map(|(_, large)| large))
 }
 
-/// What [`write`] wrote, for a session to begin with.
+/// A snapshot that [`write`] wrote, from which a session can start.
 pub struct Snapshot {
     file: File,
     states: StatesDirectory,
 }
 
 impl Snapshot {
-    /// Reads it, and checks that its large states are whole.
+    /// Reads a snapshot, and verifies its large states.
     pub fn read(path: &Path) -> Result<Self> {
         let text = rekindle_files::read_text(path, MAX_FILE_BYTES, Links::Followed);
         let text = text.with_context(|| format!("cannot read the snapshot {}", path.display()))?;
@@ -112,7 +113,7 @@ impl Snapshot {
         Ok(Snapshot { file, states })
     }
 
-    /// Starts a session there. `blobs` is the store of its agents. Who was interrupted does the same again.
+    /// Starts a session from the snapshot. `blobs` is the agents' blob store. An interrupted call can be repeated.
     pub async fn start(
         &self,
         client: &Client,
@@ -189,7 +190,7 @@ impl File {
         Ok(Some(BlobStore::open(url)?))
     }
 
-    /// What a session begins with whose large states will be in the store of this id.
+    /// The initial state for a session whose large states will be in the store with this id.
     fn beginning(&self, store: u64) -> Result<v1::SavedSession> {
         let role = |(name, role): (&String, &Role)| {
             let blob = role.large_checkpoint.as_ref();

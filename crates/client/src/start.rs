@@ -36,15 +36,15 @@ pub struct Prepared {
     include: Vec<PathBuf>,
     name: Option<String>,
     spec: SessionSpec,
-    /// Where it begins, if that is not the start.
+    /// The snapshot to start from, if any.
     from: Option<Snapshot>,
-    /// The store of the agents, for the large states of that.
+    /// The agents' blob store, for the snapshot's large states.
     pub blobs: Option<String>,
 }
 
 /// Reads a deployment file and its protocol, and checks one against the other.
 ///
-/// `environment` is what the command line adds to that of every worker, and goes before the file.
+/// `environment` holds the command line's variables for every worker, which override the file's.
 pub fn prepare(file: &Path, environment: &[(String, String)]) -> Result<Prepared> {
     prepare_sized(file, environment, &BTreeMap::new())
 }
@@ -92,7 +92,7 @@ impl Prepared {
     /// What the user should know before it runs.
     pub fn warnings(&self) -> Vec<Warning> {
         if matches!(self.spec.strategy, Strategy::OneForOne | Strategy::RestForOne) {
-            // Whoever does not follow the protocol has no line to forget by.
+            // Strategies that ignore the protocol have no stable line, so nothing is garbage-collected.
             let endless = self.image.machines.iter().any(Machine::has_loop);
             return endless.then(|| Warning::unbounded_history(&self.image)).into_iter().collect();
         }
@@ -140,8 +140,8 @@ impl Prepared {
         Ok(())
     }
 
-    /// As `run` starts it: every role may run on any agent, whatever the file says, for there is just one; and what
-    /// workers leave in the temporary folder goes to `temporary`.
+    /// Adapts the deployment for `run`: placement is ignored, since there is only one agent, and the workers' `TMPDIR`
+    /// defaults to `temporary`.
     pub fn on_this_machine(&mut self, temporary: &Path) -> Result<()> {
         let temporary = temporary.to_str().context("the path of the data directory is not UTF-8")?;
         self.spec.placement = Placement::default();
@@ -157,17 +157,17 @@ impl Prepared {
         self.image.roles.iter().zip(&mut self.spec.roles).for_each(|(name, role)| change(name, role));
     }
 
-    /// Where another session of the protocol stood.
+    /// Starts from a snapshot of another session of the protocol.
     pub fn begin(&mut self, from: Snapshot) {
         self.from = Some(from);
     }
 
-    /// Allows for at least so many restarts.
+    /// Raises the restart budget to at least `restarts`.
     pub fn allow_restarts(&mut self, restarts: u32) {
         self.spec.budget.max_restarts = self.spec.budget.max_restarts.max(restarts);
     }
 
-    /// Registers the protocol and starts the session, unless it runs already as it is to be.
+    /// Registers the protocol and starts the session, unless an identical one is already running.
     pub async fn start(&self, client: &Client, session: &str) -> Result<v1::StartSessionReply> {
         let protocol_id =
             client.register_protocol(registration(&self.program, &self.include, self.name.as_deref())).await?;
@@ -184,7 +184,7 @@ impl Prepared {
     }
 }
 
-/// What whoever deploys a protocol should know before it runs. `policy` gives the mode of each role, and whether it is fresh at
+/// The warnings to show before a deployment runs. `policy` gives the mode of each role, and whether it is fresh at
 /// borders.
 pub fn warnings(image: &Image, policy: &[(Mode, bool)]) -> Vec<Warning> {
     let gc_blockers = gc_blockers(image, policy);
@@ -209,7 +209,7 @@ fn blocking_note(image: &Image) -> String {
 /// Something about a deployment that its user should know before it runs.
 #[derive(Clone, Debug, Serialize)]
 pub struct Warning {
-    /// Whom it is about.
+    /// The roles that it concerns.
     pub roles: Vec<String>,
     pub message: String,
     /// What to do about it.
@@ -217,7 +217,7 @@ pub struct Warning {
 }
 
 impl Warning {
-    /// The past of the session is kept because of these roles, all for the same reason.
+    /// Warns that these roles, all for the same reason, prevent garbage collection of the session's history.
     fn keeps(image: &Image, hold: GcBlockReason, roles: Vec<String>) -> Self {
         let (can, cure) = match hold {
             GcBlockReason::StartsOver => ("can only start over", CHECKPOINT_HINT),
@@ -243,13 +243,13 @@ impl Warning {
         Warning { roles: Vec::new(), message: message.to_owned(), hint }
     }
 
-    /// For a terminal, on standard error.
+    /// Formats the warning for standard error.
     pub fn text(&self, output: &Output) -> String {
         format!("{} {}\nhint: {}", output.paint_error(Tone::Change, "warning:"), self.message, self.hint)
     }
 }
 
-/// Whether a session is refused because one of that name has ended and is remembered.
+/// Whether a start was rejected because an ended session still has the name.
 pub fn is_name_taken(error: &anyhow::Error) -> bool {
     is_refused(error, NAME_TAKEN)
 }

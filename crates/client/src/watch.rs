@@ -1,4 +1,4 @@
-//! What happens in a session, told as it happens, and its summary at the end.
+//! Prints a session's events as they happen, and its summary at the end.
 
 mod cause;
 mod text;
@@ -37,16 +37,16 @@ pub struct Summary {
     /// By role.
     done: BTreeMap<String, Done>,
     pub recoveries: Vec<RecoverySummary>,
-    /// The command that goes on with a session that was interrupted or paused, where there is one.
+    /// The command that resumes an interrupted or paused session, if there is one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub go_on_with: Option<String>,
-    /// What roles gave out, where nobody can ask for it afterwards.
+    /// The roles' outputs, if they cannot be read afterwards.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub outputs: Vec<RoleOutput>,
     /// Number of outputs that the cluster deleted before they were read.
     #[serde(skip)]
     pub missed_outputs: u64,
-    /// What was known before it began, where nobody was told then.
+    /// Warnings from before the start, if they were not printed then.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<Warning>,
 }
@@ -55,22 +55,22 @@ pub struct Summary {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Done {
     pub events: u64,
-    /// Since all roles ran.
+    /// The time since all roles were first running.
     pub after_ms: u64,
 }
 
 /// How a watch ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Ending {
-    /// With the session.
+    /// The session ended.
     Session(Outcome),
-    /// Before it.
+    /// The watch was interrupted before the session ended.
     Interrupted,
-    /// With a pause: somebody has to decide how the session goes on.
+    /// The session paused, and needs an operator's decision.
     Paused,
 }
 
-/// A session that pauses and says nothing more for so long needs a decision.
+/// A paused session that has no further events for this long needs a decision.
 pub(crate) const PAUSE_SETTLE_TIME: Duration = Duration::from_millis(250);
 /// Padding that replaces the timestamp at the start of a line.
 pub const NO_TIME: &str = "             ";
@@ -99,12 +99,12 @@ impl Summary {
         self.outcome == Ending::Session(Outcome::Completed)
     }
 
-    /// Whether somebody has to decide how it goes on.
+    /// Whether the session needs an operator's decision.
     pub fn is_paused(&self) -> bool {
         self.outcome == Ending::Paused
     }
 
-    /// Its name.
+    /// The session's name.
     pub fn session(&self) -> &str {
         &self.session
     }
@@ -115,7 +115,7 @@ impl Summary {
 pub struct RecoverySummary {
     number: u32,
     failed: Vec<FailedSummary>,
-    /// Positions of the roles that were asked; the others went on.
+    /// The positions of the queried roles; the others kept running.
     line: BTreeMap<String, u64>,
     restarted: Vec<String>,
     /// What each restarted role has to do again.
@@ -136,7 +136,7 @@ struct FailedSummary {
     role: String,
     kind: &'static str,
     cause: String,
-    /// The end of what it wrote to its standard error.
+    /// The end of its standard error.
     #[serde(skip_serializing_if = "String::is_empty")]
     last_words: String,
 }
@@ -144,7 +144,7 @@ struct FailedSummary {
 #[derive(Debug, Serialize, PartialEq, Eq)]
 struct RolledBack {
     events: u64,
-    /// States that it had saved past its place on the line.
+    /// Its checkpoints past its position on the line.
     checkpoints: u64,
 }
 
@@ -156,7 +156,7 @@ struct Reason {
 }
 
 impl RecoverySummary {
-    /// From the wire.
+    /// Converts the wire representation.
     pub fn new(recovery: &v1::Recovery) -> Result<Self, EnumError> {
         let names = |restarted: bool| {
             recovery.line.iter().filter(|line| line.restarted == restarted).map(|line| line.role.clone()).collect()
@@ -191,7 +191,7 @@ impl RecoverySummary {
     }
 }
 
-/// How far a recovery was widened; `None` if the session has forgotten that.
+/// How far a recovery was widened; `None` if the session no longer has its record.
 fn scope(recovery: &v1::Recovery) -> Result<Option<Scope>, EnumError> {
     if recovery.forgotten { Ok(None) } else { Scope::from_wire(recovery.scope).map(Some) }
 }
@@ -205,12 +205,12 @@ pub struct Watcher {
     last_ms: u64,
     /// Why the session waits for an operator, if it does.
     paused: Option<String>,
-    /// Why roles cannot be started, where no other host may come that can start them; nothing is noted elsewhere.
+    /// Why roles cannot be started. `Some` only where no other host can join to start them; otherwise this is not
+    /// tracked.
     unstartable: Option<BTreeMap<String, String>>,
 }
 
 impl Watcher {
-    /// Nothing seen yet.
     pub fn new(session: &str) -> Self {
         Watcher {
             session: session.to_owned(),
@@ -233,7 +233,7 @@ impl Watcher {
         &self.session
     }
 
-    /// Takes in one event; the summary if it was the last one.
+    /// Processes one event. Returns the summary if it was the last one.
     pub fn take(&mut self, event: &v1::SessionEvent) -> Result<Option<Summary>, EnumError> {
         self.last_ms = self.last_ms.max(event.at_ms);
         Ok(match &event.kind {
@@ -320,12 +320,12 @@ impl Watcher {
 pub enum WatchOutcome {
     /// The session ended or paused.
     Finished(Summary),
-    /// Until this signal came.
+    /// Interrupted by this signal.
     Until(i32),
 }
 
-/// Follows a session to its end or until `interrupted`: prints each event, as text or as a line of JSON, and gives the summary. On a
-/// terminal a table of the roles stands below the events, unless they are to be `plain`.
+/// Follows a session until it ends or `interrupted` completes. Prints each event as text or as a JSON line, and returns
+/// the summary. On a terminal, a table of the roles is shown below the events, unless `plain` is set.
 pub async fn follow(
     client: &Client,
     session: &str,
@@ -349,7 +349,7 @@ pub async fn follow(
     watched
 }
 
-/// What comes first.
+/// Waits for the summary or the interrupt, whichever comes first.
 async fn either(
     summary: impl Future<Output = anyhow::Result<Summary>>,
     interrupted: impl Future<Output = i32>,
@@ -400,7 +400,7 @@ async fn follow_lines(
     anyhow::bail!("the events of session `{session}` ended before the session did")
 }
 
-/// One event in the format that was asked for; nothing for events that say nothing new.
+/// Formats one event in the requested format; `None` for events that add nothing.
 pub fn line(event: &v1::SessionEvent, output: &Output) -> anyhow::Result<Option<String>> {
     if output.is_text() {
         return Ok(text::event(event, output)?);
@@ -408,7 +408,7 @@ pub fn line(event: &v1::SessionEvent, output: &Output) -> anyhow::Result<Option<
     Ok(Some(serde_json::to_string(&EventLine::new(event)?)?))
 }
 
-/// The same among those of other sessions: with its revision, and whose it is.
+/// Formats one event of a multi-session watch, with its revision and session.
 pub fn change_line(change: &v1::Change, output: &Output) -> anyhow::Result<Option<String>> {
     #[derive(Serialize)]
     struct Line<'a> {
@@ -464,13 +464,13 @@ enum EventKind {
         role: String,
         position: u64,
     },
-    /// What a process that failed wrote to its standard error last.
+    /// The stderr tail of a failed process.
     LastWords {
         role: String,
         incarnation: u64,
         words: String,
     },
-    /// A worker had done its last event, and then ended other than with status 0.
+    /// A worker performed its last event, and then exited with a status other than 0.
     EndedBadly {
         role: String,
         how: String,
@@ -480,25 +480,25 @@ enum EventKind {
     },
     Continued {
         from_stable: bool,
-        /// The only one that goes without what it had saved since.
+        /// The role whose later checkpoints were discarded, if only one.
         #[serde(skip_serializing_if = "String::is_empty")]
         role: String,
     },
-    /// A role waits no longer.
+    /// A role is no longer blocked.
     RoleReleased {
         role: String,
     },
-    /// Something may become a failure, or make one cost more.
+    /// A condition may lead to a failure, or make one more expensive.
     RoleWarned {
         role: String,
         what: String,
     },
-    /// A role waits for something that is not its own.
+    /// A role is blocked by something outside its control.
     RoleHeld {
         role: String,
         why: String,
     },
-    /// The stable line does not rise though the roles go on.
+    /// The stable line does not rise although the roles make progress.
     StandsStill {
         because: Vec<String>,
         why: String,
@@ -507,7 +507,7 @@ enum EventKind {
         outcome: &'static str,
         reason: String,
     },
-    /// Of a newer cluster.
+    /// An event of a newer release.
     Unknown,
 }
 
@@ -569,7 +569,7 @@ pub fn recovery_lines(recovery: &v1::Recovery, output: &Output) -> String {
     text::lines(recovery, "", output)
 }
 
-/// The newest of the last words of a process, each on a line of its own.
+/// The last lines of a process's stderr tail, formatted for display.
 pub fn last_words(words: &str) -> String {
     text::last_words(words).into_iter().flatten().map(|line| line + "\n").collect()
 }

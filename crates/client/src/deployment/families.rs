@@ -1,4 +1,4 @@
-//! Role families in a deployment file: one table for all members, and the variables that tell a worker its place.
+//! Role families in a deployment file: one table for all members, and the variables that tell a worker its index.
 
 use std::collections::BTreeMap;
 

@@ -8,7 +8,7 @@ use super::*;
 
 const DOCUMENT: &str = include_str!("../../../../docs/reference/deployment.md");
 
-/// The field names that serde knows, but for the hidden alias `recovery`, from its own message about an unknown one.
+/// The field names that serde accepts, except the hidden alias `recovery`, taken from its error for an unknown one.
 fn fields<T: DeserializeOwned>() -> BTreeSet<String> {
     let Err(error) = serde_json::from_str::<T>(r#"{"no such key":1}"#) else { panic!("must be refused") };
     let text = error.to_string();
@@ -78,7 +78,7 @@ fn error(text: &str) -> String {
 }
 
 #[test]
-fn errors_name_the_place() {
+fn errors_name_their_location() {
     let unknown = error("protocol = \"p.scr\"\nretension = \"retained\"\n[roles]\n");
     assert!(unknown.contains("line 2") && unknown.contains("retension") && unknown.contains("retention"), "{unknown}");
     let kind = error("protocol = \"p.scr\"\n[roles.A]\ncommand = 7\n");

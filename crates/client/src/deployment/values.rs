@@ -57,7 +57,7 @@ fn text<'de, D: Deserializer<'de>>(deserializer: D, example: &str) -> Result<Str
     }
 }
 
-/// When roles save their state.
+/// When roles checkpoint.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(untagged)]
 pub enum CheckpointEvery {

@@ -1,7 +1,7 @@
-//! `rekindle outside`: the worker of a role that somebody outside plays.
+//! `rekindle outside`: the worker of an external role.
 //!
-//! It says what `session signal` has had the cluster keep, one message after the other, and writes down what it hears. Its n-th
-//! message is the n-th that was given, so another process of it goes on wherever the role stands, and says the same again.
+//! It sends the signals that `session signal` has committed, in order, and logs the messages that it receives. Its n-th
+//! message is always the n-th signal, so a restarted process resumes from any position and sends the same messages.
 
 use std::io::{self, BufRead, Write};
 use std::process::ExitCode;
@@ -71,12 +71,12 @@ pub fn run(program: &str) -> Result<ExitCode> {
     })
 }
 
-/// Waits for the next message that is given, and says it.
+/// Waits for the next signal, and sends it.
 async fn say<'a>(socket: &str, question: &SignalRequest, edges: &'a [Edge], roles: &[String]) -> Result<&'a Edge> {
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
     let mut complained = false;
     loop {
-        // Whoever does not answer now is asked again.
+        // Retry if the agent does not respond.
         if let Ok(SignalReply { next: Some(ExternalMessage { to, label, payload }), .. }) =
             signals::ask(socket, question).await
         {

@@ -1,10 +1,10 @@
-//! The logs of several processes as one, by time.
+//! Merges the logs of several processes by time.
 //!
 //! Invariants
-//! * a line is told only when it is known what every process said next, so none comes before an earlier one; clocks of
-//!   different hosts differ, and lines of one process keep their order whatever its clock does;
-//! * of each process no more than one answer of its agent is held;
-//! * lines that are not kept are counted and told in their place.
+//! * a line is emitted only once every process's next line is known, so output is in time order; clocks differ between
+//!   hosts, and one process's lines keep their order whatever its clock does;
+//! * at most one page per process is buffered;
+//! * dropped lines are counted, and reported where they were.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -18,7 +18,7 @@ pub(super) type Process = (u32, u64);
 pub enum LogContent {
     /// One line.
     Line(v1::LogLine),
-    /// So many lines that are not kept.
+    /// This many lines were dropped.
     Missing(u64),
 }
 
@@ -29,28 +29,28 @@ pub(super) struct Merge {
 
 #[derive(Debug)]
 struct Log {
-    /// Who keeps it.
+    /// The agent that stores the log.
     agent: String,
     /// Number of the line that is wanted next.
     next: u64,
-    /// Read and not told, each with its time.
+    /// Entries that were read but not emitted yet, each with its time.
     ready: VecDeque<(u64, LogContent)>,
-    /// There was no more when somebody looked last.
+    /// The last read found no more lines.
     drained: bool,
-    /// Its agent did not answer when it was asked last.
+    /// Its agent did not respond to the last request.
     cut: bool,
-    /// It says nothing more.
+    /// The process logs nothing more.
     over: bool,
 }
 
 impl Merge {
-    /// Adds a process, from this line on, unless it is there.
+    /// Adds a process, to be read from line `from`, unless it is already known.
     pub(super) fn add(&mut self, process: Process, agent: &str, from: u64) {
         let (agent, ready) = (agent.to_owned(), VecDeque::new());
         self.logs.entry(process).or_insert(Log { agent, next: from, ready, drained: false, cut: false, over: false });
     }
 
-    /// By agent, from where on lines have to be read before the next one can be told.
+    /// Per agent, the positions that must be read before the next entry can be emitted.
     pub(super) fn wanted(&self) -> BTreeMap<String, Vec<v1::LogPlace>> {
         let mut wanted: BTreeMap<String, Vec<_>> = BTreeMap::new();
         for ((role, incarnation), log) in self.logs.iter().filter(|(_, log)| log.ready.is_empty() && !log.drained) {
@@ -60,7 +60,7 @@ impl Merge {
         wanted
     }
 
-    /// Takes in what was read of a process.
+    /// Adds a page of a process's log.
     pub(super) fn take(&mut self, read: v1::ProcessLog) {
         let Some(log) = self.logs.get_mut(&(read.role, read.incarnation)) else { return };
         let mut at = 0;
@@ -78,7 +78,7 @@ impl Merge {
             log.ready.push_back((at, LogContent::Missing(read.next - log.next)));
             log.next = read.next;
         }
-        // An agent that says what was asked for already would be asked for ever.
+        // Also stop if the page had nothing new; otherwise the same request would repeat forever.
         log.drained = log.next >= read.next || log.ready.is_empty();
         (log.cut, log.over) = (false, read.over);
     }
@@ -101,7 +101,7 @@ impl Merge {
         }
     }
 
-    /// The earliest words that are not told yet.
+    /// Removes and returns the earliest buffered entry.
     pub(super) fn pop(&mut self) -> Option<(Process, String, LogContent)> {
         let ready = self.logs.iter().filter_map(|(process, log)| Some((log.ready.front()?.0, *process)));
         let (_, process) = ready.min()?;
@@ -110,12 +110,12 @@ impl Merge {
         Some((process, log.agent.clone(), content))
     }
 
-    /// Whether every process has said all that it ever will, and all of it was read.
+    /// Whether every process's log is finished and completely read.
     pub(super) fn is_complete(&self) -> bool {
         self.logs.values().all(Log::is_complete)
     }
 
-    /// The same of one process.
+    /// Whether one process's log is finished and completely read.
     pub(super) fn has_all_of(&self, process: Process) -> bool {
         self.logs.get(&process).is_some_and(Log::is_complete)
     }
@@ -163,7 +163,7 @@ mod tests {
         merge.take(read(1, 4, &[line(3, 20)]));
         assert!(merge.wanted().is_empty() && !merge.is_complete());
         assert_eq!(told(&mut merge), [(0, 1), (1, 3), (0, -2), (0, 4)]);
-        // The last line is not kept.
+        // The last line was dropped.
         assert_eq!(merge.wanted()["east"], [v1::LogPlace { role: 0, incarnation: 1, line: 5 }]);
         merge.take(read(0, 6, &[]));
         assert_eq!(told(&mut merge), [(0, -1)]);
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_answer_holds_nothing_up_and_is_asked_again() {
+    fn an_unresponsive_agent_blocks_nothing_and_is_retried() {
         let mut merge = Merge::default();
         merge.add((0, 1), "east", 1);
         merge.skip_agent("east");

@@ -1,6 +1,6 @@
-//! The large states of a snapshot: files in a folder beside it, each named by its hash.
+//! The large states of a snapshot: files in a directory beside it, each named by its hash.
 //!
-//! Invariant: a file has such a name only once it is whole and synced.
+//! Invariant: a file has such a name only once it is complete and synced.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -27,9 +27,9 @@ use crate::terminal::stderr_log::say;
 #[derive(Serialize, Deserialize)]
 pub(super) struct LargeState {
     pub(super) bytes: u64,
-    /// In hexadecimal digits.
+    /// The BLAKE3 hash, in hex.
     blake3: String,
-    /// The worker gave it as a file, and not as JSON.
+    /// The worker provided it as a file, not as JSON.
     is_file: bool,
 }
 
@@ -107,7 +107,7 @@ impl StatesDirectory {
         Ok(())
     }
 
-    /// Refuses a state that is not here as it was written.
+    /// Fails if a state's file is missing or corrupt.
     pub(super) fn check(&self, large: &LargeState) -> Result<()> {
         let hash = large.hash()?;
         let (path, mut hasher) = (self.file(hash), Hasher::new());
@@ -117,7 +117,7 @@ impl StatesDirectory {
         Ok(())
     }
 
-    /// Removes the states of earlier snapshots, and what was left half done. Files of other names are somebody else's.
+    /// Removes the states of earlier snapshots, and partial files. Files with other names are left untouched.
     pub(super) fn keep_only<'a>(&self, kept: impl Iterator<Item = &'a LargeState>) -> Result<()> {
         let kept: BTreeSet<PathBuf> = kept.map(|large| Ok(self.file(large.hash()?))).collect::<Result<_>>()?;
         let files = match fs::read_dir(&self.0) {
@@ -137,7 +137,7 @@ impl StatesDirectory {
     }
 }
 
-/// Of a session as the cluster gives it, whose roles are in the order of its protocol.
+/// The large states of a saved session, whose roles are in the order of its protocol.
 fn blobs(session: &v1::SavedSession) -> Result<Vec<(&v1::SavedRole, BlobOwner, Blob)>> {
     let named = (SessionId(session.session.clone()), Generation(session.generation));
     let owner = |role| BlobOwner { cluster: session.cluster.clone(), session: named.clone(), role };

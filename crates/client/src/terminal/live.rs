@@ -1,7 +1,7 @@
-//! A session as a table at the foot of a terminal, drawn anew in place, with what happens scrolling above it.
+//! Shows a session as a table at the bottom of a terminal, redrawn in place, with events scrolling above it.
 //!
-//! The terminal stays as it was: no other screen, no hidden cursor, no mode to be taken back. Whatever ends this process, the
-//! last table stands there as text.
+//! The terminal's state is never changed: no alternate screen, no hidden cursor, no mode to restore. However this
+//! process ends, the last table remains as plain text.
 
 mod table;
 
@@ -24,7 +24,7 @@ use table::Size;
 /// How often the session is polled.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Whether there is a terminal to draw on, and nobody wants plain lines.
+/// Whether there is a capable terminal, and plain output was not requested.
 pub fn is_wanted(plain: bool, output: &Output) -> bool {
     let able = std::env::var_os("TERM").is_some_and(|kind| !kind.is_empty() && kind != "dumb");
     !plain && able && output.is_text() && io::stdout().is_terminal()
@@ -52,7 +52,7 @@ impl Live {
         Ok(Live { lines, above, keeper: None })
     }
 
-    /// Where lines go that stay.
+    /// The queue for permanent lines above the table.
     pub fn above(&self) -> &Queue {
         &self.above
     }
@@ -68,18 +68,18 @@ impl Live {
         self.keeper = Some(tokio::spawn(shown.keep(client)));
     }
 
-    /// Others may write to the terminal again. The last table stays there if it is to `stay`.
+    /// Stops drawing and releases the terminal. The last table remains if `stay` is set.
     pub async fn end(&mut self, stay: bool) {
         if let Some(keeper) = self.keeper.take() {
             keeper.abort();
-            // It may be about to draw.
+            // Wait for the task, which may be about to draw.
             drop(keeper.await);
         }
         if !stay {
             lock(&self.lines).clear();
             self.above.force_push(Vec::new());
         }
-        // A terminal that was stopped is not waited for.
+        // Do not wait long for a stopped terminal.
         drop(timeout(REFRESH_INTERVAL, self.above.flushed()).await);
         stderr_log::redirect_to(None);
     }
@@ -93,17 +93,17 @@ struct TableUpdater {
 }
 
 impl TableUpdater {
-    /// Looks at the session again and again. Whoever started this ends it.
+    /// Polls the session and updates the table, until the task is aborted.
     async fn keep(self, client: Client) {
         let mut ticker = interval(REFRESH_INTERVAL);
         ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        // Without it, another size is seen a moment later.
+        // Without this handler, a resize is noticed at the next tick.
         let mut resized = signal(SignalKind::window_change()).ok();
         let mut last = v1::Session::default();
         loop {
             tokio::select! {
                 _ = ticker.tick() => {
-                    // A cluster that does not answer now is asked again; what was seen last stands.
+                    // On an error, keep showing the last state and retry at the next tick.
                     if let Ok(session) = client.get_session(&self.session, false).await {
                         last = session;
                     }
@@ -125,13 +125,13 @@ fn lock(lines: &Lines) -> MutexGuard<'_, Vec<String>> {
     lines.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// The terminal. A text that is written and flushed comes above the table.
+/// The terminal. Text that is written and flushed appears above the table.
 struct Screen<W> {
     target: W,
     lines: Lines,
     /// Written, and not flushed.
     text: Vec<u8>,
-    /// The table as it stands there.
+    /// The table as currently drawn.
     drawn: Vec<String>,
 }
 
@@ -149,13 +149,14 @@ impl<W: Write> Write for Screen<W> {
         let frame = frame(&self.drawn, &self.text, &lines, size().width);
         self.text.clear();
         self.drawn = lines;
-        // At once, so that no half of it is seen.
+        // Write the frame at once, so that no partial frame is visible.
         self.target.write_all(&frame)?;
         self.target.flush()
     }
 }
 
-/// What takes the old table away, then the text, then the new table. A terminal that has become narrower may have broken lines.
+/// The bytes that erase the old table, then the text, then the new table. Old lines may have wrapped if the terminal
+/// has become narrower.
 fn frame(old: &[String], text: &[u8], new: &[String], width: usize) -> Vec<u8> {
     let rows: usize = old.iter().map(|line| table::width(line).div_ceil(width.max(1)).max(1)).sum();
     let mut frame = Vec::new();
@@ -175,7 +176,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_table_is_drawn_over_the_last_one_below_what_is_said() {
+    fn a_table_is_redrawn_in_place_below_new_text() {
         let lines = Lines::default();
         let mut screen = Screen { target: Vec::new(), lines: Arc::clone(&lines), text: Vec::new(), drawn: Vec::new() };
         let mut next = |table: &[&str], text: &str| {
@@ -192,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_that_a_narrower_terminal_has_broken_are_taken_away_whole() {
+    fn lines_wrapped_by_a_narrower_terminal_are_erased_completely() {
         let old = ["x".repeat(25), "\x1b[31my\x1b[0m".to_owned(), String::new()];
         assert_eq!(frame(&old, b"", &[], 10), b"\x1b[5F\x1b[J");
     }

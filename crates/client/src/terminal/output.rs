@@ -16,13 +16,13 @@ pub struct Output {
     format: Format,
     colour: bool,
     colour_on_stderr: bool,
-    /// Nobody reads standard output any more.
+    /// The reader of standard output is gone.
     closed: AtomicBool,
-    /// What is printed, if it is not for standard output.
+    /// Captures the output, if it does not go to standard output.
     kept: Option<Mutex<String>>,
 }
 
-/// What a piece of text is, which decides how it looks.
+/// The meaning of a piece of text, which determines its style.
 #[derive(Clone, Copy)]
 pub enum Tone {
     /// A failure.
@@ -31,9 +31,9 @@ pub enum Tone {
     Good,
     /// A restart, a change.
     Change,
-    /// Of less interest.
+    /// Less important text.
     Dim,
-    /// A name to find.
+    /// An emphasized name.
     Strong,
 }
 
@@ -64,7 +64,7 @@ pub fn colour_on_stderr(colour: Colour) -> bool {
 }
 
 impl Output {
-    /// As the flags say.
+    /// Creates the output according to the command-line flags.
     pub fn new(format: Format, colour: Colour, log_format: LogFormat) -> Self {
         Output {
             format,
@@ -75,7 +75,7 @@ impl Output {
         }
     }
 
-    /// JSON that is kept in memory.
+    /// Captures JSON output in memory.
     pub fn kept() -> Self {
         let (closed, kept) = (AtomicBool::new(false), Some(Mutex::default()));
         Output { format: Format::Json, colour: false, colour_on_stderr: false, closed, kept }
@@ -86,12 +86,12 @@ impl Output {
         self.kept.unwrap_or_default().into_inner().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The format that was asked for; one that the command has.
+    /// The requested format, which the command supports.
     pub fn format(&self) -> Format {
         self.format
     }
 
-    /// Whether people are to read it.
+    /// Whether the format is human-readable text.
     pub fn is_text(&self) -> bool {
         self.format == Format::Text
     }
@@ -116,10 +116,10 @@ impl Output {
         paint(self.colour_on_stderr, tone, text)
     }
 
-    /// One line of text.
+    /// Prints one line of text.
     ///
-    /// A reader that went away (`rekindle … | head`) wants no more of it; the work goes on, and the exit status is that
-    /// of the work. Any other failure is an error: what is printed is not whole then.
+    /// If the reader is gone (`rekindle … | head`), further output is discarded, and the command continues with its own
+    /// exit status. Any other failure is an error, because the output is then incomplete.
     pub fn line(&self, text: impl std::fmt::Display) -> io::Result<()> {
         if let Some(kept) = &self.kept {
             kept.lock().unwrap_or_else(PoisonError::into_inner).push_str(&format!("{text}\n"));
@@ -174,15 +174,15 @@ pub fn paint(colour: bool, tone: Tone, text: impl std::fmt::Display) -> String {
     }
 }
 
-/// Characters of a name or sentence of others that are shown: more than the cluster takes for one.
+/// The most characters shown of an untrusted name or message; more than the cluster accepts.
 const MAX_SHOWN_CHARS: usize = 5_000;
 
-/// A name or sentence of others, on one line and fit for a terminal.
+/// An untrusted name or message, on one line and safe for a terminal.
 pub fn shown(text: &str) -> String {
     printable::excerpt(text, MAX_SHOWN_CHARS)
 }
 
-/// As a shell reads it back.
+/// Quotes a path for a shell.
 pub fn shell_word(path: &Path) -> String {
     let text = path.to_string_lossy();
     if text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"/._-+=@%,:".contains(&byte)) {
@@ -191,7 +191,8 @@ pub fn shell_word(path: &Path) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
-/// Rows in columns, the first row being the headings. Cells may be anybody's words, so they are not painted before.
+/// Aligns rows in columns; the first row holds the headings. Cells are escaped as untrusted text, so they must not be
+/// coloured beforehand.
 pub fn columns(rows: &[Vec<String>]) -> String {
     let rows: Vec<Vec<String>> = rows.iter().map(|row| row.iter().map(|cell| shown(cell)).collect()).collect();
     let mut widths = Vec::new();
@@ -215,7 +216,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_of_others_cannot_write_to_the_terminal() {
+    fn untrusted_names_cannot_control_the_terminal() {
         let row = |name: &str| vec![name.to_owned(), "end".to_owned()];
         let text =
             columns(&[row("NAME"), row("\u{1b}[2J\u{1b}]0;x\u{7}"), row("a\nleader"), row(&"x".repeat(1 << 20))]);

@@ -1,13 +1,13 @@
-//! Text on its way to a file descriptor that somebody may not read.
+//! A non-blocking queue of text for a file descriptor that may stall.
 //!
-//! A pipe whose reader hangs, a terminal that was stopped, a disk that stalls: whoever writes there waits. So only a
-//! thread of its own writes; everybody else leaves the text here and goes on.
+//! A write blocks on a pipe whose reader hangs, a stopped terminal or a stalled disk. A dedicated thread therefore does
+//! the writing, and callers only enqueue.
 //!
 //! Invariants
-//! * leaving a text never waits for the reader;
-//! * what waits is bounded; past that, texts are dropped, counted, and the count is told in their place once it flows
-//!   again;
-//! * texts are written whole and in the order in which they came.
+//! * enqueueing never waits for the reader;
+//! * the queue is bounded; beyond that, texts are dropped and counted, and the count is written in their place once
+//!   output resumes;
+//! * texts are written whole and in order.
 
 use std::collections::VecDeque;
 use std::io::{self, Write};
@@ -17,17 +17,18 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// Bytes that may wait.
+/// The most bytes that may be queued.
 const CAPACITY_BYTES: usize = 1 << 20;
-/// Texts are written together up to so many bytes, which a pipe takes in one piece.
+/// Texts are batched up to this size, which a pipe writes atomically.
 const BATCH_BYTES: usize = 4 << 10;
-/// After the last text the thread looks once more, so much later, before it has to be woken: that costs more than a line.
+/// After the last text, the thread checks once more after this delay before it sleeps, because waking it costs more
+/// than a line.
 const LINGER: Duration = Duration::from_millis(1);
 
 /// Formats the notice that replaces this many dropped texts.
 pub type DropNotice = fn(u64) -> String;
 
-/// A handle; the thread behind it lives as long as the process.
+/// A handle to the queue. Its thread lives as long as the process.
 #[derive(Clone)]
 pub struct Queue {
     shared: Arc<Shared>,
@@ -35,11 +36,11 @@ pub struct Queue {
 
 struct Shared {
     state: Mutex<State>,
-    /// Something waits.
+    /// Signalled when text is queued.
     more: Condvar,
-    /// Something was written, or failed.
+    /// Signalled when a write completes or fails.
     moved: Condvar,
-    /// The same, for tasks.
+    /// The same as `moved`, for async tasks.
     told: Notify,
 }
 
@@ -47,17 +48,17 @@ struct Shared {
 struct State {
     waiting: VecDeque<Vec<u8>>,
     bytes: usize,
-    /// Since the queue was full.
+    /// Texts dropped since the queue filled up.
     dropped: u64,
-    /// Since the start.
+    /// Texts dropped in total.
     dropped_total: u64,
     /// The thread has taken something that is not written yet.
     busy: bool,
     /// The thread has to be woken.
     sleeps: bool,
-    /// How often something was written: who waits sees progress by it.
+    /// The number of completed writes, by which waiters detect progress.
     written: u64,
-    /// The reader is gone, or the file takes nothing: the first error. A full disk may take text again.
+    /// The first write error. Later writes are still tried, since a full disk may recover.
     failure: Option<io::Error>,
 }
 
@@ -81,10 +82,10 @@ impl Queue {
         Ok(queue)
     }
 
-    /// Leaves a text, with its line break. Drops it if too much waits.
+    /// Queues a text, which includes its line break. Drops it if the queue is full.
     pub fn offer(&self, text: Vec<u8>) {
         let mut state = self.shared.state();
-        // Once one was dropped, the next ones are too, until the place of the gap has been written.
+        // After one drop, drop all texts until the notice about the gap has been written.
         if state.dropped > 0 || state.bytes + text.len() > CAPACITY_BYTES {
             state.dropped += 1;
             state.dropped_total += 1;
@@ -142,7 +143,7 @@ impl Queue {
         self.shared.state().dropped_total
     }
 
-    /// Why something could not be written, the first time; told once.
+    /// Takes the first write error, if any.
     pub fn failure(&self) -> Option<io::Error> {
         self.shared.state().failure.take()
     }
@@ -169,7 +170,7 @@ impl Shared {
         }
     }
 
-    /// Waits for a text; when all that waited is taken and some were dropped, it is the words that say so.
+    /// Waits for the next batch. Once the queue is empty and texts were dropped, returns the notice about them.
     fn next(&self, dropped: DropNotice) -> Vec<u8> {
         let mut state = self.state();
         if state.idle() {
@@ -200,7 +201,7 @@ mod tests {
 
     use super::*;
 
-    /// A reader that takes one text each time it is let to.
+    /// A reader that accepts one write each time the test allows it.
     struct Gate {
         open: mpsc::Receiver<()>,
         taken: mpsc::Sender<String>,
@@ -208,7 +209,7 @@ mod tests {
 
     impl Write for Gate {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-            // When the test no longer holds the gate, it is open.
+            // The gate stays open once the test drops its sender.
             let _ = self.open.recv();
             let text = String::from_utf8(bytes.to_vec()).expect("text");
             self.taken.send(text).map_err(|_| io::ErrorKind::BrokenPipe)?;
@@ -228,10 +229,10 @@ mod tests {
     }
 
     #[test]
-    fn who_leaves_a_text_never_waits_and_what_was_dropped_is_told_in_its_place() {
+    fn enqueueing_never_blocks_and_drops_are_reported_in_place() {
         let (queue, key, texts) = gated();
         let line = vec![b'x'; CAPACITY_BYTES / 4];
-        // Nobody reads: if any of these waited, the test would never end.
+        // Nothing is read, so the test would hang if any of these blocked.
         for _ in 0..100 {
             queue.offer(line.clone());
         }
@@ -242,7 +243,7 @@ mod tests {
         queue.flush(Duration::from_secs(60));
         let seen: Vec<String> = texts.try_iter().collect();
         let kept = seen.iter().filter(|text| text.len() == line.len()).count();
-        // One may have been taken by the thread before the room was full.
+        // The thread may have taken one text before the queue filled up.
         assert!(kept == 4 || kept == 5, "{kept}");
         assert_eq!(seen[kept..], [format!("{} dropped\n", 100 - kept), "after\n".to_owned()]);
     }
@@ -260,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_is_gone_is_told_once_and_holds_nothing_up() {
+    fn a_closed_reader_is_reported_once_and_blocks_nothing() {
         let (queue, key, texts) = gated();
         drop((key, texts));
         for _ in 0..10 {

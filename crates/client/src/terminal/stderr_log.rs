@@ -1,4 +1,4 @@
-//! Standard error: the log, errors, the words of workers. Talking never waits for who reads it.
+//! Non-blocking output to standard error, for the log, errors and worker logs.
 
 use std::fs::File;
 use std::io::{self, IsTerminal, Write};
@@ -13,7 +13,7 @@ use tracing::Level;
 use crate::terminal::format::LogFormat;
 use crate::terminal::queue::Queue;
 
-/// At the end, how long nothing may move before what waits is given up.
+/// At exit, queued text is abandoned after this long without progress.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 static FORMAT: OnceLock<LogFormat> = OnceLock::new();
@@ -27,7 +27,8 @@ const CLEAR_LINE: &[u8] = b"\r\x1b[2K";
 /// Starts the thread that writes.
 pub fn start(format: LogFormat) -> io::Result<()> {
     FORMAT.get_or_init(|| format);
-    // Not the handle of the standard library: whoever writes through it holds a lock that a panic would wait for.
+    // Avoid the standard library's handle: a blocked write would hold its lock, and a panic message would wait for
+    // that.
     let stderr = File::from(io::stderr().as_fd().try_clone_to_owned()?);
     let queue = Queue::start("talk", stderr, |count| {
         line(Level::WARN, &format!("{count} lines were dropped: standard error was not read"))
@@ -36,7 +37,7 @@ pub fn start(format: LogFormat) -> io::Result<()> {
     Ok(())
 }
 
-/// One line.
+/// Writes one line.
 pub fn say(text: &str) {
     enqueue(format!("{}\n", line(Level::INFO, text)).into_bytes());
 }
@@ -46,7 +47,7 @@ pub(crate) fn print_error(text: &str) {
     enqueue(format!("{}\n", line(Level::ERROR, text)).into_bytes());
 }
 
-/// One line of a worker.
+/// Writes one line of a worker's log.
 pub fn quote(said: &WorkerLog<'_>) {
     if !is_json() {
         return say(&said.to_string());
@@ -65,7 +66,7 @@ fn line(level: Level, text: &str) -> String {
     if is_json() { object(level, "rekindle", text).to_string() } else { text.to_owned() }
 }
 
-/// With the keys that the lines of the log have.
+/// A JSON object with the same keys as the log's own lines.
 fn object(level: Level, target: &str, message: &str) -> Value {
     let timestamp = humantime::format_rfc3339_micros(SystemTime::now().max(SystemTime::UNIX_EPOCH)).to_string();
     json!({ "timestamp": timestamp, "level": level.as_str(), "target": target, "message": message })
@@ -76,7 +77,7 @@ pub(crate) fn redirect_to(queue: Option<Queue>) {
     *REDIRECT.lock().unwrap_or_else(PoisonError::into_inner) = queue;
 }
 
-/// How many lines nobody read in time.
+/// The number of lines dropped because standard error was not read.
 pub fn dropped() -> u64 {
     QUEUE.get().map_or(0, Queue::dropped_total)
 }
@@ -106,12 +107,12 @@ fn offer(text: Vec<u8>) {
     }
     match QUEUE.get() {
         Some(queue) => queue.offer(text),
-        // Before the start, which is before any task; a closed standard error is no reason to die.
+        // The queue is not started yet, so no task is running. A closed standard error is not fatal.
         None => drop(io::stderr().write_all(&text)),
     }
 }
 
-/// Writes what waits, unless nobody reads.
+/// Flushes the queued text, unless the reader has stalled.
 pub fn finish() {
     if let Some(queue) = &*REDIRECT.lock().unwrap_or_else(PoisonError::into_inner) {
         queue.flush(FLUSH_TIMEOUT);
@@ -121,7 +122,7 @@ pub fn finish() {
     }
 }
 
-/// Takes the lines of the log, each in one piece.
+/// Receives the log's lines, each in one write.
 pub struct LogWriter;
 
 impl Write for LogWriter {

@@ -10,12 +10,12 @@ use serde::Serialize;
 pub struct Row {
     pub agent: String,
     pub address: String,
-    /// Whether it was heard of within its lease.
+    /// Whether it has renewed within its lease.
     pub live: bool,
     pub roles: u32,
     pub duty: &'static str,
     pub labels: Vec<String>,
-    /// How many roles it is given at most.
+    /// The maximum number of its roles.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub capacity: Option<u32>,
 }

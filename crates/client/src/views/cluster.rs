@@ -24,13 +24,13 @@ pub struct Status {
     pub agents: Vec<agent::Row>,
     pub version: String,
     pub cluster: String,
-    /// What who asks may do; a node of an earlier release does not say.
+    /// The caller's permission; absent from nodes of an earlier release.
     pub right: Option<&'static str>,
-    /// How the names of the sessions begin with which they may do it.
+    /// The prefix of the session names that the permission applies to.
     pub sessions: String,
     /// The feature level in force.
     pub level: u32,
-    /// Why it is not a higher one; by the leader.
+    /// What keeps the level from being raised, according to the leader.
     pub level_waits_for: Vec<String>,
 }
 
@@ -38,17 +38,17 @@ pub struct Status {
 pub struct Node {
     pub id: u64,
     pub endpoint: String,
-    /// By the node that answered; `unreachable` also if it does not answer this command.
+    /// The role according to the responding node; also `unreachable` if the node does not respond to this command.
     pub role: &'static str,
-    /// By the leader.
+    /// The last replicated index, according to the leader.
     pub matched_index: Option<u64>,
     /// Whether it answers this command.
     pub reachable: bool,
     /// How long ago the leader heard from it.
     pub heard_ms_ago: Option<u64>,
-    /// What it says of itself.
+    /// The node's own report.
     pub itself: Option<NodeSelfReport>,
-    /// Why it says nothing.
+    /// Why there is no such report.
     pub error: Option<String>,
 }
 
@@ -63,7 +63,7 @@ pub struct NodeSelfReport {
     pub snapshot_index: u64,
     pub up_ms: u64,
     pub version: String,
-    /// The highest feature level that it speaks.
+    /// The highest feature level that it supports.
     pub highest_level: u32,
 }
 
@@ -89,7 +89,7 @@ fn known(leader: u64) -> Option<u64> {
     (leader > 0).then_some(leader)
 }
 
-/// What the cluster believes of a node, and what it says of itself.
+/// Combines the cluster's view of a node with its own report.
 fn node(node: v1::Node, says: Option<Result<v1::Status, String>>) -> Result<Node, EnumError> {
     let says = says.unwrap_or_else(|| Err("it was not queried".to_owned()));
     let says = says.and_then(|status| {
@@ -115,7 +115,7 @@ impl Status {
     /// Queries the cluster and each of its nodes.
     pub async fn fetch(client: &Client, stale: bool) -> Result<Self> {
         let status = client.get_status(v1::GetStatusRequest { stale, ..Default::default() }).await?;
-        // A node with an empty folder knows no nodes, not even itself.
+        // A node with an empty data directory knows no members, not even itself.
         let says = match client.for_endpoints(status.nodes.iter().map(|node| &node.endpoint)) {
             Ok(nodes) => nodes.statuses(false).await.into_iter().collect(),
             Err(_) => BTreeMap::new(),
@@ -147,7 +147,7 @@ impl Status {
     }
 }
 
-/// A release that knew only one says none.
+/// A release that predates levels reports 0, which means level 1.
 pub fn known_level(level: u32) -> u32 {
     level.max(1)
 }

@@ -57,27 +57,27 @@ pub struct RoleView {
     pub mode: &'static str,
     pub done: bool,
     pub checkpoints: Vec<u64>,
-    /// No failure sends it further back; what it did before is forgotten.
+    /// Its stable position: no failure rolls it back further, and earlier events are garbage-collected.
     pub stable: u64,
-    /// How many of its events no failure can take away. All of them once it is done.
+    /// How many of its events no failure can lose. All of them once it is done.
     pub proven: u64,
     /// What it waits for, if it does and that is known.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub waiting: String,
-    /// What its agent says of it, if it answered.
+    /// Its live status, if its agent responded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub now: Option<LiveStatus>,
-    /// Its last failure, as long as it has got no further since.
+    /// Its last failure, unless it has made progress since.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub last_failure: String,
-    /// How many there were in a row.
+    /// The number of consecutive failures.
     pub failures: u32,
     #[serde(skip_serializing_if = "String::is_empty")]
     pub last_warning: String,
-    /// What the process before wrote to its standard error last, if it failed.
+    /// The stderr tail of the previous process, if that failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub last_words: String,
-    /// Its newest ones, if they were asked for.
+    /// Its latest events, if requested.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub events: Vec<Event>,
 }
@@ -101,7 +101,7 @@ pub struct LiveStatus {
     pub state: String,
     pub next: Vec<String>,
     pub idle_ms: u64,
-    /// For how long it has waited, if it does.
+    /// How long it has been waiting, if it is.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub waits_ms: Option<u64>,
     pub kept_bytes: u64,
@@ -161,13 +161,13 @@ impl SessionView {
         self.ended_at_ms.is_some()
     }
 
-    /// How far it is, apart from what its roles do.
+    /// The session's epoch and phase, which ignore the progress of its roles.
     pub fn stage(&self) -> (u64, &'static str) {
         (self.epoch, self.summary.phase)
     }
 
-    /// Leaves out events that were told before, and notes what is told now: of each role, its process and how far that was. Says
-    /// whether anything is left.
+    /// Removes the events that were already shown, and updates `told` with each role's incarnation and position.
+    /// Returns whether any events are left.
     pub fn leave_out(&mut self, told: &mut BTreeMap<String, (u64, u64)>) -> bool {
         for role in &mut self.roles {
             let last = told.get(&role.role).filter(|(incarnation, _)| *incarnation == role.incarnation);

@@ -1,5 +1,5 @@
-//! Why a role waits for so long, where only agents know it: whoever it waits for was stopped, or does not flush what it
-//! writes.
+//! Finds the root cause of a long wait that only agents know: the awaited peer was stopped, or does not flush its
+//! output.
 
 use std::time::Duration;
 
@@ -8,18 +8,18 @@ use rekindle_proto::v1::session_event::Kind;
 use rekindle_rpc::Client;
 use tokio::time::timeout;
 
-/// The next event is not to wait longer for that.
+/// The lookup must not delay the next event for longer than this.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What keeps whoever the role waits for that this event is about, if that is known.
+/// For an event about a blocked role, what holds up the peer that it waits for, if known.
 pub async fn cause(client: &Client, session: &str, event: &v1::SessionEvent) -> Option<String> {
     let Some(Kind::RoleHeld(held)) = &event.kind else { return None };
-    // Who does not answer now has nothing to add.
+    // On an error or timeout, show the event without a cause.
     let known = timeout(REQUEST_TIMEOUT, client.get_session(session, false)).await.ok()?.ok()?;
     beside(held, &known).map(str::to_owned)
 }
 
-/// What is said of the role now beside what the event says.
+/// The part of the role's current status that the event does not already contain.
 fn beside<'a>(held: &v1::RoleHeld, session: &'a v1::Session) -> Option<&'a str> {
     let role = session.roles.iter().find(|role| role.name == held.role)?;
     role.waiting.strip_prefix(&held.why)?.strip_prefix(": ")
@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_the_event_does_not_say_is_said_beside_it() {
+    fn the_cause_adds_only_what_the_event_lacks() {
         let held = v1::RoleHeld { role: "A".into(), why: "waits for a message from `B`".into(), cannot_start: false };
         let told = |waiting: &str| {
             let role = v1::Role { name: "A".into(), waiting: waiting.into(), ..Default::default() };

@@ -1,4 +1,4 @@
-//! Events of a session as lines for people.
+//! Formats session events as text.
 
 use rekindle_proto::convert::closed::{EnumError, WireEnum};
 use rekindle_proto::v1;
@@ -12,7 +12,7 @@ use crate::terminal::output::{Output, Tone, columns, shown};
 /// Lines of a stderr tail that are shown: enough for the end of most stack traces.
 const STDERR_TAIL_LINES: usize = 8;
 
-/// The line or lines for an event; nothing for events that say nothing new.
+/// The line or lines for an event; `None` for events that add nothing.
 pub(super) fn event(event: &v1::SessionEvent, output: &Output) -> Result<Option<String>, EnumError> {
     let Some(kind) = &event.kind else { return Ok(None) };
     let body = match kind {
@@ -68,7 +68,7 @@ pub(super) fn event(event: &v1::SessionEvent, output: &Output) -> Result<Option<
     Ok(Some(format!("{time}  {body}")))
 }
 
-/// The newest of the last words of a process, indented; `None` if there are none.
+/// The last lines of a process's stderr tail, indented; `None` if it is empty.
 pub(super) fn last_words(words: &str) -> Option<impl Iterator<Item = String> + '_> {
     let lines = words.lines().count();
     let newest = words.lines().skip(lines.saturating_sub(STDERR_TAIL_LINES));
@@ -98,10 +98,10 @@ fn decided(recovery: &v1::Recovery, output: &Output) -> Result<String, EnumError
     Ok(format!("{}{after}{scope}{by}\n{}", output.paint(Tone::Change, head), lines(recovery, INDENT, output)))
 }
 
-/// Below an event.
+/// The indentation of lines below an event.
 const INDENT: &str = "              ";
 
-/// One line for each role: who, where, why.
+/// One line per role, with its name, position and reason.
 pub(super) fn lines(recovery: &v1::Recovery, indent: &str, output: &Output) -> String {
     let width = recovery.line.iter().map(|line| shown(&line.role).chars().count()).max().unwrap_or(0);
     let text: Vec<_> = recovery
@@ -148,7 +148,7 @@ pub(super) fn summary(summary: &Summary, output: &Output) -> String {
     text
 }
 
-/// All of one recovery.
+/// The full description of one recovery.
 pub(super) fn recovery(recovery: &v1::Recovery, output: &Output) -> Result<String, EnumError> {
     let time = |ms: Option<u64>, by: u64| match ms {
         Some(ms) if by > 0 => format!("{ms} ms, node {by}"),

@@ -1,4 +1,4 @@
-//! The table itself: one line for each role, as much of it as the terminal has room for.
+//! Renders the table: one line per role, as far as it fits the terminal.
 
 use std::time::{Duration, SystemTime};
 
@@ -7,18 +7,18 @@ use rekindle_proto::v1;
 
 use crate::terminal::output::{Tone, paint, shown};
 
-/// Of a terminal, in characters.
+/// A terminal's size, in characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Size {
     pub(super) width: usize,
     pub(super) height: usize,
 }
 
-/// Lines that are left to what happens above the table.
+/// Lines reserved for events above the table.
 const EVENT_LINES: usize = 4;
 const COLUMN_GAP: usize = 2;
 
-/// A column: its heading, as narrow as it may become, and how soon it is left out where there is no room.
+/// A column: its heading, its minimum width, and its rank for being dropped when space is short.
 struct Column {
     heading: &'static str,
     least: usize,
@@ -129,7 +129,8 @@ fn headline(session: &v1::Session, summary: &v1::SessionSummary, width: usize, c
     paint(colour, Tone::Strong, cut(&text, width))
 }
 
-/// As many roles as there are lines, in the protocol's order; those that are done make room first. And how many are left out.
+/// The roles that fit in `room` lines, in the protocol's order, and how many are omitted. Finished roles are omitted
+/// first.
 fn chosen(session: &v1::Session, room: usize) -> (Vec<RoleRow<'_>>, usize) {
     let count = session.roles.len();
     let mut surplus = if count > room { count - room.saturating_sub(1).max(1) } else { 0 };
@@ -150,7 +151,7 @@ fn chosen(session: &v1::Session, room: usize) -> (Vec<RoleRow<'_>>, usize) {
     (roles, left_out)
 }
 
-/// How wide each column is; 0 for one that is left out, because nothing is in it or others are more important.
+/// The width of each column; 0 for one that is dropped because it is empty or others rank higher.
 fn widths(rows: &[Vec<String>], width: usize) -> Vec<usize> {
     let natural = |(at, column): (usize, &Column)| {
         let widest = rows.iter().map(|row| self::width(&row[at])).max().unwrap_or_default();
@@ -186,7 +187,7 @@ fn line(cells: &[String], widths: &[usize]) -> String {
     padded.collect::<Vec<_>>().join(&" ".repeat(COLUMN_GAP)).trim_end().to_owned()
 }
 
-/// The beginning of a text that is too long.
+/// Truncates a text to `most` columns, with an ellipsis.
 fn cut(text: &str, most: usize) -> String {
     if width(text) <= most {
         return text.to_owned();
@@ -199,7 +200,7 @@ fn cut(text: &str, most: usize) -> String {
     text.chars().take_while(fits).chain(std::iter::once('…').take(most)).collect()
 }
 
-/// How many columns a text takes at most, colours left out.
+/// An upper bound on a text's width in columns, ignoring colour escapes.
 pub(super) fn width(text: &str) -> usize {
     let mut inside = false;
     let visible = text.chars().filter(|char| {
@@ -210,7 +211,7 @@ pub(super) fn width(text: &str) -> usize {
     visible.map(columns_of).sum()
 }
 
-/// Some characters take two; too many are believed to, and a line that is a little short does no harm.
+/// A character's width. It overestimates which characters are wide, since a slightly short line does no harm.
 fn columns_of(char: char) -> usize {
     if char < '\u{1100}' || ('\u{2000}'..'\u{2e80}').contains(&char) { 1 } else { 2 }
 }
@@ -251,7 +252,7 @@ mod tests {
             summary: Some(v1::SessionSummary {
                 session: "crawl-1".to_owned(),
                 phase: SessionPhase::Running.to_wire(),
-                // Before the clock began: no age is shown that would change.
+                // A start time in the future, so that no changing age is shown.
                 started_at_ms: u64::from(u32::MAX) * 10_000,
                 recoveries: 2,
                 ..Default::default()
@@ -271,7 +272,7 @@ mod tests {
         lines(&session(), Size { width, height }, false).join("\n") + "\n"
     }
 
-    /// `REWRITE=1` writes them anew.
+    /// `REWRITE=1` regenerates the recorded tables.
     #[test]
     fn as_much_is_shown_as_there_is_room_for() {
         let tables = [160, 100, 60, 30].map(|width| format!("{}{}", text(width, 50), "~".repeat(width) + "\n"));
@@ -292,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn a_low_terminal_leaves_out_who_is_done_first() {
+    fn a_short_terminal_omits_finished_roles_first() {
         let low = text(40, 10);
         assert!(low.contains("and 2 more roles") && low.contains("Master") && !low.contains("Clock"), "{low}");
         for height in 0..20 {
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn colours_take_no_room_and_can_be_left_out() {
+    fn colours_have_no_width_and_can_be_disabled() {
         let size = Size { width: 100, height: 50 };
         assert!(lines(&session(), size, false).iter().all(|line| !line.contains('\x1b')));
         assert!(lines(&session(), size, true).iter().any(|line| line.contains('\x1b')));
