@@ -1,19 +1,19 @@
-//! How long to wait before something that failed is tried again: the one way in which this project does it.
+//! The project's single implementation of retry backoff.
 //!
-//! Every loop that tries again takes its waits from here; `cli/tests/it/loops.rs` lists them.
+//! Every retry loop takes its delays from here; `cli/tests/it/loops.rs` lists them.
 
 use std::iter;
 use std::time::Duration;
 
 use rekindle_statemachine::backoff::Exponential;
 
-/// Exponential, with jitter and a cap: each wait is random between half and all of a span, and the span doubles up to
-/// the longest. So those who lost the same thing at the same moment do not come back together.
+/// Capped exponential backoff with jitter. Each delay is random between half and all of a span that doubles up to the
+/// cap, so clients that failed together do not retry together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Backoff(Exponential);
 
 impl Backoff {
-    /// Waits of up to `first` to begin with, and never of more than `longest`.
+    /// The first delay is at most `first`, and none exceeds `longest`.
     #[must_use]
     pub const fn new(first: Duration, longest: Duration) -> Self {
         Backoff(Exponential::new(first, longest))
@@ -34,7 +34,7 @@ impl Backoff {
         self.next_wait().max(retry_after.min(self.0.longest()))
     }
 
-    /// It worked: start over.
+    /// Resets the backoff after a success.
     pub fn reset(&mut self) {
         self.0.reset();
     }
@@ -53,7 +53,7 @@ mod tests {
     const MAX_BACKOFF: Duration = Duration::from_millis(100);
 
     #[test]
-    fn waits_double_up_to_the_longest_and_start_over() {
+    fn waits_double_up_to_the_cap_and_can_be_reset() {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         let waits: Vec<u128> = (0..6).map(|_| backoff.next_with_jitter(1.0).as_millis()).collect();
         assert_eq!(waits, [10, 20, 40, 80, 100, 100]);
@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wish_is_heeded_up_to_the_longest_wait() {
+    fn a_requested_minimum_is_honored_up_to_the_cap() {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         assert_eq!(backoff.next_at_least(Duration::from_millis(50)), Duration::from_millis(50));
         assert_eq!(backoff.next_at_least(Duration::from_secs(50)), MAX_BACKOFF);

@@ -1,13 +1,13 @@
-//! Refusals in the log.
+//! Throttles the logging of rejected requests.
 //!
-//! Whoever can reach a port can have something refused as often as the network carries it. So each kind of refusal is
-//! told once within a time, whatever else is refused in between.
+//! Any client that reaches a port can cause rejections as fast as the network allows. Each kind of rejection is
+//! therefore logged once per interval, independently of the other kinds.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-/// Long enough that a log with nothing but refusals grows by a few lines a minute.
+/// Long enough that a flood of rejections adds only a few lines a minute.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Rate-limits logging: records when each kind of rejection was last logged. Clones share the state.
@@ -15,7 +15,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(10);
 pub struct LogThrottle(Arc<Mutex<BTreeMap<&'static str, Instant>>>);
 
 impl LogThrottle {
-    /// Whether a refusal of this kind is to be told now. Whoever asks tells it.
+    /// Whether a rejection of this kind should be logged now. If so, the caller must log it.
     pub fn is_due(&self, kind: &'static str) -> bool {
         self.is_due_at(kind, Instant::now())
     }
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_kind_is_told_once_within_a_time() {
+    fn each_kind_is_logged_once_per_interval() {
         let (log_throttle, start) = (LogThrottle::default(), Instant::now());
         let last_logged = |after| ["vote", "append"].map(|kind| log_throttle.clone().is_due_at(kind, start + after));
         assert_eq!(last_logged(Duration::ZERO), [true, true]);

@@ -52,7 +52,7 @@ impl CertificateAuthority {
         let mut params = params_valid_for(days)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        // Authorities differ in their names, too, and one of the same key has the same name.
+        // Derive the name from the key, so that different CAs have different names and the same key keeps its name.
         let number: String = params.key_identifier(&key).iter().take(4).map(|byte| format!("{byte:02x}")).collect();
         params.distinguished_name.push(DnType::CommonName, format!("Rekindle {number}"));
         let certificate = params.self_signed(&key)?.pem();

@@ -1,8 +1,7 @@
-//! Whether a node may pass a call on to the leader.
+//! Metadata that controls whether a node may forward a call to the leader.
 //!
-//! A node that does not lead passes on what only the leader can answer, unless the call says that the node is to answer
-//! itself. Two say so: whoever hopes to reach the leader without a detour, and a node that passes a call on, so that no
-//! call goes round in circles.
+//! A follower forwards calls that only the leader can answer, unless they are marked. A client marks a call to reach
+//! the leader directly, and a forwarding node marks it to prevent loops.
 
 use std::net::SocketAddr;
 
@@ -19,7 +18,7 @@ pub fn disable_relay<T>(request: &mut Request<T>) {
     request.metadata_mut().insert(NO_RELAY_HEADER, MetadataValue::<Ascii>::from_static("1"));
 }
 
-/// The same, for a call that is not decoded, which came from somewhere.
+/// Marks an undecoded call as not to be forwarded, and records its origin.
 pub fn mark(headers: &mut HeaderMap, from: Option<SocketAddr>) {
     headers.insert(NO_RELAY_HEADER, HeaderValue::from_static("1"));
     match from.and_then(|from| HeaderValue::try_from(from.to_string()).ok()) {
@@ -35,14 +34,14 @@ pub fn set_origin<T>(request: &mut Request<T>, from: SocketAddr) {
     }
 }
 
-/// Where a call comes from, for people: what a node says that passed it on is not checked.
+/// A call's origin, for logs. The origin that a forwarding node reports is not verified.
 pub fn origin<T>(request: &Request<T>) -> String {
     let peer = request.remote_addr().map_or_else(|| "somewhere".to_owned(), |peer| peer.to_string());
     let first = request.metadata().get(ORIGIN_HEADER).and_then(|from| from.to_str().ok()?.parse::<SocketAddr>().ok());
     first.map_or_else(|| peer.clone(), |first| format!("{first} via {peer}"))
 }
 
-/// Whether a call is marked so.
+/// Whether a call is marked as not to be forwarded.
 pub fn is_marked(headers: &HeaderMap) -> bool {
     headers.contains_key(NO_RELAY_HEADER)
 }

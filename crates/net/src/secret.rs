@@ -1,8 +1,8 @@
-//! The secret of a cluster, by which nodes and agents know each other, and the tokens of clients.
+//! The cluster secret, which authenticates nodes and agents, and client tokens.
 //!
 //! Invariants
-//! * every call between nodes, and between nodes and agents, carries the secret; a client shows that, or a token;
-//! * both are compared in constant time, and never shown: not in a log, not in an error, not by `Debug`.
+//! * every call between nodes, and between nodes and agents, carries the secret; a client sends the secret or a token;
+//! * both are compared in constant time, and never appear in a log, an error or `Debug` output.
 
 mod file;
 mod keyring;
@@ -28,32 +28,32 @@ use crate::log_throttle::LogThrottle;
 use crate::relaying::{origin, set_origin};
 
 const SECRET_BYTES: usize = 32;
-/// As text: two hexadecimal digits for each byte.
+/// The length of the text form: two hex digits per byte.
 const SECRET_HEX_DIGITS: usize = 2 * SECRET_BYTES;
 const SECRET_HEADER: &str = "rekindle-secret";
 const TOKEN_HEADER: &str = "authorization";
-/// In front of a token.
+/// The prefix of a token in a header.
 const BEARER: &[u8] = b"Bearer ";
 
-/// Variables of the environment that say where secrets are. Workers get none of them.
+/// The environment variables that locate secrets. Workers inherit none of them.
 pub mod variables {
-    /// Of the file with the secret of the cluster.
+    /// The file with the cluster secret.
     pub const SECRET_FILE: &str = "REKINDLE_SECRET_FILE";
-    /// Of the file with a token.
+    /// The file with a client token.
     pub const TOKEN_FILE: &str = "REKINDLE_TOKEN_FILE";
-    /// Of the folder with certificates.
+    /// The directory with the certificates.
     pub const TLS_DIR: &str = "REKINDLE_TLS_DIR";
-    /// Of the file with the certificates of authorities.
+    /// The file with the CA certificates.
     pub const TLS_CA: &str = "REKINDLE_TLS_CA";
-    /// Of the file with our own one.
+    /// The file with this process's certificate.
     pub const TLS_CERT: &str = "REKINDLE_TLS_CERT";
-    /// Of the file with the key to that.
+    /// The file with that certificate's private key.
     pub const TLS_KEY: &str = "REKINDLE_TLS_KEY";
-    /// All of them.
+    /// All of these variables.
     pub const ALL: [&str; 6] = [SECRET_FILE, TOKEN_FILE, TLS_DIR, TLS_CA, TLS_CERT, TLS_KEY];
 }
 
-/// A secret. One that was read from a file stands for all the secrets that the file has now. Cheap to clone.
+/// A secret. If it was read from a file, it represents all the secrets that the file currently has. Cheap to clone.
 #[derive(Clone)]
 pub struct ClusterSecret(Arc<[u8; SECRET_HEX_DIGITS]>, Option<Arc<Keyring>>);
 
@@ -63,43 +63,41 @@ impl fmt::Debug for ClusterSecret {
     }
 }
 
-/// Why there is no secret.
+/// Why a secret cannot be read or written.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
-    /// Others can read or write it.
+    /// Other users can read or write the file.
     #[error("{} is readable by other users (mode {mode:03o})\nhint: chmod 600 {}", .path.display(), .path.display())]
     Exposed {
-        /// The file.
         path: PathBuf,
         /// Its permissions.
         mode: u32,
     },
-    /// It is something else.
+    /// The file has unexpected content.
     #[error("{} holds no {expected}", .path.display())]
     Malformed {
-        /// The file.
         path: PathBuf,
         /// What it should hold, and how to make it.
         expected: &'static str,
     },
-    /// Whoever wants another one removes it.
+    /// The file already exists, and is never overwritten.
     #[error("{} already exists; it was not changed", .path.display())]
     Exists {
-        /// The file.
+        /// The existing file.
         path: PathBuf,
     },
     /// The file cannot be used.
     #[error("cannot use the secret in {}: {source}", .path.display())]
     Io {
-        /// The file.
+        /// The file that could not be accessed.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
 }
 
 impl ClusterSecret {
-    /// A new one, from the random numbers of the system.
+    /// Generates a random secret.
     pub fn generate() -> Self {
         let mut bytes = [0; SECRET_BYTES];
         rand::rng().fill_bytes(&mut bytes);
@@ -139,7 +137,7 @@ impl ClusterSecret {
         same(self.0.as_slice(), presented)
     }
 
-    /// The digits, for whoever keeps it elsewhere.
+    /// The hex digits, for storing the secret elsewhere.
     pub fn digits(&self) -> &[u8] {
         self.0.as_slice()
     }
@@ -150,7 +148,7 @@ fn digits(text: &[u8]) -> Option<ClusterSecret> {
     text.iter().all(u8::is_ascii_hexdigit).then(|| ClusterSecret(Arc::new(text), None))
 }
 
-/// Whether two secrets are the same, in a time that does not tell where they differ.
+/// Compares two secrets in constant time.
 pub fn same(one: &[u8], other: &[u8]) -> bool {
     one.ct_eq(other).into()
 }
@@ -159,7 +157,7 @@ fn digit(value: u8) -> u8 {
     b"0123456789abcdef"[usize::from(value)]
 }
 
-/// Whether one may listen at an address: where others than this machine's users can come from, a secret is needed.
+/// Rejects listening on a non-loopback address without a secret, unless `insecure` is set.
 pub fn check_exposure(address: SocketAddr, secret: Option<&ClusterSecret>, insecure: bool) -> Result<(), String> {
     if address.ip().is_loopback() || secret.is_some() || insecure {
         return Ok(());
@@ -171,39 +169,39 @@ pub fn check_exposure(address: SocketAddr, secret: Option<&ClusterSecret>, insec
     ))
 }
 
-/// Writes the secret, or a token, on every call.
+/// Attaches the secret or a token to every call.
 #[derive(Clone, Debug, Default)]
 pub struct Credential {
     token: Option<MetadataValue<Ascii>>,
-    /// Where somebody is for whom the calls are made.
+    /// The address of the client on whose behalf the calls are made.
     from: Option<SocketAddr>,
     /// Looked up for each call, since it may be rotated.
     secret: Option<ClusterSecret>,
 }
 
 impl Credential {
-    /// Without a secret, calls go as they are.
+    /// Without a secret, calls carry no credential.
     pub fn new(secret: Option<&ClusterSecret>) -> Self {
         Credential { secret: secret.cloned(), ..Credential::default() }
     }
 
-    /// Of who may do what the token says.
+    /// A credential that presents a token.
     pub fn bearer(token: &Token) -> Self {
         Credential { token: sensitive(&[BEARER, &token.text()].concat()), ..Credential::default() }
     }
 
-    /// What somebody showed with an HTTP request; `None` if it is nothing that could be a token.
+    /// The credential in an HTTP authorization header; `None` unless it is a well-formed bearer token.
     pub fn presented(value: &[u8]) -> Option<Self> {
         Token::parse(value.strip_prefix(BEARER)?).map(|token| Credential::bearer(&token))
     }
 
-    /// The same, for somebody who asks from there.
+    /// Marks the calls as made on behalf of the client at `from`.
     #[must_use]
     pub fn on_behalf_of(self, from: SocketAddr) -> Self {
         Credential { from: Some(from), ..self }
     }
 
-    /// Writes it on one call.
+    /// Attaches the credential to one call.
     pub fn sign<T>(&self, request: &mut Request<T>) {
         let metadata = request.metadata_mut();
         if let Some(token) = &self.token {
@@ -221,7 +219,7 @@ impl Credential {
     }
 }
 
-/// Digits, and names that a token was made for, are always a valid value.
+/// Builds a sensitive header value. Hex digits and valid token names always fit one.
 fn sensitive(text: &[u8]) -> Option<MetadataValue<Ascii>> {
     let mut value = MetadataValue::try_from(text).ok()?;
     value.set_sensitive(true);
@@ -242,13 +240,13 @@ pub enum CallCredential {
     NotRequired,
     /// The secret of the cluster.
     Secret,
-    /// A token, which may be good for something.
+    /// A well-formed token that is not verified yet.
     Token(Token),
     /// A missing or invalid credential, with a description of the problem.
     Invalid(&'static str),
 }
 
-/// Lets only calls with the secret pass. Clones share how often they complain.
+/// Admits only calls that carry the secret. Clones share the log throttle.
 #[derive(Clone, Debug)]
 pub struct Guard {
     secret: Option<ClusterSecret>,
@@ -346,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_not_shown() {
+    fn a_secret_is_never_displayed() {
         let secret = ClusterSecret::generate();
         let text = String::from_utf8(secret.0.to_vec()).expect("digits");
         let credential = Credential::new(Some(&secret));
@@ -371,7 +369,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_secret_is_refused_by_name() {
+    fn a_malformed_secret_file_is_refused_by_name() {
         let folder = tempfile::tempdir().expect("a folder");
         for (name, content) in [("empty", ""), ("short", "abcd\n"), ("words", &"z".repeat(SECRET_HEX_DIGITS))] {
             let path = folder.path().join(name);

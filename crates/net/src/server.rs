@@ -3,7 +3,7 @@
 //! * [`descriptors`]: the open file limit, and the share of it that connections may use.
 //! * [`incoming`]: the number of connections, and how soon a new one must send data.
 //! * [`slots`]: which connections stay when there are too many.
-//! * [`request_limits`]: how much memory messages take that have not arrived whole.
+//! * [`request_limits`]: the memory for partly received messages.
 
 pub mod descriptors;
 pub mod incoming;

@@ -1,10 +1,10 @@
-//! How connections are made: as they are, or over TLS with certificates on both sides.
+//! The transport for connections: plain TCP, or mutual TLS.
 //!
 //! Invariants
-//! * over TLS, nobody is heard whose certificate has expired, or is of another authority;
-//! * a handshake has a time within which it ends;
-//! * who is refused is told why, and the log of the other side says it, too;
-//! * files that change count for connections that begin after that; files that cannot be used change nothing.
+//! * over TLS, a peer whose certificate has expired or comes from another CA is rejected;
+//! * every handshake has a timeout;
+//! * a rejected peer is told the reason, and the rejecting side logs it;
+//! * changed certificate files apply to new connections; unusable files change nothing.
 
 mod errors;
 mod files;
@@ -54,7 +54,7 @@ const INADEQUATE_SECURITY: u8 = 0xc;
 const TLS_REQUIRED_MESSAGE: &[u8] =
     b"this port requires TLS: start with --tls-dir, or with --tls-ca, --tls-cert and --tls-key";
 
-/// How others are reached, and how they come in. Clones share the certificates.
+/// Makes outgoing connections and secures incoming ones. Clones share the certificates.
 #[derive(Clone, Default)]
 pub struct Transport(Kind);
 
@@ -63,16 +63,16 @@ enum Kind {
     #[default]
     Plain,
     Tls(Arc<Tls>),
-    /// In a world of its own.
+    /// A simulated network.
     Other(Arc<dyn Network>),
 }
 
 /// The transport and the credential for outgoing connections.
 #[derive(Clone, Debug, Default)]
 pub struct Dialer {
-    /// Over which connections.
+    /// The transport for connections.
     pub transport: Transport,
-    /// With each call.
+    /// The credential sent with each call.
     pub credential: Credential,
 }
 
@@ -93,13 +93,13 @@ impl fmt::Debug for Transport {
 }
 
 impl Transport {
-    /// Over TLS.
+    /// A transport with mutual TLS.
     pub fn tls(files: TlsFiles) -> Result<Self, TlsError> {
         let now = RwLock::new(LoadedTls::read(&files)?);
         Ok(Transport(Kind::Tls(Arc::new(Tls { files, now, log_throttle: LogThrottle::default() }))))
     }
 
-    /// As they are, over another network than the system's.
+    /// A plain transport over a custom network.
     pub fn over(network: Arc<dyn Network>) -> Self {
         Transport(Kind::Other(network))
     }
@@ -114,7 +114,7 @@ impl Transport {
         if let Kind::Tls(tls) = &self.0 { Some(tls.now().certificates) } else { None }
     }
 
-    /// A connection that stands.
+    /// Connects now, and returns the channel.
     pub async fn connect(&self, endpoint: &Endpoint) -> Result<Channel, tonic::transport::Error> {
         match &self.0 {
             Kind::Plain => {
@@ -128,7 +128,7 @@ impl Transport {
         }
     }
 
-    /// A channel that connects when it is first used, and again whenever it must. The log says who refuses it.
+    /// A channel that connects on first use, and reconnects as needed. TLS rejections are logged.
     pub fn connect_lazy(&self, endpoint: &Endpoint) -> Channel {
         match &self.0 {
             Kind::Plain => {
@@ -142,7 +142,7 @@ impl Transport {
         }
     }
 
-    /// Lets somebody in who has connected; `None` for who is refused.
+    /// Performs the server side of the handshake, if any; `None` if the peer is rejected.
     pub async fn accept<IO>(&self, io: IO) -> Option<AcceptedStream<IO>>
     where
         IO: AsyncRead + AsyncWrite + Connected + Unpin,
@@ -161,7 +161,7 @@ impl Transport {
         None
     }
 
-    /// Those who are let in, of all who come; so many are looked at together.
+    /// The accepted connections of `incoming`, with up to `together` concurrent handshakes.
     pub fn secured<IO, E>(
         self,
         incoming: impl Stream<Item = Result<IO, E>> + Send + 'static,
@@ -183,14 +183,14 @@ impl Transport {
         looked_at.buffer_unordered(together).filter_map(std::future::ready)
     }
 
-    /// Looks for new certificates, for as long as this is polled.
+    /// Reloads changed certificate files, for as long as this is polled.
     pub async fn follow_files(self) {
         let Kind::Tls(tls) = self.0 else { return };
         let mut last_logged = None;
         loop {
             sleep(RELOAD_INTERVAL).await;
             let here = Arc::clone(&tls);
-            // On a disk that hangs this takes as long as that.
+            // Reloading may block on a stalled disk.
             let news = tokio::task::spawn_blocking(move || here.reload()).await;
             match news {
                 Ok(Ok(false)) => {}
@@ -205,7 +205,7 @@ impl Transport {
                         last_logged = Some(error);
                     }
                 }
-                // The runtime ends, or the thread has panicked, which is told by its hook.
+                // The runtime is shutting down, or the thread panicked and its hook has reported that.
                 Err(_) => return,
             }
         }
@@ -250,7 +250,7 @@ impl Tls {
     }
 }
 
-/// Waits until the other side has looked at our certificate: it sends a ticket then, and an alert otherwise.
+/// Waits until the server has verified our certificate: it then sends a session ticket, or otherwise an alert.
 async fn await_admission(stream: &mut client::TlsStream<TcpStream>) -> io::Result<()> {
     let (tcp, tls) = stream.get_mut();
     while tls.tls13_tickets_received() == 0 && tls.wants_read() {
@@ -282,7 +282,7 @@ async fn reject_plaintext(io: &mut (impl AsyncRead + AsyncWrite + Unpin)) -> io:
     let head = [0, 0, length, GO_AWAY, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, INADEQUATE_SECURITY];
     io.write_all(&[&SETTINGS_FRAME, &head[..], TLS_REQUIRED_MESSAGE].concat()).await?;
     io.shutdown().await?;
-    // What it has sent meanwhile is taken: otherwise the system would tell it that the connection is broken, and no more.
+    // Drain what the peer has sent; otherwise it would only see a connection reset.
     let mut rest = [0; 1024];
     while io.read(&mut rest).await? > 0 {}
     Ok(())
@@ -335,7 +335,7 @@ impl Service<Uri> for TlsDialer {
 pub enum AcceptedStream<IO> {
     /// Without encryption.
     Plain(IO),
-    /// With certificates on both sides.
+    /// Mutual TLS.
     Tls(Box<server::TlsStream<PrefixedStream<IO>>>),
 }
 
@@ -409,8 +409,8 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_connection_that_does_not_come_about_in_time_is_known_to_have_carried_nothing() {
-        // Once its queue is full, a listener that accepts nobody is as silent as a host that is gone.
+    async fn a_connect_timeout_is_known_to_have_sent_nothing() {
+        // With its backlog full, a listener that never accepts is as silent as a dead host.
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
         let listener = socket.listen(0).expect("it listens");

@@ -1,6 +1,7 @@
-//! A join token: one file with all that a further node needs to come to its cluster.
+//! A join token: one file with everything that a new node needs to join its cluster.
 //!
-//! It holds the secret and a key, so it is a file that only its owner reads, and never an argument that every process can see.
+//! It holds the secret and a private key, so it is a file that only its owner can read, and never a command-line
+//! argument, which every process could see.
 
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -33,7 +34,7 @@ pub struct TrustPaths {
 }
 
 impl JoinToken {
-    /// Of what a node of the cluster is started with.
+    /// Builds a token from the secret and TLS files that a node is started with.
     pub fn pack(endpoints: Vec<String>, from: &TrustPaths) -> Result<Self> {
         let read = |file: &Path| {
             rekindle_files::read_text(file, MAX_FILE_BYTES, Links::Followed)
@@ -48,7 +49,7 @@ impl JoinToken {
         replace(file, &serde_json::to_string(self)?)
     }
 
-    /// An error repeats nothing of what is in the file.
+    /// Reads a token. Errors never quote the file's content.
     pub fn read(file: &Path) -> Result<Self, SecretError> {
         let malformed = || SecretError::Malformed {
             path: file.to_owned(),
@@ -57,7 +58,8 @@ impl JoinToken {
         serde_json::from_slice(&read_private(file, malformed)?).map_err(|_| malformed())
     }
 
-    /// Puts secret and certificates into the data folder of a node. Nobody else does while the file that is returned is open.
+    /// Writes the secret and certificates into a node's data directory. The returned file holds a lock that excludes
+    /// other nodes.
     pub fn unpack(&self, data_dir: &Path) -> Result<(TrustPaths, File)> {
         let tls_dir = data_dir.join(TRUST_DIRECTORY);
         rekindle_files::ensure_private_dir(data_dir, &[TRUST_DIRECTORY], Links::Followed)

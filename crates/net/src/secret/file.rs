@@ -9,10 +9,11 @@ use rekindle_files::Links;
 
 use super::SecretError;
 
-/// A file of more than this is no secret's.
+/// A larger file cannot be a secret.
 const MAX_FILE_BYTES: u64 = 64 << 10;
 
-/// What a file holds that only its owner can read, without white space around it. `malformed` says what else it should be.
+/// Reads a file that only its owner can read, and trims white space. `malformed` builds the error for an unsuitable
+/// file.
 pub fn read(path: &Path, malformed: impl Fn() -> SecretError) -> Result<Vec<u8>, SecretError> {
     let io = |source| SecretError::Io { path: path.to_owned(), source };
     let file = rekindle_files::open(path, Links::Followed).map_err(|error| match error.kind() {
@@ -52,20 +53,20 @@ pub(super) fn write(path: &Path, text: &[u8]) -> Result<(), SecretError> {
         io::ErrorKind::AlreadyExists => SecretError::Exists { path: path.to_owned() },
         _ => SecretError::Io { path: path.to_owned(), source },
     };
-    // Under its name it is whole, whenever this ends.
+    // Write to a temporary file first, so that the final name never refers to a partial file.
     let draft = path.with_added_extension(format!("{}.part", std::process::id()));
     let written = write_draft(&draft, text).and_then(|()| match fs::hard_link(&draft, path) {
-        // Some file systems have no links.
+        // Some file systems do not support hard links.
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists && !path.exists() => fs::rename(&draft, path),
         linked => linked,
     });
-    // What cannot be removed is in nobody's way.
+    // A leftover temporary file is harmless.
     let _ = fs::remove_file(&draft);
     written.map_err(failed)
 }
 
 fn write_draft(draft: &Path, text: &[u8]) -> io::Result<()> {
-    // What a process of that number has left.
+    // Remove a leftover of an earlier process with the same pid.
     let _ = fs::remove_file(draft);
     let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(draft)?;
     file.write_all(text)?;

@@ -13,7 +13,7 @@ use rekindle_files::AtomicFile;
 
 use super::{ClusterSecret, SecretError, digits, file};
 
-/// In a file, and on a call.
+/// The most secrets in a file or on a call.
 pub(super) const MAX_SECRETS: usize = 2;
 const RELOAD_INTERVAL: Duration = Duration::from_secs(1);
 

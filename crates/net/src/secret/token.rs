@@ -1,7 +1,7 @@
-//! What a client shows that is not to know the secret of the cluster.
+//! Client tokens, for clients that must not know the cluster secret.
 //!
-//! Written `NAME.DIGITS`. The cluster knows the name, and a digest of the digits: so many random ones that nobody finds them
-//! from that.
+//! A token is written `NAME.DIGITS`. The cluster stores the name and a digest of the digits, which have too much
+//! entropy to be recovered from it.
 
 use std::fmt;
 use std::path::Path;
@@ -14,10 +14,10 @@ use super::{ClusterSecret, SecretError, digits, file};
 /// Domain separation for the token digest.
 const DIGEST_CONTEXT: &str = "rekindle token";
 
-/// A token. Never shown.
+/// A client token. Never displayed.
 #[derive(Clone)]
 pub struct Token {
-    /// What people call it.
+    /// Its human-readable name.
     pub name: TokenName,
     secret: ClusterSecret,
 }
@@ -29,24 +29,24 @@ impl fmt::Debug for Token {
 }
 
 impl Token {
-    /// A new one.
+    /// Generates a random token.
     pub fn generate(name: TokenName) -> Self {
         Token { name, secret: ClusterSecret::generate() }
     }
 
-    /// Reads one as it was written.
+    /// Parses `NAME.DIGITS`.
     pub fn parse(text: &[u8]) -> Option<Self> {
         let dot = text.iter().rposition(|byte| *byte == b'.')?;
         let name = str::from_utf8(&text[..dot]).ok().filter(|name| !name.is_empty())?;
         Some(Token { name: TokenName(name.to_owned()), secret: digits(&text[dot + 1..])? })
     }
 
-    /// As it goes over the wire, and into files.
+    /// The text form, used on the wire and in files.
     pub(super) fn text(&self) -> Vec<u8> {
         [self.name.0.as_bytes(), b".", self.secret.digits()].concat()
     }
 
-    /// What the cluster keeps of it.
+    /// The digest that the cluster stores.
     pub fn digest(&self) -> TokenDigest {
         TokenDigest(blake3::derive_key(DIGEST_CONTEXT, self.secret.digits()))
     }
@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_token_comes_back_from_its_file_and_is_not_shown() {
+    fn a_token_round_trips_through_its_file_and_is_never_displayed() {
         let folder = tempfile::tempdir().expect("a folder");
         let (path, token) = (folder.path().join("token"), Token::generate(TokenName("ops".to_owned())));
         token.write(&path).expect("written");
@@ -82,7 +82,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_token_is_none() {
+    fn malformed_tokens_are_rejected() {
         let digits = "0".repeat(64);
         assert!(Token::parse(format!("a.{digits}").as_bytes()).is_some());
         for text in

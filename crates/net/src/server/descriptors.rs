@@ -4,7 +4,7 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 use super::incoming::ConnectionLimits;
 
-/// More than any node needs.
+/// The target limit, higher than any node needs.
 const MAX_OPEN_FILES: u64 = 1 << 16;
 
 /// Raises the soft limit as far as the hard one allows. Not for a process that starts workers: they would inherit it.

@@ -1,12 +1,12 @@
-//! Connections as they come in.
+//! Accepts incoming connections.
 //!
 //! Invariants
-//! * there are never more than a limit: what comes beyond it is closed at once, or has another one closed that has shown
-//!   no right to be here (`slots`);
-//! * one that has not sent the preface of HTTP/2 in time is closed;
-//! * all of them end when the server is stopped, whatever is under way on them;
-//! * while the system has no room for another one, it is asked again later and later;
-//! * the log has one line for when that begins and one for when it is over, however often a place comes free in between.
+//! * the number of connections is limited: a new one beyond the limit evicts an unauthenticated one (`slots`), or is
+//!   closed at once;
+//! * a connection that does not send the HTTP/2 preface in time is closed;
+//! * all connections close when the server stops, even with calls in flight;
+//! * while the OS cannot accept connections, retries back off;
+//! * such a period is logged once when it starts and once when it ends, however often a slot frees up in between.
 
 use std::io;
 use std::os::fd::AsFd;
@@ -37,9 +37,9 @@ const QUIET_PERIOD: Duration = Duration::from_secs(5);
 /// Limits on incoming connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// At once.
+    /// The most concurrent connections.
     pub connections: usize,
-    /// Within which a connection has to begin to speak HTTP/2.
+    /// The time within which a connection must send the HTTP/2 preface.
     pub handshake: Duration,
 }
 
@@ -49,10 +49,10 @@ impl Default for ConnectionLimits {
     }
 }
 
-/// Connections that come in at a listener, without end. All of them are cut when `stop` is cancelled.
+/// The endless stream of a listener's connections. All of them are closed when `stop` is cancelled.
 ///
-/// A server whose future is dropped leaves its connections, and with them its services, to the runtime for as long as the
-/// other side wants them.
+/// Dropping a server's future is not enough: its connections, and with them its services, would live on in the runtime
+/// for as long as the peers keep them open.
 pub fn incoming(
     listener: TcpListener,
     bounds: ConnectionLimits,
@@ -88,7 +88,7 @@ struct Acceptor {
 enum AcceptFailure {
     /// The limit is reached.
     Full,
-    /// The system refuses another one.
+    /// The OS failed to accept a connection.
     System,
 }
 
@@ -111,7 +111,7 @@ impl Acceptor {
                     let most = self.bounds.connections;
                     self.wait(AcceptFailure::Full, format!("{most} are open")).await;
                 }
-                // It ended before it was taken, which says nothing about others.
+                // This connection closed before it was accepted, which does not affect others.
                 Err(error)
                     if matches!(error.kind(), io::ErrorKind::ConnectionAborted | io::ErrorKind::ConnectionReset) => {}
                 Err(error) => self.wait(AcceptFailure::System, error.to_string()).await,
@@ -124,7 +124,7 @@ impl Acceptor {
         if known.is_none_or(|(known, _)| known != failure) {
             tracing::warn!(reason = why, "temporarily not accepting connections");
         }
-        // A full house turns people away at once; a system without descriptors is left alone for longer and longer.
+        // At the limit, keep rejecting connections promptly. If the OS is out of descriptors, back off.
         let pause = if failure == AcceptFailure::Full { INITIAL_BACKOFF } else { self.backoff.next_wait() };
         sleep(pause).await;
     }
@@ -137,7 +137,7 @@ impl Acceptor {
     }
 }
 
-/// One connection. Its place is free again when it is gone.
+/// An accepted connection. Dropping it frees its slot.
 pub struct Connection {
     stream: TcpStream,
     /// The runtime that the socket is registered with.
@@ -150,7 +150,7 @@ pub struct Connection {
 /// The peer address of a call, and the slot of its connection.
 #[derive(Clone)]
 pub struct ConnectionInfo {
-    /// For people.
+    /// The addresses, for logs.
     pub(super) tcp: TcpConnectInfo,
     pub(super) slot_handle: SlotHandle,
 }
@@ -163,7 +163,7 @@ struct PendingPreface {
 
 impl Connection {
     fn new(stream: TcpStream, slot: Slot, handshake: Duration, cut: CancellationToken) -> Self {
-        // Fails only if the connection is broken, which reading will say.
+        // Fails only if the connection is broken, which the first read reports.
         let _ = stream.set_nodelay(true);
         let preface = PendingPreface { left: PREFACE_BYTES, deadline: Box::pin(sleep(handshake)) };
         Connection {
@@ -179,13 +179,13 @@ impl Connection {
     /// accepted it.
     fn move_to_current_runtime(&mut self, cx: &Context<'_>) {
         let here = Handle::current().id();
-        // Without a descriptor to spare it works where it is.
+        // Without a spare descriptor, the connection stays on its old runtime.
         if std::mem::replace(&mut self.runtime_id, here) != here
             && let Ok(moved) =
                 self.stream.as_fd().try_clone_to_owned().and_then(|copy| TcpStream::from_std(copy.into()))
         {
             self.stream = moved;
-            // It may have waited for room to write.
+            // The task may have been waiting to write on the old registration.
             cx.waker().wake_by_ref();
         }
     }
@@ -276,7 +276,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn whoever_comes_beyond_the_limit_is_closed_and_a_place_comes_free() {
+    async fn a_connection_beyond_the_limit_is_closed_until_a_slot_is_free() {
         let (address, mut incoming) = listen(ConnectionLimits { connections: 1, ..ConnectionLimits::default() }).await;
         let _first = TcpStream::connect(address).await.expect("connected");
         let inside = next(&mut incoming).await;
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_shows_nothing_makes_room_for_others() {
+    async fn an_unauthenticated_connection_is_evicted_for_a_new_one() {
         let (address, mut incoming) = listen(ConnectionLimits { connections: 1, ..ConnectionLimits::default() }).await;
         let _patient = TcpStream::connect(address).await.expect("connected");
         let mut patient = next(&mut incoming).await;
@@ -318,7 +318,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_connection_has_to_begin_to_speak() {
+    async fn a_connection_must_send_its_preface_in_time() {
         let (address, mut incoming) =
             listen(ConnectionLimits { handshake: Duration::from_millis(50), ..ConnectionLimits::default() }).await;
         for said in [&b""[..], b"PRI * HTT"] {

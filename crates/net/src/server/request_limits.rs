@@ -1,16 +1,14 @@
-//! Calls as they arrive: whether whoever makes them has shown a right to be here, and memory for messages that have not
-//! arrived whole.
+//! Checks each call's credential on arrival, and bounds the memory of partly received messages.
 //!
-//! A server makes room for a message as soon as its length is known, so many callers who send a length and little else
-//! take much memory for nothing. Here the length is taken out of a budget before the server hears of it.
+//! A server allocates a message's buffer as soon as it knows the length, so many callers that send only a length could
+//! exhaust memory. The length is therefore charged to a budget before the server sees it.
 //!
 //! Invariants
-//! * who has shown nothing takes neither memory nor a place that others need: there are services that anybody may call, as
-//!   that for health, and tokens that only look like one;
-//! * what is under way of all calls together stays within the budgets; whoever finds nothing left waits, and is not read
-//!   from meanwhile;
-//! * a message holds its share for no longer than a time, then its call ends;
-//! * great messages never keep small ones waiting, nor those of clients those between nodes or of agents.
+//! * unauthenticated callers take neither memory nor slots that others need; some services, such as health, are open to
+//!   anyone, and a token may merely look valid;
+//! * the messages in flight stay within the budgets; when a budget is exhausted, the call waits and is not read from;
+//! * a message holds its share for a limited time, after which its call ends;
+//! * large messages never block small ones, and clients' messages never block those of nodes or agents.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,21 +29,21 @@ use tower_layer::Layer;
 use super::incoming::ConnectionInfo;
 use super::slots::PeerKind;
 
-/// Flag and length come before every message.
+/// The compression flag and length that precede every gRPC message.
 const PREFIX_BYTES: usize = 5;
-/// Messages up to this have a budget of their own.
+/// Messages up to this size have a separate budget.
 const SMALL_MESSAGE_BYTES: usize = 64 << 10;
 /// Each such part of a message extends its deadline, so that large uploads need only about 1 MiB/s.
 const BYTES_PER_EXTENSION: usize = 32 << 20;
-/// Calls between nodes have budgets of their own, …
+/// Calls between nodes have separate budgets.
 const NODE_SERVICE: &str = "/rekindle.v1.Raft/";
-/// … and so have the streams of agents.
+/// The streams of agents have separate budgets too.
 const AGENT_SERVICES: [&str; 2] = ["/rekindle.v1.Agents/", "/rekindle.v1.AppHosts/"];
 
-/// How much memory messages under way may take, and how long.
+/// Limits on the memory and time that messages in flight may take.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Bytes of small messages together.
+    /// The total budget for small messages, in bytes.
     pub small: usize,
     /// Total bytes of large messages. A message that exceeds this takes the whole budget.
     pub large: usize,
@@ -84,8 +82,8 @@ struct Budget {
 }
 
 impl RequestLimitLayer {
-    /// With these limits for clients, the same again for agents, and again for nodes. Whoever is not known shares a
-    /// little with all others who are not.
+    /// Applies these limits separately to clients, agents and nodes. All unauthenticated callers share one small
+    /// budget.
     pub fn new(limits: Limits, peer_kind: PeerKind, is_authenticated: AuthCheck) -> Self {
         let little = Limits {
             small: limits.small.min(UNAUTHENTICATED_BYTES),
@@ -102,14 +100,14 @@ impl RequestLimitLayer {
         RequestLimitLayer { peer_kind, is_authenticated, ..self.clone() }
     }
 
-    /// What the messages of a call are taken out of. Over a connection that somebody is known on, others may come too, so this is
-    /// asked for each call.
+    /// The budget for a call's messages. Checked per call, because an authenticated connection may also carry other
+    /// callers.
     fn admit<B>(&self, request: &mut Request<B>) -> Budget {
         let is_known = (self.is_authenticated)(request.headers());
         if let Some(ConnectionInfo { tcp, slot_handle }) = request.extensions_mut().remove::<ConnectionInfo>() {
             request.extensions_mut().insert(tcp);
             if is_known {
-                // One for which there is no place is cut: its call ends with it.
+                // If no slot is left for this kind of peer, the connection is closed, which ends the call.
                 slot_handle.mark_authenticated(self.peer_kind);
             }
         }
@@ -149,7 +147,7 @@ impl<S> Layer<S> for RequestLimitLayer {
     }
 }
 
-/// A service under budgets.
+/// A service whose requests are charged to budgets.
 #[derive(Clone)]
 pub struct Budgeted<S> {
     inner: S,
@@ -187,7 +185,7 @@ impl BudgetedBody {
         BudgetedBody { inner, budget, framing: Framing::default(), share: None, deadline: None, waiting: None }
     }
 
-    /// Takes note of a frame, and holds it back if a share is needed for what it begins.
+    /// Inspects a frame, and holds it back if it starts a message that needs a share of the budget.
     fn note(&mut self, frame: Frame<Bytes>) -> Option<Frame<Bytes>> {
         let Some(data) = frame.data_ref() else { return Some(frame) };
         let FramingProgress { ended, left_open } = self.framing.pass(data);
@@ -256,9 +254,9 @@ struct Framing {
 /// The message boundaries in one chunk of the stream.
 #[derive(Debug, PartialEq, Eq)]
 struct FramingProgress {
-    /// The message that was under way has ended.
+    /// The message in progress has ended.
     ended: bool,
-    /// The length of a message that began in this piece and goes on after it.
+    /// The length of a message that began in this chunk and continues after it.
     left_open: Option<usize>,
 }
 
@@ -305,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_found_however_they_are_cut() {
+    fn messages_are_delimited_however_the_stream_is_split() {
         let open = |length| FramingProgress { ended: true, left_open: Some(length) };
         let (whole, nothing) =
             (FramingProgress { ended: true, left_open: None }, FramingProgress { ended: false, left_open: None });
@@ -324,7 +322,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_under_way_stays_within_the_budget() {
+    async fn messages_in_flight_stay_within_the_budget() {
         let limits = Limits { small: 1000, large: 1 << 20, timeout: Duration::from_secs(600) };
         let budget = Budget::new(limits);
         let mut first = BudgetedBody::new(body(vec![message(800, 10), vec![7; 790]]), budget.clone());
@@ -338,7 +336,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn strangers_take_nothing_that_others_need() {
+    async fn unauthenticated_callers_take_nothing_that_others_need() {
         let limits = Limits { small: 1000, large: 1 << 20, timeout: Duration::from_secs(600) };
         let is_authenticated: AuthCheck = Arc::new(|headers| headers.contains_key("known"));
         let arriving = RequestLimitLayer::new(limits, PeerKind::Client, is_authenticated);
@@ -359,7 +357,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_message_that_does_not_end_ends_its_call() {
+    async fn an_unfinished_message_times_out_its_call() {
         let limits = Limits { small: 1000, large: 1000, timeout: Duration::from_millis(20) };
         let mut slow = BudgetedBody::new(body(vec![message(800, 10)]), Budget::new(limits));
         slow.frame().await.expect("a frame").expect("its beginning");

@@ -1,13 +1,13 @@
-//! Places for connections.
+//! Connection slots.
 //!
-//! Who opens one has shown nothing yet, and may never do: it would take no more than patience to take every place. So a
-//! place is kept only by who has shown a right to be here.
+//! A new connection is unauthenticated and may stay so, so idle connections alone could fill every slot. Only an
+//! authenticated connection is therefore sure to keep its slot.
 //!
 //! Invariants
-//! * no more connections have a place than there are;
-//! * whoever has shown a right keeps its place; if all are taken, who has been here for longest without that makes room;
-//! * neither clients nor nodes keep all of them: nodes that lost each other find one however many clients stay, and in a
-//!   cluster that asks nobody for a right, whoever passes for a node leaves some to clients.
+//! * there are never more connections than slots;
+//! * an authenticated connection keeps its slot; when all are taken, the oldest unauthenticated one is evicted;
+//! * neither clients nor nodes can take all slots: nodes can reconnect however many clients there are, and in a cluster
+//!   without a secret, peers that pose as nodes leave some to clients.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +23,7 @@ const CLIENT_RESERVE_DIVISOR: usize = 2;
 /// The kind of peer that a server serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PeerKind {
-    /// Anybody whom the cluster knows.
+    /// Any authenticated peer other than a node.
     Client,
     /// Another node.
     Node,
@@ -37,7 +37,7 @@ pub(super) struct SlotPool {
 
 #[derive(Default)]
 struct Occupancy {
-    /// Numbers are given once, so the lowest one came first.
+    /// The next slot number. Numbers are never reused, so the lowest is the oldest.
     next: u64,
     /// Unauthenticated connections, each with the token that closes it.
     unauthenticated: BTreeMap<u64, CancellationToken>,
@@ -64,7 +64,7 @@ pub struct SlotHandle(Arc<SlotState>);
 
 struct SlotState {
     number: u64,
-    /// So that not each call takes the lock.
+    /// Caches that the connection is authenticated, so that later calls skip the lock.
     known: AtomicBool,
     slots: Arc<SlotPool>,
 }
@@ -74,8 +74,8 @@ impl SlotPool {
         Arc::new(SlotPool { most, occupancy: Mutex::default() })
     }
 
-    /// A place for a connection that `cut` ends, and whether another one had to make room. `None` if everybody who is here
-    /// has shown a right to be.
+    /// Takes a slot for a connection that `cut` closes. Also returns whether another one was evicted; `None` if all
+    /// slots hold authenticated connections.
     pub(super) fn take(self: &Arc<Self>, cut: CancellationToken) -> Option<(Slot, bool)> {
         let mut occupancy = self.occupancy();
         let full = occupancy.unauthenticated.len() + occupancy.known.len() >= self.most;
@@ -113,7 +113,7 @@ impl Drop for Slot {
     fn drop(&mut self) {
         let SlotState { number, slots, .. } = &*self.0.0;
         let mut occupancy = slots.occupancy();
-        // One that had to make room is in neither.
+        // An evicted connection is in neither map.
         occupancy.unauthenticated.remove(number);
         if let Some(peer_kind) = occupancy.known.remove(number) {
             *occupancy.count(peer_kind) -= 1;
@@ -130,7 +130,7 @@ impl SlotHandle {
             return true;
         }
         let mut occupancy = slots.occupancy();
-        // Another call may have been faster.
+        // A concurrent call may already have marked it.
         if occupancy.known.contains_key(number) {
             return true;
         }
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_shown_nothing_for_longest_makes_room() {
+    fn the_oldest_unauthenticated_connection_is_evicted() {
         let guests = Peers(SlotPool::new(3));
         let (known, kept) = guests.come().expect("a place");
         assert!(known.slot_handle().mark_authenticated(PeerKind::Client));
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn neither_clients_nor_nodes_keep_all() {
+    fn neither_clients_nor_nodes_take_all_slots() {
         for (peer_kind, other, most) in [(PeerKind::Client, PeerKind::Node, 7), (PeerKind::Node, PeerKind::Client, 4)] {
             let guests = Peers(SlotPool::new(8));
             let all = [(); 8].map(|()| guests.come().expect("a place"));

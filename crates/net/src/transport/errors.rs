@@ -1,11 +1,11 @@
-//! Why a connection does not come about, as people understand it.
+//! Explains TLS connection failures in readable terms.
 
 use std::error::Error;
 use std::io;
 
 use tokio_rustls::rustls::{AlertDescription, CertificateError, Error as Tls};
 
-/// It is not for trying again: certificates have to change.
+/// A TLS rejection. Retrying does not help until the certificates change.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
 struct Refusal(&'static str);
@@ -25,7 +25,7 @@ pub fn is_refusal(error: &(dyn Error + 'static)) -> bool {
     find(error, &|error| error.is::<Refusal>().then_some(())).is_some()
 }
 
-/// The reason, if one side refuses the other; a connection that just breaks off has none.
+/// The reason if one side rejected the other; `None` for a connection that merely broke.
 pub(super) fn why(error: &io::Error) -> Option<&'static str> {
     find(error, &|error| match (error.downcast_ref::<Refusal>(), error.downcast_ref::<Tls>()) {
         (Some(Refusal(reason)), _) => Some(*reason),
@@ -34,7 +34,7 @@ pub(super) fn why(error: &io::Error) -> Option<&'static str> {
     })
 }
 
-/// An I/O error shows what is inside it by `get_ref`, and as its source only what is inside that.
+/// Searches an error's chain. An I/O error exposes its inner error only through `get_ref`, since `source` skips it.
 fn find<T>(error: &(dyn Error + 'static), look: &impl Fn(&(dyn Error + 'static)) -> Option<T>) -> Option<T> {
     if let Some(found) = look(error) {
         return Some(found);

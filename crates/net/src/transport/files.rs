@@ -1,4 +1,4 @@
-//! Certificates and keys, as they are in files.
+//! Loads certificates and keys from files.
 
 use std::fs;
 use std::io;
@@ -17,17 +17,17 @@ use tokio_rustls::rustls::{ClientConfig, RootCertStore, ServerConfig};
 
 use crate::secret::SecretError;
 
-/// Bytes of a file with certificates, many times what it takes.
+/// The size limit of a certificate file, many times its usual size.
 const MAX_FILE_BYTES: u64 = 256 << 10;
 
-/// Where certificates are, all as PEM.
+/// The paths of the PEM files for TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// Of the authorities whose certificates are believed.
+    /// The certificates of the trusted CAs.
     pub ca: PathBuf,
-    /// Our own, with those between it and the authority.
+    /// This process's certificate, with any intermediates.
     pub certificate: PathBuf,
-    /// The key to it, readable by its owner only.
+    /// Its private key, readable only by its owner.
     pub key: PathBuf,
 }
 
@@ -39,21 +39,20 @@ impl TlsFiles {
     }
 }
 
-/// Why there is no TLS.
+/// Why TLS cannot be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file cannot be read.
     #[error("cannot read the certificates in {}: {source}", .path.display())]
     Io {
-        /// The file.
+        /// The file that could not be read.
         path: PathBuf,
-        /// What the system said.
+        /// The underlying I/O error.
         source: io::Error,
     },
-    /// It holds something else.
+    /// A file has unexpected content.
     #[error("{} holds no {what} in PEM\nhint: `rekindle tls create DIR` creates a CA and certificates", .path.display())]
     Malformed {
-        /// The file.
         path: PathBuf,
         /// What it should hold.
         what: &'static str,
@@ -61,12 +60,11 @@ pub enum TlsError {
     /// The key cannot be used.
     #[error(transparent)]
     Key(#[from] SecretError),
-    /// What is in the files does not go together.
+    /// The certificates and key do not match.
     #[error("the certificates in {} cannot be used: {reason}", .path.display())]
     Unfit {
-        /// The file with our own one.
+        /// The file with this process's certificate.
         path: PathBuf,
-        /// Why.
         reason: String,
     },
 }
@@ -86,7 +84,7 @@ pub(super) struct LoadedTls {
 /// The certificates that a process uses.
 #[derive(Debug)]
 pub struct Certificates {
-    /// Of the CAs that it trusts.
+    /// The certificates of the trusted CAs.
     pub authorities: Vec<CertificateDer<'static>>,
     /// Its own, and the intermediate ones.
     pub chain: Vec<CertificateDer<'static>>,
@@ -99,7 +97,7 @@ impl LoadedTls {
     }
 
     pub(super) fn read(files: &TlsFiles) -> Result<Self, TlsError> {
-        // Looked at first: what changes while it is read is read again.
+        // Take the stamp first, so that a change during the read triggers another reload.
         let stamp = stamp(files);
         let (authorities, chain) = (certificates(&files.ca)?, certificates(&files.certificate)?);
         let malformed = || SecretError::Malformed { path: files.key.clone(), expected: "private key in PEM" };
@@ -132,7 +130,7 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErro
         .ok_or_else(|| TlsError::Malformed { path: path.to_owned(), what: "certificate" })
 }
 
-/// For both directions: whoever listens calls others, too.
+/// Builds both client and server configurations, since every server also makes calls.
 fn configure(
     authorities: Vec<CertificateDer<'static>>,
     chain: Vec<CertificateDer<'static>>,
@@ -155,10 +153,10 @@ fn configure(
     let mut server = server.with_single_cert(chain, key).map_err(|error| error.to_string())?;
     client.alpn_protocols = vec![b"h2".to_vec()];
     server.alpn_protocols.clone_from(&client.alpn_protocols);
-    // A session that is taken up again would skip the look at certificates.
+    // Session resumption would skip certificate verification.
     client.resumption = Resumption::disabled();
     server.session_storage = Arc::new(NoopSessionStore);
-    // It says that the client is let in, and is good for nothing else.
+    // The ticket only tells the client that it was accepted; it cannot resume a session.
     server.send_tls13_tickets = 1;
     Ok((client, server))
 }

@@ -1,4 +1,4 @@
-//! Connections that are not the system's: a simulation has a network of its own.
+//! A pluggable network, for the simulation.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use tonic::codegen::http::Uri;
 
 /// Makes connections.
 pub trait Network: Send + Sync + 'static {
-    /// To `host:port`.
+    /// Connects to `host:port`.
     fn connect(&self, endpoint: &str) -> BoxFuture<'static, io::Result<Box<dyn ByteStream>>>;
 }
 

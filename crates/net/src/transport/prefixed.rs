@@ -1,4 +1,4 @@
-//! A connection of which something has been read already.
+//! A connection whose first bytes have already been read.
 
 use std::io;
 use std::pin::Pin;
@@ -18,7 +18,7 @@ pub struct PrefixedStream<IO> {
 }
 
 impl<IO> PrefixedStream<IO> {
-    /// With what was read.
+    /// Wraps `io`, and replays `read` first.
     pub fn new(read: Bytes, io: IO) -> Self {
         PrefixedStream { read, io, _permit: None }
     }
