@@ -1,4 +1,4 @@
-//! The `rekindle` binary: reads the command line, calls the right verb, turns its outcome into an exit status.
+//! The `rekindle` binary: parses the command line, runs the command, and converts its outcome to an exit status.
 
 mod args;
 mod commands;
@@ -30,7 +30,8 @@ fn main() {
 fn run() -> ExitCode {
     end_on_panic();
     if std::env::args_os().skip(1).eq(["keeper"]) {
-        // Nothing of this process is to depend on more than it needs, and the start of each worker waits for one like it.
+        // Skip argument parsing and all other setup: the keeper should depend on as little as possible, and each
+        // worker's start waits for a launcher that takes this path.
         return workers::keep();
     }
     let cli = match settings::parse(std::env::args_os()) {
@@ -96,7 +97,7 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         }
         Command::Keeper => Err(exit::usage("`keeper` takes no flags")),
         Command::Completions { shell } => {
-            // Into memory first: it panics where it cannot write.
+            // Generate into memory first, because `clap_complete` panics on a write error.
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "rekindle", &mut script);
             output.line(String::from_utf8_lossy(&script).trim_end())?;
@@ -105,7 +106,7 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Not every command has something to draw.
+/// Rejects an output format that the command does not support.
 fn refuse_other_formats(wanted: Format, command: &Command) -> anyhow::Result<()> {
     let formats = command.formats();
     if formats.contains(&wanted) {

@@ -1,4 +1,4 @@
-//! Whom nodes and agents believe, and what this process shows to them.
+//! The credentials that this process presents, and those that nodes and agents accept.
 
 use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
@@ -11,7 +11,7 @@ use rekindle_net::transport::{Dialer, TlsFiles, Transport};
 use crate::args::{Global, TlsFlags, Trust};
 
 impl Global {
-    /// How a client comes to a cluster. It shows the token, if it has one, since that may allow less than the secret.
+    /// The transport and credential for a client. A token takes precedence over the secret, since it may grant less.
     pub(crate) fn dialer(&self) -> Result<Dialer> {
         let credential = match &self.token_file {
             Some(file) => Credential::bearer(&Token::read(file)?),
@@ -26,7 +26,7 @@ impl Global {
 }
 
 impl TlsFlags {
-    /// Plain connections without any of the flags.
+    /// The transport for these flags; plain TCP if none is set.
     pub(crate) fn transport(&self) -> Result<Transport> {
         let TlsFlags { tls_dir, tls_ca, tls_cert, tls_key } = self;
         let named = match (tls_dir, tls_ca, tls_cert, tls_key) {
@@ -50,8 +50,8 @@ impl TlsFlags {
 }
 
 impl Trust {
-    /// The secret and the kind of connections, for one who listens at `address`. Refused if strangers can come in there and
-    /// either is missing.
+    /// The secret and transport for a server at `address`. Fails if other machines can reach it and either is missing,
+    /// unless `--insecure` is set.
     pub(crate) fn settle(&self, global: &Global, address: SocketAddr) -> Result<(Option<ClusterSecret>, Transport)> {
         let (secret, transport) = (global.secret()?, global.tls.transport()?);
         if !address.ip().is_loopback() && !transport.is_tls() {
@@ -74,7 +74,7 @@ impl Trust {
         Ok((secret, transport))
     }
 
-    /// Listens for those who look at the page of a cluster with this secret.
+    /// Binds the listener for the web UI of a cluster with this secret.
     pub(crate) fn page(&self, address: SocketAddr, secret: Option<&ClusterSecret>) -> Result<TcpListener> {
         check_exposure(address, secret, self.insecure).map_err(exit::usage)?;
         if !address.ip().is_loopback() {

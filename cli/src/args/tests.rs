@@ -1,6 +1,6 @@
-//! The command line against `docs/reference/cli.md`.
+//! Checks `docs/reference/cli.md` against the command-line definitions.
 //!
-//! `make bless` writes the document anew.
+//! `make bless` regenerates the document.
 
 use std::fmt::Write;
 use std::path::Path;
@@ -117,12 +117,12 @@ fn the_document_lists_every_command_and_flag() {
 }
 
 #[test]
-fn the_definitions_hold_together() {
+fn the_clap_definitions_are_consistent() {
     Cli::command().debug_assert();
 }
 
 #[test]
-fn formats_are_called_as_they_are_written() {
+fn format_names_round_trip() {
     for format in Format::value_variants() {
         assert_eq!(Format::from_str(format.name(), false), Ok(*format));
     }

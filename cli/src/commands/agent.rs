@@ -61,7 +61,7 @@ fn show(agent: &str, stale: bool, global: &Global, output: &Output) -> Result<Ex
         session: String,
         role: String,
         incarnation: u64,
-        /// Empty if it can go on.
+        /// What it waits for; empty if it can continue.
         waiting: String,
         /// Why a drain does not move it.
         #[serde(skip_serializing_if = "String::is_empty")]
@@ -204,7 +204,7 @@ fn run_agent(start: AgentStart, global: &Global) -> Result<ExitCode> {
                 tracing::info!(signal, "agent is shutting down: moving its roles where possible");
                 tokio::select! {
                     () = agent.drain(start.drain) => {}
-                    // Whoever asks twice does not want to wait.
+                    // A second signal skips the drain.
                     _ = interrupts.next() => {}
                 }
                 agent.shutdown_or_kill(async { _ = interrupts.next().await }).await;

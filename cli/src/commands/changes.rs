@@ -13,7 +13,7 @@ use rekindle_proto::v1::session_event::Kind;
 use super::{Interrupts, block_on, client};
 use crate::args::{Global, WatchFlags};
 
-/// Prints the events that are wanted until somebody ends it, or nobody reads.
+/// Prints the matching events until interrupted, or until standard output is closed.
 pub(super) fn watch(
     many: &WatchFlags,
     is_wanted: fn(&Kind) -> bool,

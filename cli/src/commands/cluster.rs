@@ -87,7 +87,7 @@ fn text(status: &Status) -> String {
     format!("{head}{}\n{}", columns(&nodes), agent::table(&status.agents))
 }
 
-/// First what the cluster believes of a node, then what the node says of itself.
+/// A table row: the cluster's view of a node, then the node's own report.
 fn row(node: &Node) -> Vec<String> {
     let number = |number: Option<u64>| number.map_or_else(|| "?".to_owned(), |number| number.to_string());
     let ago = |ms: u64| format!("{:.1} s", Duration::from_millis(ms).as_secs_f64());

@@ -20,7 +20,7 @@ use super::{block_on, client, client_of, cluster, protocol, session};
 use crate::args::apps::SessionFilter;
 use crate::args::{Bundle, Cluster, DebugCommand, Global, Protocol, Session, SessionLogs};
 
-/// For each question: a cluster that is asked for this may well be silent.
+/// The timeout per request. A cluster that needs a debug bundle may well be unresponsive.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(crate) fn run(DebugCommand::Bundle(bundle): &DebugCommand, global: &Global, output: &Output) -> Result<ExitCode> {
@@ -56,7 +56,7 @@ fn gather(bundle: &Bundle, global: &Global) -> Result<Contents> {
     let stale =
         !found.command("cluster.json", |output| cluster::run(&Cluster::Status { stale: false }, global, output));
     let answering = block_on(answering(global))?;
-    // One that takes connections and says nothing is not to be asked for everything.
+    // Skip nodes that accept connections but do not respond, or every request would time out on them.
     let global = &Global { endpoints: if stale { answering } else { global.endpoints.clone() }, ..global.clone() };
     let status =
         block_on(async { Ok(client(global)?.get_status(v1::GetStatusRequest { stale, digest: false }).await?) })?;
@@ -86,7 +86,7 @@ fn gather(bundle: &Bundle, global: &Global) -> Result<Contents> {
     Ok(found)
 }
 
-/// The endpoints that answer; all of them if none does, so that the next question says why.
+/// The endpoints that respond; all of them if none does, so that the next request reports why.
 async fn answering(global: &Global) -> Result<Vec<String>> {
     let statuses = client(global)?.statuses(false).await;
     let answering: Vec<_> = statuses.into_iter().filter_map(|(at, status)| status.is_ok().then_some(at)).collect();
@@ -100,7 +100,7 @@ impl Contents {
         for v1::SessionSummary { session, .. } in sessions.into_iter().take(bundle.sessions) {
             let show = Session::Show { session: session.clone(), stale, steps: false };
             self.command(&format!("sessions/{session}.json"), |output| session::run(&show, global, output));
-            // Only a leader can ask for them.
+            // Only a leader can fetch worker logs.
             if bundle.logs.is_some() && !stale {
                 let name = format!("logs/{session}.jsonl");
                 let logs = SessionLogs { session, role: Vec::new(), previous: false, follow: false, tail: bundle.logs };
@@ -109,7 +109,7 @@ impl Contents {
         }
     }
 
-    /// Keeps what a command prints with `-o json`. Whether there is something.
+    /// Captures a command's `-o json` output in the bundle. Returns whether there was any.
     fn command(&mut self, name: &str, command: impl FnOnce(&Output) -> Result<ExitCode>) -> bool {
         let output = Output::kept();
         let outcome = command(&output);

@@ -11,7 +11,7 @@ use serde::Serialize;
 use super::{block_on, client};
 use crate::args::Global;
 
-/// Exit status where something does not serve: as for a cluster without a leader.
+/// The exit status for an unhealthy node or agent; the same as for a cluster without a leader.
 const NOT_SERVING: u8 = 4;
 
 #[derive(Serialize)]
@@ -25,7 +25,7 @@ struct Check {
     /// An endpoint, or the name of an agent.
     of: String,
     healthy: bool,
-    /// As a sentence.
+    /// The result, as a sentence.
     says: String,
 }
 
@@ -60,7 +60,7 @@ async fn nodes(client: &Client) -> Vec<Check> {
     statuses.into_iter().map(check).collect()
 }
 
-/// An agent is well while the cluster counts on it.
+/// An agent is healthy while the cluster considers it live.
 async fn check_agent(name: &str, client: &Client) -> Result<Check> {
     let status = client.get_status(v1::GetStatusRequest::default()).await?;
     let live = status.agents.iter().any(|agent| agent.id == name && agent.live);

@@ -113,7 +113,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
             rekindle_web::serve(page, site)?;
         }
         if let Some(exporter) = traces::Exporter::from_environment(start.otlp.as_deref()) {
-            // It ends with the node.
+            // The task ends with the node.
             tokio::spawn(traces::export(exporter, (cluster, node.id()), node.observer().recoveries()));
         }
         let told = tokio::spawn(report_join(joins, endpoint, node.id()));
@@ -123,7 +123,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
                 tracing::info!(signal, "node is exiting");
                 Ok(ExitCode::SUCCESS)
             }
-            // In an orderly end something may wait for a disk that hangs.
+            // Exit directly, because an orderly shutdown may block on a stalled disk.
             failure = node.failed() => {
                 stderr_log::finish();
                 rekindle_node::end(failure.cause.ending(), &failure.to_string())
@@ -134,7 +134,7 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
     })
 }
 
-/// The cluster of a node, for those who look at its page.
+/// Sets up the web UI for this node's cluster.
 fn shown(page: TcpListener, config: &NodeConfig, guarded: bool) -> Result<(TcpListener, Site)> {
     let nodes = Client::connect(config.peers.values().chain(&config.join))?.with_transport(config.transport.clone());
     let callbacks = nodes.clone().with_secret(config.secret.as_ref());
@@ -179,7 +179,7 @@ async fn identify(
 
 /// Reports the progress of a joining node. Prints nothing if it is already a voter.
 async fn report_join(cluster: Result<Client>, endpoint: String, id: NodeId) {
-    // One that does not join has nobody to ask.
+    // A node that is not joining has no cluster to query.
     let Ok(client) = cluster else { return };
     match follow(&client, Some(id.0), &endpoint).await {
         Ok(true) => stderr_log::say(&format!("node {id} is a voter")),
@@ -188,10 +188,10 @@ async fn report_join(cluster: Result<Client>, endpoint: String, id: NodeId) {
     }
 }
 
-/// The socket that the parent bound, and an end with the parent.
+/// Takes the listener that the parent bound, and makes this process exit with the parent.
 fn inherited_listener(parent: i32) -> Result<TcpListener> {
     prctl::set_pdeathsig(Signal::SIGKILL).context("cannot tie this node to its parent")?;
-    // A parent that died before that would never be missed.
+    // The death signal is not sent if the parent exited before it was set.
     ensure!(getppid() == Pid::from_raw(parent), "the process that started this node has exited");
     let socket = std::io::stdin().as_fd().try_clone_to_owned()?;
     Ok(TcpListener::from(socket))

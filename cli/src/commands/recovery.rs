@@ -79,7 +79,7 @@ fn list(recoveries: &[v1::Recovery], output: &Output) -> Result<()> {
     })
 }
 
-/// From the crash until all went on.
+/// The time from the crash until all roles resumed.
 fn took_ms(recovery: &v1::Recovery) -> Option<u64> {
     recovery.resumed_ms.zip(recovery.detected_ms).map(|(end, start)| end.saturating_sub(start))
 }
@@ -89,7 +89,7 @@ fn explain(recovery: &v1::Recovery, session: &v1::Session, output: &Output) -> R
     struct Explained<'a> {
         number: u32,
         reasons: Vec<Line<'a>>,
-        /// From the crash until all went on.
+        /// The time from the crash until all roles resumed.
         took_ms: Option<u64>,
         /// What it cost, and what fixed rules would have cost.
         strategies: Vec<Cost>,

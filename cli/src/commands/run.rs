@@ -1,10 +1,10 @@
-//! `rekindle run`: the main job on this machine.
+//! `rekindle run`: runs one job on this machine.
 //!
-//! A cluster of three nodes as child processes, the agent in this process, the workers below it. All of it
-//! is gone when this ends, however it ends.
+//! It starts a cluster of three nodes as child processes, and the agent in this process, with the workers below it. All
+//! of them exit when this process does, however it ends.
 //!
-//! The job does not depend on who reads what it prints: a reader that hangs misses lines and is told how many, one that
-//! goes away ends nothing, and the exit status is that of the job.
+//! The job does not depend on the reader of its output. A stalled reader misses lines and is told how many, a closed
+//! one stops nothing, and the exit status is the job's.
 
 pub(super) mod data_dir;
 mod outputs;
@@ -45,7 +45,7 @@ use crate::args::{Crash, Global, Run, check_session_name};
 /// Minimum request timeout for the embedded cluster. A busy machine may need longer to elect a leader than `--timeout`,
 /// which is meant for remote clusters; the user can interrupt the wait.
 pub(super) const EMBEDDED_TIMEOUT: Duration = Duration::from_secs(120);
-/// How long an interrupted run waits for a reader that does not read.
+/// How long an interrupted run waits for a stalled reader.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Runs a deployment to its end.
@@ -117,7 +117,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
         say("the session has ended; the web UI stays up until Ctrl-C");
         interrupts.next().await;
     }
-    // Whoever interrupts once more does not want to wait for workers that take their time.
+    // A second interrupt kills the workers without waiting.
     let mut late_signal = None;
     site.stop_or_kill(async { late_signal = Some(interrupts.next().await) }).await;
     if let Some(live) = &mut live {
@@ -157,7 +157,7 @@ async fn abandon(summary: &Summary, (output, lines): (&Output, &Queue), signal: 
     Ok(signalled(signal))
 }
 
-/// In whatever session there is.
+/// A crash to inject in any session.
 fn crash_at(Crash { role, events }: &Crash) -> CrashAt {
     CrashAt { session: None, role: role.clone(), events: *events }
 }
@@ -167,7 +167,7 @@ enum End {
     Signal(i32),
 }
 
-/// Shows the session in a browser of this user, and says where.
+/// Serves the web UI for this user, and prints the session's URL.
 fn show(page: TcpListener, site: &LocalSite, session: &str) -> Result<()> {
     let recorder = Recorder::new(session);
     tokio::spawn(recorder.clone().watch(site.client()?));
@@ -192,7 +192,7 @@ async fn play(
         let (name, protocol) = (output.paint(Tone::Strong, &session), output.paint(Tone::Strong, &prepared.image.name));
         lines.offer(format!("session {name} of protocol {protocol}: roles {roles}\n").into_bytes());
     }
-    // If that takes long, the session says what it waits for.
+    // If attaching takes long, start anyway: the session then reports what it waits for.
     let _ = tokio::time::timeout(global.timeout, site.attached()).await;
     begin(&client, prepared, &session).await?;
     if let Some(live) = live {
@@ -223,7 +223,7 @@ async fn play(
                     break summary;
                 }
             }
-            // Whoever looks at the page can let it go on.
+            // With the web UI open, a paused session can be resumed from there, so keep running.
             summary = watcher.pauses(), if !stays => break summary,
             () = &mut following => {}
         }
@@ -234,7 +234,7 @@ async fn play(
     Ok(summary)
 }
 
-/// Starts the session, or lets it go on if the data folder knows it.
+/// Starts the session, or resumes it if the data directory already has it.
 async fn begin(client: &Client, prepared: &Prepared, session: &str) -> Result<()> {
     match prepared.start(client, session).await {
         Ok(started) if started.already_running => {
@@ -279,7 +279,7 @@ fn text_of(summary: &Summary, output: &Output) -> Result<Vec<u8>> {
     Ok(format!("{text}\n").into_bytes())
 }
 
-/// Waits until the summary is written: everything else is over, and only a signal is more important.
+/// Writes the summary and waits until it is flushed, unless a signal arrives first.
 async fn finish(
     summary: &Summary,
     (output, lines): (&Output, &Queue),

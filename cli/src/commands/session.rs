@@ -40,7 +40,7 @@ use crate::args::{Global, ResumeFrom, Session, check_session_name};
 const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 /// Delay before retrying a request to a recovering session; it grows to ten times this.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
-/// Whichever session has the name.
+/// Matches whichever session has the name.
 const ANY_GENERATION: u64 = 0;
 
 pub(crate) fn run(session: &Session, global: &Global, output: &Output) -> Result<ExitCode> {
@@ -115,7 +115,7 @@ fn deadline_env(within: Duration) -> (String, String) {
     (DEADLINE_VARIABLE.to_owned(), by.unwrap_or(Duration::MAX).as_millis().to_string())
 }
 
-/// `watch`: whether only with plain lines, if it is to be watched.
+/// Starts a session. `watch` is `Some(plain)` if the session is to be watched.
 fn start(
     prepared: &Prepared,
     session: Option<String>,
@@ -127,7 +127,7 @@ fn start(
     struct Started {
         session: String,
         already_running: bool,
-        /// It was paused, and takes this deployment over.
+        /// The session was paused, and has adopted this deployment.
         taken_over: bool,
         #[serde(skip_serializing_if = "Vec::is_empty")]
         warnings: Vec<Warning>,
@@ -172,7 +172,7 @@ fn start(
             let words = tokio::spawn(listen(client, session.clone()));
             let outcome = follow(&session, plain, global, output).await;
             if outcome.is_ok() {
-                // The last words of workers come a moment later than the end of their session.
+                // The last worker logs arrive shortly after the end of the session.
                 drop(timeout(LOG_DRAIN_TIMEOUT, words).await);
             }
             return outcome;
@@ -196,7 +196,7 @@ async fn follow(session: &str, plain: bool, global: &Global, output: &Output) ->
     Ok(if summary.is_completed() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// Says what workers say, as `run` does, until the session ends or pauses.
+/// Prints worker logs, as `run` does, until the session ends or pauses.
 async fn listen(client: Client, session: String) {
     let listen = async {
         Reader::open(client, &session, LogQuery::default())
@@ -260,7 +260,8 @@ fn restart(session: &str, role: &str, generation: Option<u64>, global: &Global, 
     })
 }
 
-/// Asks again for so long while the session is being recovered: what the same script asked for before may be why.
+/// Retries for up to `limit` while the session is recovering, which an earlier command of the same script may have
+/// caused.
 async fn once_it_runs<T, F: Future<Output = Result<T, ClientError>>>(
     limit: Duration,
     ask: impl Fn() -> F,

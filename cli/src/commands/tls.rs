@@ -1,4 +1,4 @@
-//! `rekindle tls create`: certificates for a cluster that has none from elsewhere.
+//! `rekindle tls create`: certificates for a cluster without an external CA.
 
 use std::net::IpAddr;
 use std::path::Path;
@@ -15,16 +15,16 @@ use serde::Serialize;
 
 use crate::args::{Tls, TlsCreate};
 
-/// How a machine is reached from itself.
+/// The loopback host names.
 const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 #[derive(Serialize)]
 struct Created<'a> {
     folder: &'a Path,
     hosts: &'a [String],
-    /// Commands for a shell, complete.
+    /// Complete shell commands that start the cluster.
     start: Vec<String>,
-    /// One for a further node.
+    /// The command that adds another node.
     join: String,
 }
 
@@ -90,7 +90,7 @@ fn is_loopback(hosts: &[String]) -> bool {
     hosts.iter().all(|host| LOOPBACK_HOSTS.contains(&host.as_str()))
 }
 
-/// Where the first nodes are.
+/// The endpoints of the initial nodes.
 fn nodes(hosts: &[String]) -> Vec<String> {
     if is_loopback(hosts) {
         (7101..=7103).map(|port| format!("127.0.0.1:{port}")).collect()
@@ -117,7 +117,7 @@ fn lines(folder: &Path, hosts: &[String]) -> Vec<String> {
         let (secret, tls) = (shell_word(&folder.join("secret")), shell_word(&folder.join(part)));
         format!("--secret-file {secret} --tls-dir {tls}")
     };
-    // A name may mean the loopback address on its own host.
+    // Listen on all addresses, because a host name may resolve to the loopback address on its own host.
     let listen = if at_home { "" } else { "--listen 0.0.0.0:7101 " };
     let node = |id| {
         format!("rekindle node start --id {id} --peers {peers} {listen}--data-dir data/node-{id} {}", shown("node"))
@@ -141,7 +141,7 @@ fn lines(folder: &Path, hosts: &[String]) -> Vec<String> {
     (1..=nodes.len()).map(node).chain(agents.into_iter().map(agent)).chain([status]).collect()
 }
 
-/// An address of IP version 6 has colons of its own.
+/// Formats `host:port`, with brackets around an IPv6 address.
 fn at(host: &str, port: u16) -> String {
     match host.parse() {
         Ok(IpAddr::V6(address)) => format!("[{address}]:{port}"),

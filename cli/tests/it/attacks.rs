@@ -1,7 +1,7 @@
-//! What strangers may do to the port of a node that runs: each is refused with a reason, the log has a line for each kind
-//! and not for each time, nothing is stored, and nobody else notices.
+//! Hostile traffic on a running node's port. Each message is rejected with a reason, the log has one line per kind
+//! rather than per message, nothing is stored, and other clients are unaffected.
 //!
-//! What exactly is refused, and why, is tested one by one in the node's own tests.
+//! The node's own tests cover the individual rejections.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -46,17 +46,17 @@ fn to<T>(node: usize, message: T) -> Request<T> {
     request
 }
 
-/// Term and node, whether it leads, and the index of an entry: the consensus library's encoding has no names.
+/// Term and node, and whether the vote is committed. The consensus library's encoding has no field names.
 type Vote = ((u64, u64), bool);
 type LogId = ((u64, u64), u64);
 
-/// Node 99, of which nobody has heard, asks for a vote in the last term that there is.
+/// A vote request from the unknown node 99, for the highest possible term.
 fn vote() -> RaftMessage {
     let question: (Vote, Option<LogId>, bool) = (((u64::MAX, 99), false), None, true);
     RaftMessage { payload: MESSAGE.encode(&question).into() }
 }
 
-/// One of each kind; the kind as the log calls it, and why it is refused.
+/// Sends one forged message of each kind. Returns each kind's name in the log and its rejection.
 async fn forge(channel: &Channel, node: usize) -> Vec<(&'static str, Status)> {
     let mut peer = RaftClient::new(channel.clone());
     let garbage = RaftMessage { payload: Bytes::from_static(b"\x01garbage") };
@@ -88,7 +88,7 @@ async fn forge(channel: &Channel, node: usize) -> Vec<(&'static str, Status)> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_storm_of_forged_messages_is_a_line_for_each_kind_and_the_cluster_goes_on() {
+async fn a_flood_of_forged_messages_logs_one_line_per_kind_and_does_no_harm() {
     let mut site = Site::start();
     let client = site.client();
     client.register_protocol(ping()).await.expect("registered");
@@ -110,7 +110,7 @@ async fn a_storm_of_forged_messages_is_a_line_for_each_kind_and_the_cluster_goes
         assert!(!site.log(other).contains("rejected a"), "{}", site.log(other));
     }
     site.all_run();
-    // Nothing of it was stored: all nodes start again, refuse it again, and go on.
+    // Nothing was stored: all nodes restart, reject the messages again, and keep working.
     for node in 0..NODES {
         site.nodes[node] = None;
     }
@@ -118,7 +118,7 @@ async fn a_storm_of_forged_messages_is_a_line_for_each_kind_and_the_cluster_goes
         site.run(node);
     }
     for node in 0..NODES {
-        // It listens a little after it was started, and takes part a little later.
+        // A restarted node takes a moment to listen, and another to take part in consensus.
         until("the node to refuse the vote again", async || {
             let endpoint = Endpoint::from_shared(format!("http://{}", site.endpoints()[node])).expect("an endpoint");
             let Ok(channel) = endpoint.connect().await else { return false };
@@ -140,7 +140,7 @@ struct SingleNode {
 }
 
 impl SingleNode {
-    /// With at most so many open files.
+    /// Starts a node with this limit on open files.
     fn start(files: u32) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let endpoint = format!("127.0.0.1:{}", free_port());
@@ -164,21 +164,21 @@ impl SingleNode {
         fs::read_to_string(self.folder.path().join("log")).expect("a log")
     }
 
-    /// A number of `/proc/PID/status`, such as kilobytes.
+    /// A numeric field of `/proc/PID/status`.
     fn figure(&self, name: &str) -> u64 {
         let status = fs::read_to_string(format!("/proc/{}/status", self.node.pid())).expect("it runs");
         let line = status.lines().find_map(|line| line.strip_prefix(name)).expect("a line of that name");
         line.trim_matches([':', '\t', ' ']).split(' ').next().expect("a value").parse().expect("a number")
     }
 
-    /// What it has used of processors, in hundredths of a second.
+    /// Its CPU time, in hundredths of a second.
     fn ticks(&self) -> u64 {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.node.pid())).expect("it runs");
         let (_, fields) = stat.rsplit_once(')').expect("a name");
         fields.split_ascii_whitespace().skip(11).take(2).map(|field| field.parse::<u64>().expect("a number")).sum()
     }
 
-    /// Allows it this many open files from now on.
+    /// Changes its limit on open files.
     fn allow_files(&self, files: usize) {
         let pid = self.node.pid().to_string();
         let limited = finish(Command::new("prlimit").args(["--pid", &pid, &format!("--nofile={files}:")]));
@@ -191,12 +191,12 @@ fn without_descriptors_a_node_neither_spins_nor_floods_its_log() {
     const CONNECTIONS: usize = 20;
     let alone = SingleNode::start(256);
     let open = fs::read_dir(format!("/proc/{}/fd", alone.node.pid())).expect("it runs").count();
-    // Not one more can be opened, whatever it is for.
+    // The node cannot open any more descriptors.
     alone.allow_files(open.saturating_sub(1));
     let lines = || alone.log().lines().filter(|line| line.contains("temporarily not accepting connections")).count();
     let crowd: Vec<TcpStream> = (0..CONNECTIONS).filter_map(|_| TcpStream::connect(&alone.endpoint).ok()).collect();
     wait_for("the node to say that it has none", || lines() > 0);
-    // Connections wait all the time, so a node that spins uses a whole processor, if it gets one.
+    // Connections are always pending, so a busy-looping node would use a whole core if it got one.
     let (before, begin) = (alone.ticks(), Instant::now());
     std::thread::sleep(Duration::from_secs(3));
     let (used, passed) = (alone.ticks() - before, begin.elapsed().as_millis() / 10);
@@ -208,7 +208,7 @@ fn without_descriptors_a_node_neither_spins_nor_floods_its_log() {
 }
 
 #[test]
-fn who_connects_and_says_nothing_or_little_is_shown_out() {
+fn silent_and_slow_connections_are_closed() {
     let alone = SingleNode::start(256);
     let beginnings: [&[u8]; 4] = [
         b"",
@@ -226,7 +226,7 @@ fn who_connects_and_says_nothing_or_little_is_shown_out() {
     assert!(alone.answers(), "others are served meanwhile");
     for stream in &mut silent {
         stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a timeout");
-        // Ends with the end of the connection, orderly or not; what the node says before that does not matter.
+        // Reads until the connection closes, cleanly or not. The data is irrelevant.
         let ended = stream.read_to_end(&mut Vec::new());
         let waits = |error: &std::io::Error| error.kind() == std::io::ErrorKind::WouldBlock;
         assert!(!ended.is_err_and(|error| waits(&error)), "it is still connected after {TEST_TIMEOUT:?}");
@@ -234,7 +234,7 @@ fn who_connects_and_says_nothing_or_little_is_shown_out() {
     assert!(alone.answers());
 }
 
-/// A call whose message is announced with 15 MiB, of which all but the last byte come. Counts what is taken.
+/// Makes a call that announces a 15 MiB message and never completes it. Counts the bytes that the node accepts.
 async fn unfinished(endpoint: String, taken: Arc<AtomicUsize>) {
     const MESSAGE_BYTES: u32 = 15 << 20;
     const CHUNK_BYTES: usize = 64 << 10;
@@ -253,21 +253,21 @@ async fn unfinished(endpoint: String, taken: Arc<AtomicUsize>) {
         .body(Body::new(body))
         .expect("a request");
     std::future::poll_fn(|context| channel.poll_ready(context)).await.expect("ready");
-    // It ends with the test, or when the node has waited for long enough.
+    // The call ends with the test, or when the node times it out.
     drop(channel.call(request).await);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn messages_that_do_not_end_take_a_bounded_memory() {
+async fn unfinished_messages_use_bounded_memory() {
     const CALLS: usize = 40;
-    /// What all unfinished messages may take together is 80 MiB; the rest is buffers of connections, and slack.
+    /// Unfinished messages may use 80 MiB in total. The rest is for connection buffers and slack.
     const MAX_GROWTH_KIB: u64 = 200 << 10;
     let alone = SingleNode::start(1024);
     let before = alone.figure("VmRSS");
     let taken: Arc<AtomicUsize> = Arc::default();
     let calls: Vec<_> =
         (0..CALLS).map(|_| tokio::spawn(unfinished(alone.endpoint.clone(), Arc::clone(&taken)))).collect();
-    // Until nothing more is taken: everything is there, or the node reads no further.
+    // Wait until no more bytes are accepted: either all were sent, or the node has stopped reading.
     let (mut last, mut since, begin) = (0, Instant::now(), Instant::now());
     while since.elapsed() < Duration::from_secs(1) || last == 0 {
         let now = taken.load(Ordering::Relaxed);

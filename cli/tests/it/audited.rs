@@ -1,11 +1,11 @@
-//! The order system of `examples/`, while everything is killed, frozen and cut off at random, and a person decides about large orders;
-//! an audit that knows nothing of the workers then looks at what it did to the world outside, and the recoveries say how far they sent
-//! anybody back.
+//! Runs the order system from `examples/` under random kills, freezes and partitions, while a person approves large
+//! orders. An independent audit then checks its side effects, and the recovery records show how far roles were rolled
+//! back.
 //!
-//! Sessions take turns. In some, all roles save their states at every border, or at every tenth, and no failure is to take more than one of
-//! them; in some a manager has to agree to large orders. `REKINDLE_FAULTS` sets how many faults
-//! (few by default), `REKINDLE_ORDERS` the orders of a session, `REKINDLE_PAUSE` the most milliseconds between two faults, and
-//! `REKINDLE_SEED` repeats a draw.
+//! Several kinds of session alternate. In some, all roles checkpoint at every border or at every tenth, and no failure
+//! may cost more than one checkpoint; in others a manager must approve large orders. `REKINDLE_FAULTS` sets the number
+//! of faults (few by default), `REKINDLE_ORDERS` the orders per session, `REKINDLE_PAUSE` the maximum milliseconds
+//! between faults, and `REKINDLE_SEED` the seed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -24,13 +24,13 @@ use crate::installation::{Cluster, worker};
 use crate::relays::Cut;
 use crate::support::{Running, TEST_TIMEOUT, finish, last_json, rekindle, root, wait_for};
 
-/// Their workers.
+/// The roles that have workers.
 const ROLES: [&str; 5] = ["gateway", "matcher", "payment", "ledger", "mailer"];
 const FAULTS: usize = 12;
-/// Of one session.
+/// Orders per session.
 const ORDERS: u64 = 150;
 const MAX_FAULT_INTERVAL_MS: u64 = 300;
-/// Between two looks at how far a session is.
+/// How often a session's progress is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The price from which an order needs approval.
 const APPROVAL_THRESHOLD: u64 = 285;
@@ -38,33 +38,32 @@ const APPROVAL_THRESHOLD: u64 = 285;
 const MAX_EVENTS_PER_BORDER: u64 = 3;
 /// After this many faults a session runs to its end, and the next kind starts.
 const MAX_FAULTS_PER_SESSION: usize = 100;
-/// The sessions that take turns.
+/// The kinds of session, used in rotation.
 const KINDS: [Kind; 3] =
     [Kind { every: 1, managed: true }, Kind { every: 1, managed: false }, Kind { every: 10, managed: false }];
 
-/// What kind of session it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Kind {
-    /// At which borders roles save their states.
+    /// Roles checkpoint at every n-th border.
     every: u64,
-    /// Whether somebody decides about large orders. Roles do not wait for each other then to save their states: a person takes part too
-    /// seldom for that.
+    /// Whether a person approves large orders. Roles then do not wait for each other to checkpoint, because the person
+    /// takes part too rarely.
     managed: bool,
 }
 
-/// What is done to whom.
+/// A fault and its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Fault {
     KillWorker,
     FreezeWorker,
     KillAgent,
-    /// And its disk is lost.
+    /// Kills an agent and wipes its disk.
     EmptyAgent,
     FreezeAgent,
     KillKeeper,
     KillNode,
     FreezeNode,
-    /// Nothing is stored for a while.
+    /// Nothing can be committed for a while.
     FreezeAllNodes,
     KillAllNodes,
     /// An agent reaches no node.
@@ -99,11 +98,11 @@ fn draw(random: &mut StdRng) -> Fault {
 }
 
 fn signal(pid: Pid, signal: Signal) {
-    // It may have ended by itself.
+    // It may have exited already.
     let _ = kill(pid, signal);
 }
 
-/// A process that an agent started to keep its workers.
+/// The pid of an agent's keeper.
 fn keeper_of(agent: Pid) -> Option<Pid> {
     let processes = fs::read_dir("/proc").expect("/proc").filter_map(Result::ok);
     let pids = processes.filter_map(|entry| entry.file_name().to_str()?.parse::<i32>().ok());
@@ -117,7 +116,7 @@ fn keeper_of(agent: Pid) -> Option<Pid> {
 }
 
 fn harm(cluster: &mut Cluster, fault: Fault, session: &str, random: &mut StdRng) {
-    // Every fourth agent stands still until its lease is over, and another one has its roles.
+    // One in four freezes lasts until the agent's lease has expired and its roles have moved.
     let is_long = fault == Fault::FreezeAgent && random.random_ratio(1, 4);
     let freeze = Duration::from_millis(random.random_range(if is_long { 3_500..6_000 } else { 50..1_000 }));
     let (agent, node) = (random.random_range(0..cluster.agents.len()), random.random_range(0..cluster.nodes.len()));
@@ -175,7 +174,7 @@ fn harm(cluster: &mut Cluster, fault: Fault, session: &str, random: &mut StdRng)
     }
 }
 
-/// The deployment of the example, with absolute paths and no end of restarts.
+/// The example's deployment, with absolute paths and a very high restart limit.
 fn deployment(results: &Path, orders: u64, Kind { every, managed }: Kind) -> String {
     let folder = root().join("examples/orders");
     let protocol = folder.join(if managed { "approved.scr" } else { "orders.scr" });
@@ -194,22 +193,22 @@ fn deployment(results: &Path, orders: u64, Kind { every, managed }: Kind) -> Str
     text + if managed { "[roles.manager]\ncommand = [\"rekindle\", \"outside\"]\n" } else { "" }
 }
 
-/// Somebody who decides about large orders, in a shell: looks whether anything is asked, reads what, and answers.
+/// Simulates a person who approves large orders with the CLI: polls for a question, reads it, and answers.
 struct Manager {
     endpoints: String,
     session: String,
-    /// What was decided, for the audit.
+    /// The decisions, for the audit.
     notes: File,
     answers: usize,
 }
 
 impl Manager {
-    /// Until the session has ended. Gives how many questions were answered.
+    /// Answers questions until the session ends, and returns their number.
     fn work(mut self) -> usize {
         loop {
             std::thread::park_timeout(Duration::from_millis(20));
             let shown = self.ask(&["show", &self.session, "-o", "json"]);
-            // Whoever gets no answer looks again.
+            // Retry if the command fails.
             let Some(shown) = shown.status.success().then(|| last_json(&shown)) else { continue };
             if shown["ended_at_ms"].is_u64() {
                 return self.answers;
@@ -223,7 +222,7 @@ impl Manager {
         }
     }
 
-    /// Answers the question after so many others.
+    /// Answers the question that follows `sent` earlier answers.
     fn answer(&mut self, sent: u64) {
         let logs = self.ask(&["logs", &self.session, "--role", "manager"]);
         let logs = String::from_utf8_lossy(&logs.stdout).into_owned();
@@ -242,15 +241,15 @@ impl Manager {
     }
 }
 
-/// What was done to sessions that save at so many borders, and what it cost.
+/// The faults injected into one kind of session, and their costs.
 #[derive(Default)]
 struct FaultCosts {
     charges: usize,
-    /// Asked of the bank, repeated ones included.
+    /// Requests to the bank, including repeats.
     requests: usize,
     /// Failed roles by kind.
     failed: BTreeMap<String, usize>,
-    /// Recoveries by the most saved states that one took from a role.
+    /// The number of recoveries, by the most checkpoints that any role lost.
     recoveries: BTreeMap<u64, usize>,
 }
 
@@ -265,7 +264,8 @@ impl FaultCosts {
             let furthest = ROLES.into_iter().map(undone).max();
             *self.recoveries.entry(furthest.unwrap_or_default()).or_default() += 1;
             for role in ROLES {
-                // Who rests at a border between those at which all save saves there too, so there the way back is counted in events.
+                // A role that idles at a border between the regular ones checkpoints there too, so count events
+                // instead.
                 let events = recovery["undone"][role]["events"].as_u64().unwrap_or_default();
                 let is_near =
                     if kind.every == 1 { undone(role) <= 1 } else { events <= 2 * kind.every * MAX_EVENTS_PER_BORDER };
@@ -277,7 +277,7 @@ impl FaultCosts {
         }
     }
 
-    /// Adds what the bank was asked.
+    /// Adds the bank's requests.
     fn read(&mut self, results: &Path) {
         let log = fs::read_to_string(results.join("effects.jsonl")).expect("a log");
         let entries = log.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
@@ -320,7 +320,7 @@ fn whatever_fails_each_order_is_charged_once() {
         let (session, results) = (format!("round-{round}"), cluster.path(&format!("results-{round}")));
         fs::write(&file, deployment(&results, orders, kind)).expect("written");
         cluster.settle();
-        // Whoever gets no answer asks again: it begins once.
+        // Retrying is safe, because the session only starts once.
         wait_for("the session to begin", || {
             finish(cluster.client(["session", "start", "--session", &session]).arg(&file)).status.success()
         });
@@ -343,7 +343,7 @@ fn whatever_fails_each_order_is_charged_once() {
             harm(&mut cluster, fault, &session, &mut random);
             done.push(fault);
         }
-        // However long it takes, as long as it gets on.
+        // There is no overall deadline as long as the session makes progress.
         while !ended(&cluster) {
             let (before, end) = (shown(&cluster), Instant::now() + TEST_TIMEOUT);
             let stable = |session: &Option<Value>| session.as_ref().and_then(|it| it["roles"][0]["stable"].as_u64());
@@ -374,7 +374,8 @@ fn whatever_fails_each_order_is_charged_once() {
             "{kind:?}: {requests} requests for {charges} charges; failed roles {failed:?}; recoveries by saved \
              states that they took from somebody {recoveries:?}"
         );
-        // Who saves at every border repeats at most what it was doing. Among few charges one is many.
+        // A role that checkpoints at every border repeats at most its current step. The ratio is meaningless with few
+        // charges.
         let is_few = kind.every > 1 || charges < MIN_CHARGES_FOR_RATIO || requests * 100 <= charges * 102;
         assert!(is_few, "seed {seed}, {kind:?}: {requests} requests for {charges} charges");
     }

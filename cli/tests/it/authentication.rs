@@ -1,4 +1,4 @@
-//! Whom nodes and agents believe, and how many they listen to.
+//! Authentication and connection limits of nodes and agents.
 
 use std::fs;
 use std::net::TcpStream;
@@ -22,7 +22,7 @@ fn node(folder: &Path, listen: &str, more: &[&str]) -> Output {
 }
 
 #[test]
-fn a_secret_is_made_once_and_kept_from_others() {
+fn a_secret_is_created_once_and_kept_private() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("secret");
     let name = file.to_str().expect("UTF-8");
@@ -44,7 +44,7 @@ fn a_secret_is_made_once_and_kept_from_others() {
 }
 
 #[test]
-fn other_machines_are_not_listened_to_without_a_secret() {
+fn listening_beyond_loopback_requires_a_secret() {
     let folder = tempfile::tempdir().expect("a folder");
     let refused = node(folder.path(), "0.0.0.0:0", &[]);
     assert_eq!(refused.status.code(), Some(2));
@@ -56,7 +56,7 @@ fn other_machines_are_not_listened_to_without_a_secret() {
 }
 
 #[test]
-fn other_machines_are_not_shown_the_secret_in_clear() {
+fn the_secret_is_not_sent_to_other_machines_in_plaintext() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("secret");
     let secret = file.to_str().expect("UTF-8");
@@ -69,7 +69,7 @@ fn other_machines_are_not_shown_the_secret_in_clear() {
 }
 
 #[test]
-fn a_node_that_has_no_more_descriptors_says_so_once_and_goes_on() {
+fn a_node_out_of_descriptors_logs_it_once_and_keeps_running() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_port();
     let (endpoint, log) = (format!("127.0.0.1:{port}"), folder.path().join("log"));
@@ -88,7 +88,7 @@ fn a_node_that_has_no_more_descriptors_says_so_once_and_goes_on() {
     let crowd: Vec<TcpStream> = (0..200).filter_map(|_| TcpStream::connect(&endpoint).ok()).collect();
     let lines = || {
         let log = fs::read_to_string(&log).expect("a log");
-        // Who has shown no right makes room, if there are places left to count before the descriptors are gone.
+        // Unauthenticated connections are evicted if the connection limit is reached before the descriptors run out.
         let says = ["temporarily not accepting connections", "the connection limit is reached: unauthenticated"];
         log.lines().filter(|line| says.iter().any(|full| line.contains(full))).count()
     };

@@ -34,7 +34,7 @@ command = \"./customer\"
 command = \"./shop\"
 ";
 
-/// A folder with a protocol, a deployment and workers in shell.
+/// A directory with a protocol, a deployment and shell workers.
 struct Site(TempDir);
 
 impl Site {
@@ -68,7 +68,7 @@ impl Site {
     }
 }
 
-/// Programs that ask for JSON get it whatever happens, and people still read what went wrong.
+/// With JSON output, errors are JSON too, and still have a readable message.
 #[test]
 fn with_json_an_error_is_an_object_too() {
     let site = Site::new();
@@ -100,7 +100,7 @@ fn refused(output: &Output, status: i32, wanted: &[&str]) {
 }
 
 #[test]
-fn a_broken_protocol_is_shown_with_its_place() {
+fn a_broken_protocol_is_shown_with_its_location() {
     let site = Site::new();
     site.write("pair.scr", "module pair;\nglobal protocol Pair(role A, role B) {\n  order() form A to B;\n}\n");
     refused(&site.run(&[]), 1, &["pair.scr:3:", "error["]);
@@ -240,7 +240,7 @@ fn a_pinned_role_runs_all_the_same() {
 }
 
 #[test]
-fn the_data_folder_of_another_node_is_refused() {
+fn the_data_directory_of_another_node_is_refused() {
     let folder = tempfile::tempdir().expect("a folder");
     let data = folder.path().join("node");
     let start = |id: &str| {
@@ -271,7 +271,7 @@ fn no_leader_reachable_is_exit_status_4() {
 }
 
 #[test]
-fn a_run_that_the_protocol_does_not_allow_is_refused_with_its_place() {
+fn a_run_that_the_protocol_does_not_allow_is_refused_with_its_location() {
     let site = Site::new();
     site.write(
         "run.json",

@@ -1,4 +1,4 @@
-//! What measurements leave behind.
+//! Cleanup after benchmarks.
 
 use std::process::Stdio;
 
@@ -7,7 +7,7 @@ use nix::sys::signal::Signal;
 use crate::support::{Running, processes_with, rekindle, wait_for};
 
 #[test]
-fn a_measurement_that_is_interrupted_leaves_nothing_behind() {
+fn an_interrupted_benchmark_leaves_nothing_behind() {
     let endless: [&[&str]; 5] = [
         &["cluster", "write", "--clients", "1", "--seconds", "600"],
         &["load", "--seconds", "600"],

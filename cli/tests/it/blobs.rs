@@ -1,5 +1,5 @@
-//! Checkpoints that are too large for the log, with real processes: workers are killed and go on from them, and one that is lost is
-//! done without, or told.
+//! Checkpoints that are too large for the log, with real processes. Killed workers resume from them, and a lost
+//! checkpoint is skipped or reported.
 
 use std::fs;
 use std::process::Output;
@@ -19,7 +19,7 @@ global protocol Stream(role A, role B) {
 }
 ";
 
-/// What both workers have in common. Each saves 5 MB: A in a line, B as a file.
+/// Code shared by both workers. Each saves 5 MB: A inline, B as a file.
 const WORKER: &str = r#"
 import glob, json, os, pathlib, sys, time
 
@@ -143,7 +143,7 @@ impl Site {
         finish(&mut command)
     }
 
-    /// Of each process of a role its incarnation, where it went on, and how much its state said was done.
+    /// For each process of a role: its incarnation, its base position, and the progress recorded in its state.
     fn starts(&self, role: &str) -> Vec<[u64; 3]> {
         let text = fs::read_to_string(self.0.path().join(format!("starts.{role}"))).expect("its processes wrote it");
         let numbers = |line: &str| line.split(' ').map(|number| number.parse().expect("a number")).collect::<Vec<_>>();
@@ -158,7 +158,7 @@ fn completed(output: &Output) -> Value {
 }
 
 #[test]
-fn workers_that_save_5_mb_are_killed_and_go_on_from_there() {
+fn workers_resume_from_5_mb_checkpoints_after_a_kill() {
     let site = Site::new();
     let flags = ["--env", "SAVES=1", "--crash", "B@9", "--crash", "A@17"];
     let summary = completed(&site.run("checkpoint", &flags));
@@ -174,7 +174,7 @@ fn workers_that_save_5_mb_are_killed_and_go_on_from_there() {
 }
 
 #[test]
-fn a_damaged_checkpoint_is_done_without() {
+fn a_corrupt_checkpoint_is_skipped() {
     let site = Site::new();
     let output = site.run("replay", &["--env", "SPOIL=newest"]);
     let summary = completed(&output);
@@ -184,7 +184,7 @@ fn a_damaged_checkpoint_is_done_without() {
 }
 
 #[test]
-fn what_a_session_has_left_that_is_over_is_removed() {
+fn the_blobs_of_an_ended_session_are_removed() {
     let site = Site::new();
     let data = site.0.path().join("data");
     let flags = ["--data-dir", data.to_str().expect("UTF-8")];

@@ -1,4 +1,4 @@
-//! A browser without a window: Debian's `chromium`, told what to do through its pipe for debuggers.
+//! A headless browser: Debian's `chromium`, controlled through its debugging pipe.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{ChildStdin, Command, Stdio};
@@ -10,10 +10,10 @@ use tempfile::TempDir;
 use crate::support::{Running, TEST_TIMEOUT, wait_for};
 
 const NAMES: [&str; 3] = ["chromium", "chromium-browser", "google-chrome"];
-/// Its pipe is at 3 and 4.
+/// The debugging pipe uses descriptors 3 and 4.
 const SHELL: &str = "exec \"$0\" \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>&1";
 
-/// One at a time: each takes much of a small machine.
+/// Only one browser runs at a time, because each uses much of a small machine.
 static BROWSER_LOCK: Mutex<()> = Mutex::new(());
 
 pub(crate) struct Browser {
@@ -23,14 +23,14 @@ pub(crate) struct Browser {
     asked: u64,
     /// The page that is open.
     page: Option<String>,
-    /// What went wrong in the page.
+    /// Errors from the page.
     complaints: Vec<String>,
     _folder: TempDir,
     _turn: MutexGuard<'static, ()>,
 }
 
 impl Browser {
-    /// `None`, and told, where there is none.
+    /// Starts a browser. If none is installed, prints a notice and returns `None`.
     pub(crate) fn start() -> Option<Self> {
         let answers =
             |name: &&&str| Command::new(name).arg("--version").output().is_ok_and(|said| said.status.success());
@@ -43,7 +43,7 @@ impl Browser {
         let mut process = Running::start(
             Command::new("sh")
                 .args(["-c", SHELL, name, "--headless", "--remote-debugging-pipe", "--disable-gpu"])
-                // It is shown nothing but our own page, and may run as root here.
+                // No sandbox, because it only loads our own page and may run as root.
                 .args(["--no-sandbox", "--disable-dev-shm-usage"])
                 .arg(format!("--user-data-dir={}", folder.path().display()))
                 .stdin(Stdio::piped())
@@ -111,7 +111,7 @@ impl Browser {
         said["result"]["value"].take()
     }
 
-    /// Also while there is no page yet.
+    /// Waits until a JavaScript condition holds. Works before the page has loaded.
     pub(crate) fn wait_for(&mut self, condition: &str) {
         wait_for(condition, || {
             self.ask("Runtime.evaluate", &evaluate(condition)).is_ok_and(|said| said["result"]["value"] == json!(true))
@@ -131,13 +131,13 @@ impl Browser {
         }
     }
 
-    /// Of a window.
+    /// Resizes the window.
     pub(crate) fn resize(&mut self, width: u32, height: u32) {
         let size = json!({ "width": width, "height": height, "deviceScaleFactor": 1, "mobile": false });
         self.call("Emulation.setDeviceMetricsOverride", &size);
     }
 
-    /// What went wrong in the page so far.
+    /// Takes the page's errors so far.
     pub(crate) fn complaints(&mut self) -> Vec<String> {
         std::mem::take(&mut self.complaints)
     }

@@ -1,4 +1,4 @@
-//! Three nodes as processes, each with a log.
+//! A cluster of three node processes, each with a log file.
 
 use std::fs::File;
 use std::process::Stdio;
@@ -12,11 +12,11 @@ use crate::support::{Running, TEST_TIMEOUT, free_port, rekindle};
 
 pub(crate) const NODES: usize = 3;
 
-/// Nodes 0 to 2 of a test are 1 to 3 of the cluster.
+/// Nodes 0 to 2 in a test have the IDs 1 to 3.
 pub(crate) struct Site {
     pub(crate) folder: TempDir,
     ports: [u16; NODES],
-    /// Of every node, besides those that it needs.
+    /// Extra flags for every node.
     flags: &'static [&'static str],
     pub(crate) nodes: [Option<Running>; NODES],
 }
@@ -69,7 +69,7 @@ impl Site {
         (0..NODES).map(|node| format!("--- node {node}\n{}", self.log(node))).collect()
     }
 
-    /// Fails the test if a node has ended by itself: whatever is waited for would never come, and its log says why.
+    /// Fails the test with a node's log if that node has exited, instead of waiting for a timeout.
     pub(crate) fn all_run(&mut self) {
         for node in 0..NODES {
             let ended = self.nodes[node].as_mut().and_then(|running| running.0.try_wait().expect("a child"));
@@ -78,7 +78,7 @@ impl Site {
     }
 }
 
-/// Waits for a condition that must be asked for.
+/// Polls an async condition until it holds.
 pub(crate) async fn until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
     let deadline = tokio::time::Instant::now() + TEST_TIMEOUT;
     while !condition().await {

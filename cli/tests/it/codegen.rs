@@ -1,5 +1,5 @@
-//! `protocol codegen`: type checkers take right workers and refuse wrong ones, and say why. Skipped, and told, where there is no
-//! checker.
+//! `protocol codegen`: type checkers accept correct workers and reject incorrect ones with a useful error. Tests are
+//! skipped with a notice if the checker is missing.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -11,7 +11,7 @@ use tempfile::TempDir;
 
 use crate::support::{finish, rekindle, root};
 
-/// Writes the code for a role of the booking example into a folder, and gives its name.
+/// Generates the code for a role of the booking example into a directory, and returns the file's name.
 fn generate(folder: &Path, role: &str, language: &str) -> String {
     let source = root().join("examples/booking-python/booking.toml");
     let mut command = rekindle(["protocol", "codegen", "--role", role, "--lang", language, "-d"]);
@@ -20,7 +20,7 @@ fn generate(folder: &Path, role: &str, language: &str) -> String {
     String::from_utf8_lossy(&output.stdout).trim().to_owned()
 }
 
-/// What a tool says of a program. `None` if there is no such tool.
+/// Runs a tool and returns its success and output, or `None` if it is not installed.
 fn says(tool: &mut Command) -> Option<(bool, String)> {
     match tool.output() {
         Ok(Output { status, stdout, stderr }) => {
@@ -33,7 +33,7 @@ fn says(tool: &mut Command) -> Option<(bool, String)> {
     }
 }
 
-/// Not `eprintln!`, which is shown only if a test fails.
+/// Avoids `eprintln!`, whose output is only shown if a test fails.
 fn skipped(why: &str) {
     let _ = writeln!(io::stderr(), "skipped: {why}");
 }
@@ -53,7 +53,7 @@ Shop().play()
 ";
 
 #[test]
-fn mypy_takes_right_workers_and_refuses_wrong_ones() {
+fn mypy_accepts_correct_workers_and_rejects_wrong_ones() {
     let folder = TempDir::new().expect("a folder");
     generate(folder.path(), "B", "python");
     let mut runs = 0;
@@ -139,7 +139,7 @@ fn main() -> Result<(), Failure> {
 }
 ";
 
-/// The library for workers as it was compiled last, beside this test.
+/// The most recent build of the worker library, next to this test binary.
 fn library() -> PathBuf {
     let own = std::env::current_exe().expect("a path");
     let beside = fs::read_dir(own.parent().expect("a folder")).expect("readable");
@@ -152,7 +152,7 @@ fn library() -> PathBuf {
 }
 
 #[test]
-fn rustc_takes_right_workers_and_refuses_wrong_ones() {
+fn rustc_accepts_correct_workers_and_rejects_wrong_ones() {
     let folder = TempDir::new().expect("a folder");
     generate(folder.path(), "B", "rust");
     let library = library();
@@ -182,7 +182,7 @@ fn rustc_takes_right_workers_and_refuses_wrong_ones() {
 }
 
 #[test]
-fn the_first_line_says_how_to_do_it_again() {
+fn the_first_line_has_the_command_to_regenerate_the_file() {
     let folder = TempDir::new().expect("a folder");
     fs::create_dir(folder.path().join("src")).expect("writable");
     for file in ["booking.scr", "booking.toml"] {
@@ -201,7 +201,7 @@ fn the_first_line_says_how_to_do_it_again() {
 }
 
 #[test]
-fn what_cannot_be_generated_is_said() {
+fn generation_errors_are_reported() {
     let source = root().join("examples/booking-python/booking.toml");
     let source = source.to_str().expect("UTF-8");
     let shown = |arguments: &[&str]| {

@@ -1,10 +1,11 @@
-//! `--config`: the files of `docs/guides/nodes.md` and the systemd units are good, and what counts is said.
+//! `--config`: the files in `docs/guides/nodes.md` and the systemd units are valid, and the effective settings are
+//! reported.
 
 use std::fs;
 
 use crate::support::{Running, finish, free_port, last_json, rekindle, root, wait_for};
 
-/// The blocks of a language in the page.
+/// The page's code blocks in this language.
 fn blocks(language: &str) -> Vec<String> {
     let page = fs::read_to_string(root().join("docs/guides/nodes.md")).expect("the page");
     let fence = format!("```{language}\n");
@@ -12,7 +13,7 @@ fn blocks(language: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_files_of_the_page_are_good() {
+fn the_documented_config_files_are_valid() {
     let folder = tempfile::tempdir().expect("a folder");
     let files = blocks("toml");
     assert_eq!(files.len(), 2, "one for nodes, one for agents");

@@ -1,4 +1,4 @@
-//! The arrows between the crates of the workspace run one way only (see ARCHITECTURE.md).
+//! Dependencies between the workspace's crates go in one direction only (see ARCHITECTURE.md).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-/// What each crate may use of the workspace, in the built product.
+/// The workspace crates that each crate may depend on, excluding dev-dependencies.
 const ALLOWED: &[(&str, &[&str])] = &[
     ("rekindle-files", &[]),
     ("rekindle-os", &[]),
@@ -143,11 +143,11 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rekindle-virtual", &[]),
 ];
 
-/// The pure crates never see these.
+/// Crates that must not depend on anything in `IMPURE`.
 const PURE: [&str; 3] = ["rekindle-protocol", "rekindle-statemachine", "rekindle-session"];
 const IMPURE: [&str; 5] = ["tokio", "openraft", "tonic", "rocksdb", "tracing"];
 
-/// Direct dependencies of every workspace crate, those for tests left out.
+/// The direct dependencies of every workspace crate, excluding dev-dependencies.
 fn dependencies() -> BTreeMap<String, BTreeSet<String>> {
     let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
     let output = Command::new(cargo)
@@ -183,7 +183,7 @@ fn crates_use_only_what_the_architecture_allows() {
 }
 
 #[test]
-fn pure_crates_know_nothing_of_the_outside() {
+fn pure_crates_have_no_impure_dependencies() {
     let dependencies = dependencies();
     for name in PURE {
         for impure in IMPURE {
@@ -224,7 +224,7 @@ fn only_the_raft_folder_names_openraft() {
     }
 }
 
-/// A crate that is reached through another one is an arrow that nobody sees.
+/// Re-exporting a crate would create a hidden dependency.
 #[test]
 fn no_crate_re_exports_another() {
     for (path, code) in sources() {
@@ -236,9 +236,9 @@ fn no_crate_re_exports_another() {
     }
 }
 
-/// The supervisor and its core speak the state machine's words and never run it.
+/// The agent and its core use the state machine's types, but never run it.
 #[test]
-fn the_supervisor_uses_only_the_vocabulary_of_the_state_machine() {
+fn the_agent_uses_only_the_types_of_the_state_machine() {
     const ALLOWED_MODULES: &[&str] = &[
         "agents",
         "apps",

@@ -1,6 +1,7 @@
-//! Three nodes, two agents, a session: one node and one worker die, at moments drawn by chance.
+//! Kills one node and one worker at random times, in a cluster of three nodes and two agents.
 //!
-//! `REKINDLE_DOUBLE_FAULTS` sets how many runs (40 for the whole test; fewer by default), `REKINDLE_SEED` repeats a draw.
+//! `REKINDLE_DOUBLE_FAULTS` sets the number of runs (40 for the full test, fewer by default), and `REKINDLE_SEED` the
+//! seed.
 
 use std::fs;
 use std::path::Path;
@@ -20,16 +21,16 @@ const DEFAULT_RUNS: usize = 16;
 /// One run in eight must lose the leader in the middle of a recovery: 5 of 40.
 const RUNS_PER_LOST_LEADER: usize = 8;
 
-/// What is done to one run.
+/// The faults of one run.
 #[derive(Debug)]
 struct Plan {
-    /// From the session's running to the first kill.
+    /// Delay from the session's start to the first kill.
     first: Duration,
-    /// From the first kill to the second.
+    /// Delay between the two kills.
     gap: Duration,
     worker_first: bool,
     role: &'static str,
-    /// The leader, or the follower that comes so many nodes after it.
+    /// The node to kill, as an offset from the leader.
     node: usize,
 }
 
@@ -73,14 +74,14 @@ fn pause(duration: Duration) {
 }
 
 impl Cluster {
-    /// Carries out a plan; gives the node that was killed.
+    /// Executes a plan and returns the killed node.
     fn harm(&mut self, plan: &Plan, session: &str, leader: usize) -> usize {
         let node = (leader - 1 + plan.node) % 3;
         pause(plan.first);
         let worker = worker(session, plan.role);
         let kill_worker = || {
             if let Some(pid) = worker {
-                // Fails only if it has just ended by itself.
+                // Only fails if the worker has just exited.
                 let _ = kill(pid, Signal::SIGKILL);
             }
         };
@@ -131,7 +132,7 @@ fn every_run_survives_a_worker_and_a_node() {
     let duration = Duration::from_millis(calm["duration_ms"].as_u64().expect("a duration"));
 
     let (mut lost, mut number) = (0, 0);
-    // How often a kill falls into a recovery depends on the machine, so go on until it did often enough.
+    // How often a kill hits a recovery depends on the machine, so continue until enough have.
     while number < runs || (lost < wanted && number < 4 * runs) {
         cluster.settle();
         fs::remove_file(&index).expect("the index of the run before");

@@ -1,5 +1,5 @@
-//! Retention `durable` with real processes: agents are killed under load and lose nothing, and one that an operator
-//! gives up costs no more than it has to.
+//! Retention `durable` with real processes: agents that are killed under load lose nothing, and declaring one lost
+//! rolls back no more than necessary.
 
 use crate::stream::{RECEIVER_SCRIPT, Site, incarnations};
 use crate::support::{finish, last_json, wait_for};
@@ -26,12 +26,12 @@ fn killed_local_supervisors_lose_nothing() {
         kills[at] += 1;
     }
     let session = site.completed();
-    // `A` runs on west and `B` on east: neither notices what happens to the other.
+    // `A` runs on west and `B` on east. Each is unaffected by the other's failures.
     assert_eq!(incarnations(&session), [1 + kills[1], 1 + kills[0]], "{session}");
 }
 
 #[test]
-fn an_agent_that_is_given_up_is_not_waited_for() {
+fn an_agent_that_is_declared_lost_is_not_waited_for() {
     let site = Site::start(DEPLOYMENT, RECEIVER_SCRIPT);
     let (mut east, _west) = (site.agent("east"), site.agent("west"));
     site.run();
@@ -44,8 +44,7 @@ fn an_agent_that_is_given_up_is_not_waited_for() {
     site.completed();
 }
 
-/// A backup that somebody plays back, or a snapshot of a virtual machine: what came after it is lost, as if the disk were, and nobody has to
-/// say so.
+/// A restored backup or VM snapshot lacks later data. That is detected automatically and treated as a lost disk.
 #[test]
 fn an_older_copy_of_a_disk_counts_as_a_lost_one() {
     let site = Site::start(DEPLOYMENT, RECEIVER_SCRIPT);
@@ -55,7 +54,7 @@ fn an_older_copy_of_a_disk_counts_as_a_lost_one() {
         let copied = finish(std::process::Command::new("cp").arg("-a").args([site.path(from), site.path(to)]));
         assert!(copied.status.success(), "{}", String::from_utf8_lossy(&copied.stderr));
     };
-    // One from before the session, and one from the middle of it.
+    // Take one copy before the session and one in the middle of it.
     site.wait_for_agents();
     east.kill();
     copy("east", "copy");

@@ -1,5 +1,4 @@
-//! What workers do to the world outside, while their agents are killed: each number is written down once, and given out
-//! once.
+//! Side effects and outputs while agents are killed: each number is written once and emitted once.
 
 use std::fs;
 use std::process::Stdio;
@@ -14,7 +13,7 @@ const ITEMS: usize = 60;
 const DEPLOYMENT: &str = "protocol = \"stream.scr\"\nmax_restarts = 1000\n\
      roles.A = { command = [\"sh\", \"a.sh\"], recovery = \"checkpoint\" }\n\
      roles.B = { command = [\"sh\", \"b.sh\"], recovery = \"checkpoint\" }\n";
-/// What both workers need: the answer to a question, and their state at a border.
+/// Helpers for both workers: reading a reply, and checkpointing at a border.
 const COMMON: &str = r#"
 answer() { while read line; do case "$line" in *'"type":"'$1'"'*) return;; esac; done; exit 1; }
 border() {
@@ -23,7 +22,7 @@ border() {
 }
 read start
 "#;
-/// Sends one number after the other.
+/// Sends consecutive numbers.
 const A: &str = r#"
 number=${start##*'"checkpoint":'}
 number=${number%%\}*}
@@ -35,7 +34,7 @@ while border $number; [ $number -lt ITEMS ]; do
 done
 echo '{"type":"send","to":"B","label":"done","payload":null}'
 "#;
-/// Writes each number down, which is not idempotent, and gives it out.
+/// Writes each number to a file, which is not idempotent, and emits it as an output.
 const B: &str = r#"
 while border 0; do
   echo '{"type":"receive"}'; answer message
@@ -57,10 +56,10 @@ while border 0; do
 done
 "#;
 
-/// A says nothing but that it is done, B writes down what it is told first.
+/// A only sends `done`. This script, for B, saves its start line to a file.
 const READER_SCRIPT: &str = "read start; echo \"$start\" > start; echo '{\"type\":\"receive\"}'; read message";
 
-/// The last hop of a deadline: see `node/tests/it/hops.rs` for those before it.
+/// The last hop of a deadline. See `node/tests/it/hops.rs` for the earlier ones.
 #[test]
 fn a_worker_is_told_by_when_its_work_is_wanted() {
     let a = r#"echo '{"type":"send","to":"B","label":"done"}'"#;
@@ -78,7 +77,7 @@ fn a_worker_is_told_by_when_its_work_is_wanted() {
 }
 
 #[test]
-fn what_is_done_outside_is_done_once_and_given_out_once() {
+fn side_effects_and_outputs_happen_exactly_once() {
     let (a, b) = (COMMON.to_owned() + &A.replace("ITEMS", &ITEMS.to_string()), COMMON.to_owned() + B);
     // The session must outlast the query.
     let a = a.replace("number + 1))\n", "number + 1))\n  [ $number -le 30 ] || [ -e hurry ] || sleep 1\n");
@@ -150,7 +149,7 @@ fn a_session_that_starts_from_a_snapshot_repeats_no_step() {
 fn a_session_at_a_limit_checkpoints_early_or_is_paused_with_the_limit() {
     let (a, b) = (COMMON.to_owned() + &A.replace("ITEMS", "60"), COMMON.to_owned() + B);
     let site = Site::with(&format!("checkpoint_every = 1000\n{DEPLOYMENT}"), &a, &b);
-    // One agent, so that all roles hear of a request for checkpoints at once.
+    // Use one agent, so that a checkpoint request reaches all roles at once.
     let _agent = site.agent_with("east", &["--limit", "kept_bytes=2000"]);
     wait_for("the cluster", || finish(&mut site.client(&["agent", "show", "east"])).status.success());
     site.start_session(&["--session", "s"]);

@@ -1,4 +1,4 @@
-//! A role that people play: a worker asks, somebody approves from a shell.
+//! External roles: a worker asks for approval, and a person answers from the CLI.
 
 use std::fs;
 
@@ -19,7 +19,7 @@ global protocol Approval(role writer, role editor) {
   }
 }
 ";
-/// Writes until it is approved.
+/// Submits drafts until one is approved.
 const WRITER: &str = r#"
 read start
 while :; do
@@ -32,7 +32,7 @@ done
 "#;
 
 #[test]
-fn a_person_takes_part_and_is_heard_once_whatever_fails() {
+fn a_persons_answers_are_delivered_once_despite_failures() {
     let site = Site::with(DEPLOYMENT, WRITER, "");
     fs::write(site.path("approval.scr"), PROTOCOL).expect("written");
     let mut agents = [site.agent("east"), site.agent("west")];
@@ -45,7 +45,7 @@ fn a_person_takes_part_and_is_heard_once_whatever_fails() {
         let said = say(words);
         assert!(said.status.success(), "{words:?}: {}", String::from_utf8_lossy(&said.stderr));
     };
-    // On its way back after a failure the editor passes the drafts that it has answered.
+    // While it recovers from a failure, the editor passes through drafts that it has already answered.
     let waits = |answered: usize| -> bool {
         let session = site.session().unwrap_or_default();
         let now = &session["roles"][1]["now"];
@@ -66,7 +66,7 @@ fn a_person_takes_part_and_is_heard_once_whatever_fails() {
         wait_for("a draft", || waits(round - 1));
         let number = round.to_string();
         must_say(&["revise", &number]);
-        // Somebody else answers the same draft, and has not seen the next one.
+        // A second person answers the same draft, without having seen the next one.
         let late = say(&["--after", &(round - 1).to_string(), "approve"]);
         let error = String::from_utf8_lossy(&late.stderr).into_owned();
         assert!(
@@ -76,7 +76,7 @@ fn a_person_takes_part_and_is_heard_once_whatever_fails() {
         wait_for("it to be heard", || {
             fs::read_to_string(site.path("heard")).unwrap_or_default().lines().count() >= round
         });
-        // What was said stays said.
+        // Answers survive an agent crash.
         agents[round % 2].kill();
         agents[round % 2] = site.agent(["east", "west"][round % 2]);
     }

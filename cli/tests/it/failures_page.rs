@@ -1,4 +1,4 @@
-//! `docs/concepts/failures.md` names a test in each row that says that something is done: these exist.
+//! Checks that the tests named in the rows of `docs/concepts/failures.md` exist.
 
 use std::fs;
 

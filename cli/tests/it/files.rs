@@ -1,5 +1,5 @@
-//! Files and folders that a neighbour has prepared, or that somebody has mixed up: nothing is read without end or waited
-//! for, nothing is written through a link, and nobody is killed for what a file says.
+//! Hostile or mistaken files and directories: nothing is read endlessly or blocks, nothing is written through a
+//! symlink, and no process is killed because of a forged file.
 
 use std::fs;
 use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
@@ -19,7 +19,7 @@ fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
 }
 
-/// Runs to the end, which has to come.
+/// Runs a command, which must exit before the test timeout.
 fn ending(command: &mut Command) -> Output {
     let folder = tempfile::tempdir().expect("a folder");
     let (out, err) = (folder.path().join("out"), folder.path().join("err"));
@@ -29,7 +29,7 @@ fn ending(command: &mut Command) -> Output {
     Output { status, stdout: read(&out), stderr: read(&err) }
 }
 
-/// Whatever is no regular file, under one name each.
+/// Creates one of each kind of non-regular file.
 fn traps(folder: &TempDir) -> Vec<PathBuf> {
     let path = |name: &str| folder.path().join(name);
     mkfifo(&path("fifo"), Mode::S_IRUSR | Mode::S_IWUSR).expect("a FIFO");
@@ -41,7 +41,7 @@ fn traps(folder: &TempDir) -> Vec<PathBuf> {
 }
 
 #[test]
-fn what_is_no_regular_file_is_refused_wherever_a_file_is_named() {
+fn non_regular_files_are_refused_wherever_a_file_is_expected() {
     let folder = tempfile::tempdir().expect("a folder");
     let manifest = folder.path().join("manifest.tsv");
     fs::write(&manifest, "").expect("writable");
@@ -75,7 +75,7 @@ fn what_is_no_regular_file_is_refused_wherever_a_file_is_named() {
 }
 
 #[test]
-fn what_a_file_names_is_no_way_around() {
+fn files_referenced_by_other_files_are_checked_too() {
     let folder = tempfile::tempdir().expect("a folder");
     let traps = traps(&folder);
     let path = |name: &str| folder.path().join(name);
@@ -93,7 +93,7 @@ fn what_a_file_names_is_no_way_around() {
             assert!(said.contains(text(trap)), "{command} with {}: {said}", trap.display());
         }
     }
-    // A module that is imported.
+    // An imported module.
     fs::create_dir(path("lib")).expect("a folder");
     mkfifo(&path("lib/Other.scr"), Mode::S_IRUSR | Mode::S_IWUSR).expect("a FIFO");
     fs::write(
@@ -105,7 +105,7 @@ fn what_a_file_names_is_no_way_around() {
     assert_eq!(check.status.code(), Some(1), "{}", String::from_utf8_lossy(&check.stderr));
 }
 
-/// The files that a node or an agent makes in its folder, and what is to be done with a link in their place.
+/// Tests a node or an agent with a symlink in place of each of these files in its data directory.
 fn with_link(make: impl Fn(&Path) -> Command, names: &[&str]) {
     for name in names {
         let folder = tempfile::tempdir().expect("a folder");
@@ -136,7 +136,7 @@ fn node(data: &Path) -> Command {
 }
 
 #[test]
-fn a_link_in_the_place_of_a_file_of_ours_is_neither_emptied_nor_followed() {
+fn a_symlink_in_place_of_a_data_file_is_neither_truncated_nor_followed() {
     with_link(agent, &["lock", "key", "token", "workers"]);
     with_link(node, &["IDENTITY", "RESERVE"]);
     let run = |data: &Path| {
@@ -152,7 +152,7 @@ fn a_link_in_the_place_of_a_file_of_ours_is_neither_emptied_nor_followed() {
 }
 
 #[test]
-fn folders_are_for_their_user_alone_whatever_the_umask() {
+fn data_directories_are_private_whatever_the_umask() {
     let folder = tempfile::tempdir().expect("a folder");
     let (of_agent, of_node) = (folder.path().join("agent/data"), folder.path().join("node/data"));
     let open = |command: &Command| {
@@ -168,7 +168,7 @@ fn folders_are_for_their_user_alone_whatever_the_umask() {
         for file in fs::read_dir(data).expect("a folder").map(|entry| entry.expect("an entry").path()) {
             // The token's temporary file is removed after the token appears.
             let Ok(mode) = fs::symlink_metadata(&file).map(|metadata| metadata.mode() & 0o777) else { continue };
-            // What the database makes in its own folder has other modes, behind the one above.
+            // The database sets its own modes inside its directory, which the parent directory protects.
             let for_others = mode & 0o077;
             assert!(file.ends_with("db") || for_others == 0, "{}: {mode:o}", file.display());
         }
@@ -176,7 +176,7 @@ fn folders_are_for_their_user_alone_whatever_the_umask() {
 }
 
 #[test]
-fn nobody_is_killed_for_a_record_that_no_agent_wrote() {
+fn no_process_is_killed_because_of_a_forged_record() {
     let folder = tempfile::tempdir().expect("a folder");
     let data = folder.path().join("data");
     let mut stranger = Running::start(Command::new("sleep").arg("1000").process_group(0));
@@ -185,7 +185,7 @@ fn nobody_is_killed_for_a_record_that_no_agent_wrote() {
     let (_, fields) = stat.rsplit_once(')').expect("a name");
     let started: u64 = fields.split_ascii_whitespace().nth(19).expect("a field").parse().expect("a number");
     let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").expect("an id");
-    // True in everything that anybody can look up.
+    // The record is correct in every publicly visible field.
     let record = json!({
         "boot": boot.trim(), "group": pid, "started": started, "session": "s", "role": "\u{1b}[2J", "seal": "00"
     });

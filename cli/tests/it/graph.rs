@@ -1,4 +1,4 @@
-//! `protocol graph`, and the formats of pictures elsewhere.
+//! `protocol graph`, and diagram formats in other commands.
 
 use std::fs;
 use std::process::Output;
@@ -17,14 +17,14 @@ global protocol Unsure(role A, role B, role C) {
 }
 ";
 
-/// Runs `rekindle protocol … shop.scr …` on a file of those protocols.
+/// Runs `rekindle protocol … shop.scr …` on a file that contains `PROTOCOLS`.
 fn protocol(verb: &str, flags: &[&str]) -> Output {
     let folder = TempDir::new().expect("a folder");
     fs::write(folder.path().join("shop.scr"), PROTOCOLS).expect("writable");
     finish(rekindle(["protocol", verb, "shop.scr"]).args(flags).current_dir(folder.path()))
 }
 
-/// Standard output of a command that has nothing else to say.
+/// The stdout of a command that must succeed with empty stderr.
 fn drawn(output: &Output) -> String {
     assert_eq!(output.status.code(), Some(0));
     assert_eq!(String::from_utf8_lossy(&output.stderr), "");
@@ -54,7 +54,7 @@ fn an_auxiliary_protocol_is_drawn_when_it_is_named() {
 }
 
 #[test]
-fn an_invalid_protocol_is_drawn_and_said_to_be_invalid() {
+fn an_invalid_protocol_is_drawn_and_reported_as_invalid() {
     let output = protocol("graph", &["--protocol", "Unsure", "-I", "lib"]);
     assert_eq!(output.status.code(), Some(0));
     assert!(String::from_utf8_lossy(&output.stdout).starts_with("Unsure: A, B, C\n"));

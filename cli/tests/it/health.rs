@@ -7,7 +7,7 @@ use serde_json::json;
 use crate::support::{Running, finish, free_port, last_json, rekindle, wait_for};
 
 #[test]
-fn health_says_who_serves_and_who_does_not() {
+fn health_reports_which_nodes_are_serving() {
     let folder = tempfile::tempdir().expect("a folder");
     let endpoint = format!("127.0.0.1:{}", free_port());
     let dead = format!("127.0.0.1:{}", free_port());

@@ -1,4 +1,4 @@
-//! Three nodes and two agents, to be hurt.
+//! A cluster of three nodes and two agents for fault injection.
 
 use std::fs;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -14,11 +14,11 @@ use crate::support::{Running, finish, free_port, last_json, processes_with, reki
 
 const AGENTS: [&str; 2] = ["east", "west"];
 
-/// The installation of the README, on ports of its own.
+/// The installation from the README, on its own ports.
 pub(crate) struct Cluster {
     folder: TempDir,
     endpoints: Vec<String>,
-    /// Where nodes listen: behind relays of `network`.
+    /// The addresses that the nodes listen on, behind the relays of `network`.
     listening: Vec<SocketAddr>,
     pub(crate) network: Network,
     environment: Vec<(String, String)>,
@@ -27,7 +27,7 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    /// With an environment for its agents, given the folder of the installation.
+    /// `environment` returns the agents' environment, given the installation's directory.
     pub(crate) fn start(environment: impl FnOnce(&Path) -> Vec<(String, String)>) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let (network, listening) = (Network::default(), vec![free_address(), free_address(), free_address()]);
@@ -40,7 +40,7 @@ impl Cluster {
         cluster
     }
 
-    /// In the folder of the installation.
+    /// A path in the installation's directory.
     pub(crate) fn path(&self, name: &str) -> PathBuf {
         self.folder.path().join(name)
     }
@@ -50,7 +50,7 @@ impl Cluster {
         Stdio::from(file)
     }
 
-    /// By its number, from 1.
+    /// Starts the node with this ID (from 1).
     pub(crate) fn node(&self, id: usize) -> Running {
         let peers: Vec<_> = (1..).zip(&self.endpoints).map(|(id, endpoint)| format!("{id}={endpoint}")).collect();
         let mut command = rekindle(["node", "start", "--id", &id.to_string(), "--peers", &peers.join(",")]);
@@ -59,7 +59,7 @@ impl Cluster {
         Running::start(command.stderr(self.log(&format!("node-{id}.log"))))
     }
 
-    /// One of the two.
+    /// Starts one of the two agents.
     pub(crate) fn agent(&self, number: usize) -> Running {
         let (name, listen) = (AGENTS[number], free_address());
         let advertised = self.network.relay(RelayTarget::Agent, listen).to_string();
@@ -71,12 +71,12 @@ impl Cluster {
         Running::start(command.stderr(self.log(&format!("{name}.log"))))
     }
 
-    /// Its disk is lost.
+    /// Wipes an agent's data directory.
     pub(crate) fn empty_agent(&self, number: usize) {
         fs::remove_dir_all(self.path(AGENTS[number])).expect("nobody else removes it");
     }
 
-    /// Where its nodes are reached.
+    /// The nodes' endpoints.
     pub(crate) fn endpoints(&self) -> String {
         self.endpoints.join(",")
     }
@@ -88,13 +88,13 @@ impl Cluster {
         command
     }
 
-    /// Status by the leader, once there is one.
+    /// The leader's status, if there is a leader.
     pub(crate) fn status(&self) -> Option<Value> {
         let output = finish(&mut self.client(["cluster", "status", "-o", "json", "--timeout", "5s"]));
         output.status.success().then(|| last_json(&output))
     }
 
-    /// By its number.
+    /// Waits for a leader and returns its ID.
     pub(crate) fn leader(&self) -> usize {
         let mut leader = 0;
         wait_for("a leader", || {
@@ -104,7 +104,8 @@ impl Cluster {
         usize::try_from(leader).expect("small")
     }
 
-    /// Waits until every node has the whole log and every supervisor its lease: the next fault hits a whole cluster.
+    /// Waits until every node has the whole log and every agent has a lease, so that the next fault hits a healthy
+    /// cluster.
     pub(crate) fn settle(&self) {
         let mut seen = Value::Null;
         wait_for("the cluster to be whole", || {
@@ -126,7 +127,7 @@ fn free_address() -> SocketAddr {
     (Ipv4Addr::LOCALHOST, free_port()).into()
 }
 
-/// The worker of a role of a session; `None` if it is between two lives, or done.
+/// The pid of a role's worker, or `None` if it is restarting or has finished.
 pub(crate) fn worker(session: &str, role: &str) -> Option<Pid> {
     let role = format!("REKINDLE_ROLE={role}");
     processes_with("REKINDLE_SESSION", session).into_iter().find(|pid| {

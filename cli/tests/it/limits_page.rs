@@ -16,7 +16,7 @@ fn value(expression: &str) -> u64 {
     }
 }
 
-/// What the page says: `1,024`, `64 KiB`, `10 min`.
+/// Parses a value from the page, such as `1,024`, `64 KiB` or `10 min`.
 fn shown(text: &str) -> u64 {
     let (number, unit) = text.split_once(' ').unwrap_or((text, ""));
     let unit = match unit {
@@ -47,7 +47,7 @@ fn documented(heading: &str) -> BTreeMap<String, u64> {
             );
             (cells[3].trim_matches(['`', ' ', '|']).to_owned(), shown(cells[1]))
         })
-        // A name that stands twice would hide one of its values.
+        // A duplicate name would hide one of its values.
         .fold(BTreeMap::new(), |mut limits, (name, value)| {
             assert!(limits.insert(name.clone(), value).is_none(), "`{name}` stands there twice");
             limits

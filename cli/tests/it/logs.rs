@@ -1,4 +1,4 @@
-//! `rekindle session logs` with real processes: what workers said outlives them, their agent and the leader.
+//! `rekindle session logs` with real processes: worker logs outlive the worker, its agent and the leader.
 
 use std::fs::{self, File};
 use std::process::{Command, Output, Stdio};
@@ -13,7 +13,7 @@ use crate::support::{Lines, Running, finish, free_port, rekindle, wait_for};
 
 const PROTOCOL: &str =
     "module ping;\nglobal protocol Ping(role A, role B) {\n  ping() from A to B;\n  pong() from B to A;\n}\n";
-/// Each process says who it is. They begin when there is a file `go`.
+/// Each process logs its identity, and waits for the file `go`.
 const DEPLOYMENT: &str = r#"
 protocol = "ping.scr"
 max_restarts = 100
@@ -74,7 +74,7 @@ impl Job {
         fs::write(self.site.folder.path().join("go"), "").expect("writable");
     }
 
-    /// Sessions of which the agent keeps words.
+    /// The number of sessions whose logs the agent keeps.
     fn kept(&self) -> usize {
         fs::read_dir(self.site.folder.path().join("agent/logs")).expect("the folder").count()
     }
@@ -102,7 +102,7 @@ fn text(output: &Output) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// The next process of B that is heard; it says what it is to say, without its secret and as text.
+/// Waits for the log line of B's next process, checks that it is redacted and escaped, and returns the pid.
 fn next_of_b(lines: &Lines) -> i32 {
     let mut said = std::iter::from_fn(|| lines.next());
     let said = said.find_map(|line| line.strip_prefix("B: process ").map(str::to_owned)).expect("B says something");
@@ -112,8 +112,8 @@ fn next_of_b(lines: &Lines) -> i32 {
 }
 
 #[test]
-fn what_workers_said_outlives_them_their_supervisor_and_the_leader() {
-    // Only what the test does ends a lease, however slow the machine is.
+fn worker_logs_outlive_the_worker_its_agent_and_the_leader() {
+    // A long lease, so that it never expires just because the machine is slow.
     let mut job = Job::prepare(&["--lease-ttl", "10m"]);
     text(&job.start(&[]));
     let mut follower = Running::start(job.client(&["session", "logs", "s", "-f"]).stdout(Stdio::piped()));
@@ -147,7 +147,7 @@ fn what_workers_said_outlives_them_their_supervisor_and_the_leader() {
 }
 
 #[test]
-fn logs_are_kept_until_the_session_is_forgotten() {
+fn logs_are_kept_until_the_session_is_deleted() {
     let mut job = Job::prepare(&[]);
     job.go();
     let watched = job.start(&["--watch"]);

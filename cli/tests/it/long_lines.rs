@@ -1,4 +1,4 @@
-//! A message of 60 MiB on its way from a worker over two agents to another worker.
+//! Sends a 60 MiB message from one worker through two agents to another worker.
 
 use std::fs;
 
@@ -9,7 +9,7 @@ use crate::support::wait_for;
 
 const MIB: u64 = 1 << 20;
 const LINE_BYTES: u64 = 60 * MIB;
-/// Copies of it that an agent may hold at the same time.
+/// How many copies of the message an agent may hold at once.
 const MAX_COPIES: u64 = 3;
 
 const DEPLOYMENT: &str = "protocol = \"stream.scr\"\nmax_line = \"64MiB\"\n\
@@ -32,7 +32,7 @@ echo '{"type":"receive"}'
 read message
 "#;
 
-/// The most memory that a process ever had, in MiB.
+/// A process's peak resident memory, in MiB.
 fn peak(pid: Pid) -> u64 {
     let status = fs::read_to_string(format!("/proc/{pid}/status")).expect("it runs");
     let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).expect("its peak");
@@ -57,7 +57,7 @@ fn a_long_message_takes_little_more_memory_than_itself() {
 }
 
 #[test]
-fn whoever_looks_at_a_session_sees_that_its_lines_grow_towards_the_limit() {
+fn a_session_shows_when_its_lines_approach_the_limit() {
     let sends =
         r#"read start; printf '{"type":"send","to":"B","label":"item","payload":"%01000000d"}\n' 0; read never"#;
     let site = Site::with(&DEPLOYMENT.replace("64MiB", "1MiB"), sends, "read start; read never");

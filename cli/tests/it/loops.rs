@@ -1,5 +1,5 @@
-//! Every loop that waits, with what it waits for. Those that try again what failed wait by the one
-//! [`Backoff`](rekindle_net::backoff::Backoff) of this project: with jitter, up to a cap.
+//! Lists every loop that waits, and what it waits for. Retry loops must use the project's
+//! [`Backoff`](rekindle_net::backoff::Backoff), which has jitter and a cap.
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,9 +8,9 @@ use std::path::{Path, PathBuf};
 use Waits::{For, Retries};
 
 enum Waits {
-    /// It tries again what failed, after this wait, which is in its body.
+    /// A retry loop, whose body must contain this wait.
     Retries(&'static str),
-    /// It waits for something that is no failure of its own.
+    /// A loop that waits for something other than a retry.
     For(&'static str),
 }
 
@@ -233,9 +233,9 @@ const DIRECTORIES: [&str; 12] = [
     "crates/telemetry/src",
     "crates/web/src",
 ];
-/// A loop with any of these waits.
+/// A loop that contains any of these counts as waiting.
 const WAIT_PATTERNS: [&str; 5] = [".await", "select!", "sleep(", ".spawn()", ".blocking_recv("];
-/// So does one over a number of things, if it lets time pass between them: most of them only wait for each in turn.
+/// A `for` loop only counts if it contains one of these, because most merely await each item in turn.
 const SLEEP_PATTERNS: [&str; 2] = ["sleep(", "next_wait("];
 
 #[test]
@@ -291,7 +291,7 @@ fn sources(folder: &Path) -> Vec<PathBuf> {
     files
 }
 
-/// The loops of a formatted source file that wait, tests left out: the function around each, and its text.
+/// The waiting loops in a formatted source file, excluding tests, as (function name, loop text).
 fn loops(text: &str) -> Vec<(String, String)> {
     let text = text.split("\n#[cfg(test)]\nmod tests {").next().unwrap_or(text);
     let lines: Vec<&str> = text.lines().collect();

@@ -1,4 +1,4 @@
-//! Nodes that join and are taken out, by the commands that people use.
+//! Adding and removing nodes with the CLI.
 
 use std::fs::{self, File};
 use std::path::Path;
@@ -9,7 +9,7 @@ use serde_json::Value;
 
 use crate::support::{REKINDLE, Running, TEST_TIMEOUT, finish, free_port, last_json, rekindle, wait_for};
 
-/// `rekindle cluster …`, asked of one node.
+/// Runs `rekindle cluster …` against one node.
 fn cluster(endpoint: &str, arguments: &[&str]) -> Output {
     finish(rekindle(["cluster"]).args(arguments).args(["--endpoints", endpoint, "--timeout", "30s"]))
 }
@@ -133,7 +133,7 @@ fn a_node_joins_leads_and_outlives_the_first_one() {
     assert!(log("old").contains("node 1 was removed from the cluster"), "{}", log("old"));
     assert_eq!(voters(second), [2]);
 
-    // By the same command, with nobody to help it.
+    // Restart it with the same command, although the node that it joined through is gone.
     new.kill();
     let _new = start(folder.path(), "new", &join);
     wait_for("the second node to lead again", || voters(second) == [2]);

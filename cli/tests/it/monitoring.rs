@@ -1,4 +1,4 @@
-//! What is asked of processes over HTTP.
+//! The HTTP monitoring endpoints.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -6,7 +6,7 @@ use std::process::Stdio;
 
 use crate::support::{Running, free_port, rekindle, wait_for};
 
-/// Status and body; `None` while nobody listens.
+/// The status and body, or `None` if nothing is listening.
 pub(crate) fn get(port: u16, path: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).ok()?;
     write!(stream, "GET {path} HTTP/1.1\r\nHost: test\r\nConnection: close\r\n\r\n").ok()?;
@@ -21,7 +21,7 @@ pub(crate) fn value(metrics: &str, name: &str) -> Option<f64> {
 }
 
 #[test]
-fn a_node_and_a_local_supervisor_say_how_they_are() {
+fn a_node_and_an_agent_report_their_health() {
     let folder = tempfile::tempdir().expect("a folder");
     let [port, of_node, of_agent, listen] = [(); 4].map(|()| free_port());
     let endpoint = format!("127.0.0.1:{port}");

@@ -40,7 +40,7 @@ fn drain(site: &Site, agent: &str) -> Output {
     finish(&mut site.client(&["agent", "drain", agent]))
 }
 
-/// The role that left goes on elsewhere, with its messages, and the other one notices nothing.
+/// The moved role continues on the other agent with its messages, and its peer is unaffected.
 fn b_moves(recovery: &str, b: &str) {
     let site = Site::start(&deployment(recovery), b);
     let _agents = [site.agent("east"), site.agent("west")];
@@ -55,7 +55,7 @@ fn b_moves(recovery: &str, b: &str) {
 }
 
 #[test]
-fn a_role_that_is_fed_again_leaves_a_drained_agent_and_goes_on() {
+fn a_replayed_role_leaves_a_drained_agent_and_continues() {
     b_moves("replay", RECEIVER_SCRIPT);
 }
 
@@ -64,7 +64,7 @@ fn a_role_that_saves_its_state_leaves_a_drained_agent_and_does_nothing_twice() {
     b_moves("checkpoint", CHECKPOINTING_WORKER);
 }
 
-/// One role goes where it is sent, and the agent that it leaves goes on with what else it has.
+/// A role moves to the requested agent, and its old agent keeps running its other roles.
 #[test]
 fn a_role_goes_where_an_operator_sends_it_and_does_nothing_twice() {
     let site = Site::start(&deployment("checkpoint"), CHECKPOINTING_WORKER);
@@ -126,7 +126,7 @@ fn a_durable_role_moves_with_its_checkpoint_when_its_agent_shuts_down() {
     assert_eq!(incarnations(&session), [1, 2], "{session}");
 }
 
-/// There is no other agent: the role stays, and goes on.
+/// With no other agent available, the role stays and continues.
 #[test]
 fn a_role_that_can_go_nowhere_stays() {
     let site = Site::start(
@@ -142,9 +142,9 @@ fn a_role_that_can_go_nowhere_stays() {
     site.completed();
 }
 
-/// Its peer is connected to it for good: that keeps nothing of it open.
+/// The peer's long-lived connection must not keep the agent from exiting.
 #[test]
-fn an_agent_ends_whole_while_others_are_connected_to_it() {
+fn an_agent_exits_completely_while_peers_are_connected() {
     let site = Site::start(
         &deployment("checkpoint").replace("}\nroles.B", ", agent = \"west\" }\nroles.B"),
         CHECKPOINTING_WORKER,

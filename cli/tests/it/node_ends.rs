@@ -1,4 +1,4 @@
-//! Ends of a node: each says why, with a status of its own.
+//! Node exits: each has a message and its own exit status.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -8,7 +8,7 @@ use tempfile::TempDir;
 use crate::stream::Site;
 use crate::support::{REKINDLE, Running, finish, free_port, rekindle, wait_for};
 
-/// A node on its own, whose files may not grow beyond 512 KiB: like a disk that is full.
+/// Starts a single node with a file size limit of 512 KiB, which simulates a full disk.
 fn confined(folder: &TempDir, port: u16) -> Running {
     let mut shell = Command::new("bash");
     let script = "ulimit -f 512; exec \"$0\" \"$@\"";
@@ -19,7 +19,7 @@ fn confined(folder: &TempDir, port: u16) -> Running {
 }
 
 #[test]
-fn a_node_whose_disk_is_full_says_so_at_its_end_and_at_its_next_start() {
+fn a_node_reports_a_full_disk_on_exit_and_at_its_next_start() {
     let folder = tempfile::tempdir().expect("a folder");
     let port = free_port();
     let mut node = confined(&folder, port);
@@ -34,7 +34,7 @@ fn a_node_whose_disk_is_full_says_so_at_its_end_and_at_its_next_start() {
         let text = format!("global protocol P{number}(role A, role B) {{ {messages} }}\n");
         fs::write(&protocol, text).expect("writable");
         let mut register = rekindle(["protocol", "register", "--timeout", "1s", "--endpoints", &endpoint]);
-        // What it says does not matter: the node may be gone.
+        // Ignore the result, because the node may have exited.
         finish(register.arg(&protocol));
         ended = node.0.try_wait().expect("a child");
         ended.is_some()
@@ -53,7 +53,7 @@ fn a_node_whose_disk_is_full_says_so_at_its_end_and_at_its_next_start() {
 }
 
 #[test]
-fn a_node_whose_folder_is_removed_ends() {
+fn a_node_exits_if_its_data_directory_is_removed() {
     let mut site = Site::with("", "", "");
     wait_for("it to serve", || finish(&mut site.client(&["health"])).status.success());
     fs::remove_dir_all(site.path("node")).expect("removed");

@@ -13,7 +13,7 @@ use crate::monitoring::{get, value};
 use crate::support::{Lines, Running, TEST_TIMEOUT, finish, free_port, last_json, rekindle, wait_for};
 
 const PROTOCOL: &str = "global protocol Pair(role A, role B) { ask() from A to B; answer() from B to A; }";
-/// B fails once with the question in hand, and never answers.
+/// B fails once after receiving the question, and never answers.
 const DEPLOYMENT: &str = r#"
 protocol = "pair.scr"
 env = { PASSWORD = "hunter2" }
@@ -59,7 +59,7 @@ impl Site {
         last_json(&output)
     }
 
-    /// Starts `ci-1`, and gives the events of its recovery.
+    /// Starts `ci-1` and returns the events of its recovery.
     fn recover(&self) -> Vec<Value> {
         let revision = self.ask("session list")["revision"].clone();
         self.ask("session start pair.toml --session ci-1");
@@ -73,7 +73,7 @@ impl Site {
 }
 
 #[test]
-fn a_recovery_is_in_the_watch_and_the_words_of_its_worker_in_the_log() {
+fn a_recovery_appears_in_the_watch_and_worker_output_in_the_log() {
     let site = Site::start(&[]);
     let events = site.recover();
     assert!(events[0]["event"] == "role_failed" && events[0]["session"] == "ci-1", "{events:?}");
@@ -94,7 +94,7 @@ fn a_recovery_is_in_the_watch_and_the_words_of_its_worker_in_the_log() {
 }
 
 #[test]
-fn a_local_supervisor_runs_no_session_of_another_namespace_and_that_is_said() {
+fn an_agent_runs_no_session_of_another_namespace_and_the_wait_is_explained() {
     let site = Site::start(&[]);
     site.ask("session start pair.toml --session shop-1");
     site.recover();
@@ -102,7 +102,7 @@ fn a_local_supervisor_runs_no_session_of_another_namespace_and_that_is_said() {
     assert!(other["reason"].to_string().contains("`west` is reserved for other namespaces"), "{other}");
 }
 
-/// Is not ready for the first request. Gives the bodies of the others.
+/// A fake collector that answers the first request with 503, and passes on the bodies of later ones.
 fn collect(listener: TcpListener) -> mpsc::Receiver<Value> {
     let (tell, told) = mpsc::channel();
     std::thread::spawn(move || {
@@ -143,7 +143,7 @@ fn a_recovery_is_one_trace_from_the_crash_to_its_end() {
 }
 
 #[test]
-fn a_bundle_has_what_the_cluster_says_and_nothing_of_the_environment() {
+fn a_bundle_has_the_clusters_state_but_no_environment() {
     let site = Site::start(&[]);
     site.recover();
     wait_for("B to speak again", || {

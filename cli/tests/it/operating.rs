@@ -1,4 +1,4 @@
-//! What an operator asks of a session that runs, and is told.
+//! Operator commands on a running session.
 
 use std::fs;
 use std::process::Command;
@@ -15,7 +15,7 @@ const DEPLOYMENT: &str = "protocol = \"stream.scr\"\n\
      roles.A = { command = [\"sh\", \"a.sh\"], recovery = \"checkpoint\", agent = \"east\" }\n\
      roles.B = { command = [\"sh\", \"b.sh\"], recovery = \"checkpoint\", agent = \"west\" }\n";
 
-/// What a command prints, and what it says beside that. It has to succeed.
+/// The stdout and stderr of a command that must succeed.
 fn ask(site: &Site, arguments: &[&str]) -> (String, String) {
     let output = finish(&mut site.client(arguments));
     let [data, talk] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes).into_owned());
@@ -23,7 +23,7 @@ fn ask(site: &Site, arguments: &[&str]) -> (String, String) {
     (data, talk)
 }
 
-/// Waits until the session has gone on, with a later process of B than this one.
+/// Waits until the session is making progress with an incarnation of B later than `after`.
 fn goes_on(site: &Site, after: u64) -> Value {
     let mut session = Value::Null;
     wait_for("the session to go on", || {
@@ -63,7 +63,7 @@ fn a_crash_is_explained_by_name_and_a_restart_loses_nothing() {
     ask(&site, &["session", "restart", "s", "--role", "B"]);
     assert_eq!(incarnations(&goes_on(&site, before[1])), [before[0], before[1] + 1]);
     fs::write(site.path("stop"), "").expect("written");
-    // B insists on hearing every number once.
+    // B checks that it receives every number exactly once.
     wait_for("the end", || site.session().is_some_and(|session| session["phase"] == "completed"));
 }
 
@@ -83,7 +83,7 @@ fn a_cordoned_host_is_given_no_role_until_that_is_taken_back() {
 }
 
 #[test]
-fn nothing_is_left_of_a_local_supervisor_whose_terminal_is_gone() {
+fn an_agent_whose_terminal_closes_leaves_nothing_behind() {
     let site = Site::with(DEPLOYMENT, A, B);
     let (_east, mut west) = (site.agent("east"), site.agent("west"));
     site.wait_for_agents();
@@ -98,7 +98,7 @@ fn nothing_is_left_of_a_local_supervisor_whose_terminal_is_gone() {
 }
 
 #[test]
-fn a_dead_node_is_shown_as_unreachable_and_the_others_speak_for_themselves() {
+fn a_dead_node_is_shown_as_unreachable_and_the_others_report_their_own_status() {
     let mut cluster = Cluster::start(|_| Vec::new());
     cluster.settle();
     let dead = cluster.leader() % 3;
@@ -119,7 +119,7 @@ fn a_dead_node_is_shown_as_unreachable_and_the_others_speak_for_themselves() {
 }
 
 #[test]
-fn workers_leave_their_local_supervisor_some_descriptors() {
+fn workers_leave_their_agent_some_descriptors() {
     const MAX_OPEN_FILES: usize = 128;
     let sleeps = "exec sleep 1000";
     let site = Site::with(&DEPLOYMENT.replace("west", "east"), sleeps, sleeps);

@@ -1,4 +1,4 @@
-//! Workers over the library for Python, in earnest. Skipped, and told, where there is no Python.
+//! End-to-end tests of workers that use the Python library. Skipped with a notice if Python is missing.
 
 use std::fs;
 use std::io::{self, Write as _};
@@ -9,19 +9,19 @@ use serde_json::Value;
 
 use crate::support::{example, finish, last_json, rekindle, root};
 
-/// Whether there is a Python that can run workers. Says so if not.
+/// Whether a suitable Python is installed. Prints a notice if not.
 fn has_python() -> bool {
     let asks = Command::new("python3").args(["-c", "import sys; sys.exit(sys.version_info < (3, 9))"]).status();
     let found = asks.is_ok_and(|status| status.success());
     if !found {
-        // Not `eprintln!`, which is shown only if a test fails.
+        // Not `eprintln!`, whose output is only shown if a test fails.
         let _ = writeln!(io::stderr(), "skipped: there is no python3 of version 3.9 or later");
     }
     found
 }
 
 #[test]
-fn no_order_is_charged_twice_whoever_crashes() {
+fn no_order_is_charged_twice_whichever_role_crashes() {
     if !has_python() {
         return;
     }
@@ -43,7 +43,7 @@ fn no_order_is_charged_twice_whoever_crashes() {
     }
 }
 
-/// Files of a page: each is a block after a line that is its name alone.
+/// Extracts a page's files: each is a code block that follows a line with only its name.
 fn write_files(page: &str, folder: &Path) {
     let mut parts = page.split("\n```");
     while let (Some(text), Some(block)) = (parts.next(), parts.next()) {

@@ -1,5 +1,5 @@
-//! A network of relays in front of nodes and agents, in which some do not reach each other for a while: what they say is
-//! held back, as a network does that loses packets until it is mended.
+//! TCP relays in front of nodes and agents that simulate partitions. Traffic is held back until the partition heals, as
+//! with packet loss.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -16,19 +16,19 @@ pub(crate) enum RelayTarget {
     Agent,
 }
 
-/// Who does not reach whom.
+/// A partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Cut {
-    /// This agent no node.
+    /// This agent cannot reach any node.
     FromNodes(Pid),
-    /// No agent another one.
+    /// Agents cannot reach each other.
     FromEachOther,
 }
 
 #[derive(Clone, Default)]
 pub(crate) struct Network(Arc<(Mutex<State>, Condvar)>);
 
-/// The last cut, if it lasts, and its number.
+/// The current partition, if any, and its sequence number.
 #[derive(Clone, Copy, Default)]
 struct State {
     cut: Option<Cut>,
@@ -36,7 +36,7 @@ struct State {
 }
 
 impl Network {
-    /// A relay to an address, which lasts as long as the test. Gives its own.
+    /// Starts a relay to `to` for the rest of the test, and returns its address.
     pub(crate) fn relay(&self, behind: RelayTarget, to: SocketAddr) -> SocketAddr {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         let address = listener.local_addr().expect("it is bound");
@@ -50,10 +50,10 @@ impl Network {
         address
     }
 
-    /// Carries a connection to its end.
+    /// Relays a connection until it closes.
     fn carry(&self, behind: RelayTarget, client: &TcpStream, to: SocketAddr) {
         let Ok(from) = client.peer_addr() else { return };
-        // Nobody may be there: whoever connects finds that out from the end of the connection.
+        // If nothing is listening, the client sees its connection close.
         let Ok(server) = TcpStream::connect(to) else { return };
         drop((client.set_nodelay(true), server.set_nodelay(true)));
         thread::scope(|scope| {
@@ -71,18 +71,19 @@ impl Network {
                 break;
             }
         }
-        // A cut hides the end of a process too.
+        // A partition also hides a process's exit.
         self.pass(behind, port, &mut unhurt);
         // One of them may be closed already.
         drop((from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both)));
     }
 
-    /// Waits until a connection is not cut, which comes from this port. `unhurt` is the last cut that did not concern it.
+    /// Blocks while the connection from `port` is partitioned. `unhurt` caches the last partition that did not affect
+    /// it.
     fn pass(&self, behind: RelayTarget, port: u16, unhurt: &mut u64) {
         loop {
             let State { cut, number } = *self.state();
             let Some(cut) = cut.filter(|_| number != *unhurt) else { return };
-            // That takes a while: nobody waits for it who has nothing to do with the cut.
+            // This lookup is slow, so it must not delay unaffected connections.
             let hurts = match cut {
                 Cut::FromNodes(agent) => behind == RelayTarget::Node && has_connection(agent, port),
                 Cut::FromEachOther => behind == RelayTarget::Agent,
@@ -100,7 +101,7 @@ impl Network {
         self.0.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Cuts some off, or mends what was cut before.
+    /// Sets or clears the partition.
     pub(crate) fn set(&self, cut: Option<Cut>) {
         let mut state = self.state();
         *state = State { cut, number: state.number + 1 };
@@ -118,7 +119,7 @@ fn has_connection(process: Pid, port: u16) -> bool {
         .filter(|row| row.get(1) == Some(&own.as_str()))
         .filter_map(|row| row.get(9).map(|inode| format!("socket:[{inode}]")))
         .collect();
-    // It may have ended.
+    // The process may have exited.
     let open = fs::read_dir(format!("/proc/{process}/fd")).into_iter().flatten().filter_map(Result::ok);
     let mut open = open.filter_map(|file| fs::read_link(file.path()).ok());
     open.any(|file| sockets.iter().any(|socket| file.as_os_str() == socket.as_str()))

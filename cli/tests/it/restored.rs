@@ -1,4 +1,4 @@
-//! A cluster is saved while it works, and another one goes on with what it knew.
+//! Backs up a running cluster and restores it as a new one.
 
 use std::fs::{self, File};
 use std::process::{Output, Stdio};
@@ -13,14 +13,14 @@ use crate::support::{Running, TEST_TIMEOUT, finish, free_port, last_json, rekind
 
 const DEPLOYMENT: &str = "protocol = \"stream.scr\"\nmax_restarts = 100\n\
      roles.A = { command = [\"sh\", \"a.sh\"] }\nroles.B = { command = [\"sh\", \"b.sh\"] }\n";
-/// Changed bytes of a file, spread over it.
+/// How many bytes to corrupt, spread over the file.
 const SAMPLES: usize = 40;
 
 fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Registers one protocol after the other until it is told to stop; gives their names.
+/// Registers protocols until `stop` is set, and returns their names.
 fn register(endpoint: String, stop: &Arc<AtomicBool>) -> std::thread::JoinHandle<Vec<String>> {
     let stop = Arc::clone(stop);
     std::thread::spawn(move || {
@@ -39,7 +39,7 @@ fn register(endpoint: String, stop: &Arc<AtomicBool>) -> std::thread::JoinHandle
     })
 }
 
-/// A node that begins a cluster, or is to join one.
+/// Starts a node that bootstraps or joins a cluster.
 fn node(site: &Site, name: &str, arguments: &[&str]) -> Running {
     let log = File::create(site.path(&format!("{name}.log"))).expect("writable");
     let mut command = rekindle(["node", "start", "--data-dir"]);
@@ -47,7 +47,7 @@ fn node(site: &Site, name: &str, arguments: &[&str]) -> Running {
 }
 
 #[test]
-fn a_new_cluster_goes_on_with_the_sessions_of_a_saved_one() {
+fn a_restored_cluster_resumes_the_saved_sessions() {
     let mut site = Site::start(DEPLOYMENT, RECEIVER_SCRIPT);
     let mut agents = [site.agent("east"), site.agent("west")];
     site.run();
@@ -65,7 +65,7 @@ fn a_new_cluster_goes_on_with_the_sessions_of_a_saved_one() {
     assert!(saved.status.success() && last_json(&saved)["sessions"] == 1, "{}", said(&saved));
     stop.store(true, Ordering::Relaxed);
     load.join().expect("every one was registered");
-    // What the old cluster does from here on is not in the file.
+    // Anything that the old cluster does from now on is not in the backup.
     agents.iter_mut().for_each(Running::kill);
     site.node.kill();
 
@@ -86,12 +86,12 @@ fn a_new_cluster_goes_on_with_the_sessions_of_a_saved_one() {
     let listed = finish(&mut site.client(&["cluster", "snapshot", "save", file, "-o", "json"]));
     assert_eq!(protocols(&listed), protocols(&saved));
 
-    // A node of the old cluster is told, and ends.
+    // A node of the old cluster is rejected and exits.
     let mut stranger = node(&site, "node", &["--join", &at, "--listen", &old]);
     assert_eq!(stranger.ended().code(), Some(10));
     let log = fs::read_to_string(site.path("node.log")).expect("a log");
     assert!(log.contains("belongs to a different cluster than node 2"), "{log}");
-    // So is an agent. It loses nothing, for the old cluster may come back.
+    // An agent is rejected too. It keeps its data, because the old cluster may come back.
     let stranger = site.agent("east");
     wait_for("it to hear why", || site.log("east").contains("belongs to cluster"));
     drop(stranger);

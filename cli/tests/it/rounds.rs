@@ -1,8 +1,8 @@
-//! Nodes that are killed under load and started again at once, round after round: the replicas stay the same, and what
-//! was acknowledged stays.
+//! Repeatedly kills nodes under load and restarts them at once. The replicas must stay identical, and acknowledged
+//! writes must survive.
 //!
-//! `REKINDLE_SEED` repeats the choices of a run (who is killed, when, in which order they start); the machine's own
-//! timing does not repeat. `REKINDLE_ROUNDS` sets the number of rounds of the long test.
+//! `REKINDLE_SEED` reproduces a run's choices (which nodes are killed, when, and their restart order), but not the
+//! machine's timing. `REKINDLE_ROUNDS` sets the number of rounds of the long test.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,7 +20,7 @@ use crate::cluster::{NODES, Site, ping, until};
 use crate::support::TEST_TIMEOUT;
 
 const WRITERS: usize = 4;
-/// Sessions of one round, so that all rounds fit into the tables of the cluster.
+/// Sessions per round, chosen so that all rounds fit within the cluster's limits.
 const SESSIONS: usize = 60;
 
 #[test]
@@ -39,14 +39,14 @@ fn a_majority_that_is_back_serves_again() {
     absences(&[Duration::from_secs(2)]);
 }
 
-/// Prints how long it takes; what it should take is a matter of the machine and no test's.
+/// Only prints the times, because they depend on the machine.
 #[test]
 #[ignore = "five minutes of measuring; run with --ignored --nocapture"]
 fn how_soon_a_majority_that_is_back_serves_again() {
     absences(&[2, 5, 10, 20].map(Duration::from_secs).repeat(5));
 }
 
-/// Kills two of three nodes under load, for so long each time, and waits until the cluster answers again.
+/// Kills two of three nodes under load for each duration, and waits until the cluster responds again.
 fn absences(absences: &[Duration]) {
     let mut dice = dice();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
@@ -78,7 +78,7 @@ fn rounds(count: u32) {
 }
 
 impl Site {
-    /// Kills the leader, or all, while writers write; then looks at what is left.
+    /// Kills the leader or all nodes during writes, then checks what survived.
     async fn round(&mut self, round: u32, protocol: &str, dice: &mut StdRng) {
         let leader = find_leader(&self.endpoints(), TEST_TIMEOUT).await.expect("a leader").node_id;
         let leader = usize::try_from(leader).expect("a node") - 1;
@@ -86,13 +86,13 @@ impl Site {
         let mut writers: JoinSet<()> = (0..WRITERS)
             .map(|writer| write(self.client(), round, writer, protocol.to_owned(), Arc::clone(&acknowledged)))
             .collect();
-        // Some commands are there, and others are under way.
+        // Wait until some commands are committed and others are in flight.
         let some = dice.random_range(1..SESSIONS / 3);
         until("writers to have written", async || acknowledged.lock().expect("no panic").len() >= some).await;
         let mut victims: Vec<usize> = if dice.random() { vec![leader] } else { (0..NODES).collect() };
         victims.shuffle(dice);
         println!("round {round}: leader {leader}, killed and started again {victims:?}");
-        // All at once, as far as a test can: nobody has the time to lead in between.
+        // Kill them as close together as possible, so that no leader is elected in between.
         for victim in &victims {
             let node = self.nodes[*victim].as_mut().expect("a node that runs");
             node.0.kill().expect("a process to kill");
@@ -111,7 +111,7 @@ impl Site {
         self.all_are_there(round, &acknowledged).await;
     }
 
-    /// Takes the majority away for a while; how long the cluster then takes to answer.
+    /// Takes a majority down for a while. Returns how long the cluster then takes to respond.
     async fn absence(&mut self, round: u32, absence: Duration, protocol: &str, dice: &mut StdRng) -> Duration {
         let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
         let mut writers: JoinSet<()> = (0..WRITERS)
@@ -141,7 +141,7 @@ impl Site {
         took
     }
 
-    /// Waits until all nodes have applied the same, and compares whenever any two have applied as much.
+    /// Waits until all nodes have converged, comparing digests whenever two have the same applied index.
     async fn replicas_are_the_same(&mut self, round: u32) {
         let client = self.client();
         let mut before = Vec::new();
@@ -163,7 +163,7 @@ impl Site {
         .await;
     }
 
-    /// What was acknowledged is there; it is cancelled, so that the next round has room.
+    /// Checks that all acknowledged sessions exist, then cancels them to make room for the next round.
     async fn all_are_there(&self, round: u32, acknowledged: &BTreeSet<String>) {
         let client = self.client();
         let present = client.list_sessions(false).await.expect("a list");
@@ -177,7 +177,7 @@ impl Site {
     }
 }
 
-/// Starts sessions, one after the other, whatever happens to the nodes.
+/// Starts sessions one after another, regardless of node failures.
 async fn write(
     client: Client,
     round: u32,
@@ -192,7 +192,7 @@ async fn write(
     }
 }
 
-/// A session that waits for agents, of which there are none.
+/// A session that stays waiting, because there are no agents.
 fn start(session: &str, protocol: &str) -> v1::StartSessionRequest {
     let role = |role: &str| v1::RoleSpec {
         role: role.into(),

@@ -1,4 +1,4 @@
-//! `rekindle run`: the main job, and that nothing of it stays behind.
+//! `rekindle run`: the main use case, and that it leaves nothing behind.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -53,7 +53,7 @@ fn names(value: &Value) -> Vec<&str> {
 }
 
 #[test]
-fn what_a_run_prints_weighs_an_analysis() {
+fn the_output_of_a_run_provides_weights_for_an_analysis() {
     let crawl = Crawl::new();
     let run = crawl.folder.path().join("run.json");
     std::fs::write(&run, finish(&mut crawl.command("index.json", &["-o", "json"])).stdout).expect("writable");
@@ -134,7 +134,7 @@ fn text_output_tells_who_where_and_why() {
 }
 
 #[test]
-fn a_crash_that_never_comes_is_told() {
+fn a_crash_that_never_triggers_is_reported() {
     let crawl = Crawl::new();
     let output = finish(&mut crawl.command("index.json", &["--crash", "F1@100000"]));
     let talk = String::from_utf8_lossy(&output.stderr);
@@ -146,12 +146,12 @@ fn an_early_sigterm_leaves_nothing_behind() {
     for delay_ms in [5, 10, 20, 30, 45, 60, 90, 120] {
         let crawl = Crawl::new();
         let mut command = crawl.command("index.json", &[]);
-        // It must not be over before the signal comes.
+        // Slow the run down, so that it is still running when the signal arrives.
         command.env("DELAY_MS", "200");
         let mut child = Running::start(command.stdout(Stdio::null()).stderr(Stdio::null()));
-        // The moment is what is tried here; whether the handlers stand by then is up to the machine.
+        // This varies the timing. Whether the signal handlers are installed by then depends on the machine.
         std::thread::park_timeout(Duration::from_millis(delay_ms));
-        // Not SIGINT: a test that runs in the background of a shell inherits that it is ignored.
+        // Not SIGINT, which a test inherits as ignored when it runs in the background of a shell.
         child.signal(Signal::SIGTERM);
         let status = child.ended();
         assert!(status.code() == Some(143) || status.signal() == Some(15), "{status}");
@@ -164,7 +164,7 @@ fn nodes_die_with_a_run_that_is_killed_at_any_moment() {
     for delay_ms in [2, 5, 10, 20, 30, 45, 60, 90] {
         let crawl = Crawl::new();
         let mut command = crawl.command("index.json", &[]);
-        // It must not be over before the signal comes.
+        // Slow the run down, so that it is still running when the signal arrives.
         command.env("DELAY_MS", "200");
         let mut child = Running::start(command.stdout(Stdio::null()).stderr(Stdio::null()));
         std::thread::park_timeout(Duration::from_millis(delay_ms));
@@ -196,7 +196,7 @@ fn sigterm_leaves_nothing_behind() {
 }
 
 #[test]
-fn a_given_data_folder_is_kept() {
+fn a_given_data_directory_is_kept() {
     let crawl = Crawl::new();
     let data = crawl.folder.path().join("data");
     let flags = ["--data-dir", data.to_str().expect("UTF-8"), "-o", "json"];
@@ -228,9 +228,9 @@ fn every_example_runs_to_its_end_through_a_crash() {
     }
 }
 
-/// A timer starts the same command every night, with a data folder and a name.
+/// As when a timer runs the same command every night, with a data directory and a session name.
 #[test]
-fn a_name_whose_session_has_ended_is_refused_and_how_it_ended_is_said() {
+fn reusing_the_name_of_an_ended_session_is_refused_with_its_outcome() {
     let crawl = Crawl::new();
     let data = crawl.folder.path().join("data");
     let flags = ["--session", "nightly", "--data-dir", data.to_str().expect("UTF-8")];

@@ -1,4 +1,4 @@
-//! A session is saved while it runs, and another one goes on from there.
+//! Saves a running session and resumes it as another one.
 
 use std::fs;
 use std::path::PathBuf;
@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 use crate::stream::Site;
 use crate::support::{finish, last_json, wait_for};
 
-/// Common borders come by themselves only every million rounds.
+/// Regular checkpoints only happen every million rounds.
 const DEPLOYMENT: &str = "protocol = \"stream.scr\"\ncheckpoint_every = 1000000\n\
      roles.A = { command = [\"sh\", \"a.sh\"], recovery = \"checkpoint\" }\n\
      roles.B = { command = [\"sh\", \"b.sh\"], recovery = \"checkpoint\" }\n";
-/// Counts until somebody says `stop`.
+/// Counts until the file `stop` exists.
 pub(crate) const A: &str = r#"
 read start
 hear() { while read line; do case "$line" in *'"type":"'$1*) return;; esac; done; exit 1; }
@@ -29,7 +29,7 @@ while [ ! -e stop ]; do
 done
 echo '{"type":"send","to":"B","label":"done","payload":null}'
 "#;
-/// Insists on hearing every number once, in order.
+/// Checks that it receives every number once, in order.
 pub(crate) const B: &str = r#"
 read start
 hear() { while read line; do case "$line" in *'"type":"'$1*) return;; esac; done; exit 1; }
@@ -49,7 +49,7 @@ while :; do
 done
 "#;
 
-/// Has the session saved, and gives the position at which both roles stand then.
+/// Checkpoints the session and returns the position of both roles.
 fn checkpoint(site: &Site) -> u64 {
     let saved = finish(&mut site.client(&["session", "checkpoint", "s", "--timeout", "60s", "-o", "json"]));
     let saved = last_json(&saved);
@@ -58,7 +58,7 @@ fn checkpoint(site: &Site) -> u64 {
     stable("A")
 }
 
-/// Sees session `t` to its end, which began at this position.
+/// Runs session `t`, which started at this position, to its end.
 fn goes_on(site: &Site, position: u64) {
     let shown = || last_json(&finish(&mut site.client(&["session", "show", "t", "-o", "json"])));
     wait_for("it to go on", || shown()["roles"][0]["now"]["position"].as_u64() > Some(position));
@@ -73,7 +73,7 @@ fn goes_on(site: &Site, position: u64) {
     assert_eq!(begins.trim_start_matches("0\n"), format!("{}\n", position / 2), "two events a round");
 }
 
-/// What a command says that fails.
+/// The stderr of a command that must fail.
 fn refusal(site: &Site, arguments: &[&str]) -> String {
     let refused = finish(&mut site.client(arguments));
     assert_eq!(refused.status.code(), Some(1), "{refused:?}");
@@ -85,7 +85,7 @@ fn text(path: PathBuf) -> String {
 }
 
 #[test]
-fn a_session_goes_on_in_another_one_from_where_it_was_saved() {
+fn a_new_session_resumes_from_a_saved_one() {
     let site = Site::with(DEPLOYMENT, A, B);
     let _agents = [site.agent("east"), site.agent("west")];
     site.run();
@@ -103,7 +103,7 @@ fn a_session_goes_on_in_another_one_from_where_it_was_saved() {
     goes_on(&site, position);
 }
 
-/// A saves a file, and B more JSON than the log takes.
+/// A saves a file, and B saves JSON that is too large for the log.
 #[test]
 fn large_states_go_with_a_snapshot_to_another_cluster() {
     let a = A
@@ -140,7 +140,7 @@ fn large_states_go_with_a_snapshot_to_another_cluster() {
     fs::write(&states[0], whole).expect("writable");
     let mistyped = format!("{blobs}s");
     assert!(refusal(&second, &[&start[..8], &[&mistyped]].concat()).contains("is not a blob store"));
-    // As who did not hear the first answer.
+    // Retry, as a client would after a lost reply.
     for _ in 0..2 {
         second.start_session(&start[3..]);
     }

@@ -1,4 +1,4 @@
-//! What is said of a protocol before it runs.
+//! Static analysis of protocols.
 
 use std::fs;
 use std::path::PathBuf;
@@ -37,7 +37,7 @@ fn json(output: &Output) -> Value {
 }
 
 #[test]
-fn what_keeps_everything_is_warned_of() {
+fn a_protocol_that_prevents_garbage_collection_gets_a_warning() {
     let site = Site::new();
     let module = "global protocol Ping(role A, role B) {\n  rec L { ask(N) from A to B; answer(N) from B to A; continue L; }\n}\n\
                   global protocol Apart(role A, role B, role C) {\n  par { rec L { ask(N) from A to B; continue L; } }\n\
@@ -79,7 +79,7 @@ fn a_valid_protocol_that_no_cluster_runs_is_named() {
     assert!(!site.check("big.scr", &text, &["--deny", "warnings"]).1);
 }
 
-/// As many as the cluster takes.
+/// The check allows as many roles as the cluster accepts.
 #[test]
 fn a_protocol_may_have_a_thousand_roles_and_some_more() {
     let site = Site::new();
@@ -93,9 +93,9 @@ fn a_protocol_may_have_a_thousand_roles_and_some_more() {
     assert!(!site.check("wide.scr", &wide(ROLES + 1), &[]).1);
 }
 
-/// The name of a state stands for each round.
+/// A state's name is the same in every round, so it is ambiguous on its own.
 #[test]
-fn the_table_of_a_protocol_that_goes_round_says_how_far_back_it_is() {
+fn the_table_of_a_looping_protocol_says_how_far_back_roles_go() {
     let site = Site::new();
     let ping = "global protocol Ping(role A, role B) {\n  rec L { ask(N) from A to B; answer(N) from B to A; continue L; }\n}\n";
     let path = site.write("m.scr", &format!("{HEAD}{ping}"));

@@ -1,11 +1,11 @@
-//! What crashes cost, by who is restarted: only that results are right, never how long they take.
+//! The cost of crashes under each recovery strategy. Only checks results, never timings.
 
 use serde_json::Value;
 
 use crate::support::{finish, last_json, rekindle};
 
 #[test]
-fn recovery_by_the_protocol_always_ends_and_does_nothing_again_that_it_need_not() {
+fn protocol_recovery_always_completes_and_redoes_no_unnecessary_work() {
     let mut bench = rekindle(["bench", "strategies", "ring", "crawler", "--crashes", "2", "--runs", "1", "-o", "json"]);
     let output = finish(&mut bench);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

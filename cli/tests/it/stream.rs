@@ -1,4 +1,4 @@
-//! A job for tests with several agents: A sends numbers to B, which writes them down.
+//! A job for tests with several agents: A sends numbers to B, which writes them to a file.
 
 use std::fs;
 use std::path::PathBuf;
@@ -20,7 +20,7 @@ global protocol Stream(role A, role B) {
   }
 }
 ";
-/// Sends one number after the other, and insists on hearing each of them back.
+/// Sends consecutive numbers, and checks that each is echoed back.
 const A: &str = r#"
 read start
 number=0
@@ -34,7 +34,7 @@ while [ $number -lt ITEMS ]; do
 done
 echo '{"type":"send","to":"B","label":"done","payload":null}'
 "#;
-/// Writes down what comes, and under another name once that is all. It has to hear everything again when it starts anew.
+/// Writes the numbers to a file, which it renames at the end. After a restart it must receive them all again.
 pub(crate) const RECEIVER_SCRIPT: &str = r#"
 read start
 : > seen.$$
@@ -48,7 +48,7 @@ while :; do
 done
 "#;
 
-/// A node, and a folder with the job.
+/// A node, and a directory with the job.
 pub(crate) struct Site {
     folder: TempDir,
     pub(crate) endpoint: String,
@@ -61,7 +61,7 @@ impl Site {
         Self::with(deployment, &A.replace("ITEMS", &ITEMS.to_string()), b)
     }
 
-    /// With scripts for both.
+    /// Starts a site with these scripts for A and B.
     pub(crate) fn with(deployment: &str, a: &str, b: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let path = |name: &str| folder.path().join(name);
@@ -74,7 +74,7 @@ impl Site {
         }
         let endpoint = format!("127.0.0.1:{}", free_port());
         let mut node = rekindle(["node", "start", "--id", "1", "--peers", &format!("1={endpoint}"), "--data-dir"]);
-        // Only what the tests do ends a lease, however slow the machine is.
+        // A long lease, so that it never expires just because the machine is slow.
         node.arg(path("node")).args(["--lease-ttl", "10m"]);
         let log = fs::File::create(path("node.log")).expect("writable");
         let node = Running::start(node.stderr(log));
@@ -92,12 +92,12 @@ impl Site {
         command
     }
 
-    /// An agent.
+    /// Starts an agent.
     pub(crate) fn agent(&self, name: &str) -> Running {
         self.agent_with(name, &[])
     }
 
-    /// One with more flags.
+    /// Starts an agent with extra flags.
     pub(crate) fn agent_with(&self, name: &str, flags: &[&str]) -> Running {
         let listen = format!("127.0.0.1:{}", free_port());
         let mut command = self.client(&["agent", "start", "--name", name, "--listen", &listen, "--data-dir"]);
@@ -105,18 +105,18 @@ impl Site {
         Running::start(command.arg(self.path(name)).args(flags).stderr(log.expect("writable")).stdout(Stdio::null()))
     }
 
-    /// What an agent has said.
+    /// An agent's log.
     pub(crate) fn log(&self, agent: &str) -> String {
         fs::read_to_string(self.path(&format!("{agent}.log"))).expect("UTF-8")
     }
 
-    /// The session as `session show` has it.
+    /// The output of `session show`.
     pub(crate) fn session(&self) -> Option<Value> {
         let output = finish(&mut self.client(&["session", "show", "s", "-o", "json"]));
         output.status.success().then(|| last_json(&output))
     }
 
-    /// Starts the session, once the agents are there.
+    /// Waits for the agents and starts the session.
     pub(crate) fn run(&self) {
         self.wait_for_agents();
         self.start_session(&["--session", "s"]);
@@ -138,14 +138,14 @@ impl Site {
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     }
 
-    /// Numbers that a worker of `B` has seen.
+    /// The most numbers that any worker of `B` has received.
     pub(crate) fn seen(&self) -> usize {
         let files = fs::read_dir(self.folder.path()).expect("a folder").map(|entry| entry.expect("an entry").path());
         let seen = files.filter(|path| path.file_stem().is_some_and(|name| name == "seen" || name == "all"));
         seen.map(|path| fs::read_to_string(path).unwrap_or_default().lines().count()).max().unwrap_or(0)
     }
 
-    /// Every number came once and in order, to the process of `B` that got to the end.
+    /// Waits for completion, and checks that `B`'s last process received every number once and in order.
     pub(crate) fn completed(&self) -> Value {
         fs::write(self.path("hurry"), "").expect("written");
         let mut session = Value::Null;
@@ -160,7 +160,7 @@ impl Site {
     }
 }
 
-/// A failed test shows the end of each log, because the folder is deleted with it.
+/// A failed test shows the end of each log, because the directory is deleted with it.
 impl Drop for Site {
     #[allow(clippy::print_stderr, reason = "the test harness shows it with the failure")]
     fn drop(&mut self) {
@@ -176,7 +176,7 @@ impl Drop for Site {
     }
 }
 
-/// Of A and B.
+/// The incarnations of A and B.
 pub(crate) fn incarnations(session: &Value) -> Vec<u64> {
     let roles = session["roles"].as_array().expect("roles");
     roles.iter().map(|role| role["incarnation"].as_u64().expect("a number")).collect()

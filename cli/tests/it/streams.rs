@@ -1,4 +1,4 @@
-//! Standard output and standard error that nobody reads, or that take nothing.
+//! Stdout and stderr that are closed, unread or unwritable.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader, Read};
@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::support::{Running, finish, last_json, rekindle};
 
-/// Two roles, one message, and what A does before it.
+/// A deployment with two roles. A runs `before` ahead of its first message.
 fn deployment(before: &str) -> TempDir {
     let folder = tempfile::tempdir().expect("a folder");
     let protocol =
@@ -49,7 +49,7 @@ fn talk(output: &Output) -> String {
 }
 
 #[test]
-fn a_job_whose_reader_goes_away_goes_on_and_its_exit_status_is_the_jobs() {
+fn a_job_continues_when_its_stdout_closes_and_keeps_its_exit_status() {
     for (before, status) in [("", 0), ("exit 7;", 1)] {
         let folder = deployment(before);
         let output = run(folder.path(), &[]).stdout(closed()).stderr(Stdio::piped()).output().expect("it runs");
@@ -59,8 +59,8 @@ fn a_job_whose_reader_goes_away_goes_on_and_its_exit_status_is_the_jobs() {
 }
 
 #[test]
-fn a_job_whose_log_nobody_reads_goes_on() {
-    // More than a pipe holds, in lines, by a worker that waits if its supervisor does not take them.
+fn a_job_continues_when_its_log_is_not_read() {
+    // The worker logs more than a pipe holds, and would block if its agent did not read it.
     let folder = deployment("head -c 300000 /dev/zero | tr '\\\\0' x | fold -w 100 >&2;");
     let mut child = Running::start(run(folder.path(), &["-o", "json"]).stdout(Stdio::piped()).stderr(Stdio::piped()));
     let mut line = String::new();
@@ -71,11 +71,11 @@ fn a_job_whose_log_nobody_reads_goes_on() {
 }
 
 #[test]
-fn a_job_whose_output_nobody_reads_goes_on_and_ends_by_a_signal() {
+fn a_job_continues_when_its_output_is_not_read_and_exits_on_a_signal() {
     let folder = deployment("");
     let (mut reader, writer) = std::io::pipe().expect("a pipe");
     let mut filler = writer.try_clone().expect("a handle");
-    // Fills the pipe to the last byte, so that the first line waits.
+    // Fill the pipe completely, so that the first line blocks.
     let fill = std::thread::spawn(move || {
         let _ = std::io::Write::write_all(&mut filler, &vec![b'x'; 65_536]);
     });
@@ -95,7 +95,7 @@ fn a_job_whose_output_nobody_reads_goes_on_and_ends_by_a_signal() {
 }
 
 #[test]
-fn an_interrupted_run_says_how_it_goes_on() {
+fn an_interrupted_run_says_how_to_resume() {
     let folder = deployment(": > ready; sleep 1000;");
     let (ready, data) = (folder.path().join("ready"), folder.path().join("the data"));
     let flags = ["--data-dir", data.to_str().expect("UTF-8"), "--session", "s-1", "-o", "json"];
@@ -112,7 +112,7 @@ fn an_interrupted_run_says_how_it_goes_on() {
     let command = summary["go_on_with"].as_str().expect("a command");
     assert!(command.contains("--session s-1") && command.contains("the data'"), "{command}");
     assert!(stderr.contains(command), "{stderr}");
-    // What it says is what works, once the worker no longer hangs.
+    // The suggested command works once the worker no longer hangs.
     let file = std::fs::read_to_string(folder.path().join("ping.toml")).expect("the file");
     assert!(file.contains("sleep 1000;"));
     std::fs::remove_file(&ready).expect("it was there");

@@ -1,4 +1,4 @@
-//! Processes that a test starts, and ends again however it ends.
+//! Helpers to start processes and clean them up however a test ends.
 
 use std::io::{BufRead, BufReader};
 use std::net::TcpStream;
@@ -12,13 +12,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
 
-/// How long a condition may take to come true before the test is given up. Not a measure of anything.
+/// How long a test waits for a condition before it fails. Not a performance bound.
 pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The binary under test.
 pub(crate) const REKINDLE: &str = env!("CARGO_BIN_EXE_rekindle");
 
-/// The workspace.
+/// The workspace root.
 pub(crate) fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the workspace").to_owned()
 }
@@ -30,7 +30,7 @@ pub(crate) fn example(path: &str) -> PathBuf {
     root().join("examples").join(path)
 }
 
-/// `rekindle` with arguments, and nothing of this machine's configuration.
+/// A `rekindle` command that ignores this machine's configuration.
 pub(crate) fn rekindle<I: AsRef<std::ffi::OsStr>>(arguments: impl IntoIterator<Item = I>) -> Command {
     let mut command = Command::new(REKINDLE);
     command.args(arguments).stdin(Stdio::null());
@@ -52,7 +52,7 @@ pub(crate) fn rekindle<I: AsRef<std::ffi::OsStr>>(arguments: impl IntoIterator<I
     command
 }
 
-/// Runs to the end.
+/// Runs a command to completion.
 pub(crate) fn finish(command: &mut Command) -> Output {
     command.output().expect("the binary runs")
 }
@@ -65,7 +65,7 @@ pub(crate) fn last_json(output: &Output) -> Value {
         .unwrap_or_else(|error| panic!("{error}: {text}\n{}", String::from_utf8_lossy(&output.stderr)))
 }
 
-/// A child that is killed when the test lets go of it.
+/// A child process that is killed on drop.
 pub(crate) struct Running(pub(crate) Child);
 
 impl Running {
@@ -81,14 +81,14 @@ impl Running {
         kill(self.pid(), signal).expect("it runs");
     }
 
-    /// SIGKILL, and gone.
+    /// Sends SIGKILL and waits for the exit.
     pub(crate) fn kill(&mut self) {
-        // Fails only if it has ended already.
+        // Only fails if it has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
 
-    /// Its exit status, once it has ended.
+    /// Waits for the process to exit and returns its status.
     pub(crate) fn ended(&mut self) -> std::process::ExitStatus {
         let mut status = None;
         wait_for("the process to end", || {
@@ -122,7 +122,7 @@ impl Lines {
         Lines(lines)
     }
 
-    /// The next line; `None` when there will be no more.
+    /// The next line, or `None` at the end of the output.
     pub(crate) fn next(&self) -> Option<String> {
         match self.0.recv_timeout(TEST_TIMEOUT) {
             Ok(line) => Some(line),

@@ -1,4 +1,4 @@
-//! `rekindle test`: a worker that goes on well after a crash, and some that do not.
+//! `rekindle test`, with a worker that recovers correctly and some that do not.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -26,7 +26,7 @@ echo '{"type":"receive"}'
 read -r total
 "#;
 
-/// Reads messages until there are three items, from `$count` and `$sum` on, and sends their sum.
+/// Receives items until there are three, starting from `$count` and `$sum`, and adds them up.
 const SUM_SCRIPT: &str = r#"
 while [ "$count" -lt 3 ]; do
     echo '{"type":"receive"}'
@@ -42,7 +42,7 @@ done
 struct Job(TempDir);
 
 impl Job {
-    /// With the script of B between `start` and the sum.
+    /// `b` is the part of B's script between `start` and the summing loop.
     fn new(recovery: &str, b: &str, says: &str) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let b = format!("#!/bin/sh\nread -r start\nsum=0 count=0 save=:\n{b}{SUM_SCRIPT}{says}\n");
@@ -66,7 +66,7 @@ impl Job {
 const TOTAL: &str = r#"printf '{"type":"send","to":"A","label":"total","payload":%s}\n' $sum"#;
 
 #[test]
-fn a_worker_that_starts_over_goes_on_well() {
+fn a_worker_that_starts_over_passes() {
     let says = r#"printf '{"type":"send","to":"A","label":"total","payload":{"sum":%s,"process":%s}}\n' $sum $$"#;
     let output = Job::new("restart", "", says).test(&[]);
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
@@ -77,9 +77,9 @@ fn a_worker_that_starts_over_goes_on_well() {
     assert_eq!(report["findings"], json!([]));
 }
 
-/// It saves how many items it has seen, and forgets their sum.
+/// The worker saves its item count, but not the sum.
 #[test]
-fn a_worker_that_saves_too_little_is_found_out() {
+fn a_worker_that_saves_too_little_is_detected() {
     let begins = r#"case "$start" in *'"checkpoint":2'*) count=2 ;; esac
 save="echo '{\"type\":\"checkpoint\",\"data\":2}'"
 "#;
@@ -90,8 +90,8 @@ save="echo '{\"type\":\"checkpoint\",\"data\":2}'"
 }
 
 #[test]
-fn who_does_not_do_the_same_twice_cannot_be_tested() {
-    // The second session finds what the first one left.
+fn a_nondeterministic_worker_cannot_be_tested() {
+    // The second session finds the directory that the first one created.
     let begins = "mkdir seen 2>/dev/null || exit 1\n";
     let output = Job::new("restart", begins, TOTAL).test(&[]);
     assert_eq!(output.status.code(), Some(1));
@@ -101,7 +101,7 @@ fn who_does_not_do_the_same_twice_cannot_be_tested() {
 }
 
 #[test]
-fn a_role_that_is_not_there_is_wrong_usage() {
+fn an_unknown_role_is_a_usage_error() {
     let mut command = rekindle(["test", "--role", "C"]);
     let output = finish(command.arg(Job::new("restart", "", TOTAL).0.path().join("sum.toml")));
     assert_eq!(output.status.code(), Some(2));

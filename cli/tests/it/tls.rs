@@ -1,4 +1,4 @@
-//! Connections over TLS: who is let in, who is not, and what both sides are told.
+//! TLS connections: which are accepted, which are rejected, and what both sides report.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -15,7 +15,7 @@ use tempfile::TempDir;
 use crate::support::{REKINDLE, Running, TEST_TIMEOUT, finish, free_port, last_json, rekindle, wait_for};
 use crate::web::call;
 
-/// Whoever signs certificates.
+/// A CA.
 struct Authority {
     issuer: Issuer<'static, KeyPair>,
     certificate: String,
@@ -32,7 +32,7 @@ impl Authority {
         Authority { issuer: Issuer::new(params, key), certificate }
     }
 
-    /// A folder for `--tls-dir`: with a certificate for this host that is good until the end of that year.
+    /// Writes a `--tls-dir` directory with a certificate for `host` that expires at the end of `year`.
     fn certify(&self, folder: &Path, host: &str, year: i32) {
         let mut params = CertificateParams::new(vec![host.to_owned()]).expect("a host");
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
@@ -50,18 +50,18 @@ impl Authority {
 
 const FAR_FUTURE_YEAR: i32 = 4000;
 
-/// A node that speaks TLS, with certificates of an authority of its own.
+/// A TLS node with its own CA.
 struct Site {
     folder: TempDir,
     authority: Authority,
     endpoint: String,
-    /// Port of its page.
+    /// The port of its web UI.
     page: u16,
     _node: Running,
 }
 
 impl Site {
-    /// Its certificate is for this host.
+    /// Starts a node with a certificate for `host`.
     fn start(host: &str) -> Self {
         let (folder, authority) = (tempfile::tempdir().expect("a folder"), Authority::new("ours"));
         authority.certify(&folder.path().join("node"), host, FAR_FUTURE_YEAR);
@@ -86,7 +86,7 @@ impl Site {
         fs::read_to_string(self.path("log")).expect("a log")
     }
 
-    /// `cluster status`, asked with the certificates of a folder.
+    /// Runs `cluster status` with the certificates in a directory.
     fn status(&self, certificates: Option<&str>) -> Output {
         let mut command = rekindle(["cluster", "status", "--endpoints", &self.endpoint, "--timeout", "30s"]);
         if let Some(folder) = certificates {
@@ -99,7 +99,7 @@ impl Site {
         self.status(Some("client")).status.success()
     }
 
-    /// Both sides say why.
+    /// Checks that the connection is rejected, and that both sides report why.
     fn refuses(&self, certificates: Option<&str>, client_hears: &str, log_says: &str) {
         let refused = self.status(certificates);
         let said = String::from_utf8_lossy(&refused.stderr).into_owned();
@@ -110,7 +110,7 @@ impl Site {
 }
 
 #[test]
-fn the_page_of_a_node_comes_to_the_cluster_over_tls() {
+fn the_web_ui_reaches_the_cluster_over_tls() {
     let site = Site::start("127.0.0.1");
     wait_for("the page", || TcpStream::connect(("127.0.0.1", site.page)).is_ok());
     let shown = || call(site.page, "GET /api/cluster", &["Host: 127.0.0.1"], "");
@@ -119,24 +119,24 @@ fn the_page_of_a_node_comes_to_the_cluster_over_tls() {
 }
 
 #[test]
-fn who_has_no_certificate_of_the_authority_is_told_so() {
+fn a_client_without_a_certificate_from_the_ca_gets_a_clear_error() {
     let site = Site::start("127.0.0.1");
     wait_for("the node to lead", || site.serves());
     site.refuses(None, "this port requires TLS", "it does not speak TLS");
     site.authority.certify(&site.path("old"), "localhost", 2020);
     site.refuses(Some("old"), "our certificate, which has expired", "its certificate has expired");
-    // It believes us, and we do not believe it.
+    // The client does not trust the node's CA.
     let other = Authority::new("theirs");
     other.certify(&site.path("foreign"), "localhost", FAR_FUTURE_YEAR);
     site.refuses(Some("foreign"), "its certificate is from another CA", "from another CA");
-    // The other way round.
+    // Now the client trusts the node, but the node does not trust the client.
     fs::copy(site.path("client").join("ca.pem"), site.path("foreign").join("ca.pem")).expect("copied");
     site.refuses(Some("foreign"), "our certificate, which is from another CA", "its certificate is from another");
     assert!(site.serves(), "nobody else notices");
 }
 
 #[test]
-fn garbage_and_who_never_ends_to_greet_are_shown_out() {
+fn garbage_and_unfinished_handshakes_are_disconnected() {
     let site = Site::start("127.0.0.1");
     wait_for("the node to lead", || site.serves());
     let connect = || {
@@ -144,7 +144,7 @@ fn garbage_and_who_never_ends_to_greet_are_shown_out() {
         stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a timeout");
         stream
     };
-    // The beginning of a handshake with 512 bytes, of which one comes now and then.
+    // Start a 512-byte handshake record, and trickle its bytes.
     let mut slow: Vec<TcpStream> = (0..100).map(|_| connect()).collect();
     for stream in &mut slow {
         stream.write_all(&[0x16, 3, 1, 2, 0, 1]).expect("sent");
@@ -152,7 +152,7 @@ fn garbage_and_who_never_ends_to_greet_are_shown_out() {
     let mut garbage = connect();
     garbage.write_all(&[0x16; 4096]).expect("sent");
     garbage.shutdown(Shutdown::Write).expect("open");
-    // Ends with the end of the connection, orderly or not.
+    // Reads until the connection closes, cleanly or not.
     drop(garbage.read_to_end(&mut Vec::new()));
     assert!(site.serves(), "others are served meanwhile");
     for mut stream in slow {
@@ -166,7 +166,7 @@ fn garbage_and_who_never_ends_to_greet_are_shown_out() {
 }
 
 #[test]
-fn new_certificates_are_taken_up_by_who_runs() {
+fn a_running_node_reloads_its_certificates() {
     let site = Site::start("elsewhere");
     site.refuses(Some("client"), "its certificate is for other hosts", "it rejected our certificate");
     site.authority.certify(&site.path("node"), "127.0.0.1", FAR_FUTURE_YEAR);
@@ -216,7 +216,7 @@ fn the_commands_that_come_with_certificates_start_a_cluster() {
     assert!(String::from_utf8_lossy(&twice.stderr).contains("another node is running on"), "{twice:?}");
     let wrong = finish(&mut shell(&join.replace("join-token", "secret")));
     assert!(String::from_utf8_lossy(&wrong.stderr).contains("holds no join token"), "{wrong:?}");
-    // Made anew, they are of the same authority.
+    // Regenerated certificates come from the same CA.
     let again = finish(rekindle(["tls", "create", "tls"]).current_dir(folder.path()));
     assert!(again.status.success(), "{}", String::from_utf8_lossy(&again.stderr));
     assert!(finish(&mut shell(status)).status.success());

@@ -1,4 +1,4 @@
-//! Who may do what with a cluster that has a secret, by the commands that people use; and what the log says of it.
+//! Authorisation in a cluster with a secret, through the CLI, and how it is logged.
 
 use std::fs;
 use std::path::PathBuf;
@@ -27,7 +27,7 @@ impl Site {
         Site::start_with(&[])
     }
 
-    /// With more flags for the node.
+    /// Starts a site with extra flags for the node.
     pub(crate) fn start_with(more: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let path = |name: &str| folder.path().join(name);
@@ -39,7 +39,7 @@ impl Site {
             let log = fs::File::create(path(&format!("{name}.log"))).expect("writable");
             let mut command = rekindle(arguments);
             command.env("REKINDLE_SECRET_FILE", path("secret")).env("REKINDLE_ENDPOINTS", &endpoint);
-            // Not theirs to use, nor their workers' to see.
+            // Nodes and agents must not use this token, and workers must not see it.
             command.env("REKINDLE_TOKEN_FILE", path("token"));
             Running::start(command.arg("--data-dir").arg(path(name)).stdout(Stdio::null()).stderr(log))
         };
@@ -59,14 +59,14 @@ impl Site {
         self.folder.path().join(name)
     }
 
-    /// A command that shows nothing yet.
+    /// A command without credentials.
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = rekindle(arguments);
         command.args(["--endpoints", &self.endpoint, "--timeout", "30s"]).current_dir(self.folder.path());
         command
     }
 
-    /// A command that shows what is in a file.
+    /// Runs a command with the credential in a file.
     pub(crate) fn with(&self, flag: &str, file: &str, arguments: &[&str]) -> Output {
         finish(self.command(arguments).arg(flag).arg(self.path(file)))
     }
@@ -89,10 +89,10 @@ fn refused(output: &Output, says: &str) {
 }
 
 #[test]
-fn whoever_reaches_a_port_has_nothing_done_without_a_right() {
+fn unauthenticated_commands_have_no_effect() {
     let site = Site::start();
     let start = ["session", "start", "talk.toml", "--session", "s"];
-    // Not by asking for longer either.
+    // A longer timeout does not help.
     refused(&finish(&mut site.command(&start)), "--token-file");
     refused(&finish(&mut site.command(&["cluster", "status"])), "--token-file");
     assert!(finish(rekindle(["cluster", "secret"]).arg(site.path("other"))).status.success());
@@ -125,7 +125,7 @@ fn whoever_reaches_a_port_has_nothing_done_without_a_right() {
 }
 
 #[test]
-fn whoever_watches_with_a_token_stops_when_it_is_revoked() {
+fn a_watch_ends_when_its_token_is_revoked() {
     let site = Site::start();
     site.create("guest", &[]);
     let started = site.with("--secret-file", "secret", &["session", "start", "talk.toml", "--session", "s"]);

@@ -1,4 +1,4 @@
-//! Roles that wait for others: whoever looks at the session sees for whom and why, and is told if it is for ever.
+//! Waiting roles: the session shows what each waits for and why, and reports deadlocks.
 
 use std::process::Stdio;
 
@@ -13,7 +13,7 @@ const ONE_FOR_ONE_DEPLOYMENT: &str = "protocol = \"stream.scr\"\n\
      recovery = \"one-for-one\"\n\
      roles.A = { command = [\"sh\", \"a.sh\"], agent = \"east\" }\n\
      roles.B = { command = [\"sh\", \"b.sh\"], agent = \"west\" }\n";
-/// The first process of B fails when it has heard two numbers and answered one.
+/// B's first process fails after it has received two numbers and answered one.
 const FAILS_ONCE: &str = r#"
 read start
 : > seen.$$
@@ -41,14 +41,14 @@ fn roles_that_wait_for_each_other_pause_their_session_which_says_so() {
     whoever_starts_over_alone_is_waited_for("one-for-one");
 }
 
-/// B is declared last: A is left alone.
+/// B is declared last, so A is not restarted.
 #[test]
-fn so_do_those_that_rest_for_one_leaves_waiting() {
+fn rest_for_one_can_deadlock_and_pause_the_session() {
     whoever_starts_over_alone_is_waited_for("rest-for-one");
 }
 
 #[test]
-fn nobody_waits_for_ever_if_all_start_over() {
+fn all_for_one_does_not_deadlock() {
     let site = Site::start(&ONE_FOR_ONE_DEPLOYMENT.replace("one-for-one", "all-for-one"), FAILS_ONCE);
     let _agents = [site.agent("east"), site.agent("west")];
     site.run();
@@ -96,7 +96,7 @@ fn whoever_waits_for_a_process_that_was_stopped_is_told_so() {
         let waiting = session["roles"][0]["waiting"].as_str().unwrap_or_default().to_owned();
         waiting == "waits for a message from `B`: the process of `B` was stopped by a signal"
     });
-    // A wait that lasts is an event, and so is its end. It is no deadlock.
+    // A long wait produces an event, and so does its end. It is not a deadlock.
     let mut watch = Running::start(site.client(&["session", "watch", "s"]).stdout(Stdio::piped()));
     let lines = Lines::of(&mut watch);
     let tells = |what: &str| while !lines.next().expect("a session that goes on").contains(what) {};

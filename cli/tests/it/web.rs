@@ -1,4 +1,4 @@
-//! The page that shows a cluster: in a browser, and what its calls refuse.
+//! The web UI: in a browser, and the requests that its API rejects.
 
 use std::fs;
 use std::io::{Read, Write};
@@ -19,11 +19,11 @@ roles.A = { command = ["sh", "-c", "echo '{\"type\":\"send\",\"to\":\"B\",\"labe
 roles.B = { command = ["sh", "-c", "echo '<img src=x onerror=alert(1)>' >&2; echo '{\"type\":\"receive\"}'; exec sleep 1000"] }
 "#;
 const SEQUENCES: &str = include_str!("../../testdata/sequence.js");
-/// Roles, recovery lines, roles that went back, and whether anything is marked as undone.
+/// Counts the roles, recovery lines and restarted roles, and checks whether anything is marked as undone.
 const CHART: &str = "[document.querySelectorAll('.head').length, document.querySelectorAll('.recovery .line').length, \
                      document.querySelectorAll('.recovery text.restarted').length, \
                      document.querySelectorAll('#sequence .undone').length > 0]";
-/// Elements that can be pressed or filled in, and that a screen reader has no name for.
+/// Counts the interactive elements that have no accessible name.
 pub(crate) const COUNT_UNLABELLED: &str = "[...document.querySelectorAll('a, button, input, select')].filter((element) => \
                         !element.innerText && !element.ariaLabel && !element.labels?.length).length";
 
@@ -59,7 +59,7 @@ fn a_run_can_be_watched_in_a_browser_after_its_end_too() {
     browser.reads("back to 20, 20 events undone");
     browser.wait_for("document.querySelectorAll('.recovery').length === 1");
     assert_eq!(browser.value(CHART), json!([6, 1, 6, true]));
-    // The last message of the session, which was over before anybody looked.
+    // The last message of the session, which ended before the page was opened.
     browser.wait_for(
         "[...document.querySelectorAll('.message title')].some((it) => it.textContent === 'done from M to F2')",
     );
@@ -78,7 +78,7 @@ fn a_run_can_be_watched_in_a_browser_after_its_end_too() {
 }
 
 #[test]
-fn who_shows_a_token_can_do_what_it_is_for() {
+fn the_web_ui_allows_what_a_token_permits() {
     let Some(mut browser) = Browser::start() else { return };
     let port = free_port();
     let site = Site::start_with(&["--web", &format!("127.0.0.1:{port}")]);
@@ -100,7 +100,7 @@ fn who_shows_a_token_can_do_what_it_is_for() {
     enter(&mut browser, &format!("guest.{}", "0".repeat(64)));
     browser.reads("was revoked");
     enter(&mut browser, &token("guest"));
-    // What others wrote is text, wherever it appears.
+    // User-supplied text is escaped wherever it appears.
     browser.reads("<img src=x onerror=alert(1)>");
     browser.wait_for("document.querySelector('.message title')?.textContent === 'go from A to B'");
     browser.reads("1 node, node 1 leads");
@@ -125,7 +125,7 @@ fn who_shows_a_token_can_do_what_it_is_for() {
 }
 
 #[test]
-fn only_the_page_itself_is_answered_and_only_with_a_right() {
+fn the_web_api_requires_the_same_origin_and_a_permission() {
     let port = free_port();
     let site = Site::start_with(&["--web", &format!("127.0.0.1:{port}")]);
     site.create("guest", &[]);
@@ -156,7 +156,7 @@ fn only_the_page_itself_is_answered_and_only_with_a_right() {
     assert_eq!(call(port, "POST /api/sessions/s/burn", &[&host, &shown], "{}").0, 400);
 }
 
-/// A node that is alone and has no secret.
+/// A single node without a secret.
 fn node(folder: &TempDir, web: &str) -> Command {
     let peers = format!("1=127.0.0.1:{}", free_port());
     let mut node = rekindle(["node", "start", "--id", "1", "--peers", &peers, "--web", web]);
@@ -164,7 +164,7 @@ fn node(folder: &TempDir, web: &str) -> Command {
     node
 }
 
-/// Sessions and looks at them come from `testdata/sequence.js`.
+/// The sessions and their observations come from `testdata/sequence.js`.
 #[test]
 fn the_chart_is_in_order_whatever_was_seen() {
     let Some(mut browser) = Browser::start() else { return };

@@ -1,4 +1,4 @@
-//! What workers and their machines are like: programs that were not written for this, files that change while they run.
+//! Unusual workers and environments: programs not written for Rekindle, and files that change while they run.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::support::{REKINDLE, Running, finish, last_json, processes_with, rekindle, wait_for};
 
-/// `A` asks `B` once. Both are shell scripts, which have read their first line.
+/// `A` asks `B` once. Both are shell scripts, which run after the start line has been read.
 fn deployment(a: &str, b: &str) -> TempDir {
     let folder = tempfile::tempdir().expect("a folder");
     let write = |name: &str, text: &str| fs::write(folder.path().join(name), text).expect("writable");
@@ -28,13 +28,13 @@ const ASK: &str = r#"echo '{"type":"send","to":"B","label":"ask"}'; echo '{"type
 const ANSWER: &str = r#"echo '{"type":"receive"}'; read -r ask; echo '{"type":"send","to":"A","label":"answer"}'"#;
 
 #[test]
-fn a_worker_that_ends_no_line_is_understood_all_the_same() {
+fn a_worker_that_omits_newlines_is_understood() {
     let folder = deployment(&ASK.replace("echo", "printf %s"), &ANSWER.replace("echo", "printf %s"));
     let output = finish(rekindle(["run", "-o", "json"]).arg(folder.path().join("ask.toml")));
     assert_eq!(last_json(&output)["outcome"], "completed");
 }
 
-/// Nodes of a run, by the folder that their environment names.
+/// The nodes of a run, identified by the directory in their environment.
 fn nodes(folder: &Path) -> Vec<Pid> {
     let all = processes_with("TMPDIR", folder.to_str().expect("UTF-8")).into_iter();
     let is_node = |pid: &Pid| {

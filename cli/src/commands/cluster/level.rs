@@ -13,9 +13,9 @@ use crate::commands::{block_on, client};
 
 #[derive(Serialize)]
 struct Level {
-    /// In force.
+    /// The level in force.
     level: u32,
-    /// Why it is not a higher one.
+    /// What keeps it from being raised.
     waits_for: Vec<String>,
 }
 

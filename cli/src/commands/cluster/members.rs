@@ -66,7 +66,7 @@ pub(super) fn list(stale: bool, global: &Global, output: &Output) -> Result<Exit
     Ok(ExitCode::SUCCESS)
 }
 
-/// What came of a change.
+/// The result of a membership change.
 #[derive(Serialize)]
 struct Changed {
     node: u64,
@@ -93,7 +93,7 @@ pub(super) fn replace(
         let endpoint = if let Some(at) = at {
             at.to_owned()
         } else {
-            // Named in the request, so that it may be repeated.
+            // Put the endpoint in the request, so that a retry is idempotent.
             let status = client.get_status(v1::GetStatusRequest::default()).await?;
             let known = status.nodes.into_iter().find(|known| known.id == node);
             known
@@ -133,10 +133,10 @@ async fn await_new_node(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Says how a node that was added is getting on, until it votes; returns whether there was anything to say.
+/// Reports a new node's progress until it is a voter. Returns whether anything was reported.
 ///
-/// A node that comes to another leader than the one that made its place gets another number: until it has come, it is
-/// known by its endpoint.
+/// A node that joins under another leader than the one that reserved its id gets a different id, so it is identified by
+/// its endpoint until it has joined.
 pub(crate) async fn follow(client: &Client, node: Option<u64>, endpoint: &str) -> Result<bool> {
     let mut said = String::new();
     loop {
@@ -146,7 +146,7 @@ pub(crate) async fn follow(client: &Client, node: Option<u64>, endpoint: &str) -
                 Progress::Gone => anyhow::bail!("the node at {endpoint} was removed before it became a voter"),
                 Progress::On(news) => news,
             },
-            // It goes on once there is a leader again.
+            // Progress resumes once there is a leader again.
             Err(error @ ClientError::NoLeader { .. }) => error.to_string(),
             Err(error) => return Err(error.into()),
         };
@@ -173,7 +173,7 @@ fn progress(status: &v1::Status, node: Option<u64>, endpoint: &str) -> Result<Pr
     }
     Ok(Progress::On(match node.matched_index {
         None | Some(0) => format!("node {id} at {endpoint} has not been reached yet"),
-        // In tenths, so that there is an end to what is said.
+        // Report in steps of 10 %, to bound the number of messages.
         Some(matched) if matched * 10 < end * 9 => {
             format!("node {id} has {} % of the log", matched * 10 / end * 10)
         }

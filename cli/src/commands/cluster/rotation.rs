@@ -17,7 +17,7 @@ use crate::commands::{block_on, client};
 #[derive(Serialize)]
 struct Rotated<'a> {
     secret_file: &'a Path,
-    /// In the file.
+    /// The number of secrets in the file.
     secrets: usize,
 }
 

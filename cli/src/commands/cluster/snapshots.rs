@@ -58,7 +58,7 @@ struct Saved<'a> {
     contents: &'a Contents,
     /// Large checkpoints that the file contains.
     checkpoints: usize,
-    /// Those that the state refers to and the file does not contain.
+    /// Checkpoints that the state refers to but the file does not contain.
     missing_checkpoints: usize,
 }
 

@@ -56,7 +56,7 @@ fn create(
 ) -> Result<ExitCode> {
     let connection = client(global)?;
     let token = Token::generate(TokenName(name.to_owned()));
-    // Written first: a token that the cluster knows and nobody has is worth nothing.
+    // Write the file first: a registered token that was never saved would be useless.
     token.write(file)?;
     let request = v1::CreateTokenRequest {
         name: name.to_owned(),
@@ -68,7 +68,7 @@ fn create(
     };
     let made = block_on(async { Ok(connection.create_token(request).await) })?;
     if let Err(error) = made {
-        // One that the cluster may know is kept.
+        // Keep the file if the cluster may have registered the token.
         if !matches!(error, ClientError::OutcomeUnknown { .. }) {
             fs::remove_file(file)?;
         }

@@ -1,4 +1,4 @@
-//! `rekindle protocol analyze`: what a crash would cost on average, beside restarting all.
+//! `rekindle protocol analyze`: what a crash would cost on average, compared with restarting all roles.
 
 mod app;
 mod weights;
@@ -45,7 +45,7 @@ pub(super) fn run(args: &ProtocolAnalyze, output: &Output) -> Result<()> {
 struct Report {
     #[serde(flatten)]
     analysis: NamedAnalysis,
-    /// Why the past cannot be forgotten, if it cannot.
+    /// Why the history cannot be garbage-collected, if so.
     warnings: Vec<Warning>,
 }
 

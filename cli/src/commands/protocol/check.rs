@@ -45,11 +45,11 @@ struct FileVerdict {
     warnings: Vec<Located>,
     /// The protocols found valid, and how.
     accepted: Vec<Accepted>,
-    /// Those of them that no cluster runs, and why.
+    /// The valid protocols that exceed a cluster's limits, with the reason.
     not_run: Vec<NotRun>,
-    /// How many errors there are beside those listed.
+    /// The number of errors beyond those listed.
     more_errors: usize,
-    /// How many warnings and notes there are beside those listed.
+    /// The number of warnings and notes beyond those listed.
     more_warnings: usize,
 }
 
@@ -60,7 +60,7 @@ struct NotRun {
     why: String,
 }
 
-/// What `run` would refuse, for its size.
+/// The valid protocols that `run` would reject for their size.
 fn not_run(program: &Program, accepted: &[Accepted]) -> Vec<NotRun> {
     let refused = |accepted: &Accepted| {
         let image = program.compile(Some(&accepted.protocol)).ok()?;
@@ -81,7 +81,7 @@ fn check(file: &Path, args: &ProtocolCheck, output: &Output) -> Result<bool> {
             (verdict, not_run)
         }
         Ok(Err(report)) => (Verdict { report, accepted: Vec::new() }, Vec::new()),
-        // One file that cannot be read is no reason to leave out the others.
+        // An unreadable file does not stop the other files from being checked.
         Err(error) => (Verdict { report: unreadable(file, &error), accepted: Vec::new() }, Vec::new()),
     };
     if args.deny == Some(Deny::Warnings) {
@@ -105,7 +105,7 @@ fn check(file: &Path, args: &ProtocolCheck, output: &Output) -> Result<bool> {
     Ok(valid)
 }
 
-/// Whether a deployment file would run: the file, its protocol, the one against the other, and the limits of a cluster.
+/// Checks whether a deployment file would run: the file, its protocol, their consistency, and a cluster's limits.
 fn check_deployment(file: &Path, args: &ProtocolCheck, output: &Output) -> Result<bool> {
     #[derive(Serialize)]
     struct DeploymentVerdict<'a> {
@@ -172,7 +172,7 @@ fn text(verdict: &FileVerdict, report: &Report, output: &Output) -> String {
     text
 }
 
-/// Says what a rule is about.
+/// Explains an error code.
 pub(super) fn explain(code: &str, output: &Output) -> Result<()> {
     #[derive(Serialize)]
     struct Explained {

@@ -54,7 +54,7 @@ pub(super) fn run(args: &ProtocolCodegen, output: &Output) -> Result<()> {
     output.value(&Written { file, code: None }, |written| written.file.display().to_string())
 }
 
-/// Tools that look at times of files do nothing where nothing has changed.
+/// Writes the file only if it changed, so that tools that compare modification times do not rebuild.
 fn write(file: &Path, code: &str) -> std::io::Result<()> {
     if fs::read(file).is_ok_and(|before| before == code.as_bytes()) { Ok(()) } else { fs::write(file, code) }
 }
@@ -81,7 +81,7 @@ fn from_module(args: &ProtocolCodegen) -> Result<Source> {
     Ok(Source { image, types: program.payload_types(), modes })
 }
 
-/// How to do it again: for a file, in the folder where it is.
+/// The command that regenerates the code. When writing files, its paths are relative to their directory.
 fn command(args: &ProtocolCodegen) -> Result<String> {
     let from = |path: &Path| match &args.directory {
         Some(folder) => relative(path, folder),
@@ -113,7 +113,7 @@ fn command(args: &ProtocolCodegen) -> Result<String> {
     Ok(words.join(" "))
 }
 
-/// A path as it is seen from a folder.
+/// Makes a path relative to a directory.
 fn relative(path: &Path, folder: &Path) -> Result<PathBuf> {
     let whole = |path: &Path| path.canonicalize().with_context(|| format!("cannot find {}", path.display()));
     let (path, folder) = (whole(path)?, whole(folder)?);
@@ -123,7 +123,7 @@ fn relative(path: &Path, folder: &Path) -> Result<PathBuf> {
     Ok(if seen.as_os_str().is_empty() { PathBuf::from(".") } else { seen })
 }
 
-/// As a shell takes it, on one line whatever it holds.
+/// Quotes a word for a shell, on one line whatever it contains.
 fn quoted(word: &Path) -> String {
     let word = word.display().to_string();
     let is_plain = |letter: char| letter.is_alphanumeric() || "/._-+=:@%,".contains(letter);
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_is_seen_from_a_folder() {
+    fn paths_are_made_relative_to_a_directory() {
         let root = tempfile::tempdir().expect("a folder");
         let at = |path: &str| root.path().join(path);
         fs::create_dir_all(at("a/b")).expect("writable");

@@ -19,7 +19,7 @@ pub(super) fn run(source: &ProtocolFile, output: &Output) -> Result<()> {
         Format::Dot => output.line(graph.to_dot().trim_end())?,
         Format::Text | Format::Json => output.value(&graph, Graph::to_text)?,
     }
-    // Drawn all the same: whoever mends a protocol wants to see it.
+    // An invalid protocol is still drawn, since that helps to fix it.
     if !program.flaws(wanted, CheckOptions::default()).diagnostics.is_empty() {
         say(&note(source, &graph, output));
     }

@@ -1,8 +1,8 @@
-//! Where the data of a run is: in a folder that was named, or in a temporary one, which goes with the run.
+//! The data directory of a run: one that the user named, or a temporary one that is deleted with the run.
 //!
-//! A run that is killed cannot remove its temporary folder, of some hundred megabytes: the next one does.
+//! A killed run cannot delete its temporary directory of a few hundred megabytes, so the next run does.
 //!
-//! Invariant: no folder is removed that somebody has named, or that a run uses.
+//! Invariant: a directory that the user named, or that a run is using, is never deleted.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
@@ -23,10 +23,10 @@ use crate::args::Run;
 const TEMP_PREFIX: &str = "rekindle-";
 /// Exists in every temporary directory, and in no other.
 const MARKER_FILE: &str = "temporary";
-/// Whoever has made a folder has locked it after so long.
+/// A run has locked its new directory within this time, so an older unlocked one is a leftover.
 const MIN_LEFTOVER_AGE: Duration = Duration::from_secs(30);
 
-/// Where nodes and supervisor keep their data.
+/// Where the nodes and the agent keep their data.
 pub(in crate::commands) enum DataFolder {
     /// Removed at the end.
     Temporary(TempDir),
@@ -44,9 +44,9 @@ impl DataFolder {
         };
         rekindle_files::ensure_private_dir(&folder, &["addresses", "agent", "node-1"], Links::Followed)
             .with_context(|| format!("cannot use the directory {}", folder.display()))?;
-        // It may be what a killed run has left. Whoever names it wants to keep it.
+        // The directory may be a killed run's leftover. The user named it, so unmark it to keep it.
         drop(fs::remove_file(folder.join(MARKER_FILE)));
-        // Workers have another current folder.
+        // Make the path absolute, because workers have a different working directory.
         Ok(DataFolder::Given(folder.canonicalize().with_context(|| format!("cannot find {}", folder.display()))?))
     }
 
@@ -57,7 +57,7 @@ impl DataFolder {
         }
     }
 
-    /// Of a session that did not end, whose data is kept here. It was run with these arguments.
+    /// Adds a hint on how to resume an unfinished session that was run with these arguments.
     pub(super) fn add_resume_hint(&self, args: &Run, summary: &mut Summary) {
         let hint = match self {
             DataFolder::Given(folder) => {
@@ -65,7 +65,7 @@ impl DataFolder {
                 let mut command = format!("rekindle run {file} --data-dir {folder} --session {}", summary.session());
                 let variables = args.env.iter().map(|(name, value)| ("env", PathBuf::from(format!("{name}={value}"))));
                 let blobs = args.blobs.iter().map(|url| ("blobs", PathBuf::from(url)));
-                // Who was interrupted may not have copied its large states.
+                // An interrupted run may not have copied the snapshot's large states yet.
                 let from = args.from.iter().filter(|_| !summary.is_paused()).map(|from| ("from", from.clone()));
                 for (flag, value) in variables.chain(blobs).chain(from) {
                     command.push_str(&format!(" --{flag} {}", shell_word(&value)));
@@ -81,9 +81,9 @@ impl DataFolder {
     }
 }
 
-/// Removes what runs that were killed have left.
+/// Removes the temporary directories of killed runs.
 fn remove_leftovers(folder: &Path) {
-    // What cannot be read or removed here is somebody else's business.
+    // Ignore entries that cannot be read or removed; they belong to other users.
     for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
         if entry.file_name().to_str().is_some_and(|name| name.starts_with(TEMP_PREFIX)) {
             drop(remove_leftover(&entry.path()));
@@ -109,7 +109,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_a_killed_run_has_left_is_removed() {
+    fn only_leftovers_of_killed_runs_are_removed() {
         let place = tempfile::tempdir().expect("a folder");
         let make = |name: &str, mark: Option<Duration>| {
             let folder = place.path().join(name);

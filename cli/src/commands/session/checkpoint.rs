@@ -1,7 +1,8 @@
-//! `rekindle session checkpoint`: roles save their state at the same border.
+//! `rekindle session checkpoint`: makes roles checkpoint at the same border.
 //!
-//! The border has to lie ahead of every role when it hears of it, and nobody knows how fast they are. So one is chosen a little
-//! further ahead than they get while one asks, and if that was too near, the next one is chosen further ahead.
+//! The border must be ahead of every role when the request reaches it, and the roles' speed is unknown. The command
+//! therefore picks a border slightly beyond what they cover during one request, and a further one if that was too
+//! close.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -24,7 +25,7 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 /// A session's progress at one moment.
 struct Sample<'a> {
     session: v1::Session,
-    /// Only this role has to save its state; what others have to save for that, the cluster knows.
+    /// Only this role must checkpoint; the cluster determines which others that requires.
     role: Option<&'a str>,
     /// The furthest border that a role has passed.
     border: u64,
@@ -37,12 +38,12 @@ impl<'a> Sample<'a> {
         Ok(Sample { border: border.unwrap_or(0), role, session })
     }
 
-    /// Those that have to save their state.
+    /// The roles that must checkpoint.
     fn roles(&self) -> impl Iterator<Item = &v1::Role> {
         self.session.roles.iter().filter(|role| self.role.is_none_or(|wanted| wanted == role.name))
     }
 
-    /// Roles whose stable line lies before where they stood `earlier`, although they went on since.
+    /// The roles that have advanced since `earlier`, but whose stable position is still before where they were then.
     fn behind<'b>(&'b self, earlier: &'b Sample<'_>) -> impl Iterator<Item = &'b v1::Role> {
         let position = |role: &v1::Role| role.now.as_ref().map(|now| now.position);
         self.roles().zip(earlier.roles()).filter_map(move |(role, before)| {
@@ -51,7 +52,7 @@ impl<'a> Sample<'a> {
         })
     }
 
-    /// Whether something was done, and no failure can undo any of it.
+    /// Whether the roles have made progress, and all of it is stable.
     fn is_all_stable(&self) -> bool {
         let is_stable = |role: &v1::Role| role.now.as_ref().is_some_and(|now| now.position == role.stable_position);
         self.stable() > 0 && self.roles().all(is_stable)

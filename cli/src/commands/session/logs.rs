@@ -1,4 +1,4 @@
-//! `rekindle session logs`: what workers said.
+//! `rekindle session logs`: prints worker logs.
 
 use std::process::ExitCode;
 
@@ -50,7 +50,7 @@ fn row(session: &str, generation: u64, entry: &LogEntry, output: &Output) -> Res
     Ok(serde_json::to_string(&LogRow::new(session, generation, entry))?)
 }
 
-/// As the agent of `run` prints it.
+/// Formats an entry as the agent of `run` does.
 pub(super) fn text(entry: &LogEntry) -> String {
     let role = shown(&entry.role);
     match &entry.content {

@@ -1,4 +1,4 @@
-//! `rekindle session output`: what roles have given out, once no failure can undo it.
+//! `rekindle session output`: prints the roles' outputs, once no failure can undo them.
 
 use std::process::ExitCode;
 
@@ -49,7 +49,7 @@ pub(super) fn output(asked: SessionOutput, global: &Global, output: &Output) -> 
     })
 }
 
-/// Whoever has followed to the end must not take a part for the whole.
+/// Fails if the session did not complete, so that a follower does not mistake partial output for the whole.
 async fn ended(client: &Client, session: &str) -> Result<ExitCode> {
     let summary = client.get_session(session, false).await?.summary.unwrap_or_default();
     let phase = SessionPhase::from_wire(summary.phase)?;

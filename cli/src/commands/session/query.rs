@@ -1,4 +1,4 @@
-//! `rekindle session query`: what a role has published last.
+//! `rekindle session query`: prints the value that a role last published.
 
 use std::process::ExitCode;
 

@@ -25,7 +25,7 @@ pub(super) struct Signal {
     pub(super) payload: String,
 }
 
-/// `after`: how many messages the role has sent before, if whoever says it knows.
+/// Sends a signal. `after` is how many messages the role has sent before, if the caller knows.
 pub(super) fn say(
     session: &str,
     signal: &Signal,
@@ -64,7 +64,8 @@ pub(super) fn say(
             if let Some(to) = to {
                 break (summary.generation, to.clone(), after);
             }
-            // The question that there is now. What comes after somebody else has answered it is another one, which nobody has seen yet.
+            // Pin the current question. If another client answers it meanwhile, the next one is a question that this
+            // user has not seen.
             let asked = *first.get_or_insert_with(|| given(found));
             if let (Some(after), Some(given)) = (after, asked)
                 && after < given
@@ -106,13 +107,12 @@ pub(super) fn say(
     })
 }
 
-/// How many messages a role was given to say so far. A node of an earlier release only knows how many it has said.
+/// How many signals a role has been given so far. A node of an earlier release only knows how many it has sent.
 fn given(role: &v1::Role) -> Option<u64> {
     role.given.or_else(|| role.now.as_ref().map(|now| now.sent))
 }
 
-/// Whether a role is on its way back to where it was before a failure: it receives again what it had received, and says again what it
-/// was given.
+/// Whether a role is still replaying after a failure: receiving its earlier messages and resending its earlier signals.
 fn is_behind(role: &v1::Role, recoveries: &[v1::Recovery]) -> bool {
     let Some(now) = &role.now else { return true };
     let lines = recoveries.iter().flat_map(|recovery| &recovery.line).filter(|line| line.role == role.name);
@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn whoever_was_sent_back_is_behind_until_it_is_where_it_was() {
+    fn a_rolled_back_role_is_behind_until_it_has_caught_up() {
         let role = |position, sent| {
             let now = Some(v1::RoleNow { position, sent, ..Default::default() });
             v1::Role { name: "editor".to_owned(), given: Some(1), now, ..Default::default() }

@@ -1,4 +1,4 @@
-//! `rekindle session snapshot`: a session on its stable line, as a [file](rekindle_client::snapshot).
+//! `rekindle session snapshot`: saves a session's state at its stable line to a [file](rekindle_client::snapshot).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -46,7 +46,8 @@ pub(super) fn snapshot(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Nobody is stopped, so a state may be removed from the store before it is copied: then the later ones are taken.
+/// Writes the snapshot. The session keeps running, so a state may be deleted before it is copied; the later states are
+/// used then.
 async fn write(client: &Client, session: &str, file: &Path, blobs: Option<&str>) -> Result<v1::SavedSession> {
     let mut saved = client.get_saved_session(session).await?;
     // Recorded steps are worth keeping even at the start: a new session does not run them again.

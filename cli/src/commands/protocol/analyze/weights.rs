@@ -1,7 +1,7 @@
-//! How long events take: from what `run -o json` printed of a session that ended.
+//! Derives the duration of events from the `run -o json` output of a finished session.
 //!
-//! An event of a role counts its part of the time from when the session ran until the role was done, waits included: that is
-//! what passes until the role is again where it was.
+//! Each event of a role counts as an equal share of the time from the session's start until the role finished,
+//! including waits, because that is how long the role needs to catch up after a rollback.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -16,14 +16,14 @@ const MAX_RUN_BYTES: u64 = 64 << 20;
 /// One day, so that sums over many events do not overflow.
 const MAX_EVENT_US: u64 = 24 * 60 * 60 * 1_000_000;
 
-/// The last line of a run, as far as it matters here.
+/// The relevant fields of a run's last line.
 #[derive(Deserialize)]
 struct Summary {
     #[serde(default)]
     done: BTreeMap<String, Done>,
 }
 
-/// Microseconds for each role.
+/// Reads the duration of one event of each role, in microseconds.
 pub(super) fn read(file: &Path, image: &Image) -> Result<Vec<u64>> {
     let text = rekindle_files::read_document(file, MAX_RUN_BYTES)
         .with_context(|| format!("cannot read the run {}", file.display()))?;
@@ -45,7 +45,7 @@ fn event_us(text: &str, image: &Image) -> Result<Vec<u64>> {
             );
         };
         let took_us = after_ms.saturating_mul(1_000);
-        // A role without events does none again.
+        // A role without events redoes none, so any duration will do.
         Ok((took_us / (*events).max(1)).clamp(1, MAX_EVENT_US))
     };
     image.roles.iter().map(of).collect()
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_takes_its_part_of_the_time_until_its_role_was_done() {
+    fn an_event_takes_an_equal_share_of_its_roles_time() {
         let run = r#"{"number":1,"at_ms":0,"event":"started"}
 {"session":"s","done":{"A":{"events":2,"after_ms":20},"B":{"events":2,"after_ms":200}}}
 "#;
@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_did_not_end_and_one_of_others_are_refused() {
+    fn an_unfinished_run_and_one_of_another_protocol_are_refused() {
         let error = |run: &str| format!("{:#}", event_us(run, &pair()).expect_err("no run of it"));
         let unfinished = error(r#"{"done":{"A":{"events":2,"after_ms":20}}}"#);
         assert!(unfinished.contains("when role `B` finished"), "{unfinished}");
