@@ -1,6 +1,6 @@
-//! Judges of what was seen from outside.
+//! Checkers that judge a run from external observations.
 //!
-//! A checker takes evidence and gives a [`CheckResult`]; it knows nothing of processes, networks or files.
+//! A checker takes evidence and returns a [`CheckResult`]; it knows nothing of processes, networks or files.
 
 pub mod linearizable;
 pub mod liveness;
@@ -16,30 +16,30 @@ pub mod upgrades;
 /// The result of a checker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CheckResult {
-    /// Nothing is wrong, and this much was looked at.
+    /// No violation was found.
     Holds {
         /// How many observations the judgement rests on.
         examined: usize,
     },
-    /// Something is wrong.
+    /// At least one violation was found.
     Violated(
         /// Each violation as a sentence.
         Vec<String>,
     ),
-    /// Something is wrong, and all of it is the waiting of a machine whose disk took no writes.
+    /// There are findings, but all are delays explained by a stall of the machine's disk.
     Stalled(
-        /// Each as a sentence.
+        /// Each finding as a sentence.
         Vec<String>,
     ),
-    /// The evidence does not decide it.
+    /// The evidence is inconclusive.
     Undecided(
-        /// Why.
+        /// The reason.
         String,
     ),
 }
 
 impl CheckResult {
-    /// Of two parts of the evidence together: the graver one counts.
+    /// Combines two results; the more severe one wins.
     #[must_use]
     pub fn and(self, other: Self) -> Self {
         use CheckResult::{Holds, Stalled, Undecided, Violated};
@@ -68,20 +68,20 @@ impl CheckResult {
     }
 }
 
-/// An object that clients act on, as a sequence of calls would change it.
+/// A sequential specification of an object that clients act on.
 pub trait Model {
-    /// The object.
+    /// The object's state.
     type State: Clone + Eq + std::hash::Hash + std::fmt::Debug;
-    /// What can be asked.
+    /// A request.
     type Call: std::fmt::Debug;
-    /// What can be answered.
+    /// A response.
     type Answer: std::fmt::Debug;
 
-    /// Before any call.
+    /// The initial state.
     fn initial(&self) -> Self::State;
 
     /// The state after a call that got this answer; `None` if the answer is impossible in that state.
     ///
-    /// Without an answer the outcome is unknown: the state as it is if the call took effect here.
+    /// Without an answer, the outcome is unknown, and the result is the state if the call took effect here.
     fn step(&self, state: &Self::State, call: &Self::Call, answer: Option<&Self::Answer>) -> Option<Self::State>;
 }

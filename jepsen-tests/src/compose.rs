@@ -24,7 +24,7 @@ use crate::run::{self, ClusterAccess, FaultOutcome, Options, Testbed};
 use crate::schedule::{PlannedFault, SeededRng};
 use crate::verdict::Verdict;
 
-/// The faults that need no more than an engine for containers.
+/// The faults that need only a container engine.
 pub const FAULTS: [Fault; 13] = [
     Fault::Halves,
     Fault::OneWay,
@@ -55,7 +55,7 @@ pub fn obstacle() -> Option<&'static str> {
     (!has_image).then_some("the image `rekindle:local` is missing: build it with `docker/images.sh target/debug`")
 }
 
-/// One run on the cluster of this file, unless it is told to stop.
+/// Performs one run on the cluster of this compose file, unless interrupted.
 pub async fn run(options: &Options, file: &Path) -> Result<Verdict> {
     options.prepare()?;
     let project = Project::new(file, options)?;
@@ -74,7 +74,8 @@ struct Project {
 }
 
 impl Project {
-    /// Containers may change their own rules for packets, and have this program, as the worker, with the folder that it writes to.
+    /// Lets the containers change their own packet filter, and mounts this program as the worker, with the directory
+    /// that it writes to.
     fn new(file: &Path, options: &Options) -> Result<Self> {
         let volumes = [std::env::current_exe()?, options.outside()];
         let volumes = volumes.map(|path| json!({ "type": "bind", "source": path, "target": path }));
@@ -106,7 +107,7 @@ impl Project {
         let contact = ClusterAccess {
             endpoints: (1..=NODES).map(|node| format!("127.0.0.1:710{node}")).collect(),
             agents: SERVICES[NODES..].iter().map(ToString::to_string).collect(),
-            // It asks for none.
+            // This cluster requires no secret.
             secret: ClusterSecret::generate(),
         };
         let ids = SERVICES.iter().map(id).collect::<Result<_>>()?;
@@ -116,7 +117,7 @@ impl Project {
 
 impl Drop for Project {
     fn drop(&mut self) {
-        // An engine that is gone has nothing to tell, and the next run removes what is left.
+        // Ignore errors: the container engine may be gone, and the next run removes what is left.
         let _ = self.compose(&["unpause"]);
         let _ = self.compose(&["logs", "--no-color"]).map(|log| std::fs::write(&self.log, log));
         let _ = self.down();
@@ -128,7 +129,7 @@ struct Containers {
     ids: Vec<String>,
     contact: ClusterAccess,
     starts: [AtomicU32; SERVICES.len()],
-    /// Of those that have their rules: a container that is started anew has another network namespace.
+    /// The hosts whose packet filter is set up. A restarted container has a new network namespace.
     hosts: Mutex<[Option<Host>; SERVICES.len()]>,
 }
 
@@ -194,7 +195,7 @@ impl Containers {
         Ok((SERVICES[place].to_owned(), stood.then(|| "the container was paused".to_owned())))
     }
 
-    /// Fails if one of them does not run.
+    /// Kills and restarts these containers. Fails if one of them is not running.
     fn restart(&self, places: &[usize]) -> Result<FaultOutcome> {
         let all =
             |verb: &str| done(Command::new("docker").arg(verb).args(places.iter().map(|place| &self.ids[*place])));

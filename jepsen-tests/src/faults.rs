@@ -1,11 +1,11 @@
-//! What can be broken.
+//! The faults that can be injected.
 
 use std::fmt;
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// Nodes fall into two halves; the greater one has a majority.
+    /// The nodes are partitioned into two groups; the larger one is a majority.
     Halves,
     /// Each node reaches a majority, no two the same one.
     MajorityRing,
@@ -13,7 +13,7 @@ pub enum Fault {
     Bridge,
     /// Two nodes see only the leader.
     TwoLeaves,
-    /// One node is heard by nobody, though it hears all.
+    /// No node receives one node's packets, although it receives theirs.
     OneWay,
     /// The leader reaches no other node.
     IsolatedLeader,
@@ -23,7 +23,7 @@ pub enum Fault {
     AgentsApart,
     /// Three of ten packets between nodes are lost.
     Loss,
-    /// One node stands still.
+    /// One node is paused.
     Pause,
     /// The leader is killed and started again at once.
     KillLeader,
@@ -37,30 +37,30 @@ pub enum Fault {
     KillWorker,
     /// The file system of one node is full.
     DiskFull,
-    /// The file system of one node takes no writes, which wait.
+    /// Writes to one node's file system block.
     DiskFreeze,
-    /// One node loses its power: what was not synced is gone.
+    /// One node loses power, and with it all unsynced data.
     PowerLoss,
-    /// One agent loses its power, with all that it had not synced.
+    /// One agent loses power, and with it all unsynced data.
     AgentPower,
     /// The wall clock of one node jumps by years.
     ClockJump,
-    /// One node comes back without its disk while there is a majority only with it; later it has its disk again.
+    /// One node restarts with an empty disk while a majority depends on it; later it gets its disk back.
     Wipe,
-    /// Packets between all hosts take up to 50 ms, overtake each other, and some come twice.
+    /// Packets between all hosts are delayed by up to 50 ms, reordered, and sometimes duplicated.
     Delay,
-    /// One agent stands still.
+    /// One agent is paused.
     PauseAgent,
     /// A bit changes in the files of a node while it is down; later another node takes its place.
     BitFlip,
     /// One node is removed, which may be the leader, and a new one joins.
     Membership,
-    /// The leader is asked to let another node lead.
+    /// The leader is asked to transfer leadership.
     TransferLeader,
 }
 
 impl Fault {
-    /// All of them.
+    /// All faults.
     pub const ALL: [Fault; 26] = [
         Fault::Halves,
         Fault::MajorityRing,
@@ -122,7 +122,7 @@ impl Fault {
         }
     }
 
-    /// Fewest nodes with which it makes sense.
+    /// The minimum number of nodes for this fault.
     pub fn nodes(self) -> usize {
         match self {
             Fault::MajorityRing | Fault::Bridge => 5,
@@ -130,7 +130,7 @@ impl Fault {
         }
     }
 
-    /// Whether it begins and is over in the same moment.
+    /// Whether the fault is instantaneous.
     pub fn is_instant(self) -> bool {
         matches!(
             self,
@@ -145,17 +145,17 @@ impl Fault {
         )
     }
 
-    /// Whether a majority of the nodes runs and is connected all the while, so that there must be progress.
+    /// Whether a majority of the nodes stays up and connected throughout, so that there must be progress.
     pub fn leaves_majority(self) -> bool {
         !matches!(self, Fault::Loss | Fault::KillAll | Fault::KillRandom | Fault::Wipe)
     }
 
-    /// What it does to the file system of agents, if anything.
+    /// The kind of disk that agents need for this fault.
     pub fn agent_disk(self) -> Disk {
         if self == Fault::AgentPower { Disk::Loop } else { Disk::Any }
     }
 
-    /// What it does to the file system of nodes, if anything.
+    /// The kind of disk that nodes need for this fault.
     pub fn disk(self) -> Disk {
         match self {
             Fault::DiskFull => Disk::Small,
@@ -165,14 +165,14 @@ impl Fault {
     }
 }
 
-/// On what a node or an agent keeps its data.
+/// The kind of file system under a node's or agent's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Disk {
     /// Anything.
     Any,
-    /// A file system of its own in memory, which can be filled.
+    /// A separate in-memory file system, which can be filled.
     Small,
-    /// A file system of its own on a loop device, which can be frozen and shut down.
+    /// A separate file system on a loop device, which can be frozen and shut down.
     Loop,
 }
 

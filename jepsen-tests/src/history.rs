@@ -1,34 +1,33 @@
-//! What clients asked and heard.
+//! The history of client requests and responses.
 //!
-//! Times are nanoseconds on the harness's own monotonic clock since the run began. An operation is recorded when its
-//! outcome is known, or when nobody will learn it any more; its invocation was noted before anything was sent.
+//! Times are nanoseconds on the harness's monotonic clock since the run began. An operation is recorded when its
+//! outcome is known or the client gives up; its invocation time is taken before anything is sent.
 
 pub mod edn;
 
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
 
-/// What came of an operation.
+/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome<A> {
     /// It took effect, and this is the answer. A committed refusal is an answer.
     Known(A),
     /// It did not take effect, and never will.
     Failed,
-    /// It may have taken effect, may yet do so, or may never: it stays open for ever.
+    /// It may have taken effect, may do so later, or never.
     Unknown,
 }
 
 /// One operation of one client.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation<C, A> {
-    /// The client. It has one operation under way at a time.
+    /// The client. It has one operation in flight at a time.
     pub client: u32,
-    /// What was asked.
+    /// The request.
     pub call: C,
-    /// What came of it.
     pub outcome: Outcome<A>,
-    /// When it was asked.
+    /// When it was invoked.
     pub invoked: u64,
     /// When the client stopped waiting.
     pub returned: u64,
@@ -44,7 +43,7 @@ pub struct Recorder<C, A> {
 }
 
 impl<C, A> Recorder<C, A> {
-    /// A recorder whose time begins at `begin`.
+    /// A recorder that measures time from `begin`.
     pub fn new(begin: Instant) -> Self {
         Recorder { begin, operations: Mutex::default() }
     }

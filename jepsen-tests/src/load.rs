@@ -1,4 +1,4 @@
-//! What runs while things are broken.
+//! The workloads that run during faults.
 
 pub mod commands;
 pub mod following;

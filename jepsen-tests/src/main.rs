@@ -20,7 +20,7 @@ use rekindle_jepsen::verdict::Verdict;
 use rekindle_jepsen::{compose, search};
 use rekindle_statemachine::features::Level;
 
-/// Exit status of a run that could not take place here; what automake and others take for "skipped".
+/// The exit status of a run that is not possible here; automake and others read it as "skipped".
 const EXIT_SKIPPED: u8 = 77;
 
 /// Injects faults into a Rekindle cluster and checks that its guarantees hold.
@@ -230,7 +230,7 @@ fn in_namespaces(options: impl FnOnce() -> Result<(Options, Layout)>) -> Result<
         complain(&format!("skipped: {obstacle}"));
         return Ok(ExitCode::from(EXIT_SKIPPED));
     }
-    // Whatever is wrong with the arguments is said before anything is made.
+    // Report invalid arguments before creating anything.
     let (options, layout) = options()?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     let code = if enter::is_inside() {
@@ -289,14 +289,14 @@ where
     Ok(ExitCode::FAILURE)
 }
 
-/// The faults of the list that make sense with so many nodes.
+/// The listed faults that are possible with this many nodes.
 fn known(what: &ScheduleArgs, nodes: usize) -> Result<Vec<Fault>> {
     let faults = faults::parse(&what.faults).map_err(anyhow::Error::msg)?;
     if what.faults == "all" {
         let mut possible: Vec<Fault> = faults.into_iter().filter(|fault| fault.nodes() <= nodes).collect();
         possible.retain(|fault| {
             let lacks = enter::lacks(*fault);
-            // Said once, by the process outside.
+            // Warn only once, in the outer process.
             if let Some(what) = lacks.filter(|_| !enter::is_inside()) {
                 complain(&format!("omitting the fault {fault}: it needs {what}"));
             }

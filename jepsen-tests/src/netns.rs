@@ -1,7 +1,7 @@
 //! Real processes in network namespaces of the run.
 //!
-//! The harness starts itself again under `unshare`, in a network, mount and process namespace of its own: everything
-//! it makes there (namespaces of nodes, bridge, rules, mounts, loop devices, processes) ends with it, whatever ends it.
+//! The harness re-executes itself under `unshare`, in a network, mount and process namespace of its own: everything it
+//! makes there (namespaces of nodes, bridge, rules, mounts, loop devices, processes) ends with it, whatever ends it.
 
 pub mod cuts;
 pub mod delay;
@@ -36,15 +36,15 @@ pub struct Layout {
     pub rekindle: PathBuf,
     /// Further arguments for every node.
     pub node_args: Vec<String>,
-    /// The builds that take turns, instead of faults.
+    /// The builds to upgrade between, instead of injecting faults.
     pub upgrade: Option<Upgrade>,
 }
 
-/// One run, unless it is told to stop. Must be called [inside](enter).
+/// Performs one run, unless it is told to stop. Must be called [inside the namespaces](enter).
 pub async fn run(options: &Options, layout: &Layout) -> Result<Verdict> {
     let mounts = tempfile::Builder::new().prefix("rekindle-jepsen-").tempdir()?;
     let outcome = run::unless_interrupted(on_a_new_site(options, layout, mounts.path()), enter::told_to_stop()).await;
-    // Mounts below it belong to the run's own namespace, but the folder does not.
+    // The mounts vanish with the run's namespace, but the directory does not, so unmount them to remove it.
     let _ = std::process::Command::new("sh")
         .args(["-c", "for m in \"$1\"/*/; do umount -l \"$m\"; done 2>/dev/null", "sh"])
         .arg(mounts.path())

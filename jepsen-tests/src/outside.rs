@@ -1,8 +1,8 @@
-//! What workers write down about themselves, outside of everything that a fault touches.
+//! The workers' external event logs, which no fault touches.
 //!
-//! One file per session, one line of JSON per step, appended in one write. A line about a send is written *before* the
-//! message leaves, one about a receive *after* the message is there, with a line `ask` before it: so after a crash the
-//! role has done what is written, or one send less, or one receive more.
+//! There is one file per session, with one JSON line per step, appended in a single write. A send is logged *before*
+//! the message leaves, and a receive *after* it has arrived, preceded by an `ask` line. After a crash, the role has
+//! therefore done what is logged, or one send less, or one receive more.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -15,13 +15,13 @@ use serde_json::Value;
 /// One step of one worker process.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Line {
-    /// Nanoseconds since the Unix epoch, of the machine: clock faults hit nodes only.
+    /// The machine's time, in nanoseconds since the Unix epoch. Clock faults affect only nodes.
     pub at: u64,
     /// The session.
     pub session: String,
     /// The role.
     pub role: String,
-    /// Which process of the role, as its supervisor counts.
+    /// The role's incarnation.
     pub incarnation: u64,
     /// Its process id.
     pub pid: u32,
@@ -37,36 +37,36 @@ pub struct Line {
 pub enum WorkerAction {
     /// It was started.
     Start {
-        /// Events done for it.
+        /// The position from which the process starts.
         base: u64,
-        /// Events of the role that stand; more than `base` in a replay.
+        /// The number of the role's surviving events; more than `base` in a replay.
         position: u64,
         /// Whether no other process of the role could act: none was there, or it was stopped.
         alone: bool,
     },
     /// It asks for a message.
     Ask,
-    /// It got one.
+    /// It received a message.
     Receive {
-        /// From whom.
+        /// The sender.
         peer: String,
         /// Its label.
         label: String,
         /// Its payload.
         payload: Value,
     },
-    /// It is about to send one.
+    /// It is about to send a message.
     Send {
-        /// To whom.
+        /// The receiver.
         peer: String,
         /// Its label.
         label: String,
         /// Its payload.
         payload: Value,
     },
-    /// It has done its part, with this result, and is about to exit with 0.
+    /// It has finished with this result, and is about to exit with status 0.
     Finish {
-        /// What its work came to.
+        /// Its result.
         result: Value,
     },
 }
@@ -76,14 +76,15 @@ pub fn path(folder: &Path, session: &str) -> PathBuf {
     folder.join(format!("{session}.log"))
 }
 
-/// Whether a process is there and not stopped. One whose lease is over is stopped, and killed before it could go on.
+/// Whether a process exists and is not stopped. One whose lease has ended is frozen, and is killed before it can
+/// continue.
 fn can_act(pid: &str) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat.rsplit_once(") ").and_then(|(_, fields)| fields.chars().next());
     state.is_some_and(|state| !matches!(state, 'T' | 'Z' | 'X')) && !is_frozen(pid)
 }
 
-/// Whether its control group is stopped, wherever the kernel shows that.
+/// Whether its cgroup is frozen, at either usual mount point.
 fn is_frozen(pid: &str) -> bool {
     let groups = fs::read_to_string(format!("/proc/{pid}/cgroup")).unwrap_or_default();
     let Some(group) = groups.lines().find_map(|line| line.strip_prefix("0::")) else { return false };
@@ -102,13 +103,13 @@ pub struct EventLogWriter {
 }
 
 impl EventLogWriter {
-    /// Opens the session's file, and takes the role's lock if nobody holds it.
+    /// Opens the session's file, and takes the role's lock if it is free.
     pub fn open(folder: &Path, session: &str, role: &str, incarnation: u64, host: &str) -> io::Result<Self> {
         let file = File::options().create(true).append(true).open(path(folder, session))?;
         let lock = folder.join(format!("{session}.{role}.lock"));
         let earlier = fs::read_to_string(&lock).unwrap_or_default();
         let mut lock = File::options().create(true).append(true).open(lock)?;
-        // Processes of other containers cannot be looked at: whether they act is seen by the times of their lines.
+        // Processes in other containers cannot be inspected; the timestamps of their lines show whether they act.
         let here = format!("{} ", fs::read_link("/proc/self/ns/pid")?.display());
         let alone =
             lock.try_lock().is_ok() || !earlier.lines().filter_map(|line| line.strip_prefix(&here)).any(can_act);

@@ -1,4 +1,4 @@
-//! One run on real processes, wherever they are: calm, faults, aftermath, verdict.
+//! One run on real processes, in namespaces or containers: a fault-free reference, faults, recovery, and the verdict.
 
 mod report;
 mod watch;
@@ -36,7 +36,8 @@ use crate::verdict::{FaultRecord, Verdict, VerdictKind};
 /// Time allowed for the cluster to start, and for clients to stop.
 const START_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Of a session. It lasts for a few faults: one whose workers can only begin anew has to get through between those that hit it.
+/// The rounds of a session. It lasts for a few faults, yet one whose workers can only restart from the beginning must
+/// be able to finish between those that hit it.
 const ROUNDS: u64 = 120;
 /// Pause between two rounds of all sessions together, so that many sessions are no more work than a few.
 const ROUND_INTERVAL: Duration = Duration::from_millis(5);
@@ -44,12 +45,12 @@ const ROUND_INTERVAL: Duration = Duration::from_millis(5);
 /// Exit status of a run that is inconclusive because the machine's disk stalled; `EX_TEMPFAIL` in `sysexits.h`.
 const EXIT_STALLED: u8 = 75;
 
-/// What is done to a cluster.
+/// The options of a run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Decides what clients and sessions do.
+    /// The seed for the clients and sessions.
     pub seed: u64,
-    /// How long clients and faults run; calm run and aftermath come on top.
+    /// How long clients and faults run, excluding the reference session and the final recovery.
     pub duration: Duration,
     /// The faults.
     pub plan: Vec<PlannedFault>,
@@ -59,19 +60,19 @@ pub struct Options {
     pub sessions: usize,
     /// Where history, logs, verdict and timeline go.
     pub out: PathBuf,
-    /// How long everything may take to come back after the last fault.
+    /// How long the cluster may take to recover after the last fault.
     pub patience: Duration,
-    /// Nobody is to notice anything: every request is answered, and no worker is killed.
+    /// Whether the run must be invisible to users: every request is answered, and no worker is killed.
     pub unnoticed: bool,
 }
 
 impl Options {
-    /// Where workers write down what they do.
+    /// The directory of the workers' event logs.
     pub fn outside(&self) -> PathBuf {
         self.out.join("sessions")
     }
 
-    /// Writes the schedule down, and removes what workers of an earlier run wrote.
+    /// Writes the schedule, and removes the worker logs of an earlier run.
     pub fn prepare(&self) -> Result<()> {
         std::fs::write(self.out.join("schedule.txt"), schedule::text(&self.plan))?;
         if self.outside().exists() {
@@ -87,11 +88,11 @@ pub type FaultOutcome = (String, Option<String>);
 /// How to connect to a cluster.
 #[derive(Clone, Debug)]
 pub struct ClusterAccess {
-    /// Of its nodes, which keep their places whatever numbers they have.
+    /// The endpoints of its nodes, which keep their index when they are replaced.
     pub endpoints: Vec<String>,
     /// Names of its agents.
     pub agents: Vec<String>,
-    /// What is shown to it.
+    /// The cluster secret.
     pub secret: ClusterSecret,
 }
 
@@ -101,7 +102,7 @@ impl ClusterAccess {
         Ok(Client::connect(&self.endpoints)?.with_secret(Some(&self.secret)))
     }
 
-    /// The place of the node that leads in the highest term, and the term.
+    /// The index of the node that leads in the highest term, and that term.
     pub async fn leader(&self) -> Result<Option<(usize, u64)>> {
         let statuses = self.client()?.statuses(false).await;
         let leading = statuses.into_iter().filter_map(|(endpoint, status)| {
@@ -112,26 +113,26 @@ impl ClusterAccess {
     }
 }
 
-/// A cluster that runs, and can be broken.
+/// A running cluster into which faults can be injected.
 pub trait Testbed: Send + Sync + 'static {
     /// How it is reached.
     fn contact(&self) -> &ClusterAccess;
 
-    /// How often the node at this place has been started.
+    /// How often the node at this index has been started.
     fn starts(&self, place: usize) -> Result<u32>;
 
-    /// What is done to it before the first fault. Times count from `begin`.
+    /// Runs the actions that precede the first fault. Times count from `begin`.
     fn prelude(&self, _begin: Instant) -> impl Future<Output = Result<Vec<FaultRecord>>> {
         std::future::ready(Ok(Vec::new()))
     }
 
-    /// Carries out one fault from its begin to its end. Everything runs again then.
+    /// Injects one fault and waits for its end. Everything runs again afterwards.
     fn strike(&self, planned: &PlannedFault) -> impl Future<Output = Result<FaultOutcome>>;
 
-    /// Ends of processes that no fault brought about, each once. Times count from `begin`.
+    /// Takes the process exits that no fault caused. Times count from `begin`.
     fn take_ends(&self, begin: Instant) -> Result<Vec<End>>;
 
-    /// What was seen during faults and must not be, each once.
+    /// Takes the violations that were observed during faults.
     fn take_findings(&self) -> Vec<String> {
         Vec::new()
     }
@@ -162,7 +163,7 @@ pub fn exit_code(verdict: &Verdict) -> ExitCode {
     })
 }
 
-/// One run. `disk` is a folder on the disk that the nodes share.
+/// One run. `disk` is a directory on the disk that the nodes share.
 pub async fn on(bed: Arc<impl Testbed>, options: &Options, disk: &Path) -> Result<Verdict> {
     let ClusterAccess { endpoints, agents, secret } = bed.contact().clone();
     let sessions = Sessions {
@@ -231,7 +232,7 @@ async fn under_faults(
     let asking = tokio::spawn(clients.clone().run(options.clients));
     let working = tokio::spawn(sessions.clone().run(options.sessions));
     let mut bites = bed.prelude(begin).await?;
-    // Whichever of them ends early has failed, and says why when it is joined.
+    // A task that ends early has failed, and reports why when it is joined.
     let is_whole = || !(following.is_finished() || [&watching, &asking, &working].iter().any(|it| it.is_finished()));
     bites.extend(strike(&**bed, options, begin, is_whole).await?);
     let healed = history.now();
@@ -241,7 +242,7 @@ async fn under_faults(
     joined(asking, "clients").await?;
     joined(working, "sessions").await?;
     let log = read_to_the_end(following, &clients, options.patience, witness).await;
-    // A cluster that is stuck gets its verdict all the same.
+    // A stuck cluster still gets a verdict.
     let log = log.map_err(|error| format!("{error:#}"));
     let agreed = agree(&watch, options.patience, witness).await?;
     watch.stop();
@@ -270,13 +271,14 @@ async fn strike(
 ) -> Result<Vec<FaultRecord>> {
     let (mut bites, mut planned_end) = (Vec::new(), Duration::ZERO);
     for planned in &options.plan {
-        // A machine that falls behind does not make the run longer, but for a fault of a kind that it has not had.
+        // If the machine falls behind, skip overdue faults instead of extending the run, unless their kind has not
+        // occurred yet.
         let is_late = begin.elapsed() > options.duration && planned.at < options.duration;
         if is_late && bites.iter().any(|bite: &FaultRecord| bite.fault == planned.fault.to_string()) {
             planned_end = planned.at + planned.lasts;
             continue;
         }
-        // A fault that took longer than was planned leaves half of the time to recover.
+        // After a fault that overran, still leave half of the planned time to recover.
         let rest = planned.at.saturating_sub(planned_end) / 2;
         sleep(planned.at.saturating_sub(begin.elapsed()).max(rest)).await;
         if !is_whole() {
@@ -305,7 +307,7 @@ pub(crate) fn note_bite(bite: &FaultRecord) {
     note(&format!("{:>7} ms  {} on {}: {effect}", bite.from / 1_000_000, bite.fault, bite.target));
 }
 
-/// Waits until every session has ended, or patience is at its end: time in which the disk takes no writes does not count.
+/// Waits until every session has ended, or for `patience`, not counting disk stalls.
 async fn settle(sessions: &Sessions, patience: Duration, witness: &DiskStallMonitor) -> Result<RecoveryObservations> {
     let client = sessions.client()?;
     let begin = Instant::now();
@@ -313,7 +315,7 @@ async fn settle(sessions: &Sessions, patience: Duration, witness: &DiskStallMoni
     loop {
         let names = sessions.started.lock().unwrap_or_else(PoisonError::into_inner).clone();
         for (name, end) in &names {
-            // The cluster may have forgotten it since.
+            // Use the recorded phase, since the cluster may have deleted the session.
             last.extend(end.map(|phase| (name.clone(), phase.word().to_owned())));
             let known = last.get(name).map_or("", String::as_str);
             if end.is_none()
@@ -334,7 +336,7 @@ async fn settle(sessions: &Sessions, patience: Duration, witness: &DiskStallMoni
     }
 }
 
-/// Marks the end of the log until who follows it has come there: it may miss a mark in a part that is compacted.
+/// Commits end markers until the log's follower has seen one. It may miss a marker in a compacted part.
 async fn read_to_the_end(
     following: JoinHandle<Result<Log>>,
     clients: &Clients,
@@ -354,7 +356,7 @@ async fn read_to_the_end(
     joined(following, "log watchers").await
 }
 
-/// Waits until all nodes stand at one index, without load.
+/// Waits until all nodes have reached the same index, without load.
 async fn agree(watch: &Watch, patience: Duration, witness: &DiskStallMonitor) -> Result<Option<u64>> {
     let begin = Instant::now();
     while witness.elapsed(begin)? < patience {

@@ -1,6 +1,7 @@
-//! When what is broken: drawn from a seed, and from nothing else.
+//! The schedule of faults, derived only from a seed.
 //!
-//! Targets are drawn as numbers and resolved when the fault begins, for who leads then is not known now.
+//! Targets are drawn as numbers and resolved when the fault begins, because the leader at that time is not known in
+//! advance.
 
 use std::time::Duration;
 
@@ -30,13 +31,13 @@ impl SeededRng {
         usize::try_from(self.roll() % limit as u64).unwrap_or(0)
     }
 
-    /// A span from `from` to `to`.
+    /// A random duration between `from` and `to`.
     pub fn between(&mut self, from: Duration, to: Duration) -> Duration {
         let spread = u64::try_from(to.saturating_sub(from).as_millis()).unwrap_or(u64::MAX).max(1);
         from + Duration::from_millis(self.roll() % spread)
     }
 
-    /// The numbers below `limit` in some order.
+    /// A random permutation of the numbers below `limit`.
     pub fn shuffled(&mut self, limit: usize) -> Vec<usize> {
         let mut numbers: Vec<usize> = (0..limit).collect();
         for place in (1..limit).rev() {
@@ -49,13 +50,12 @@ impl SeededRng {
 /// One fault of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PlannedFault {
-    /// When it begins, since the run began.
+    /// Its start time, relative to the start of the run.
     pub at: Duration,
-    /// How long it lasts; zero if it is over at once.
+    /// How long it lasts; zero for an instantaneous fault.
     pub lasts: Duration,
-    /// What.
     pub fault: Fault,
-    /// Decides on whom.
+    /// The random number that selects its target.
     pub draw: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Runs many seeds of a [simulation](crate::sim) and tells of the first one that breaks something.
+//! Runs many seeds of a [simulation](crate::sim), and reports the first one that violates an invariant.
 
 use std::fmt::Write;
 use std::ops::AddAssign;
@@ -14,9 +14,9 @@ use crate::sim::{self, Case, Coverage, Outcome, Violation};
 pub struct SearchResult<C = Coverage> {
     /// Seeds that were run.
     pub seeds: u64,
-    /// What they met.
+    /// Their combined coverage.
     pub coverage: C,
-    /// The lowest seed that was found to break something, and what.
+    /// The lowest failing seed that was found, and its violation.
     pub failed: Option<(u64, Violation)>,
     /// How long it took.
     pub took: Duration,
@@ -41,19 +41,19 @@ impl FaultFilter {
         }
     }
 
-    /// A case without the other faults that are `planned` for its seed, each with its number and kind.
+    /// Disables the faults of a case that this filter excludes. `planned` lists its faults by number and kind.
     pub fn narrow(&self, case: &Case, planned: Vec<(usize, String)>) -> Case {
         let others = planned.into_iter().filter(|(_, kind)| !self.0.contains(kind)).map(|(number, _)| number);
         Case { seed: case.seed, without: case.without.iter().copied().chain(others).collect() }
     }
 }
 
-/// Runs `count` seeds from `first` on, with so many threads, until one fails.
+/// Runs `count` seeds starting at `first` on `threads` threads, until one fails.
 pub fn search(first: u64, count: u64, threads: usize) -> SearchResult {
     search_with(sim::run, first, count, threads, Duration::MAX)
 }
 
-/// The same for cases that are run in this way. None is begun after the time `within`.
+/// Like [`search`], with `play` to run each case. No case starts after `within` has elapsed.
 pub fn search_with<C>(
     play: impl Fn(&Case, bool) -> Outcome<C> + Sync,
     first: u64,
@@ -92,12 +92,12 @@ where
     SearchResult { seeds, coverage, failed, took: start.elapsed() }
 }
 
-/// The story of a case that breaks something, for a reader; with fewer faults, if it breaks the same without them.
+/// A readable trace of a failing case, after shrinking it to as few faults as possible.
 pub fn tell(case: &Case) -> String {
     tell_with(sim::run, case)
 }
 
-/// The same for cases that are run in this way.
+/// Like [`tell`], with `play` to run each case.
 pub fn tell_with<C>(play: impl Fn(&Case, bool) -> Outcome<C>, case: &Case) -> String {
     let smallest = sim::shrink_with(|case| play(case, false), case);
     let outcome = play(&smallest, true);

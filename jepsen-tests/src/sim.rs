@@ -1,19 +1,20 @@
-//! One simulation of the real halves: the replicated state machine over an ideal log, and many cores of agents.
+//! A deterministic simulation of the real state machine, over an ideal log, together with the real cores of many
+//! agents.
 //!
-//! Only what is around them is simulated: networks, processes, disks, and time. A [`Case`] is a seed, less some of its faults;
-//! it decides the protocol, the session, what breaks when, and who comes first. The same case gives the same run.
+//! Only their surroundings are simulated: networks, processes, disks and time. A [`Case`] is a seed, minus some of its
+//! faults; it determines the protocol, the session, the faults and the scheduling. The same case gives the same run.
 //!
-//! After the last fault a random part of the world heals, and the session has to come to its end.
+//! After the last fault, a random part of the world heals, and the session must complete.
 //!
-//! The log is a real one in the second level: see [`nodes`].
+//! The second level of simulation uses a real log: see [`nodes`].
 //!
-//! * `setting`, `protocols`, `faults`: what a seed stands for.
-//! * `world`, `steps`, `time`: the world, and what happens next in it.
-//! * `agent`, `host`, `channels`, `link`, `leader`, `breaking`: what its parts do, and how they fail.
-//! * `costs`: what crashes cost, beside what was foretold.
-//! * `deadlocks`: sessions that do not recover by their protocol.
+//! * `setting`, `protocols`, `faults`: the scenario that a seed generates.
+//! * `world`, `steps`, `time`: the world, and its scheduler.
+//! * `agent`, `host`, `channels`, `link`, `leader`, `breaking`: its components, and how they fail.
+//! * `costs`: the measured cost of crashes, compared with the prediction.
+//! * `deadlocks`: sessions whose recovery ignores the protocol.
 //! * `truth`, `program`, `outside`, `person`: what workers and external roles really do.
-//! * `invariants`: what must hold, one file each.
+//! * `invariants`: the checked invariants, one file each.
 
 mod agent;
 mod blobs;
@@ -61,22 +62,22 @@ use world::World;
 /// One run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Case {
-    /// Decides everything.
+    /// Determines the whole run.
     pub seed: u64,
     /// Faults that are left out, by number.
     pub without: BTreeSet<usize>,
 }
 
-/// What a run came to.
+/// The result of a run.
 #[derive(Clone, Debug)]
 pub struct Outcome<C = Coverage> {
     /// The first invariant that did not hold.
     pub violation: Option<Violation>,
-    /// What it met.
+    /// What the run exercised.
     pub coverage: C,
-    /// What happened last, if it was asked for.
+    /// The end of the trace, if requested.
     pub trace: Vec<String>,
-    /// Numbers of the faults that were done.
+    /// The numbers of the faults that were injected.
     faults: Vec<usize>,
 }
 
@@ -86,7 +87,7 @@ impl From<u64> for Case {
     }
 }
 
-/// Runs a case, with its story if `traced`.
+/// Runs a case, recording a trace if `traced`.
 pub fn run(case: &Case, traced: bool) -> Outcome {
     let (setting, faults) = draw(case);
     run_in(case.seed, setting, faults, traced)
@@ -117,13 +118,13 @@ pub fn planned(case: &Case) -> Vec<(usize, String)> {
 /// The peak resource usage of a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PeakUsage {
-    /// Events that an agent remembered of a role.
+    /// The most events that an agent retained for a role.
     pub events: usize,
     /// Bytes of the session in the replicated state, as JSON.
     pub state: usize,
 }
 
-/// Runs a session of about so many events for each role, with faults.
+/// Runs a session of about `events` events per role, with faults.
 pub fn run_long(seed: u64, events: usize) -> (Outcome, PeakUsage) {
     let mut dice = SeededRng::new(seed);
     let setting = Scenario::draw_long(&mut dice, events).bounded(seed);
@@ -135,12 +136,12 @@ pub fn run_long(seed: u64, events: usize) -> (Outcome, PeakUsage) {
     (outcome, held)
 }
 
-/// Where everybody stands after some roles have crashed in a quiet moment. `salt` decides in which order everything comes that
-/// follows.
+/// The position of every role after some have crashed at a quiescent moment. `salt` determines the scheduling from then
+/// on.
 pub fn cut_after(seed: u64, salt: u64) -> Result<Vec<u64>, Violation> {
     let mut dice = SeededRng::new(seed);
     let mut setting = Scenario::draw(&mut dice);
-    // Whether a failure that another one covers is counted depends on which comes first.
+    // Disable the budget, because whether it counts a failure that another one covers depends on their order.
     (setting.spec.budget.max_restarts, setting.spec.budget.widen) = (1_000, false);
     setting.spec.roles.iter_mut().for_each(|role| role.stall_timeout_ms = None);
     let (before, crashes) = (dice.below(400), 1 + dice.below(2));
@@ -204,12 +205,12 @@ fn run_and(
     Outcome { violation: ran.err(), coverage, trace, faults: numbers }
 }
 
-/// Leaves out faults for as long as the same invariant breaks: what is left is what it takes.
+/// Removes faults for as long as the same invariant is still violated, leaving only those that are needed.
 pub fn shrink(case: &Case) -> Case {
     shrink_with(|case| run(case, false), case)
 }
 
-/// The same for cases that are run in this way.
+/// Like [`shrink`], with `run` to run each case.
 pub fn shrink_with<C>(run: impl Fn(&Case) -> Outcome<C>, case: &Case) -> Case {
     let mut smallest = case.clone();
     let first = run(case);
@@ -232,7 +233,7 @@ pub fn shrink_with<C>(run: impl Fn(&Case) -> Outcome<C>, case: &Case) -> Case {
 }
 
 impl fmt::Display for Case {
-    /// As [`Case::read`] reads it.
+    /// The format that [`Case::read`] parses.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}", self.seed)?;
         if !self.without.is_empty() {
@@ -269,7 +270,7 @@ impl World {
         }
     }
 
-    /// Where every role stands.
+    /// The position of every role.
     fn cut(&self) -> Vec<u64> {
         let here = self.agents.iter().filter_map(|agent| agent.session.as_ref());
         let now: Vec<RoleStatus> = here.flat_map(|session| session.describe(self.instant())).collect();
@@ -282,7 +283,7 @@ impl World {
             .collect()
     }
 
-    /// The session is over: nothing of it is left, and everybody has had what was sent.
+    /// The final checks: the session completed, every message was delivered, and the replicas agree.
     fn finish(&mut self) {
         use rekindle_statemachine::command::Outcome;
         use rekindle_statemachine::session::Phase;

@@ -1,4 +1,4 @@
-//! A run for a reader: operations of each client and faults on one page, which needs nothing else to be shown.
+//! Renders a run as a self-contained HTML timeline of client operations and faults.
 
 use std::fmt::Write as _;
 
@@ -17,7 +17,7 @@ const STYLE: &str = "body{font:13px sans-serif;margin:16px}pre{background:#f4f4f
 .ok{fill:#6db36d}.fail{fill:#bbb}.info{fill:#e8a33d}.fault{fill:#d33;fill-opacity:.15}.idle{fill:#93c;fill-opacity:.3}
 text{font-size:10px}";
 
-/// The page.
+/// Renders the page.
 pub fn page<C: ToEdn, A: ToEdn>(operations: &[Operation<C, A>], bites: &[FaultRecord], verdict: &Verdict) -> String {
     let shown = &operations[..operations.len().min(MAX_OPERATIONS)];
     let lanes = shown.iter().map(|operation| operation.client + 1).max().unwrap_or(1);

@@ -1,4 +1,4 @@
-//! What a run comes to.
+//! The verdict of a run.
 
 use std::fmt::Write as _;
 
@@ -10,13 +10,13 @@ use crate::checkers::CheckResult;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum VerdictKind {
-    /// Everything holds, and every fault bit.
+    /// All checks passed, and every fault had an effect.
     Valid,
-    /// What is wrong is only waiting, and the machine's disk took no writes meanwhile: the run says nothing of Rekindle.
+    /// The only failures are timeouts during which the host's disk accepted no writes, so the run is inconclusive.
     Stalled,
     /// Something is violated, or the run proves nothing: a fault had no effect, a checker failed, evidence is missing.
     Invalid,
-    /// Nothing is violated as far as could be decided.
+    /// No violation was found, but some check was undecided.
     Unknown,
 }
 
@@ -25,41 +25,41 @@ pub enum VerdictKind {
 pub struct FaultRecord {
     /// Name of the fault.
     pub fault: String,
-    /// On whom.
+    /// The fault's target.
     pub target: String,
-    /// Nanoseconds of the run at its begin and end.
+    /// Start of the fault, in nanoseconds since the start of the run.
     pub from: u64,
-    /// See `from`.
+    /// End of the fault, in the same unit.
     pub to: u64,
-    /// What shows that it had an effect; `None` if nothing does.
+    /// Evidence that it had an effect, if any.
     pub effect: Option<String>,
 }
 
 /// A checker's part of the verdict.
 #[derive(Debug, Serialize)]
 pub struct Section {
-    /// Which checker.
+    /// The checker's name.
     pub checker: &'static str,
-    /// Its word.
+    /// Its result.
     pub word: VerdictKind,
-    /// What it says.
+    /// Its findings.
     pub text: Vec<String>,
 }
 
 /// The verdict.
 #[derive(Debug, Serialize)]
 pub struct Verdict {
-    /// In a word.
+    /// The overall result.
     pub word: VerdictKind,
-    /// Per checker, the coverage last.
+    /// One section per checker, with the coverage last.
     pub sections: Vec<Section>,
 }
 
-/// What a checker came to. `Err`: it failed, or its evidence is not there.
+/// A checker's name and result. `Err` means that it failed or its evidence is missing.
 pub type Checked = (&'static str, Result<CheckResult, String>);
 
 impl Verdict {
-    /// Judges a run by its checkers and by what its faults did.
+    /// Combines the checkers' results and the faults' effects into a verdict.
     pub fn new(checked: Vec<Checked>, bites: &[FaultRecord]) -> Self {
         let mut sections: Vec<Section> = checked.into_iter().map(section).collect();
         let idle: Vec<String> = bites
@@ -86,7 +86,7 @@ impl Verdict {
         Verdict { word, sections }
     }
 
-    /// For people.
+    /// Formats the verdict for display.
     pub fn text(&self) -> String {
         let mut text = String::new();
         for section in &self.sections {
@@ -105,7 +105,7 @@ impl Verdict {
 }
 
 impl VerdictKind {
-    /// In lower case.
+    /// The lower-case name.
     pub fn name(self) -> &'static str {
         match self {
             VerdictKind::Valid => "valid",
@@ -130,7 +130,7 @@ fn section((checker, result): Checked) -> Section {
     Section { checker, word, text }
 }
 
-/// Runs a checker; one that panics is one that failed.
+/// Runs a checker, treating a panic as its failure.
 pub fn guarded(check: impl FnOnce() -> CheckResult + std::panic::UnwindSafe) -> Result<CheckResult, String> {
     std::panic::catch_unwind(check).map_err(|panic| {
         let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref::<&str>().copied());

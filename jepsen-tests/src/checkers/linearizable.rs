@@ -1,9 +1,9 @@
-//! Linearizability after Wing and Gong, with Lowe's memo of what was tried.
+//! Linearizability after Wing and Gong, with Lowe's memoization.
 //!
 //! The search walks the events in order of time. At a call it tries to let the operation take effect there; at the
-//! return of one that has not taken effect it goes back. A pair of (operations that took effect, state) is entered
-//! once: whatever can follow it has been tried. Operations on different keys are judged apart (linearizability is
-//! local), which is what makes long histories possible.
+//! return of one that has not taken effect it backtracks. A pair of (operations that took effect, state) is explored
+//! only once. Operations on different keys are checked separately (linearizability is local), which is what makes long
+//! histories possible.
 //!
 //! An operation with unknown outcome has a call and no return: it may take effect at any later time, or never.
 //!
@@ -15,13 +15,13 @@ use std::collections::{BTreeMap, HashSet};
 use super::{CheckResult, Model};
 use crate::history::{Operation, Outcome};
 
-/// States entered per key before the search gives up: about a second.
+/// The most states explored per key before the search gives up; about a second.
 const MAX_STATES_PER_KEY: usize = 2_000_000;
 
 /// An operation on the object of a model.
 type ModelOperation<M> = Operation<<M as Model>::Call, <M as Model>::Answer>;
 
-/// Judges a history, apart for each key.
+/// Checks a history, separately for each key.
 pub fn check<M: Model, K: Ord + std::fmt::Display>(
     model: &M,
     operations: &[ModelOperation<M>],
@@ -80,15 +80,15 @@ struct Event {
 struct Search<'a, M: Model> {
     model: &'a M,
     operations: &'a [&'a ModelOperation<M>],
-    /// Event `i` is place `i + 1` of `links`; place 0 is the head of the list.
+    /// Event `i` is node `i + 1` of `links`; node 0 is the head of the list.
     events: Vec<Event>,
-    /// Place of the return of an operation, for those whose outcome is known.
+    /// The node of each operation's return, if its outcome is known.
     return_of: Vec<Option<usize>>,
-    /// (before, after) in the list of what has not taken effect yet.
+    /// The (previous, next) links of the list of events that have not taken effect yet.
     links: Vec<(usize, usize)>,
 }
 
-/// After the last place.
+/// Marks the end of the list.
 const END: usize = usize::MAX;
 
 impl<'a, M: Model> Search<'a, M> {
@@ -100,7 +100,7 @@ impl<'a, M: Model> Search<'a, M> {
                 timed.push((operation.returned, true, number));
             }
         }
-        // At equal times calls go first: then they overlap, which allows more.
+        // At equal times, calls sort before returns, so the operations overlap, which allows more orders.
         timed.sort_unstable();
         let events: Vec<Event> =
             timed.into_iter().map(|(_, returns, operation)| Event { operation, returns }).collect();
@@ -141,7 +141,7 @@ impl<'a, M: Model> Search<'a, M> {
                 place = self.links[place].1;
                 continue;
             }
-            // A return without effect, or the end with somebody waiting: the last decision was wrong.
+            // Reached the return of an operation that has not taken effect, or the end with one pending: backtrack.
             if let Some(Event { operation, .. }) = event.filter(|_| furthest.1.is_empty() || taken.len() > furthest.0) {
                 furthest = (taken.len(), self.describe(operation, &state));
             }
@@ -188,7 +188,7 @@ impl<'a, M: Model> Search<'a, M> {
         }
     }
 
-    /// The exact opposite of the last `lift`.
+    /// Undoes the last `lift`.
     fn put_back(&mut self, place: usize) {
         if let Some(returns) = self.return_of[self.events[place - 1].operation] {
             self.link(returns);

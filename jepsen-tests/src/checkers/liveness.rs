@@ -1,4 +1,4 @@
-//! Liveness: after the last fault is over everything that was begun must end, and clients must be served again.
+//! Liveness: after the last fault, every started session must finish, and clients must be served again.
 
 use super::CheckResult;
 use super::stalls::Stalls;
@@ -6,15 +6,15 @@ use super::stalls::Stalls;
 /// What was observed after the faults ended.
 #[derive(Clone, Debug)]
 pub struct RecoveryObservations {
-    /// Sessions that should have completed, each with how it was seen last.
+    /// The sessions that should have completed, each with its last observed phase.
     pub sessions: Vec<(String, String)>,
     /// Milliseconds from the end of the last fault to the first change that was acknowledged; `None` if none was.
     pub first_change_ms: Option<u64>,
-    /// How long was waited for the sessions, in milliseconds.
+    /// How long the harness waited for the sessions, in milliseconds.
     pub waited_ms: u64,
 }
 
-/// Judges the time after the faults.
+/// Checks the period after the faults.
 pub fn check(aftermath: &RecoveryObservations) -> CheckResult {
     let mut findings = Vec::new();
     if aftermath.first_change_ms.is_none() {
@@ -29,10 +29,10 @@ pub fn check(aftermath: &RecoveryObservations) -> CheckResult {
     CheckResult::from_findings(findings, aftermath.sessions.len() + 1)
 }
 
-/// A fault that leaves a majority which can reach each other.
+/// The duration of a fault that leaves a connected majority.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
-    /// Which.
+    /// The fault's name.
     pub fault: String,
     /// When it began, in nanoseconds of the run.
     pub from: u64,
@@ -40,8 +40,8 @@ pub struct Span {
     pub to: u64,
 }
 
-/// Judges the time during faults: with a majority there is progress, unless the disk under all nodes stood still.
-/// `successes` are in order, `limit` in nanoseconds.
+/// Checks progress during faults: a connected majority must make progress, unless the shared disk stalled. `successes`
+/// is sorted, and `limit` is in nanoseconds.
 pub fn progress(successes: &[u64], spans: &[Span], limit: u64, stalls: &Stalls) -> CheckResult {
     let (mut findings, mut explained) = (Vec::new(), Vec::new());
     for span in spans {
@@ -67,7 +67,7 @@ pub fn progress(successes: &[u64], spans: &[Span], limit: u64, stalls: &Stalls) 
     CheckResult::from_both(findings, explained, successes.len())
 }
 
-/// A time without any success.
+/// A period without any success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     /// When the last success before it was, in nanoseconds of the run.
@@ -76,7 +76,7 @@ pub struct Gap {
     pub length: u64,
 }
 
-/// The longest time without progress that touches the span from `from` to `to`, given when successes were.
+/// The longest period without a success that overlaps `from..to`, given the times of the successes.
 pub fn longest_gap(successes: &[u64], from: u64, to: u64) -> Gap {
     let before = successes.iter().rev().find(|at| **at <= from).copied().unwrap_or(0);
     let mut longest = Gap { from: before, length: 0 };

@@ -1,19 +1,19 @@
-//! The names of sessions, as clients see them: a model for the checkers.
+//! A model of session names as clients see them, for the checkers.
 //!
-//! A session that the harness starts for this runs nowhere (its roles ask for an agent that does not exist),
-//! so its name changes by what clients ask and by nothing else.
+//! These sessions never run, because their roles are pinned to an agent that does not exist. A name's state therefore
+//! changes only through client requests.
 
 use super::Model;
 use crate::history::edn::{ToEdn, string};
 
-/// What is asked of a name.
+/// A request about a name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Call {
     /// Start a session of this name.
     Start {
         /// The name.
         name: String,
-        /// Which of several specifications; another one under a name that exists is refused.
+        /// Selects one of several specifications. A different one under an existing name is rejected.
         variant: u8,
     },
     /// Cancel it.
@@ -21,17 +21,17 @@ pub enum Call {
         /// The name.
         name: String,
     },
-    /// Look at it.
+    /// Read it.
     Get {
         /// The name.
         name: String,
     },
 }
 
-/// What is answered.
+/// A response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// Started, or there already with the same specification.
+    /// Started, or already running with the same specification.
     Started,
     /// Cancelled, or cancelled before.
     Cancelled,
@@ -43,14 +43,14 @@ pub enum Answer {
     Exists,
     /// Refused: the session has ended.
     Ended,
-    /// Refused: nobody has the name.
+    /// Refused: no session has the name.
     Absent,
 }
 
-/// What a name stands for.
+/// The state of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Name {
-    /// Nothing.
+    /// No session has the name.
     Absent,
     /// A session that waits.
     Open {
@@ -64,7 +64,7 @@ pub enum Name {
     },
 }
 
-/// One name.
+/// The model of one name.
 #[derive(Clone, Copy, Debug)]
 pub struct Names;
 
@@ -93,7 +93,7 @@ impl Model for Names {
                 (*state, &[Answer::Started])
             }
             (Call::Start { .. }, Name::Open { .. }) => (*state, &[Answer::Exists]),
-            // A name that has ended is not a request that was answered: nothing is started under it.
+            // A start under the name of an ended session is rejected, even with the same specification.
             (Call::Start { .. }, Name::Cancelled { .. }) => (*state, &[Answer::Exists, Answer::Ended]),
             (Call::Cancel { .. } | Call::Get { .. }, Name::Absent) => (*state, &[Answer::Absent]),
             (Call::Cancel { .. }, Name::Open { variant }) => (Name::Cancelled { variant }, &[Answer::Cancelled]),

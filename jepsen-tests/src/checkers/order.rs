@@ -1,21 +1,21 @@
-//! The order witness: the log itself says in which order operations took effect.
+//! The order checker, which uses the log as the witness of the order in which operations took effect.
 //!
-//! Where answers carry the index of their log entry no search is needed: the operations are replayed in that order on
-//! the model, which must give the same answers; and an operation that was answered before another was asked must stand
-//! before it. This finds what linearizability per key cannot: an order that is wrong between keys.
+//! If responses carry the index of their log entry, no search is needed. The operations are replayed on the model in
+//! that order and must give the same responses, and an operation that returned before another was invoked must precede
+//! it. This finds what per-key linearizability cannot: a wrong order between keys.
 //!
-//! A request that was repeated under its id is answered by its first entry, so several answers may share an index only
-//! if they are the same operation of the same client.
+//! A request that is retried under its id is answered from its first entry, so responses may share an index only if
+//! they belong to the same operation of the same client.
 //!
-//! Operations without an index are not judged here: reads, and changes whose first answer was lost. Such a change may stand anywhere
-//! after it was asked for, so the replay goes on with every state that it may have led to.
+//! Operations without an index are not checked here: reads, and writes whose first response was lost. Such a write may
+//! take effect at any time after its invocation, so the replay continues with every state that it may have produced.
 
 use std::collections::{HashMap, HashSet};
 
 use super::{CheckResult, Model};
 use crate::history::{Operation, Outcome};
 
-/// Judges a history by the indices that its answers carry.
+/// Checks a history by the log indexes in its responses.
 pub fn check<M: Model, K: Eq + std::hash::Hash>(
     model: &M,
     operations: &[Operation<M::Call, M::Answer>],
@@ -38,7 +38,7 @@ pub fn check<M: Model, K: Eq + std::hash::Hash>(
     indexed.sort_by_key(|(index, ..)| *index);
     let mut findings = Vec::new();
     let mut states: HashMap<K, HashSet<M::State>> = HashMap::new();
-    // Latest invocation among operations with a lower index: whoever stands later must not have been answered before it.
+    // The latest invocation among operations with a lower index. A later entry must not have returned before it.
     let mut latest_call: Option<(u64, u64)> = None;
     let mut previous = None;
     for &(index, operation, answer) in &indexed {

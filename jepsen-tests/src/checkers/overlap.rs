@@ -1,7 +1,7 @@
-//! No two processes of a role at once.
+//! Checks that no two processes of a role run at once.
 //!
-//! The evidence is what processes wrote down: that they started, what they did, and whether at their start another
-//! process of the role could act. A process lived at least until its last line, so an overlap that is found is real.
+//! The evidence is the processes' own logs: when they started, what they did, and whether another process of the role
+//! could act at their start. A process lived at least until its last line, so any overlap that is found is real.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::outside::{Line, WorkerAction};
 /// (incarnation, process id) → (time of its first line, time of its last).
 type Lifetimes = BTreeMap<(u64, u32), (u64, u64)>;
 
-/// Judges what all workers wrote.
+/// Checks the logs of all workers.
 pub fn check(lines: &[Line]) -> CheckResult {
     let mut findings = Vec::new();
     let mut by_role: BTreeMap<(&str, &str), Lifetimes> = BTreeMap::new();
@@ -27,7 +27,7 @@ pub fn check(lines: &[Line]) -> CheckResult {
         }
     }
     for ((session, role), lives) in &by_role {
-        // Each against the one that had lived longest so far, in order of their starts.
+        // In order of their starts, compare each process with the one that has lived longest so far.
         let mut ordered: Vec<_> =
             lives.iter().map(|((incarnation, pid), (from, to))| (from, to, incarnation, pid)).collect();
         ordered.sort();

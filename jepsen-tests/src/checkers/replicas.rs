@@ -1,16 +1,16 @@
-//! What nodes say of themselves must fit together.
+//! Checks that the nodes' status reports are consistent.
 //!
-//! * Equal index, equal digest: on every node, at every time.
-//! * A leader is one *run* of a node. One that was killed and leads again in the term in which it was killed has forgotten entries
-//!   that it gave to others. In a term there may be several, one after the other: who leads is told by term and node.
-//!   (Term and leadership are not read in one moment: who says only once that it leads a term is not believed.)
-//! * Term and applied index of one run of a node never go back.
+//! * The same applied index has the same digest, on every node and at every time.
+//! * A leader is one *run* of a node. A node that is killed and leads again in the same term may have lost entries that
+//!   it replicated. A term can have several leaders in succession, so a leader is identified by term and node. (Term
+//!   and leadership are not read atomically, so a single report of leading a term is ignored.)
+//! * The term and applied index of one run of a node never decrease.
 
 use std::collections::BTreeMap;
 
 use super::CheckResult;
 
-/// What one node said of itself at one time.
+/// One status report of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
     /// Nanoseconds since the run began.
@@ -21,7 +21,7 @@ pub struct Observation {
     pub run: u32,
     /// Its term.
     pub term: u64,
-    /// Whether it says that it leads.
+    /// Whether it reports that it leads.
     pub leads: bool,
     /// Its applied index.
     pub applied: u64,
@@ -29,7 +29,7 @@ pub struct Observation {
     pub digest: String,
 }
 
-/// Judges all observations.
+/// Checks all observations.
 pub fn check(observations: &[Observation]) -> CheckResult {
     let mut findings = Vec::new();
     let mut digests: BTreeMap<u64, (&str, u64)> = BTreeMap::new();

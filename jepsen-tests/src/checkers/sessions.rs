@@ -1,8 +1,8 @@
-//! Sessions lose nothing, do nothing twice, and come to what a run without faults comes to.
+//! Checks that sessions lose nothing, repeat nothing, and reach the same result as a fault-free run.
 //!
-//! From the outside log of a session the *standing* events of each role are rebuilt: what its processes did, cut back
-//! where a later process began. In a completed session they must be those of a calm run of the same session, message by
-//! message, and each role must have finished with the same result. What was undone by a recovery does not stand.
+//! Each role's *surviving* events are rebuilt from the workers' external logs: what its processes did, truncated where
+//! a later process resumed. In a completed session they must equal those of a fault-free run of the same session,
+//! message by message, and each role must finish with the same result. Events that a recovery undid do not count.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::CheckResult;
 use crate::outside::{Line, WorkerAction};
 
-/// An event of a role that stands.
+/// A surviving event of a role.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Event {
     /// A message to `peer`.
@@ -32,7 +32,7 @@ pub enum Event {
         /// Its payload.
         payload: Value,
     },
-    /// A receive that was done, though the process died before it could write it down.
+    /// A receive that happened, although the process died before logging it.
     Unseen,
 }
 
@@ -41,7 +41,7 @@ pub enum Event {
 pub struct SurvivingHistory {
     /// Its events.
     pub events: Vec<Event>,
-    /// What it finished with, if the last process that acted has finished.
+    /// The role's result, if the last process that acted has finished.
     pub result: Option<Value>,
 }
 
@@ -50,13 +50,13 @@ pub struct SurvivingHistory {
 pub struct ObservedSession {
     /// Its name.
     pub session: String,
-    /// Whether the cluster calls it completed.
+    /// Whether the cluster reports it as completed.
     pub completed: bool,
     /// What its workers wrote.
     pub lines: Vec<Line>,
 }
 
-/// What stands of each role, and what cannot be put together.
+/// Rebuilds each role's surviving history. Also returns the inconsistencies found.
 pub fn standing(lines: &[Line]) -> (BTreeMap<String, SurvivingHistory>, Vec<String>) {
     let mut by_role: BTreeMap<&str, Vec<&Line>> = BTreeMap::new();
     for line in lines {
@@ -64,7 +64,7 @@ pub fn standing(lines: &[Line]) -> (BTreeMap<String, SurvivingHistory>, Vec<Stri
     }
     let (mut roles, mut findings) = (BTreeMap::new(), Vec::new());
     for (role, mut lines) in by_role {
-        // A process that lingers may write after its successor began; its lines belong to its own time.
+        // A lingering process may log after its successor started, so order by incarnation.
         lines.sort_by_key(|line| line.incarnation);
         let mut stands = SurvivingHistory::default();
         let mut asked = false;
@@ -95,7 +95,7 @@ pub fn standing(lines: &[Line]) -> (BTreeMap<String, SurvivingHistory>, Vec<Stri
     (roles, findings)
 }
 
-/// A process begins after `base` events; `asked`: the one before it died while it waited for a message.
+/// Handles a process that resumes after `base` events. `asked`: its predecessor died while waiting for a message.
 fn begin(stands: &mut SurvivingHistory, base: u64, asked: bool) -> Result<(), String> {
     let base = usize::try_from(base).unwrap_or(usize::MAX);
     let known = stands.events.len();
@@ -109,7 +109,7 @@ fn begin(stands: &mut SurvivingHistory, base: u64, asked: bool) -> Result<(), St
     Ok(())
 }
 
-/// Judges sessions against the calm run that each is to equal.
+/// Checks each session against its fault-free reference run.
 pub fn check(sessions: &[(ObservedSession, BTreeMap<String, SurvivingHistory>)]) -> CheckResult {
     let mut findings = Vec::new();
     let mut examined = 0;
@@ -152,7 +152,7 @@ fn compare(role: &str, stands: &SurvivingHistory, calm: &SurvivingHistory, findi
     }
 }
 
-/// What was received is what was sent: in order, nothing lost, nothing twice.
+/// Checks that each channel delivered exactly what was sent, in order.
 fn channels(roles: &BTreeMap<String, SurvivingHistory>, findings: &mut Vec<String>) {
     for (from, sender) in roles {
         for (to, receiver) in roles {

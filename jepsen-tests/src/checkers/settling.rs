@@ -1,7 +1,8 @@
-//! Unknown outcomes, settled from the committed log.
+//! Resolves unknown outcomes from the committed log.
 //!
-//! An operation that stays open excuses much: whatever it may have done, at any later time. The log says what was done. A name is
-//! started once and cancelled once at most, so an operation that made neither entry has changed nothing.
+//! An operation with an unknown outcome weakens the check, since it may take effect at any later time. The log shows
+//! what actually happened: a name is started and cancelled at most once, so an operation that produced neither entry
+//! changed nothing.
 
 use std::collections::HashMap;
 
@@ -14,9 +15,9 @@ type NameOperation = Operation<Call, Answer>;
 /// How a log entry can change a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ChangeKind {
-    /// It began a session.
+    /// The entry started a session.
     Started,
-    /// It ended one.
+    /// The entry cancelled a session.
     Cancelled,
 }
 
@@ -29,16 +30,16 @@ pub struct Change {
     pub name: String,
     /// What it did.
     pub deed: ChangeKind,
-    /// It was committed by then, on the clock of the history.
+    /// A time by which it was committed, on the history's clock.
     pub seen: u64,
 }
 
-/// What is known of the committed log, up to after the last operation.
+/// The known part of the committed log, up to after the last operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Log {
-    /// In the order in which they were told.
+    /// In the order in which they were received.
     pub changes: Vec<Change>,
-    /// Of what was asked from then on, no entry is missing.
+    /// No entry is missing for operations invoked from this time on.
     pub whole_since: u64,
 }
 
@@ -73,7 +74,7 @@ impl<'a> OperationIndex<'a> {
         OperationIndex(askers)
     }
 
-    /// Those that may have made an entry: the one whose answer names it, if there is one.
+    /// The operations that may have produced an entry; only the one whose response names it, if there is one.
     fn authors(&self, change: &'a Change) -> Vec<&'a NameOperation> {
         let may_have = |asked: &&NameOperation| {
             let outcome = asked.outcome == Outcome::Unknown || asked.outcome == Outcome::Known(change.deed.answer());
@@ -90,8 +91,8 @@ impl Log {
         self.changes.iter().map(|change| ((change.name.as_str(), change.deed), change)).collect()
     }
 
-    /// The history with what the log tells of unknown outcomes. One stays open if several may have made an entry, or if the log is not
-    /// whole where it would be.
+    /// The history with unknown outcomes resolved. An outcome stays unknown if several operations may have produced an
+    /// entry, or if the log is incomplete at that time.
     pub fn settle(&self, operations: &[NameOperation]) -> Vec<NameOperation> {
         let (askers, changes) = (OperationIndex::of(operations), self.by_deed());
         let settled = |asked: &NameOperation| {
@@ -115,8 +116,8 @@ impl Log {
         operations.iter().map(|asked| settled(asked).unwrap_or_else(|| asked.clone())).collect()
     }
 
-    /// Whether the log has what was acknowledged, once and in order, and no session that nobody may have started. The load also cancels
-    /// without a record.
+    /// Checks that the log has every acknowledged change, once and in order, and no session that no client started. The
+    /// load also cancels sessions without recording that.
     pub fn check(&self, operations: &[NameOperation]) -> CheckResult {
         let (askers, changes) = (OperationIndex::of(operations), self.by_deed());
         let mut findings = Vec::new();

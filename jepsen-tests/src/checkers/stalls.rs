@@ -1,10 +1,10 @@
-//! The machine under the cluster.
+//! Accounts for stalls of the machine's disk.
 //!
-//! All nodes of a run share one disk. When that takes no writes, no majority can commit, and a run says nothing of
-//! Rekindle. So the harness writes there itself all the time, and a finding is put down to the disk only if it would be
-//! none without the time in which those writes waited too.
+//! All nodes of a run share one disk. While it stalls, no majority can commit, which is not Rekindle's fault. The
+//! harness therefore writes to it constantly, and attributes a finding to the disk only if it disappears once the time
+//! that those writes waited is subtracted.
 //!
-//! Invariant: only waiting is excused. No disk makes two digests of one index.
+//! Invariant: only delays are excused. No disk stall explains two digests for one index.
 
 use super::CheckResult;
 
@@ -15,30 +15,30 @@ const MIN_WRITE_TIMEOUT_NS: u64 = 8_000_000_000;
 /// How long after a node's exit the harness may detect it.
 const MAX_DETECTION_DELAY_NS: u64 = 5_000_000_000;
 
-/// When the disk took no writes: from and to, in nanoseconds of the run, in order and apart from each other.
+/// The periods in which the disk stalled, in nanoseconds of the run; sorted and disjoint.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Stalls(pub Vec<(u64, u64)>);
 
-/// A process that ended though no fault ended it.
+/// A process that exited without being killed by a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct End {
     /// When it was noticed, in nanoseconds of the run.
     pub at: u64,
-    /// When it was started again; the greatest number if it was not.
+    /// When it was restarted; `u64::MAX` if it was not.
     pub back: u64,
     /// Its exit status; `None` for a signal.
     pub status: Option<i32>,
-    /// For people.
+    /// A description for the report.
     pub text: String,
 }
 
 impl Stalls {
-    /// How much of a time the disk stood still.
+    /// How long the disk stalled within `from..to`.
     pub fn within(&self, from: u64, to: u64) -> u64 {
         self.0.iter().map(|stall| stall.1.min(to).saturating_sub(stall.0.max(from))).sum()
     }
 
-    /// Whether a node that ended had waited for the disk: one write of the harness waited for as long, just before.
+    /// Whether a node exited because of a stall: one of the harness's writes waited as long, just before.
     fn ended(&self, end: &End) -> bool {
         let long = |(from, to): &(u64, u64)| {
             to - from >= MIN_WRITE_TIMEOUT_NS && *from < end.at && to + MAX_DETECTION_DELAY_NS >= end.at
@@ -46,7 +46,7 @@ impl Stalls {
         end.status == Some(EXIT_DISK_FAILED) && self.0.iter().any(long)
     }
 
-    /// The same, with the times for which nodes were away that had ended so.
+    /// The stalls, extended by the downtime of the nodes that they caused to exit.
     #[must_use]
     pub fn with_ends(&self, ends: &[End]) -> Self {
         let away = ends.iter().filter(|end| self.ended(end)).map(|end| (end.at, end.back));
@@ -63,7 +63,7 @@ impl Stalls {
     }
 }
 
-/// Judges ends of processes.
+/// Checks the unexpected exits of processes.
 pub fn ends(ends: &[End], stalls: &Stalls) -> CheckResult {
     let (excused, wrong): (Vec<&End>, Vec<&End>) = ends.iter().partition(|end| stalls.ended(end));
     let texts = |ends: Vec<&End>| ends.into_iter().map(|end| end.text.clone()).collect();

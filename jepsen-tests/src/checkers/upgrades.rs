@@ -1,4 +1,4 @@
-//! Upgrades: whoever works with the cluster notices nothing of them.
+//! Checks that an upgrade is invisible to clients and workers.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -7,7 +7,7 @@ use super::CheckResult;
 use crate::history::{Operation, Outcome};
 use crate::outside::{Line, WorkerAction};
 
-/// Every request was answered, whatever the client had to do for that.
+/// Checks that every request was answered, with any number of retries.
 pub fn requests<C: Debug, A>(operations: &[Operation<C, A>]) -> CheckResult {
     let open = operations.iter().filter(|operation| !matches!(operation.outcome, Outcome::Known(_)));
     let finding = |operation: &Operation<C, A>| {
@@ -17,7 +17,8 @@ pub fn requests<C: Debug, A>(operations: &[Operation<C, A>]) -> CheckResult {
     CheckResult::from_findings(open.map(finding).collect(), operations.len())
 }
 
-/// No worker was killed: whoever goes on with a role goes on from where the one before stood. Lines of each session in their order.
+/// Checks that no worker was killed: each process resumes where its predecessor stopped. Each session's lines must be
+/// in order.
 pub fn workers(lines: &[Line]) -> CheckResult {
     // Events that each role has done.
     let mut done: BTreeMap<(&str, &str), u64> = BTreeMap::new();
@@ -27,7 +28,7 @@ pub fn workers(lines: &[Line]) -> CheckResult {
         match what {
             WorkerAction::Start { base, .. } => {
                 processes += 1;
-                // It writes a message down before it is sent: the last one may not have left.
+                // A message is logged before it is sent, so the last one may not have been sent.
                 if *known > base + 1 {
                     findings.push(format!(
                         "process {incarnation} of role {role} of session {session}, on {host}, resumes after \

@@ -1,7 +1,7 @@
-//! Many clients that ask for sessions by name, each operation recorded.
+//! Many clients that start, cancel and read sessions by name, with each operation recorded.
 //!
-//! The sessions wait for an agent that does not exist, so nothing but the clients changes them. A name is in
-//! use for a part of the run and then left, long before the cluster forgets that it has ended.
+//! The sessions wait for an agent that does not exist, so only the clients change them. Each name is used for part of
+//! the run and then abandoned, long before the cluster deletes its ended session.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -29,7 +29,7 @@ global protocol Pair(role X, role Y) {
   hello() from X to Y;
 }
 ";
-/// How all names of recorded operations begin.
+/// The prefix of all names in recorded operations.
 pub const PREFIX: &str = "k";
 /// The prefix of the sessions that are started after all recorded operations.
 pub(super) const FINAL_NAME_PREFIX: &str = "k-last";
@@ -49,17 +49,17 @@ const OPERATION_INTERVAL: Duration = Duration::from_millis(40);
 /// The clients.
 #[derive(Clone, Debug)]
 pub struct Clients {
-    /// Nodes.
+    /// The nodes' endpoints.
     pub endpoints: Vec<String>,
-    /// Of the cluster.
+    /// The cluster secret.
     pub secret: ClusterSecret,
     /// How they reach the nodes.
     pub transport: Transport,
-    /// Seed of what they ask.
+    /// The seed for their requests.
     pub seed: u64,
-    /// How long names are in use, all together.
+    /// The total time over which names are used.
     pub duration: Duration,
-    /// Where they record.
+    /// Where they record their operations.
     pub history: Arc<History>,
     /// Set when they are to stop.
     pub stop: Arc<AtomicBool>,
@@ -81,8 +81,8 @@ impl Clients {
         Ok(())
     }
 
-    /// Starts and cancels sessions, and asks for each of that once more, under the same request ids, when it is long over: then it
-    /// must do nothing. Whether that holds is seen in the log.
+    /// Starts and cancels sessions, then repeats each request under the same request id after the session has ended.
+    /// The repeats must have no effect, which the log shows.
     pub async fn repeat_themselves(&self) -> Result<()> {
         let client = self.client()?;
         for round in 0_u32.. {
@@ -95,7 +95,7 @@ impl Clients {
             let starts = v1::StartSessionRequest { request_id: id(), ..start(&session, 0, &protocol) };
             let cancels = v1::CancelSessionRequest { session, request_id: id(), ..Default::default() };
             for _ in 0..2 {
-                // Who hears nothing asks again all the same.
+                // Ignore errors: the request is repeated either way.
                 let _ = client.start_session(starts.clone()).await;
                 let _ = client.cancel_session(cancels.clone()).await;
                 tokio::time::sleep(OPERATION_INTERVAL * 5).await;
@@ -104,7 +104,8 @@ impl Clients {
         Ok(())
     }
 
-    /// Tries to make an entry after all that they have asked for, by which who follows the log knows that it has seen everything.
+    /// Tries to commit a marker entry after all client requests, from which the log's follower knows that it has seen
+    /// everything.
     pub async fn mark_the_end(&self, attempt: u32) -> Result<()> {
         let client = self.client()?;
         let protocol = client.register_protocol(registration("pair.scr", PROTOCOL)).await?;
@@ -112,7 +113,7 @@ impl Clients {
         Ok(())
     }
 
-    /// One of them.
+    /// Connects one client.
     pub fn client(&self) -> Result<Client, ClientError> {
         let client = Client::connect(&self.endpoints)?.with_secret(Some(&self.secret));
         Ok(client.with_transport(self.transport.clone()).with_timeout(REQUEST_TIMEOUT))
@@ -133,7 +134,7 @@ impl Clients {
         Ok(())
     }
 
-    /// Which names are in use, and whether it is late in their life.
+    /// The current generation of names, and whether it is late in their lifetime.
     fn generation(&self) -> (u128, bool) {
         let life = (self.duration * u32::try_from(CONCURRENT_NAMES).unwrap_or(1) / SHORT_RUN_NAMES)
             .clamp(NAME_LIFETIME_RANGE.0, NAME_LIFETIME_RANGE.1)
@@ -142,8 +143,8 @@ impl Clients {
         (now / life, now % life * 10 >= life * 7)
     }
 
-    /// Late in the life of a name it is cancelled more often than before. The first client only looks: who changes nothing
-    /// does not notice that another node leads.
+    /// Draws a request. Cancels are more likely late in a name's lifetime. The first client only reads, because a
+    /// client that never writes does not notice a change of leader.
     fn draw(&self, dice: &mut SeededRng, number: u32) -> Call {
         let (generation, is_late) = self.generation();
         let name = name(dice.below(CONCURRENT_NAMES), generation);
@@ -157,7 +158,7 @@ impl Clients {
         }
     }
 
-    /// Asks once, and records what is heard.
+    /// Performs one operation, and records its outcome.
     pub async fn carry_out(&self, client: &Client, number: u32, call: Call, protocol: &str) -> Result<()> {
         let invoked = self.history.now();
         let outcome = match &call {
@@ -183,7 +184,7 @@ impl Clients {
     }
 }
 
-/// The operations that go through the log: reads are in no entry.
+/// The operations that go through the log, which excludes reads.
 pub fn logged(operations: &[NameOperation]) -> Vec<NameOperation> {
     operations.iter().filter(|asked| !matches!(asked.call, Call::Get { .. })).cloned().collect()
 }
@@ -192,7 +193,8 @@ fn name(number: usize, generation: u128) -> String {
     format!("{PREFIX}{number}-{generation}")
 }
 
-/// Cancels sessions that nobody asks for any more, so it is not recorded. Whether the cluster has answered for all.
+/// Cancels the sessions of a generation that is no longer used, without recording that. Returns whether the cluster
+/// answered for all.
 async fn sweep(client: &Client, generation: u128) -> bool {
     for number in 0..CONCURRENT_NAMES {
         let request = v1::CancelSessionRequest { session: name(number, generation), ..Default::default() };
@@ -210,7 +212,7 @@ fn seen(session: &v1::Session) -> Answer {
     }
 }
 
-/// What an answer of the client library means; an error is one that the harness cannot place.
+/// Converts a client library result to an outcome. Fails on a response that the harness does not expect.
 fn heard(answer: Result<Answer, ClientError>, changes: bool) -> Result<Outcome<Answer>> {
     match answer {
         Ok(answer) => Ok(Outcome::Known(answer)),
@@ -221,7 +223,7 @@ fn heard(answer: Result<Answer, ClientError>, changes: bool) -> Result<Outcome<A
         Err(ClientError::Refused { reason, .. }) if reason == "SESSION_ENDED" => Ok(Outcome::Known(Answer::Ended)),
         // Started again after its end.
         Err(ClientError::Refused { reason, .. }) if reason == "NAME_TAKEN" => Ok(Outcome::Known(Answer::Ended)),
-        // Of the second the leader has no room, and no attempt before had an outcome that is not known.
+        // The leader rejected the request for lack of capacity, and no earlier attempt had an unknown outcome.
         Err(ClientError::Refused { reason, .. }) if ["LIMIT", "DISK_FULL", "OVERLOADED"].contains(&reason.as_str()) => {
             Ok(Outcome::Failed)
         }
@@ -254,7 +256,7 @@ fn start(name: &str, variant: u8, protocol: &str) -> v1::StartSessionRequest {
     }
 }
 
-/// A protocol of one module.
+/// The registration request for a single-module protocol.
 pub fn registration(path: &str, text: &str) -> v1::RegisterProtocolRequest {
     v1::RegisterProtocolRequest {
         sources: vec![v1::Source { path: path.to_owned(), text: text.to_owned() }],

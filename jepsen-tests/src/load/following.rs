@@ -1,4 +1,4 @@
-//! Follows what the log does to the names of the clients, through all faults, as any watcher of the cluster does.
+//! Follows the log's changes to the clients' names through all faults, like any other watcher of the cluster.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -16,7 +16,7 @@ use crate::checkers::settling::{Change, ChangeKind, Log};
 /// Delay before retrying while the cluster has no leader.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Until an entry of [`Clients::mark_the_end`].
+/// Follows the log until the entry of [`Clients::mark_the_end`].
 pub async fn follow(clients: Clients) -> Result<Log> {
     let (client, mut log, mut after) = (clients.client()?, Log::default(), Some(0));
     loop {
@@ -35,7 +35,7 @@ pub async fn follow(clients: Clients) -> Result<Log> {
                         log.changes.extend(change(told, now));
                     }
                 }
-                // The node that was left to ask has begun with a snapshot.
+                // The node that answers now started from a snapshot, and lacks the earlier events.
                 Err(ClientError::Refused { reason, .. }) if reason == COMPACTED => after = None,
                 Err(ClientError::NoLeader { .. }) => tokio::time::sleep(RETRY_DELAY).await,
                 Err(error) => return Err(error).context("cannot watch the log"),

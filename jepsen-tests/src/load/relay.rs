@@ -1,7 +1,7 @@
-//! The worker of the harness: plays any role of `Relay`, in any recovery mode, and writes down what it does.
+//! The harness's worker: plays any role of `Relay`, in any recovery mode, and logs what it does.
 //!
-//! What it sends depends on nothing but the number of rounds and what it received, so that any two runs of a session
-//! that keep Rekindle's promise are equal, message by message.
+//! What it sends depends only on the number of rounds and on what it received, so any two correct runs of a session are
+//! equal, message by message.
 
 use std::io::{self, BufRead, Write};
 use std::path::PathBuf;
@@ -34,7 +34,7 @@ global protocol Relay(role A, role B, role C) {
 }
 ";
 
-/// A checkpoint every so many rounds.
+/// The number of rounds between checkpoints.
 const SAVE_EVERY: u64 = 8;
 
 /// What the worker is told on its command line.
@@ -58,7 +58,7 @@ struct RoleState {
     sum: u64,
 }
 
-/// Plays the role that the supervisor asks for, over these streams.
+/// Plays the role that the agent assigns, over these streams.
 pub fn play(part: &WorkerArgs, input: impl BufRead, output: impl Write) -> Result<()> {
     let worker = Worker::new(input, output)?;
     let host = std::env::var("REKINDLE_JEPSEN_HOST").unwrap_or_default();
@@ -114,7 +114,7 @@ impl<R: BufRead, W: Write> Player<R, W> {
 
     /// Needs nothing but the name of its state, so it can play `stateless`.
     fn third(&mut self) -> Result<Value> {
-        // Its host was lost before it could say that the role is done.
+        // The role had finished, but its host was lost before reporting that.
         if self.worker.next().is_empty() {
             return Ok(Value::Null);
         }

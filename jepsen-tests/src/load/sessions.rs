@@ -1,4 +1,4 @@
-//! Sessions of workers that write down what they do, some at a time, in mixed recovery modes.
+//! Runs sessions of workers that log their events, several at a time, in mixed recovery modes.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -27,32 +27,32 @@ const MODES: [v1::Mode; 3] = [v1::Mode::Restart, v1::Mode::Checkpoint, v1::Mode:
 /// The sessions of a run.
 #[derive(Clone, Debug)]
 pub struct Sessions {
-    /// Nodes.
+    /// The nodes' endpoints.
     pub endpoints: Vec<String>,
-    /// Of the cluster.
+    /// The cluster secret.
     pub secret: ClusterSecret,
     /// Names of the agents.
     pub agents: Vec<String>,
-    /// Folder of the outside logs.
+    /// The directory of the workers' external logs.
     pub folder: PathBuf,
     /// Rounds of each session.
     pub rounds: u64,
-    /// Between two of them.
+    /// The pause between two rounds.
     pub pause: Duration,
-    /// Seed of their modes and places.
+    /// The seed for their modes and placement.
     pub seed: u64,
     /// Set when no more are to be started.
     pub stop: Arc<AtomicBool>,
-    /// Names of those that were started, as far as is known, and how each was seen to end.
+    /// The sessions known to have started, each with its observed final phase.
     pub started: Arc<Mutex<BTreeMap<String, Option<SessionPhase>>>>,
     /// The number of the next one.
     pub next: Arc<AtomicU64>,
-    /// Whether every role can leave a host without doing anything twice.
+    /// Whether every role can move to another host without repeating work.
     pub movable: bool,
 }
 
 impl Sessions {
-    /// One session without faults: what all others are compared with. How long it took.
+    /// Runs the fault-free reference session that all others are compared with. Returns its duration.
     pub async fn calm(&self) -> Result<Duration> {
         let begin = Instant::now();
         let client = self.client()?;
@@ -76,7 +76,7 @@ impl Sessions {
         }
     }
 
-    /// Keeps so many sessions under way until it is stopped.
+    /// Keeps `at_a_time` sessions running until it is stopped.
     pub async fn run(self, at_a_time: usize) -> Result<()> {
         let client = self.client()?;
         let protocol = self.register(&client).await?;
@@ -96,18 +96,19 @@ impl Sessions {
             let number = self.next.fetch_add(1, Ordering::Relaxed);
             let name = format!("s{number}");
             let request = self.request(&name, number, protocol)?;
-            // The name is counted before it is asked for: one whose outcome is unknown may exist.
+            // Retry until the start is confirmed, since an attempt with an unknown outcome may have created the
+            // session.
             loop {
                 match client.start_session(request.clone()).await {
                     Ok(_) => break,
                     // An attempt whose outcome was unknown started it, and it has ended since.
                     Err(ClientError::Refused { reason, .. }) if reason == "NAME_TAKEN" => break,
-                    // The leader has no room, and hands over to one that has.
+                    // The leader lacks capacity; retry until it, or its successor, has some.
                     Err(ClientError::Refused { reason, .. }) if reason == "DISK_FULL" || reason == "OVERLOADED" => {
                         sleep(POLL_INTERVAL).await;
                     }
                     Err(ClientError::NoLeader { .. } | ClientError::OutcomeUnknown { .. }) => {
-                        // The same content under the same name is the same session.
+                        // Retrying is safe: the same content under the same name is the same session.
                         sleep(POLL_INTERVAL).await;
                     }
                     Err(error) => return Err(error).with_context(|| format!("cannot start session `{name}`")),
@@ -121,10 +122,10 @@ impl Sessions {
                         note(end);
                         break;
                     }
-                    // As an operator would once the disturbance is over.
+                    // Resume it, as an operator would once the fault is over.
                     Some(SessionPhase::Paused) => {
                         let request = v1::ResumeSessionRequest { session: name.clone(), ..Default::default() };
-                        // It is asked again for as long as it is paused.
+                        // The request is repeated for as long as the session is paused.
                         drop(client.resume_session(request).await);
                         sleep(POLL_INTERVAL).await;
                     }
@@ -195,7 +196,7 @@ impl Sessions {
     }
 }
 
-/// How a session stands; `None` if nobody can say.
+/// A session's phase; `None` if it cannot be read.
 pub async fn phase(client: &Client, name: &str) -> Option<SessionPhase> {
     let session = client.get_session(name, false).await.ok()?;
     SessionPhase::from_wire(session.summary?.phase).ok()

@@ -1,23 +1,22 @@
-//! Who no longer hears whom: the shapes of partitions, as pure functions.
+//! The shapes of network partitions, as pure functions.
 //!
-//! Places 0.. are nodes; agents come after them. A pair (at, from) means that what comes from `from` is
-//! dropped at `at`.
+//! Hosts are indexed with nodes first, then agents. A pair `(at, from)` means that host `at` drops packets from `from`.
 
 use crate::faults::Fault;
 use crate::schedule::SeededRng;
 
-/// Which hosts a partition is about.
+/// The hosts that a partition applies to.
 #[derive(Clone, Copy, Debug)]
 pub struct Hosts {
     /// How many nodes.
     pub nodes: usize,
     /// How many agents.
     pub agents: usize,
-    /// The place of the leader.
+    /// The index of the leader.
     pub leader: usize,
 }
 
-/// The pairs of a partition, and in words what it is. `None`: the fault is none.
+/// The pairs of a partition, and its description. `None` if the fault is not a partition.
 pub fn pairs(fault: Fault, hosts: Hosts, dice: &mut SeededRng) -> Option<(Vec<(usize, usize)>, String)> {
     let Hosts { nodes, agents, leader } = hosts;
     let order = dice.shuffled(nodes);
@@ -30,7 +29,7 @@ pub fn pairs(fault: Fault, hosts: Hosts, dice: &mut SeededRng) -> Option<(Vec<(u
             (apart(minority, majority), format!("{} | {}", names(minority), names(majority)))
         }
         Fault::MajorityRing => {
-            // With one more neighbour on each side everybody sees a majority, itself included.
+            // With this many neighbours on each side, every node sees a majority, including itself.
             let reach = (nodes / 2).div_ceil(2);
             let far = |one: usize, other: usize| {
                 let distance = one.abs_diff(other);
@@ -105,7 +104,7 @@ pub fn pairs(fault: Fault, hosts: Hosts, dice: &mut SeededRng) -> Option<(Vec<(u
     Some(found)
 }
 
-/// Both ways.
+/// The pairs that cut two groups off from each other, in both directions.
 fn apart(some: &[usize], others: &[usize]) -> Vec<(usize, usize)> {
     some.iter().flat_map(|one| others.iter().flat_map(|other| [(*one, *other), (*other, *one)])).collect()
 }

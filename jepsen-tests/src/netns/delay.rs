@@ -1,7 +1,7 @@
-//! Packets that are late, overtake each other, and come twice, on a kernel without netem.
+//! Delays, reorders and duplicates packets, on a kernel without netem.
 //!
-//! Hosts are given routes to each other by way of the harness. What they send there goes into a TUN device, from which a thread takes
-//! it, and puts it back later. So it happens to the connections that stand, too.
+//! Hosts get routes to each other through the harness. Their packets enter a TUN device, from which a thread reads them
+//! and reinjects them later. This also affects established connections.
 
 use std::collections::BTreeMap;
 use std::io::ErrorKind;
@@ -16,7 +16,7 @@ use super::process::done;
 use crate::schedule::SeededRng;
 
 const DEVICE: &str = "slow";
-/// Of the routes for what comes from hosts.
+/// The routing table for packets from the hosts.
 const TABLE: u32 = 77;
 const MIN_DELAY: Duration = Duration::from_millis(2);
 const MAX_DELAY: Duration = Duration::from_millis(50);
@@ -27,13 +27,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Counts of what was done to packets.
 #[derive(Debug, Default)]
 pub struct DelayStats {
-    /// Passed on.
+    /// Packets forwarded.
     pub packets: u64,
-    /// Of those, after one that had come later.
+    /// Packets forwarded after one that arrived later.
     pub overtaken: u64,
 }
 
-/// Holds up what these hosts send to each other, for so long. Blocks; what is under way at the end is lost.
+/// Delays the packets between these hosts for the duration `lasts`. Blocks; packets still held at the end are lost.
 pub fn delay(hosts: &[Host], lasts: Duration, dice: &mut SeededRng) -> Result<DelayStats> {
     let mut device = Tun::new_named(Interface::new(DEVICE)?).context("cannot create a TUN device")?;
     device.set_nonblocking(true)?;
@@ -53,13 +53,13 @@ pub fn delay(hosts: &[Host], lasts: Duration, dice: &mut SeededRng) -> Result<De
     detour("add")?;
     let delayed = hold_up(&device, Instant::now() + lasts, dice);
     detour("del")?;
-    // With its route. To close it is not enough.
+    // Delete the device along with its route; closing it is not enough.
     ip(Command::new("ip"), format!("link del {DEVICE}"))?;
     delayed
 }
 
 fn hold_up(device: &Tun, end: Instant, dice: &mut SeededRng) -> Result<DelayStats> {
-    // By when they are due, then by when they came.
+    // Keyed by due time, then by arrival order.
     let mut held: BTreeMap<(Instant, u64), Vec<u8>> = BTreeMap::new();
     let (mut delayed, mut came, mut newest) = (DelayStats::default(), 0, 0);
     let mut packet = vec![0; usize::from(u16::MAX)];

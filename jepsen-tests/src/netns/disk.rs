@@ -17,14 +17,14 @@ use crate::schedule::SeededRng;
 const SIZE: &str = "256m";
 /// How long killed processes may still use a disk.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
-/// `EXT4_IOC_SHUTDOWN` without flushing the journal: what the power going away does.
+/// `EXT4_IOC_SHUTDOWN` without flushing the journal, which simulates a power loss.
 const POWER_LOSS: &str = "import fcntl, os, struct, sys
 fcntl.ioctl(os.open(sys.argv[1], os.O_RDONLY), 0x8004587D, struct.pack('I', 2))";
 
 /// The disk of a node.
 #[derive(Clone, Debug)]
 pub struct NodeDisk {
-    /// Where it is mounted: the parent of the data folder.
+    /// The mount point, which is the parent of the data directory.
     pub folder: PathBuf,
     image: PathBuf,
 }
@@ -58,7 +58,7 @@ impl NodeDisk {
         self.folder.join("filler")
     }
 
-    /// Fills it to the last byte. How many bytes that took.
+    /// Fills the disk completely. Returns the number of bytes written.
     pub fn fill(&self) -> Result<u64> {
         let mut file = File::create(self.filler())?;
         let mut written = 0;
@@ -76,27 +76,28 @@ impl NodeDisk {
         Ok(written)
     }
 
-    /// Takes back what [`fill`](Self::fill) wrote.
+    /// Removes what [`fill`](Self::fill) wrote.
     pub fn unfill(&self) -> Result<()> {
         Ok(std::fs::remove_file(self.filler())?)
     }
 
-    /// Lets every write wait.
+    /// Blocks all writes.
     pub fn freeze(&self) -> Result<()> {
         done(Command::new("fsfreeze").arg("-f").arg(&self.folder))
     }
 
-    /// Lets writes go on.
+    /// Unblocks writes.
     pub fn thaw(&self) -> Result<()> {
         done(Command::new("fsfreeze").arg("-u").arg(&self.folder))
     }
 
-    /// The power goes: nothing can be written or read any more, what was not synced is lost.
+    /// Simulates a power loss: all I/O fails, and unsynced data is lost.
     pub fn cut_power(&self) -> Result<()> {
         done(Command::new("python3").args(["-c", POWER_LOSS]).arg(&self.folder))
     }
 
-    /// The power is back. Nobody may use the disk in between: what is being killed has a moment for it.
+    /// Remounts the disk after a power loss. It must be unused; a process that is being killed gets a moment to release
+    /// it.
     pub fn restore_power(&self) -> Result<()> {
         let end = Instant::now() + RELEASE_TIMEOUT;
         while let Err(error) = done(Command::new("umount").arg(&self.folder)) {
@@ -117,12 +118,12 @@ impl NodeDisk {
         self.folder.join("data.away")
     }
 
-    /// The data folder is gone. Nobody may use it.
+    /// Moves the data directory away. The node must be stopped.
     pub fn lose_data(&self) -> Result<()> {
         std::fs::rename(self.data(), self.away()).context("the node has no data to lose")
     }
 
-    /// The data folder is there again as it was; what came into its place is not.
+    /// Restores the original data directory, replacing any new one.
     pub fn find_data(&self) -> Result<()> {
         if self.data().exists() {
             std::fs::remove_dir_all(self.data())?;
@@ -130,7 +131,7 @@ impl NodeDisk {
         Ok(std::fs::rename(self.away(), self.data())?)
     }
 
-    /// Changes one bit in a file of the database: its log, a table or its manifest. Says where. Nobody may use it.
+    /// Flips one bit in the database's log, a table or its manifest, and describes where. The node must be stopped.
     pub fn flip_bit(&self, dice: &mut SeededRng) -> Result<String> {
         let kinds = ["(", "-name", "*.log", "-o", "-name", "*.sst", "-o", "-name", "MANIFEST-*", ")", "-size", "+0"];
         let found = output(Command::new("find").arg(self.data()).args(kinds))?;

@@ -1,4 +1,4 @@
-//! Into the namespaces of a run, and out of them.
+//! Enters the namespaces of a run.
 
 use std::ffi::OsString;
 use std::io::Read;
@@ -36,7 +36,7 @@ pub fn obstacle() -> Option<String> {
     }
 }
 
-/// What a fault needs and is not installed here.
+/// The missing tool that a fault needs, if any.
 pub fn lacks(fault: Fault) -> Option<&'static str> {
     let needs: Vec<(&'static str, bool)> = match fault {
         Fault::ClockJump => vec![("libfaketime", Path::new(FAKETIME).is_file())],
@@ -59,17 +59,17 @@ pub fn is_there(tool: &str) -> bool {
     std::env::var_os("PATH").is_some_and(|path| std::env::split_paths(&path).any(|folder| folder.join(tool).is_file()))
 }
 
-/// Whether this process is the one inside.
+/// Whether this process runs inside the namespaces.
 pub fn is_inside() -> bool {
     std::env::var_os(INSIDE_ENV_VAR).is_some()
 }
 
-/// Starts this program again with the same arguments in namespaces of its own, and returns what it exits with.
+/// Re-executes this program with the same arguments in new namespaces, and returns its exit status.
 ///
-/// Whoever is inside is told to stop by the end of its standard input, so it stops too if this process is killed.
+/// The inner process stops when its standard input closes, so it also stops if this process is killed.
 pub async fn go_inside(arguments: impl Iterator<Item = OsString>) -> Result<ExitCode> {
     let own = std::env::current_exe().context("cannot find this executable")?;
-    // The shell is process 1 there: it waits for all that is left to it, which the harness must not do.
+    // The shell is pid 1 in the namespace, so that it reaps orphans instead of the harness.
     let mut child = Command::new("unshare")
         .args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--"])
         .args(["sh", "-c", "\"$@\"; exit $?", "sh"])
@@ -96,13 +96,13 @@ fn wait(mut child: Child) -> Result<u8> {
     Ok(status.code().and_then(|code| u8::try_from(code).ok()).unwrap_or(1))
 }
 
-/// Returns when the process outside wants the run to stop, or is gone.
+/// Completes when the outer process wants the run to stop, or is gone.
 pub async fn told_to_stop() {
-    // Nobody writes: any return means that the other end is closed.
+    // Nothing is ever written, so any return means that the other end is closed.
     let _ = tokio::task::spawn_blocking(|| std::io::stdin().read(&mut [0])).await;
 }
 
-/// Folders that belong to the run alone: names of namespaces, mount points.
+/// Creates the directories that are private to the run: network namespace names and mount points.
 pub fn prepare(mounts: &Path) -> Result<()> {
     std::fs::create_dir_all("/run/netns")?;
     std::fs::create_dir_all(mounts)?;

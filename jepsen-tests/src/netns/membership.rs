@@ -1,4 +1,4 @@
-//! Nodes that go for good, and others that come in their places, as an operator would have it.
+//! Membership faults: removes and replaces nodes as an operator would.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::schedule::SeededRng;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const STEP_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A node is removed while it runs, and has to end by itself. Then a new one joins at its address.
+/// Removes a running node, which must exit by itself. A new one then joins at its address.
 pub(super) async fn renew(site: &Cluster, node: &Member) -> Result<FaultOutcome> {
     let (client, old) = (site.contact.client()?, number(site, node).await?);
     until("the node is removed", async || Ok(client.remove_node(old).await?)).await?;
@@ -26,8 +26,8 @@ pub(super) async fn renew(site: &Cluster, node: &Member) -> Result<FaultOutcome>
     Ok((node.host.name.clone(), Some(format!("node {old} exited, node {new} replaced it as a voter"))))
 }
 
-/// A node is started on files with a wrong bit. It may refuse them, or go on if that bit means nothing: digests tell if it does.
-/// Such a disk is not trusted again, so the node is replaced.
+/// Restarts a node with a flipped bit in its files. It may refuse to start, or continue if the bit is harmless, which
+/// the digests verify. The disk is not trusted again, so the node is replaced.
 pub(super) async fn flip(site: &Cluster, node: &Member, lasts: Duration, dice: &mut SeededRng) -> Result<FaultOutcome> {
     let (client, old) = (site.contact.client()?, number(site, node).await?);
     node.process().kill()?;
@@ -41,14 +41,14 @@ pub(super) async fn flip(site: &Cluster, node: &Member, lasts: Duration, dice: &
     Ok((node.host.name.clone(), Some(format!("{flipped}; node {old} {words}, node {new} replaced it as a voter"))))
 }
 
-/// Another node leads.
+/// Transfers leadership to another node.
 pub(super) async fn transfer(site: &Cluster) -> Result<FaultOutcome> {
     let client = site.contact.client()?;
     let to = until("another node leads", async || Ok(client.transfer_leader(None).await?)).await?;
     Ok(("the leader".to_owned(), Some(format!("node {to} leads"))))
 }
 
-/// Starts a node on an empty folder, and gives it its vote. Its number.
+/// Starts a node on an empty directory, and promotes it to voter. Returns its id.
 async fn join(site: &Cluster, node: &Member) -> Result<u64> {
     std::fs::remove_dir_all(node.disk.data())?;
     node.joins(&site.contact.endpoints);
@@ -67,7 +67,7 @@ async fn number(site: &Cluster, node: &Member) -> Result<u64> {
     .await
 }
 
-/// Repeats a step until it succeeds: each of them may be repeated.
+/// Retries an idempotent step until it succeeds.
 async fn until<T>(what: &str, step: impl AsyncFn() -> Result<T>) -> Result<T> {
     let end = Instant::now() + STEP_TIMEOUT;
     loop {

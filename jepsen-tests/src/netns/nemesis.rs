@@ -1,4 +1,4 @@
-//! Carries out faults, and looks whether they bite.
+//! Injects faults, and checks that they took effect.
 
 use std::process::Command;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -30,7 +30,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const WORKER_SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 const CLOCK_JUMP_YEARS: u64 = 10;
 
-/// Breaks things.
+/// Injects faults into a cluster.
 #[derive(Debug)]
 pub struct Nemesis {
     site: Cluster,
@@ -38,7 +38,7 @@ pub struct Nemesis {
     findings: Mutex<Vec<String>>,
 }
 
-/// A frozen disk thaws when this goes, whatever ends the run: what waits for it could not even be killed.
+/// Thaws a frozen disk when dropped, however the run ends, because a process that waits for it cannot even be killed.
 struct Frozen<'a>(&'a NodeDisk);
 
 impl Drop for Frozen<'_> {
@@ -55,7 +55,7 @@ impl Testbed for Nemesis {
 
     fn starts(&self, place: usize) -> Result<u32> {
         let mut process = self.site.nodes[place].process();
-        // When it has ended by itself is known by this.
+        // Polling records whether it has exited by itself.
         process.is_running()?;
         Ok(process.run)
     }
@@ -68,7 +68,7 @@ impl Testbed for Nemesis {
     }
 
     async fn strike(&self, planned: &PlannedFault) -> Result<FaultOutcome> {
-        // Whoever has ended by itself before is not excused by this fault.
+        // Record earlier unexpected exits, so that this fault does not excuse them.
         for member in self.site.members() {
             member.process().hold_ends()?;
         }
@@ -101,7 +101,7 @@ impl Testbed for Nemesis {
 }
 
 impl Nemesis {
-    /// One that breaks this site, after it has upgraded it.
+    /// A nemesis for this cluster, which first performs `upgrade`, if any.
     pub fn new(site: Cluster, upgrade: Option<Upgrade>) -> Self {
         Nemesis { site, upgrade, findings: Mutex::default() }
     }
@@ -169,13 +169,13 @@ impl Nemesis {
         let members: Vec<&Arc<Member>> = self.site.members().collect();
         let before = net::dropped(&self.site.hosts())?;
         net::cut(&self.site.hosts(), pairs)?;
-        // Where nobody talks anyway nothing is dropped: one try shows that the cut is one.
+        // No packets are dropped between hosts that do not communicate anyway, so probe once to verify the partition.
         let probe = pairs.first().filter(|_| planned.fault == Fault::TwoLeaves);
         let open =
             probe.is_some_and(|(at, from)| members[*from].host.reaches(members[*at].host.address, members[*at].port));
         let leader = self.site.contact.leader().await?;
         sleep(planned.lasts).await;
-        // Where everybody sees the leader nothing has to change; a busy machine may change it all the same.
+        // If all nodes still reach the leader, it need not change, although a busy machine may change it anyway.
         let same = leader.is_some() && self.site.contact.leader().await? == leader;
         let stays = if same { "leader unchanged" } else { "leader or term changed" };
         let dropped = net::dropped(&self.site.hosts())? - before;
@@ -203,8 +203,8 @@ impl Nemesis {
         Ok((node.host.name.clone(), killed.then(|| format!("killed as leader of term {term}, restarted"))))
     }
 
-    /// A node without its disk knows nothing of what it acknowledged. So many others stand still that only with it
-    /// there would be a majority: nothing must be answered then. Later it has its disk again.
+    /// Restarts a node with an empty disk while so many others are paused that a majority would need it. No request may
+    /// be answered then, because the node has lost what it acknowledged. Its disk is restored afterwards.
     async fn wipe(&self, place: usize, lasts: Duration, dice: &mut SeededRng) -> Result<FaultOutcome> {
         let nodes = self.site.nodes.len();
         let node = &self.site.nodes[place];
@@ -238,7 +238,7 @@ impl Nemesis {
         Ok((name.clone(), Some(format!("restarted with an empty directory, {words}"))))
     }
 
-    /// Kills these, and starts them again: the first one first.
+    /// Kills the nodes in `all`, and restarts them, beginning with `first`.
     fn kill_nodes(&self, first: usize, all: &[usize]) -> Result<FaultOutcome> {
         let mut order = vec![first];
         order.extend(all.iter().copied().filter(|place| *place != first));
@@ -293,7 +293,7 @@ async fn fill(node: &Member, lasts: Duration) -> Result<FaultOutcome> {
     let ran = node.process().is_running()?;
     node.disk.unfill()?;
     let words = if ran { "the node kept running" } else { "the node exited" };
-    // How a node takes it is in its log; an end is expected here.
+    // An exit is expected here; the node's log shows how it reacted.
     node.process().take_ends();
     Ok((node.host.name.clone(), refused.then(|| format!("full after {bytes} bytes, {words}"))))
 }
@@ -319,7 +319,7 @@ async fn freeze(node: &Member, lasts: Duration) -> Result<FaultOutcome> {
 fn cut_power(member: &Member) -> Result<FaultOutcome> {
     member.disk.cut_power()?;
     let gone = !member.disk.takes_writes();
-    // It may have noticed and ended by itself.
+    // It may have noticed and exited already.
     member.process().kill()?;
     member.process().take_ends();
     member.disk.restore_power()?;

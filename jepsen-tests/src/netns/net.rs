@@ -1,4 +1,4 @@
-//! Hosts of a run: a network namespace each, on one bridge, with rules that drop what a fault says.
+//! The hosts of a run: one network namespace each, on a shared bridge, with packet filter rules for faults.
 
 use std::io::Write;
 use std::net::Ipv4Addr;
@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::process::{done, output};
 
 pub(super) const BRIDGE: &str = "hub";
-/// Of the harness on that bridge.
+/// The harness's address on the bridge.
 pub(super) const HUB: &str = "10.77.0.254";
 
 /// The share of packets that [`lose`] drops.
@@ -23,11 +23,11 @@ pub struct Host {
     pub name: String,
     /// Its address.
     pub address: Ipv4Addr,
-    /// What stands in front of a command that is to run there.
+    /// The command prefix that runs a program on this host.
     enter: Vec<String>,
 }
 
-/// The bridge, in the harness's own namespace: clients reach every host, whatever is cut.
+/// Creates the bridge in the harness's own namespace, so that clients reach every host during any partition.
 pub fn bridge() -> Result<()> {
     let ip = |arguments: &str| done(Command::new("ip").args(arguments.split(' ')));
     ip("link set lo up")?;
@@ -36,7 +36,7 @@ pub fn bridge() -> Result<()> {
     ip(&format!("link set {BRIDGE} up"))
 }
 
-/// Has each first host of a pair drop what comes from the second.
+/// Makes the first host of each pair drop packets from the second.
 pub fn cut(hosts: &[Host], pairs: &[(usize, usize)]) -> Result<()> {
     hosts.iter().enumerate().try_for_each(|(at, host)| {
         let from: Vec<_> = pairs.iter().filter(|(to, _)| *to == at).map(|(_, from)| hosts[*from].address).collect();
@@ -44,7 +44,7 @@ pub fn cut(hosts: &[Host], pairs: &[(usize, usize)]) -> Result<()> {
     })
 }
 
-/// Has them lose a part of what comes from each other.
+/// Makes the hosts drop a share of each other's packets.
 pub fn lose(hosts: &[Host]) -> Result<()> {
     let all: Vec<_> = hosts.iter().map(|host| host.address).collect();
     hosts.iter().try_for_each(|host| host.add("lossy", &all))
@@ -56,7 +56,7 @@ pub fn dropped(hosts: &[Host]) -> Result<u64> {
 }
 
 impl Host {
-    /// Makes a host with the last byte of its address.
+    /// Creates a host; `number` is the last byte of its address.
     pub fn new(name: &str, number: u8) -> Result<Self> {
         let enter = vec!["nsenter".to_owned(), format!("--net=/run/netns/{name}"), "--".to_owned()];
         let host = Host { name: name.to_owned(), address: Ipv4Addr::new(10, 77, 0, number), enter };
@@ -74,7 +74,7 @@ impl Host {
         host.with_rules()
     }
 
-    /// A container that runs and may change its own rules.
+    /// A host for a running container that may change its own packet filter.
     pub fn of_container(name: &str, id: &str, address: Ipv4Addr) -> Result<Self> {
         let enter = ["docker", "exec", "-i", id].map(str::to_owned).to_vec();
         Host { name: name.to_owned(), address, enter }.with_rules()
@@ -101,14 +101,14 @@ impl Host {
         Ok(self)
     }
 
-    /// A program on this host. The process that runs it is the program's own.
+    /// A command that runs a program on this host.
     pub fn command(&self, program: impl AsRef<std::ffi::OsStr>) -> Command {
         let mut command = Command::new(&self.enter[0]);
         command.args(&self.enter[1..]).arg(program);
         command
     }
 
-    /// Drops nothing any more.
+    /// Stops dropping packets.
     pub fn heal(&self) -> Result<()> {
         self.rules("flush set inet faults cut\nflush set inet faults lossy\n")
     }
@@ -121,7 +121,7 @@ impl Host {
         entries.iter().find_map(|entry| entry["counter"]["packets"].as_u64()).context("nft lists no counter")
     }
 
-    /// Tries to reach a port of another host, for a moment.
+    /// Whether this host can connect to another host's port within a short timeout.
     pub fn reaches(&self, address: Ipv4Addr, port: u16) -> bool {
         let script = format!("exec 3<>/dev/tcp/{address}/{port}");
         done(self.command("timeout").args(["0.5", "bash", "-c", &script])).is_ok()

@@ -10,12 +10,12 @@ use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-/// Runs a command to its end; an error says what it printed.
+/// Runs a command to completion. An error includes its standard error.
 pub fn done(command: &mut Command) -> Result<()> {
     output(command).map(|_| ())
 }
 
-/// What a command printed.
+/// Runs a command, and returns its standard output.
 pub fn output(command: &mut Command) -> Result<String> {
     let output = command.stdin(Stdio::null()).output().with_context(|| format!("cannot run {command:?}"))?;
     ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr).trim());
@@ -31,28 +31,28 @@ pub struct UnexpectedExit {
     pub back: Option<Instant>,
     /// How it ended.
     pub status: ExitStatus,
-    /// For people.
+    /// A description for the report.
     pub text: String,
 }
 
 /// A program that is started, killed and started again.
 #[derive(Debug)]
 pub struct Process {
-    /// As it is called in the verdict.
+    /// Its name in the verdict.
     pub name: String,
     /// How often it was started.
     pub run: u32,
     log: PathBuf,
     child: Option<Child>,
-    /// Whether it was asked to end.
+    /// Whether it was asked to exit.
     dismissed: bool,
     ends: Vec<UnexpectedExit>,
-    /// How many of them came before the fault that is under way.
+    /// How many of `ends` preceded the current fault.
     held: usize,
 }
 
 impl Process {
-    /// One that has not been started; its output goes to `log`.
+    /// A process that is not started yet; its output goes to `log`.
     pub fn new(name: &str, log: PathBuf) -> Self {
         Process { name: name.to_owned(), run: 0, log, child: None, dismissed: false, ends: Vec::new(), held: 0 }
     }
@@ -80,7 +80,7 @@ impl Process {
         self.child.as_ref().map(Child::id)
     }
 
-    /// Looks whether it has ended by itself, and notes how. Whether it runs.
+    /// Whether it is running. Records an unexpected exit.
     pub fn is_running(&mut self) -> Result<bool> {
         let Some(child) = &mut self.child else { return Ok(false) };
         if let Some(status) = child.try_wait()? {
@@ -93,7 +93,7 @@ impl Process {
         Ok(self.child.is_some())
     }
 
-    /// Kills it. Whether it ran until then.
+    /// Kills it. Returns whether it was running.
     pub fn kill(&mut self) -> Result<bool> {
         if !self.is_running()? {
             return Ok(false);
@@ -104,7 +104,7 @@ impl Process {
         Ok(status.signal() == Some(Signal::SIGKILL as i32))
     }
 
-    /// Asks it to end, as an operator does.
+    /// Sends SIGTERM, as an operator would.
     pub fn dismiss(&mut self) -> Result<()> {
         self.dismissed = true;
         self.signal(Signal::SIGTERM)
@@ -117,26 +117,26 @@ impl Process {
         Ok(())
     }
 
-    /// A fault begins: no end so far is of its making.
+    /// Marks the start of a fault, so that earlier exits are not attributed to it.
     pub fn hold_ends(&mut self) -> Result<()> {
         self.is_running()?;
         self.held = self.ends.len();
         Ok(())
     }
 
-    /// Takes out how it has ended by itself since then.
+    /// Removes and returns the exits since [`Self::hold_ends`].
     pub fn take_ends(&mut self) -> Vec<UnexpectedExit> {
         self.ends.split_off(self.held)
     }
 
-    /// Takes out the ends that no fault has taken for its own.
+    /// Removes and returns all exits that no fault has claimed.
     pub fn take_all_ends(&mut self) -> Vec<UnexpectedExit> {
         self.held = 0;
         self.take_ends()
     }
 }
 
-/// A run leaves no process behind, and removes no folder under one.
+/// Kills the process, so that a run leaves none behind and deletes no directory that one still uses.
 impl Drop for Process {
     fn drop(&mut self) {
         if let Some(mut child) = self.child.take() {

@@ -18,10 +18,10 @@ use crate::run::{ClusterAccess, Options};
 const NODE_PORT: u16 = 7100;
 const AGENT_PORT: u16 = 7200;
 pub(super) const AGENT_METRICS_PORT: u16 = 7290;
-/// Where Debian puts it.
+/// The path of libfaketime on Debian.
 pub const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1";
 
-/// A node or an agent with everything under it.
+/// A node or an agent, with its host, disk and process.
 #[derive(Debug)]
 pub struct Member {
     /// Where it runs.
@@ -30,11 +30,11 @@ pub struct Member {
     pub port: u16,
     /// Its disk.
     pub disk: NodeDisk,
-    /// Offset of its wall clock, if clocks can be changed in this run.
+    /// The file with its wall clock's offset, if this run changes clocks.
     pub clock: Option<PathBuf>,
     process: Mutex<Process>,
     arguments: Vec<String>,
-    /// Those by which a node knows who it is.
+    /// The arguments that give a node its identity.
     identity: Mutex<Vec<String>>,
     build: Mutex<Build>,
 }
@@ -42,7 +42,7 @@ pub struct Member {
 /// The cluster.
 #[derive(Debug)]
 pub struct Cluster {
-    /// Node `i + 1` is at place `i`, until another one takes it.
+    /// Initially, node `i + 1` is at index `i`; a replacement takes over its index.
     pub nodes: Vec<Arc<Member>>,
     /// Agents.
     pub agents: Vec<Arc<Member>>,
@@ -73,12 +73,12 @@ impl Member {
         self.with_clock(command)
     }
 
-    /// From its next start on it runs this build.
+    /// Sets the build for its next start.
     pub fn run_with(&self, build: &Build) {
         build.clone_into(&mut self.build.lock().unwrap_or_else(PoisonError::into_inner));
     }
 
-    /// From its next start on it is a node that joins those at these endpoints.
+    /// Makes the node join the cluster at these endpoints at its next start.
     pub fn joins(&self, endpoints: &[String]) {
         let identity = vec![format!("--listen={}", self.endpoint()), format!("--join={}", endpoints.join(","))];
         *self.identity.lock().unwrap_or_else(PoisonError::into_inner) = identity;
@@ -105,7 +105,7 @@ impl Member {
         process.start(&mut self.command())
     }
 
-    /// Kills it and starts it again at once. Whether it ran until then.
+    /// Kills and immediately restarts it. Returns whether it was running.
     pub fn restart(&self) -> Result<bool> {
         let mut process = self.process();
         let ran = process.kill()?;
@@ -114,7 +114,7 @@ impl Member {
     }
 }
 
-/// Makes the secret without which nothing listens beyond loopback; gives its path, too.
+/// Creates the cluster secret, which is required to listen beyond loopback. Returns its path too.
 fn secret(rekindle: &Path, folder: &Path) -> Result<(String, ClusterSecret)> {
     let file = folder.join("secret");
     let made = Command::new(rekindle)
@@ -207,12 +207,12 @@ impl Cluster {
         Ok(Cluster { nodes, agents, contact })
     }
 
-    /// Starts what does not run.
+    /// Starts every member that is not running.
     pub fn start(&self) -> Result<()> {
         self.members().try_for_each(|member| member.start())
     }
 
-    /// Nodes first.
+    /// All members, nodes first.
     pub fn members(&self) -> impl Iterator<Item = &Arc<Member>> {
         self.nodes.iter().chain(&self.agents)
     }
@@ -222,7 +222,7 @@ impl Cluster {
         self.members().map(|member| member.host.clone()).collect()
     }
 
-    /// Ends every cut.
+    /// Heals all partitions.
     pub fn heal(&self) -> Result<()> {
         self.members().try_for_each(|member| member.host.heal())
     }

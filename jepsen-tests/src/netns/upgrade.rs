@@ -1,5 +1,6 @@
-//! Every process of the cluster is ended and started with another build, one after the other, while it works: to the new build, back to
-//! the one before, and to the new one again. Then the feature level is raised, and nothing leads back.
+//! A rolling upgrade under load: every process of the cluster is restarted in turn with the new build, then the
+//! previous one, and then the new one again. Finally the feature level is raised, after which a downgrade is
+//! impossible.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -22,7 +23,7 @@ const RESTART_TIMEOUT: Duration = Duration::from_secs(90);
 /// A build of the program under test.
 #[derive(Clone, Debug)]
 pub struct Build {
-    /// As it is called in the verdict.
+    /// Its name in the verdict.
     pub name: &'static str,
     /// The program.
     pub program: PathBuf,
@@ -30,16 +31,16 @@ pub struct Build {
     pub node_args: Vec<String>,
 }
 
-/// From where to where.
+/// The builds of an upgrade.
 #[derive(Clone, Debug)]
 pub struct Upgrade {
-    /// With this one the cluster begins.
+    /// The build that the cluster starts with.
     pub from: Build,
     /// The one under test.
     pub to: Build,
 }
 
-/// Upgrades a cluster that runs.
+/// Upgrades a running cluster.
 pub async fn roll(site: &Cluster, Upgrade { from, to }: &Upgrade, begin: Instant) -> Result<Vec<FaultRecord>> {
     let mut bites = Vec::new();
     let mut note = |bite: FaultRecord| {
@@ -87,7 +88,7 @@ async fn ended(member: &Member) -> Result<()> {
     within(&format!("{name} has not exited"), async || Ok((!member.process().is_running()?).then_some(()))).await
 }
 
-/// Ends a node, and starts it with another build.
+/// Stops a node, and restarts it with another build.
 async fn replace_node(site: &Cluster, node: &Member, build: &Build) -> Result<()> {
     ended(node).await?;
     node.run_with(build);
@@ -95,7 +96,7 @@ async fn replace_node(site: &Cluster, node: &Member, build: &Build) -> Result<()
     follows(site, node).await
 }
 
-/// The same of an agent, once all its roles have left.
+/// Stops an agent once all its roles have moved, and restarts it with another build.
 async fn replace_agent(site: &Cluster, agent: &Member, build: &Build) -> Result<()> {
     let (client, name) = (site.contact.client()?, &agent.host.name);
     let is_to = async |duty: Duty| {
@@ -132,7 +133,7 @@ async fn is_ready(agent: &Member) -> Result<bool> {
     Ok(answer.starts_with("HTTP/1.1 200"))
 }
 
-/// Waits until a node has what the leader had.
+/// Waits until a node has caught up with the leader's log.
 async fn follows(site: &Cluster, node: &Member) -> Result<()> {
     let (cluster, own) = (site.contact.client()?, site.contact.client()?.for_endpoints([node.endpoint()])?);
     let name = &node.host.name;
@@ -171,7 +172,7 @@ async fn raise(site: &Cluster) -> Result<u32> {
     Ok(level)
 }
 
-/// The build before ends when it meets the level. Then the new one takes its place again.
+/// Checks that the previous build exits when it meets the raised level, and then restores the new one.
 async fn go_back(site: &Cluster, node: &Member, from: &Build, to: &Build, begin: Instant) -> Result<FaultRecord> {
     let (before, target) = (nanos(begin), node.host.name.clone());
     ended(node).await?;

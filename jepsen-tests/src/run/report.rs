@@ -1,4 +1,4 @@
-//! From what a run has seen to its verdict.
+//! Turns a run's evidence into its verdict.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -22,21 +22,21 @@ use crate::{outside, timeline};
 /// A connected majority elects a leader and resumes well within this, even on a busy machine.
 const MAX_UNAVAILABILITY: Duration = Duration::from_secs(8);
 
-/// Everything that a run has seen.
+/// Everything that a run has observed.
 pub(super) struct Evidence {
     pub(super) operations: Vec<NameOperation>,
-    /// Or why it could not be read to its end.
+    /// The committed log, or why it could not be read to its end.
     pub(super) log: Result<Log, String>,
     pub(super) observations: Vec<replicas::Observation>,
     pub(super) aftermath: RecoveryObservations,
     pub(super) bites: Vec<FaultRecord>,
-    /// What processes did during faults and must not.
+    /// Violations that were observed during faults.
     pub(super) findings: Vec<String>,
-    /// Ends of processes that no fault brought about.
+    /// Process exits that no fault caused.
     pub(super) ends: Vec<End>,
-    /// When the machine's disk took no writes.
+    /// When the machine's disk stalled.
     pub(super) stalls: Stalls,
-    /// Index at which all nodes stood in the end.
+    /// The index that all nodes reached in the end.
     pub(super) agreed: Option<u64>,
 }
 
@@ -45,7 +45,8 @@ pub(super) fn is_change(operation: &NameOperation) -> bool {
     acknowledged && !matches!(operation.call, Call::Get { .. })
 }
 
-/// What the checkers `sessions`, `overlap` and `workers` say. One session is read at a time: those of an hour fit into no memory.
+/// Runs the checkers `sessions`, `overlap` and `workers`. Reads one session at a time, because an hour's logs do not
+/// fit in memory.
 fn judge_workers(options: &Options, aftermath: &RecoveryObservations) -> Result<[Result<CheckResult, String>; 3]> {
     let folder = options.outside();
     let read = |name: &str| {
@@ -56,7 +57,7 @@ fn judge_workers(options: &Options, aftermath: &RecoveryObservations) -> Result<
     let mut all = [(); 3].map(|()| Ok(CheckResult::Holds { examined: 0 }));
     for (name, phase) in &aftermath.sessions {
         let completed = phase == "completed";
-        // One that never came to run has written nothing.
+        // A session that never ran has no log.
         if !completed && !outside::path(&folder, name).exists() {
             continue;
         }
@@ -128,14 +129,14 @@ fn acknowledged_changes(operations: &[NameOperation]) -> Vec<u64> {
     at
 }
 
-/// A fault during which there must be progress.
+/// The span of a fault during which there must be progress, if this is one.
 fn connected(bite: &FaultRecord) -> Option<Span> {
     let fault = Fault::ALL.into_iter().find(|fault| fault.name() == bite.fault)?;
     let span = Span { fault: bite.fault.clone(), from: bite.from, to: bite.to };
     (fault.leaves_majority() && bite.effect.is_some()).then_some(span)
 }
 
-/// What a reader wants to know besides the verdict.
+/// Prints statistics that accompany the verdict.
 fn summary(options: &Options, evidence: &Evidence) {
     let successes = acknowledged_changes(&evidence.operations);
     let calm_end = options.plan.first().map_or(options.duration, |planned| planned.at);

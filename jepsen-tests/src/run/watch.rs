@@ -1,4 +1,4 @@
-//! Asks every node again and again what it says of itself.
+//! Polls the status of every node.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,7 +14,7 @@ use crate::checkers::replicas::Observation;
 use crate::history::nanos;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// A digest takes the node some work: not every time.
+/// Digests are expensive, so only one poll in this many asks for one.
 const DIGEST_EVERY: u32 = 4;
 
 /// What was observed.
@@ -23,17 +23,16 @@ pub(super) struct Watch {
     begin: Instant,
     stop: Arc<AtomicBool>,
     seen: Arc<Mutex<Vec<Observation>>>,
-    /// For each place, the index of the last digest that the node there showed.
+    /// For each node, the log index of the last digest that it reported.
     shown: Arc<Mutex<Vec<Option<u64>>>>,
 }
 
 impl Watch {
-    /// One that has seen nothing.
     pub(super) fn new(begin: Instant, nodes: usize) -> Self {
         Watch { begin, stop: Arc::default(), seen: Arc::default(), shown: Arc::new(Mutex::new(vec![None; nodes])) }
     }
 
-    /// Looks until it is stopped.
+    /// Polls until it is stopped.
     pub(super) async fn run(self, bed: Arc<impl Testbed>) -> Result<()> {
         let mut watchers = JoinSet::new();
         for place in 0..bed.contact().endpoints.len() {
@@ -53,7 +52,7 @@ impl Watch {
             }
             let run = bed.starts(place)?;
             let asked = client.statuses(round.is_multiple_of(DIGEST_EVERY)).await;
-            // An answer that came while the node was started anew is nobody's.
+            // Discard a response if the node restarted meanwhile, since its run is ambiguous.
             if bed.starts(place)? == run {
                 for (_, status) in asked {
                     if let Ok(status) = status {
@@ -92,7 +91,7 @@ impl Watch {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// The index of which all nodes have shown their digests last, if it is one.
+    /// The index of the nodes' latest digests, if it is the same for all.
     pub(super) fn agreement(&self) -> Option<u64> {
         let shown = self.shown.lock().unwrap_or_else(PoisonError::into_inner);
         shown.first()?.filter(|first| shown.iter().all(|index| *index == Some(*first)))

@@ -1,4 +1,4 @@
-//! Writes to the machine's disk for as long as a run lasts, beside the cluster, to know when the disk itself stands still.
+//! Writes to the machine's disk throughout a run, beside the cluster, to detect stalls of the disk itself.
 
 use std::fs::File;
 use std::io;
@@ -29,13 +29,13 @@ pub(super) struct DiskStallMonitor {
 #[derive(Debug, Default)]
 struct MonitorState {
     stalls: Vec<(u64, u64)>,
-    /// When the write began that is under way.
+    /// When the write in progress began.
     since: Option<u64>,
     failure: Option<io::Error>,
 }
 
 impl DiskStallMonitor {
-    /// Writes in this folder, which is on the disk that all nodes share. Times count from `begin`.
+    /// Writes in this directory, which is on the disk that all nodes share. Times count from `begin`.
     pub(super) fn start(folder: &Path, begin: Instant) -> Result<Self> {
         let file = File::create(folder.join("witness")).context("the harness cannot write to the disk")?;
         let (stop, seen) = (Arc::new(AtomicBool::new(false)), Arc::new(Mutex::new(MonitorState::default())));
@@ -66,7 +66,7 @@ impl DiskStallMonitor {
         Ok(DiskStallMonitor { begin, stop, seen })
     }
 
-    /// What it has seen so far, with the write that is under way.
+    /// The stalls so far, including a write that is stalled now.
     pub(super) fn stalls(&self) -> Result<Stalls> {
         let now = nanos(self.begin);
         let seen = lock(&self.seen);
@@ -77,7 +77,7 @@ impl DiskStallMonitor {
         Ok(Stalls(seen.stalls.iter().copied().chain(under_way).collect()))
     }
 
-    /// How much time has passed since `from` in which the disk took writes.
+    /// The time since `from`, excluding disk stalls.
     pub(super) fn elapsed(&self, from: Instant) -> Result<Duration> {
         let (passed, now) = (from.elapsed(), nanos(self.begin));
         let from = now.saturating_sub(u64::try_from(passed.as_nanos()).unwrap_or(u64::MAX));
@@ -87,7 +87,7 @@ impl DiskStallMonitor {
 
 impl Drop for DiskStallMonitor {
     fn drop(&mut self) {
-        // A thread that waits for the disk is not waited for.
+        // Do not join the thread, which may be blocked on the disk.
         self.stop.store(true, Ordering::Relaxed);
     }
 }

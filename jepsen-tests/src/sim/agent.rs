@@ -1,4 +1,5 @@
-//! One agent of a simulation: the real core, and around it what a host has: processes, a disk, streams, a link to the nodes.
+//! A simulated agent: the real core, surrounded by a simulated host with processes, a disk, streams and a link to the
+//! nodes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -18,27 +19,27 @@ use super::program::Program;
 #[derive(Debug, Default)]
 pub(super) struct Agent {
     pub(super) name: AgentId,
-    /// Of this run.
+    /// The address of this run of the agent.
     pub(super) address: String,
     pub(super) instance: AgentInstance,
     pub(super) runs: bool,
-    /// When the next run begins; `None` if it runs, or is gone for good.
+    /// When the agent restarts; `None` if it is running, or permanently gone.
     pub(super) back_at: Option<Duration>,
     pub(super) disk: Disk,
     pub(super) session: Option<Session>,
-    /// Revision of the last order of the session, once that has ended here.
+    /// The revision of the session's last directive, once the session has ended here.
     pub(super) ended: Option<u64>,
-    /// An order that waits for what its roles have left elsewhere, those for which that is missing, and since when.
+    /// A directive that waits for handovers, the roles whose data is still missing, and since when.
     pub(super) awaiting: Option<(Order, Vec<ArrivingRole>, Duration)>,
-    /// Each with the moment from which it may start.
+    /// Pending launches, each with its earliest start time.
     pub(super) launches: BTreeMap<RoleId, (Duration, Launch)>,
     pub(super) programs: BTreeMap<RoleId, Program>,
-    /// Processes whose end is not told.
+    /// Exited processes that have not been reported to the core.
     pub(super) dead: VecDeque<(Program, Exit)>,
     pub(super) streams: Streams,
-    /// What is told once no process of its role is left.
+    /// Reports that are sent once no process of their role is left.
     pub(super) farewells: Vec<Report>,
-    /// Until what they promise is on disk.
+    /// Acknowledgements held back until their messages are on disk.
     pub(super) answers: PendingSync<Answer>,
     pub(super) blobs: PendingBlobWork,
     pub(super) link: Link,
@@ -55,10 +56,10 @@ pub(super) struct FaultDeadlines {
     pub(super) drained: Option<Duration>,
 }
 
-/// What is said to messages of another agent.
+/// The acknowledgements of another agent's messages.
 #[derive(Debug)]
 pub(super) struct Answer {
-    /// Who sent them, to which address, over which connection.
+    /// The agent that sent the messages; `address` and `route` identify its stream.
     pub(super) to: usize,
     pub(super) address: String,
     pub(super) route: Option<Route>,
@@ -72,18 +73,18 @@ pub(super) struct Link {
     pub(super) up: bool,
     /// The instance that was last granted a lease.
     pub(super) held: Option<AgentInstance>,
-    /// Whether the leader does not renew the lease any more.
+    /// Whether the leader refuses to renew the lease.
     pub(super) revoked: bool,
     /// When the lease was last renewed.
     pub(super) renewed: Duration,
-    /// What the leader has said, and the agent has not heard.
+    /// Messages in flight from the leader to the agent.
     pub(super) down: VecDeque<LeaderMessage>,
-    /// Reports that are not answered; so many of them are sent on this stream.
+    /// Unanswered reports, of which the first `sent` were sent on this stream.
     pub(super) pending: VecDeque<(RequestId, Report)>,
     pub(super) sent: usize,
-    /// Orders that the stream begins with: how many are missing, and whether the session was among them.
+    /// During the initial directives of a stream: how many are still to come, and whether one was for the session.
     pub(super) roll_call: Option<(usize, bool)>,
-    /// Whether the agent believes that its workers are stopped.
+    /// Whether the agent considers its workers frozen.
     pub(super) suspended: bool,
     pub(super) draining: bool,
 }
@@ -95,12 +96,12 @@ pub(super) enum LeaderMessage {
     Reply(RequestId, Reply),
     /// Its lease is over.
     Dismissed,
-    /// Whether its roles are to leave.
+    /// Whether the agent is being drained.
     Drain(bool),
 }
 
 impl Link {
-    /// The stream breaks: what is on its way is lost.
+    /// Breaks the stream, losing the messages in flight.
     pub(super) fn cut(&mut self) {
         self.up = false;
         self.sent = 0;
@@ -110,18 +111,18 @@ impl Link {
 }
 
 impl Agent {
-    /// Whether a process of the role is there, dead or alive.
+    /// Whether the role has a process, dead or alive.
     pub(super) fn has_process(&self, role: RoleId) -> bool {
         self.programs.contains_key(&role) || self.dead.iter().any(|(program, _)| program.role == role)
     }
 
-    /// All that is in memory is gone. The disk is another matter.
+    /// Loses all in-memory state; the disk is kept.
     pub(super) fn die(&mut self) {
         let Agent { name, disk, until, .. } = std::mem::take(self);
         *self = Agent { name, disk, until, ..Agent::default() };
     }
 
-    /// The session is over here: every process of it is killed.
+    /// Ends the session on this agent, killing all its processes.
     pub(super) fn drop_session(&mut self) {
         self.ended = self.session.take().map(|session| session.revision()).or(self.ended);
         self.awaiting = None;

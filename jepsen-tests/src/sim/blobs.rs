@@ -1,4 +1,4 @@
-//! The blob store, which all agents share, and what each is about to do with it.
+//! The blob store that all agents share, and each agent's pending operations on it.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,11 +12,11 @@ use super::invariants::broken;
 #[derive(Debug, Default)]
 pub(super) struct BlobStore {
     there: BTreeMap<(RoleId, BlobName), String>,
-    /// Out of reach until somebody finds them.
+    /// Lost blobs, until an operator recovers them.
     gone: BTreeMap<(RoleId, BlobName), String>,
-    /// The most that there were at once.
+    /// The peak number of blobs.
     pub(super) most: usize,
-    /// How often a process missed what it was to go on from.
+    /// How often a process found its checkpoint missing.
     pub(super) missed: usize,
 }
 
@@ -40,7 +40,7 @@ impl BlobStore {
         Ok(Blob { store: StoreId(1), name, bytes: text.len() as u64, hash: [0; 32], content: Content::Json })
     }
 
-    /// `None`: it is lost. What was removed because nobody needed it is never asked for.
+    /// Reads a blob; `None` if it is lost. Reading one that was garbage-collected is a violation.
     pub(super) fn read(&mut self, role: RoleId, blob: &Blob) -> Option<String> {
         let found = self.there.get(&(role, blob.name)).cloned();
         if found.is_none() {
@@ -58,14 +58,14 @@ impl BlobStore {
         self.there.retain(|(whose, name), _| *whose != role || !garbage(name));
     }
 
-    /// One of them is lost. Whether there was any.
+    /// Loses one blob. Returns whether there was any.
     pub(super) fn lose(&mut self, number: usize) -> bool {
         let Some(key) = self.there.keys().nth(number % self.there.len().max(1)).copied() else { return false };
         self.gone.extend(self.there.remove_entry(&key));
         true
     }
 
-    /// An operator has found what was lost.
+    /// Restores the lost blobs, as an operator would.
     pub(super) fn find(&mut self) {
         self.there.append(&mut self.gone);
     }

@@ -1,4 +1,4 @@
-//! How faults are done, and how they end.
+//! Injects and heals faults.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use super::world::{World, session_id};
 const AGENT_REMOVAL_DELAY: Duration = Duration::from_secs(4);
 
 impl World {
-    /// Does a fault. Whether it hit anything.
+    /// Injects a fault. Returns whether it had an effect.
     pub(super) fn do_fault(&mut self, planned: &PlannedFault) -> bool {
         let drawn = |bound: usize| usize::try_from(planned.draw % bound.max(1) as u64).unwrap_or_default();
         let at = drawn(self.agents.len());
@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    /// Asks for the border so many after the last one that any role has passed.
+    /// Requests a checkpoint at the border that is `ahead` of the last one that any role has passed.
     fn save(&mut self, role: Option<RoleId>, ahead: u64) -> bool {
         let sessions = self.agents.iter().filter_map(|agent| agent.session.as_ref());
         let passed = sessions.flat_map(|session| session.describe(self.instant())).map(|now| now.border).max();
@@ -128,7 +128,7 @@ impl World {
         self.apply(None, Command::SaveSession { session, generation, border, role }) == Reply::Done
     }
 
-    /// In the session before, the process of this number died before it had done anything.
+    /// Reports a failure from the previous generation of the session, with the role's current incarnation number.
     fn report_of_before(&mut self, role: RoleId) -> bool {
         let now = self.session();
         let report = Command::Report(AgentReport::ReportFailure {
@@ -146,7 +146,7 @@ impl World {
         true
     }
 
-    /// A worker dies. Whether there was one.
+    /// Kills a worker. Returns whether there was one.
     pub(super) fn kill_worker(&mut self, draw: u64) -> bool {
         let exit = if draw.is_multiple_of(5) { Exit::Status(1) } else { Exit::Signal(9) };
         let Some((at, role)) = self.some_process(draw) else { return false };
@@ -172,7 +172,7 @@ impl World {
         was_up
     }
 
-    /// An agent dies, and all its workers with it. Some of what was on its way to the disk is there all the same.
+    /// Kills an agent with all its workers. The first `survive` unsynced batches still reach its disk.
     fn kill(&mut self, at: usize, back_at: Option<Duration>, survive: usize) -> bool {
         if !self.agents[at].runs {
             return false;
@@ -184,13 +184,13 @@ impl World {
         let agent = &mut self.agents[at];
         agent.die();
         agent.disk.crash(survive);
-        // The leader counts from when it last heard of it.
+        // The leader counts the lease from the agent's last renewal.
         agent.link.renewed = renewed;
         agent.back_at = back_at;
         true
     }
 
-    /// An agent dies, and finds an older copy of its disk when it comes back.
+    /// Kills an agent, which restarts with an older copy of its disk.
     fn play_back(&mut self, at: usize, back_at: Duration) -> bool {
         let killed = self.copies.contains_key(&at) && self.kill(at, Some(back_at), 0);
         if let Some(copy) = self.copies.remove(&at).filter(|_| killed) {
@@ -200,7 +200,7 @@ impl World {
         killed
     }
 
-    /// An agent dies for good, if another one is left.
+    /// Kills an agent permanently, if another one is left.
     fn lose(&mut self, at: usize) -> bool {
         let left = self.agents.iter().filter(|agent| agent.runs || agent.back_at.is_some()).count();
         if left < 2 || !(self.agents[at].runs || self.agents[at].back_at.is_some()) {
@@ -212,10 +212,10 @@ impl World {
         true
     }
 
-    /// A random core of the world heals: from now on nothing breaks there. The rest stays as it is, or is gone for good.
+    /// Ends fault injection, and heals a random subset of the world. The rest stays as it is, or is permanently lost.
     pub(super) fn heal(&mut self) {
         self.healed = true;
-        // What comes back now is looked at, however long nothing has happened.
+        // Reset the idle counter, so that what has just healed gets a chance to act.
         self.idle = 0;
         self.trace.tell(self.now, "HEAL", || "fault injection ends".to_owned());
         self.faults.clear();
@@ -234,7 +234,7 @@ impl World {
             self.agents[at].back_at = self.agents[at].back_at.map(|back| back.min(now));
         }
         if self.setting.spec.roles.iter().all(|role| role.stall_timeout_ms.is_none()) {
-            // Nobody but a timeout would notice.
+            // Without stall timeouts, nothing would ever detect a stalled worker.
             self.agents.iter_mut().flat_map(|agent| agent.programs.values_mut()).for_each(|it| it.stalled = false);
         }
     }

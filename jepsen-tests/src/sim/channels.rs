@@ -1,4 +1,4 @@
-//! Messages between agents, and those of roles that move.
+//! Messages between agents, and handovers of roles that move.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ impl World {
         self.apart.get(&(one.min(other), one.max(other))).is_none_or(|until| *until <= self.now)
     }
 
-    /// The agent that listens at an address, if it is reached from `at`.
+    /// The agent that listens at an address, if it is reachable from `at`.
     fn reached(&self, at: usize, address: &str) -> Option<usize> {
         let there = self.agents.iter().position(|agent| agent.runs && agent.address == address)?;
         (self.is_awake(there) && self.are_connected(at, there)).then_some(there)
@@ -74,7 +74,7 @@ impl World {
         true
     }
 
-    /// Hands out the answers of an agent that promise nothing but what is on its disk.
+    /// Delivers an agent's acknowledgements whose messages are on its disk.
     pub(super) fn release(&mut self, at: usize) {
         let synced = self.agents[at].session.as_ref().map_or(0, Session::synced);
         while let Some(Answer { to, address, route, said }) = self.agents[at].answers.release(synced) {
@@ -85,7 +85,7 @@ impl World {
         }
     }
 
-    /// An agent hears what another one says to its messages.
+    /// An agent receives another one's acknowledgements.
     pub(super) fn hear_answers(&mut self, at: usize) -> bool {
         let streams = &mut self.agents[at].streams.0;
         let Some(stream) = streams.values_mut().find(|stream| !stream.answers.is_empty()) else { return false };
@@ -94,7 +94,7 @@ impl World {
         true
     }
 
-    /// Breaks the streams of an agent that `meant` says, by whose they are and to whom.
+    /// Breaks the streams for which `meant(sender, receiver)` is true.
     pub(super) fn cut_streams(&mut self, meant: impl Fn(usize, Option<usize>) -> bool) {
         for at in 0..self.agents.len() {
             let addresses: Vec<String> = self.agents[at].streams.0.keys().cloned().collect();
@@ -111,7 +111,7 @@ impl World {
         }
     }
 
-    /// Brings what a role has left elsewhere, for an order that waits for it.
+    /// Fetches a role's data from its former agent, for a directive that waits for it.
     pub(super) fn fetch(&mut self, at: usize) -> bool {
         let Some((_, arriving, since)) = &self.agents[at].awaiting else { return false };
         let Some(ArrivingRole { role, incarnation, former, .. }) = arriving.first().cloned() else { return false };
@@ -123,7 +123,7 @@ impl World {
             return self.brought(at, None);
         };
         if self.agents[there].has_process(role) {
-            // Its last lines are still to come.
+            // The role's old process still has output to be read.
             return false;
         }
         let role_data = self.with(there, |session, _| session.start_handover(role, incarnation)).flatten();

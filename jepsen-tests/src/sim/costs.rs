@@ -1,7 +1,7 @@
-//! What crashes really cost: what `protocol analyze` foretells, measured.
+//! Measures the real cost of crashes, to compare it with the prediction of `protocol analyze`.
 //!
-//! In each run one role crashes at some moment. What is done again is what the replicated state machine decided. The measure is
-//! the same as in the prediction: to send everybody back to the stable line of that moment.
+//! In each run, one role crashes at a random moment, and the redone work follows from the state machine's decision. The
+//! baseline is the same as in the prediction: rolling every role back to the current stable line.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use super::truth::RoleEvent;
 use super::world::World;
 use crate::schedule::SeededRng;
 
-/// A loop is left after so many rounds on average, as in the prediction.
+/// The average number of rounds before a loop is left, as in the prediction.
 const ROUNDS: usize = 64;
 /// Steps allowed for one event or one recovery.
 const MAX_STEPS: usize = 40_000;
@@ -33,14 +33,14 @@ const MAX_STEPS: usize = 40_000;
 /// Events that were done again after crashes, and those that restarting all would have done again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Redone {
-    /// As it was.
+    /// The events actually redone.
     pub events: u64,
-    /// If everybody had gone back.
+    /// The events that restarting all roles would have redone.
     pub all: u64,
 }
 
-/// Runs a session of a deployment in which one role crashes within the first `longest` events. `None` if that had done all that
-/// it had to do.
+/// Runs a session of a deployment in which one role crashes within the first `longest` events. `None` if the role had
+/// already finished.
 pub fn crash_of(
     role: RoleId,
     image: &Arc<Image>,
@@ -79,7 +79,7 @@ fn setting(image: &Arc<Image>, deployment: &Deployment, dice: &mut SeededRng) ->
     setting
 }
 
-/// Events of the shortest way of a role from its first state back there; 1 if there is none.
+/// The length of a role's shortest cycle through its initial state; 1 if there is none.
 fn round(image: &Image, role: RoleId) -> usize {
     let machine = &image.machines[role.index()];
     let mut far = vec![None; machine.states.len()];
@@ -99,12 +99,12 @@ fn round(image: &Image, role: RoleId) -> usize {
 }
 
 impl World {
-    /// Events that stand.
+    /// The total number of surviving events.
     fn events(&self) -> u64 {
         self.roles().map(|role| self.truth.deeds(role).len() as u64).sum()
     }
 
-    /// Goes on until something holds, or the session is over.
+    /// Runs until the condition holds, or the session has ended.
     fn until(&mut self, holds: impl Fn(&World) -> bool) {
         for _ in 0..MAX_STEPS {
             if self.has_ended() || holds(self) {
@@ -115,7 +115,7 @@ impl World {
         broken("completion", format!("no progress: {}", self.stuck()));
     }
 
-    /// Kills the worker of a role, unless it has done all that it has to do.
+    /// Kills a role's worker, unless it has finished.
     fn crash(&mut self, role: RoleId, deployment: &Deployment) -> Option<Redone> {
         let image = self.setting.protocol.image.clone();
         let lives = |agent: &Agent| agent.programs.get(&role).is_some_and(|program| !program.has_ended(&image));

@@ -1,4 +1,4 @@
-//! What runs have really met.
+//! Counts what the runs actually exercised.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,7 +6,7 @@ use std::ops::AddAssign;
 
 use super::faults::Fault;
 
-/// How often each kind of fault was done, and how often it hit something.
+/// How often each kind of fault was injected, and how often it had an effect.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     faults: BTreeMap<Fault, (u64, u64)>,
@@ -14,17 +14,17 @@ pub struct Coverage {
     pub steps: u64,
     /// Entries of all logs.
     pub entries: u64,
-    /// Recoveries after which a session went on.
+    /// Recoveries after which a session resumed.
     pub recoveries: u64,
-    /// Positions that only a disk knew.
+    /// Positions that had to be read from a disk.
     pub asked_of_disks: u64,
     /// Disks that were found to be older copies of themselves.
     pub older_disks: u64,
-    /// Processes that missed the state that they were to go on from.
+    /// Processes that found their checkpoint missing.
     pub lost_states: u64,
-    /// Steps outside that were done when a process asked for them.
+    /// Steps that already had a result when a process asked for them.
     pub steps_remembered: u64,
-    /// The same of which nobody knew what had come of them.
+    /// Steps whose outcome was unknown when a process asked for them.
     pub steps_unknown: u64,
     /// Times that an external role's answers were withdrawn because its question changed.
     pub withdrawn_answers: u64,

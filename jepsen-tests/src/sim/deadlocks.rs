@@ -1,5 +1,5 @@
-//! Sessions whose recovery does not follow the protocol. Roles of them come to wait for each other for ever: that is found, and
-//! it is never said of a role that can go on.
+//! Sessions whose recovery ignores the protocol, so that roles can deadlock. Checks that such deadlocks are detected,
+//! and never reported for a role that can continue.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
@@ -25,20 +25,20 @@ const DELIVERY_STEPS: usize = 1_000;
 /// The outcome of such a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionOutcome {
-    /// Its workers were lucky.
+    /// The session ended without a deadlock.
     Ended,
-    /// Some of them waited for each other.
+    /// A deadlock was detected.
     Deadlock,
-    /// One heard what it did not expect, or failed too often.
+    /// A role received an unexpected message, or failed too often.
     Paused,
 }
 
-/// Runs a session in which whoever fails starts over alone, or with those that are declared after it.
+/// Runs a session in which a failed role starts over alone, or with those that are declared after it.
 pub fn without_protocol(seed: u64) -> Result<SessionOutcome, Violation> {
     let mut dice = SeededRng::new(seed);
     let mut setting = Scenario::draw(&mut dice);
     setting.spec.strategy = [Strategy::OneForOne, Strategy::RestForOne][dice.below(2)];
-    // What starts over without the protocol knows nothing of what was.
+    // These strategies restart roles without any state.
     let agents = setting.agents;
     for (number, (role, character)) in setting.spec.roles.iter_mut().zip(&mut setting.characters).enumerate() {
         role.agent = Some(agent_name(number % agents));
@@ -73,7 +73,7 @@ pub fn without_protocol(seed: u64) -> Result<SessionOutcome, Violation> {
     Ok(fate)
 }
 
-/// Whether somebody says that roles of the session wait for each other.
+/// Whether the session is paused because of a deadlock.
 pub(super) fn is_deadlocked(session: &Session) -> bool {
     session.paused.as_ref().is_some_and(|pause| pause.reason.starts_with(DEADLOCK_PREFIX))
 }
@@ -99,7 +99,8 @@ impl World {
         Some(self.roles().filter(|role| words.contains(&self.role_name(*role).as_str())).collect())
     }
 
-    /// Everything arrives that is under way, and an operator lets the session go on as it stands: whoever can do anything does it.
+    /// Checks that a reported deadlock is real: after delivering everything in flight and resuming the session, no
+    /// stuck role may advance.
     fn check_stuck(&mut self, stuck: &[RoleId]) {
         let at = |world: &World| -> Vec<u64> {
             let cut = world.cut();

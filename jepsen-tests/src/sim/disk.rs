@@ -1,4 +1,4 @@
-//! The disk of an agent: it has what was synced, and after a crash perhaps some of what was under way.
+//! An agent's simulated disk. A crash keeps what was synced, and possibly some of the pending writes.
 
 use std::collections::VecDeque;
 
@@ -17,7 +17,7 @@ const GROUP_COMMIT_BATCHES: usize = 32;
 pub(super) struct Disk {
     pub(super) id: StoreId,
     synced: StoredSession,
-    /// Each with the number of its last change.
+    /// The pending batches, each with the number of its last change.
     under_way: VecDeque<(u64, Vec<Change>)>,
 }
 
@@ -26,7 +26,7 @@ impl Disk {
         Disk { id: StoreId(id), ..Disk::default() }
     }
 
-    /// What somebody finds on it who copies it now.
+    /// A copy of the disk's synced content.
     pub(super) fn copy(&self) -> Self {
         Disk { id: self.id, synced: self.synced.clone(), under_way: VecDeque::new() }
     }
@@ -35,7 +35,7 @@ impl Disk {
         self.under_way.push_back((last, changes));
     }
 
-    /// The next batch is synced, or all if many wait; gives the number of the last change.
+    /// Syncs the next batch, or all if many are pending. Returns the number of the last change.
     pub(super) fn sync(&mut self) -> Option<u64> {
         let count = if self.under_way.len() > GROUP_COMMIT_BATCHES { self.under_way.len() } else { 1 };
         (0..count).filter_map(|_| self.settle()).last()
@@ -49,7 +49,7 @@ impl Disk {
         Some(last)
     }
 
-    /// The agent dies. Of what was under way, the first `survive` batches are there all the same.
+    /// Simulates a crash, in which only the first `survive` pending batches reach the disk.
     pub(super) fn crash(&mut self, survive: usize) {
         for _ in 0..survive {
             self.settle();
@@ -57,7 +57,7 @@ impl Disk {
         self.under_way.clear();
     }
 
-    /// The session is over.
+    /// Deletes the session's data.
     pub(super) fn forget(&mut self) {
         self.under_way.clear();
         self.synced = StoredSession::default();
@@ -76,7 +76,7 @@ impl Disk {
         self.synced.roles.iter().map(reached).collect()
     }
 
-    /// What an agent without the session answers to an order, from its disk.
+    /// The positions that an agent without the session in memory reports from its disk.
     pub(super) fn positions(&self, order: &Order) -> Vec<Report> {
         let Goal::Freeze { recovery, roles } = &order.goal else { return vec![] };
         let report = |role: &RoleId| {

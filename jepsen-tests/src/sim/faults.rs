@@ -1,4 +1,4 @@
-//! What is broken in a run, and when: all of it is drawn from the seed before the run begins, so that a run can be repeated with
+//! The faults of a run and their timing. All are drawn from the seed in advance, so that a run can be repeated with
 //! fewer faults.
 
 use std::collections::BTreeSet;
@@ -9,64 +9,64 @@ use rekindle_protocol::recovery::policy::Retention;
 use super::setting::Scenario;
 use crate::schedule::SeededRng;
 
-/// A kind of fault. Those with a duration end by themselves, or when the core heals.
+/// A kind of fault. Those with a duration end by themselves, or when the world heals.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Fault {
     KillWorker,
-    /// A worker does nothing any more.
+    /// A worker hangs.
     Stall,
-    /// A worker leaves the protocol.
+    /// A worker violates the protocol.
     Misbehave,
-    /// An agent dies with its workers and all that it has in memory; another run of it begins at once, or later.
+    /// An agent dies with its workers and its in-memory state, and restarts at once or later.
     KillAgent,
     KillAllAgents,
-    /// The same, and its disk is lost.
+    /// An agent dies, and its disk is lost.
     EmptyFolder,
-    /// An agent dies for good. An operator says so.
+    /// An agent dies permanently, and an operator declares it lost.
     LoseAgent,
     /// Two agents do not reach each other.
     Apart,
     /// An agent does not reach the nodes.
     CutOff,
-    /// An agent stands still; its keeper does not.
+    /// An agent is paused, but its keeper is not.
     Freeze,
     /// All connections of an agent break once.
     Reconnect,
-    /// What is on its way to an agent takes longer.
+    /// Messages to an agent are delayed.
     Slow,
-    /// Another node leads: what the last one was about to send is lost.
+    /// The leader changes, and its unsent messages are lost.
     NewLeader,
     /// A report reaches the log once more, much later.
     Echo,
     /// A host cannot start any worker.
     Unfit,
-    /// An operator wants an agent to run nothing.
+    /// An operator drains an agent.
     Drain,
-    /// An operator has a role started anew, maybe with other code.
+    /// An operator restarts a role, possibly with different code.
     Restart,
     /// A blob is lost.
     LoseBlob,
-    /// An operator has a role go to another agent, a certain one or any.
+    /// An operator moves a role to a specific agent, or to any other.
     Move,
-    /// Somebody copies what an agent has on disk.
+    /// An agent's disk is copied.
     CopyDisk,
-    /// An agent dies, and the next run of it finds that copy where its disk was.
+    /// An agent dies, and restarts with that copy in place of its disk.
     OldDisk,
-    /// An operator has all roles save their states at the same border, or one with its peers.
+    /// An operator requests a checkpoint at one border, of all roles or of one with its peers.
     Save,
     /// The report of a failure in an earlier session of this name reaches the log.
     Namesake,
 }
 
-/// Number of the first role that is moved, in every run.
+/// The number of the first `Move` fault in every run.
 const FIRST_MOVE: usize = 100;
-/// Number of the first disk that is copied, in every run.
+/// The number of the first `CopyDisk` fault in every run.
 const FIRST_COPY: usize = 200;
 /// Number of the first of the [`strays`], in every run.
 const FIRST_STRAY: usize = 300;
 
 impl Fault {
-    /// Those that are drawn alike.
+    /// The faults that are drawn from one common pool.
     pub(super) const ALL: [Fault; 18] = [
         Fault::KillWorker,
         Fault::Stall,
@@ -88,7 +88,7 @@ impl Fault {
         Fault::LoseBlob,
     ];
 
-    /// Those that are drawn in a way of their own.
+    /// The faults that are each drawn separately.
     pub(super) const OTHERS: [Fault; 5] = [Fault::Move, Fault::CopyDisk, Fault::OldDisk, Fault::Save, Fault::Namesake];
 
     /// Whether it can have an effect.
@@ -107,14 +107,14 @@ impl Fault {
 /// One fault of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PlannedFault {
-    /// Its number, by which it can be left out.
+    /// Identifies the fault, so that it can be excluded.
     pub(super) number: usize,
-    /// After so many steps.
+    /// The step at which it is injected.
     pub(super) step: u64,
     pub(super) fault: Fault,
-    /// Decides whom it hits.
+    /// The random number that selects its target.
     pub(super) draw: u64,
-    /// For how long, in milliseconds.
+    /// Its duration, in milliseconds.
     pub(super) lasts_ms: u64,
 }
 
@@ -125,7 +125,7 @@ impl fmt::Display for PlannedFault {
     }
 }
 
-/// All faults of a run but those left out, in order.
+/// All faults of a run except those in `without`, in order.
 pub(super) fn plan(
     seed: u64,
     dice: &mut SeededRng,
@@ -145,13 +145,13 @@ pub(super) fn plan(
             PlannedFault { number, step: dice.below(horizon) as u64, fault, draw: dice.roll(), lasts_ms }
         })
         .collect();
-    // Two at once find more than two far apart.
+    // Faults close together find more bugs than faults far apart.
     for at in 1..faults.len() {
         if dice.below(3) == 0 {
             faults[at].step = faults[at - 1].step + dice.below(12) as u64;
         }
     }
-    // Drawn last, so that the others of a seed are what they were before there was this one.
+    // Drawn last, so that adding this fault did not change the other faults of existing seeds.
     let is_durable = setting.spec.retention == Retention::Durable;
     let moves = if Fault::Move.is_possible(setting) && !is_durable { dice.below(3) } else { 0 };
     faults.extend((FIRST_MOVE..).take(moves).map(|number| {
@@ -168,12 +168,12 @@ pub(super) fn plan(
         let planned = |number, step, fault| PlannedFault { number, step: step as u64, fault, draw, lasts_ms };
         faults.extend([planned(number, taken, Fault::CopyDisk), planned(number + 1, used, Fault::OldDisk)]);
     }
-    // For a share of the seeds only, so that recorded ones stay the runs that they were.
+    // Only for a share of the seeds, so that the recorded seeds still give the same runs.
     if seed % 10 == 5 {
         faults.extend(strays(dice, &faults, horizon));
     }
     if Fault::Move.is_possible(setting) && is_durable && !setting.long {
-        // With dice of their own, so that the rest of a recorded seed stays the same.
+        // Use a separate generator, so that the rest of a recorded seed stays the same.
         faults.extend(transfers(&mut SeededRng::new(!seed), &faults, horizon));
     }
     faults.retain(|planned| !without.contains(&planned.number));
@@ -181,7 +181,7 @@ pub(super) fn plan(
     faults
 }
 
-/// What comes from outside the session, shortly before another fault if there is one: so that meets it half done.
+/// Checkpoint requests and stale reports, each shortly before another fault if there is one, which then interrupts it.
 fn strays(dice: &mut SeededRng, others: &[PlannedFault], horizon: usize) -> Vec<PlannedFault> {
     let stray = |(number, fault)| {
         let other = others.get(dice.below(others.len() + 1));

@@ -1,4 +1,4 @@
-//! What an agent's host does: carries out what the core wants, runs processes, syncs the disk.
+//! An agent's simulated host: carries out the core's effects, runs processes, and syncs the disk.
 
 use std::time::{Duration, Instant};
 
@@ -18,7 +18,7 @@ use super::world::{World, session_id};
 const SPAWN_RETRY_DELAY: Duration = Duration::from_millis(200);
 
 impl World {
-    /// Has the core of an agent take something in, and carries out what it makes of that.
+    /// Gives an input to an agent's core, and carries out the resulting effects.
     pub(super) fn with<T>(&mut self, at: usize, act: impl FnOnce(&mut Session, Instant) -> T) -> Option<T> {
         let now = self.instant();
         let given = act(self.agents[at].session.as_mut()?, now);
@@ -47,7 +47,7 @@ impl World {
         self.release(at);
     }
 
-    /// Tells that the processes of roles are gone that others are to have.
+    /// Sends the release confirmations of roles whose processes are gone.
     fn say_farewell(&mut self, at: usize) {
         let mut farewells = std::mem::take(&mut self.agents[at].farewells);
         for report in farewells.extract_if(.., |report| !self.agents[at].has_process(report.role)).collect::<Vec<_>>() {
@@ -97,7 +97,7 @@ impl World {
         self.agents[at].link.pending.push_back((rekindle_statemachine::ids::RequestId(id), report));
     }
 
-    /// A line reaches a process, or comes too late for one that has just died: the event is done all the same.
+    /// Delivers a line to a process. The event counts even if the process has just died.
     fn write(&mut self, at: usize, role: RoleId, incarnation: Incarnation, line: &[u8]) {
         let heard: IncomingLine<'_> = match serde_json::from_slice(line) {
             Ok(heard) => heard,
@@ -106,7 +106,7 @@ impl World {
         let Agent { programs, dead, .. } = &mut self.agents[at];
         let mut all = programs.values_mut().chain(dead.iter_mut().map(|(program, _)| program));
         let Some(program) = all.find(|it| it.role == role && it.incarnation == incarnation.0) else { return };
-        // One that the cluster has replaced already, and that has not heard of it, may be given anything.
+        // A process that the cluster has already replaced may receive anything until its agent learns of that.
         let known = self.machine.session(&session_id()).and_then(|session| session.role(role));
         let stands = known.is_some_and(|known| known.incarnation == incarnation);
         let image = &self.setting.protocol.image;
@@ -128,7 +128,7 @@ impl World {
         }
     }
 
-    /// What a worker is told to be safe is in the log, as long as its process is the one that the log knows.
+    /// Checks that a checkpoint confirmed to a worker is in the log, if its process is still the current one.
     fn check_stored(&self, role: RoleId, incarnation: Incarnation, position: Option<u64>) {
         let known = self.session().role(role).filter(|known| known.incarnation == incarnation);
         if known.is_some_and(|known| position > Some(known.progress.known())) && !self.has_ended() {
@@ -144,7 +144,7 @@ impl World {
         }
     }
 
-    /// Starts a process whose time has come.
+    /// Starts a process that is due.
     pub(super) fn start_process(&mut self, at: usize) -> bool {
         let now = self.now;
         let agent = &mut self.agents[at];
@@ -154,7 +154,7 @@ impl World {
         if agent.until.unfit > now {
             launch.failures += 1;
             let again = self.with(at, |session, _| session.cannot_start(&launch, "the program is missing", true));
-            // The order that took it away may have been followed by one that brings it back.
+            // The directive that removed the role may have been followed by one that brings it back.
             if again == Some(true) {
                 self.agents[at].launches.entry(role).or_insert((now + SPAWN_RETRY_DELAY, launch));
             }
@@ -204,7 +204,7 @@ impl World {
             self.checks.outputs.starts_without_state(role, base);
         }
         let fits = match saved {
-            // Whoever has no state to save has saved `null`.
+            // A role without state saves `null`.
             Some(saved) => saved == base.to_string() || (saved == "null" && character.fresh),
             None => base == 0 || character.fresh || launch.start.mode == Mode::Stateless,
         };
@@ -226,7 +226,7 @@ impl World {
         });
     }
 
-    /// A process does something.
+    /// Lets one process take a step.
     pub(super) fn work(&mut self, at: usize) -> bool {
         let standing = !self.working;
         let count = self.agents[at].programs.len();
@@ -270,26 +270,26 @@ impl World {
         true
     }
 
-    /// The agent sees that a process has ended, after all that it wrote.
+    /// The agent reads an exited process's remaining output, and then sees its exit.
     pub(super) fn bury(&mut self, at: usize) -> bool {
         let Some((program, _)) = self.agents[at].dead.front_mut() else { return false };
         let (role, incarnation) = (program.role, Incarnation(program.incarnation));
         let lines: Vec<_> = program.output.drain(..).map(|line| (line, 1)).collect();
         self.with(at, |session, now| session.lines(role, incarnation, lines, now));
-        // What it asked for may just have been answered.
+        // Its last request may have just been answered.
         let Some((_, exit)) = self.agents[at].dead.pop_front() else { return false };
         self.with(at, |session, now| session.exited(role, incarnation, exit, "", now));
         true
     }
 
-    /// What an agent has written last is on its disk.
+    /// Syncs an agent's next pending writes.
     pub(super) fn sync(&mut self, at: usize) -> bool {
         let Some(last) = self.agents[at].disk.sync() else { return false };
         self.with(at, |session, now| session.sync(last, now));
         true
     }
 
-    /// The agent does something with blobs: one is written, or the core hears of it, or some are removed.
+    /// Performs one blob operation of an agent: a write, its notification to the core, or a cleanup.
     pub(super) fn work_on_blobs(&mut self, at: usize) -> bool {
         let hand = &mut self.agents[at].blobs;
         if let Some((role, name, source)) = hand.to_write.pop_front() {
@@ -305,12 +305,12 @@ impl World {
         true
     }
 
-    /// What both ends of all channels have, once the session is over.
+    /// Checks both ends of all channels, once the session is over.
     pub(super) fn check_messages(&self) {
         messages::check_all(&self.truth, &self.roles());
     }
 
-    /// What was given out, once the session has completed.
+    /// Checks the outputs, once the session has completed.
     pub(super) fn check_outputs(&self) {
         let characters = &self.setting.characters;
         let acts = |role: RoleId| characters[role.index()].acts_outside;

@@ -1,4 +1,5 @@
-//! What must hold at every step of a simulation. One file each; the product's own asserts count too.
+//! The invariants that are checked at every step of a simulation, one file each. The product's own assertions count
+//! too.
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -22,12 +23,12 @@ pub(super) mod rollback;
 pub(super) mod steps;
 pub(super) mod versions;
 
-/// Something that must not be.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// Which invariant it breaks; `assert` for those of the product itself.
     pub invariant: &'static str,
-    /// What was seen.
+    /// What was observed.
     pub what: String,
 }
 
@@ -42,7 +43,7 @@ thread_local! {
     static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }
 
-/// Runs something until an invariant breaks.
+/// Runs a closure, and returns the first violation or panic as an error.
 pub(super) fn watched(run: impl FnOnce()) -> Result<(), Violation> {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
@@ -61,7 +62,7 @@ pub(super) fn watched(run: impl FnOnce()) -> Result<(), Violation> {
     outcome.map_err(violation)
 }
 
-/// What a panic of this thread has said that ended a task and not the run, if there was one since this was asked last.
+/// Takes the message of a panic on this thread that ended a task but not the run, if there was one since the last call.
 pub(super) fn said() -> Option<String> {
     Some(LAST_PANIC.take()).filter(|said| !said.is_empty())
 }

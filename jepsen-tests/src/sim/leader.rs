@@ -1,5 +1,5 @@
-//! What the leader of the cluster does besides: as `node/src/leases/leader.rs` has it, it ends leases where that helps, and goes on with
-//! what is left to do.
+//! The leader's background work, mirroring `node/src/leases/leader.rs`: it expires leases where that helps, and
+//! continues deferred work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,19 +18,19 @@ const ACK_TIMEOUT: Duration = Duration::from_secs(300);
 
 type PendingAck = (AgentId, AgentInstance, AckKind, u64);
 
-/// The leader's memory.
+/// The leader's in-memory state.
 #[derive(Debug, Default)]
 pub(super) struct Leader {
-    /// Of its node.
+    /// Its node ID.
     pub(super) number: u64,
-    /// Since when it leads.
+    /// When it became leader.
     pub(super) since: Duration,
-    /// Since when something is owed under an order.
+    /// For each pending acknowledgement, when it was first seen and its timeout.
     debts: BTreeMap<PendingAck, (Duration, Duration)>,
 }
 
 impl World {
-    /// Whether the leader has not heard of an agent for longer than its lease.
+    /// Whether the leader has not heard from an agent for a whole lease duration.
     fn is_silent(&self, name: &AgentId) -> bool {
         let agent = self.agents.iter().enumerate().find(|(_, agent)| agent.name == *name);
         agent.is_none_or(|(at, agent)| {
@@ -38,7 +38,7 @@ impl World {
         })
     }
 
-    /// Another node leads. It knows what the log has, and nothing else.
+    /// Elects a new leader, which knows only what is in the log.
     pub(super) fn change_leader(&mut self) {
         self.leader = Leader { number: self.leader.number + 1, since: self.now, debts: BTreeMap::new() };
         for agent in &mut self.agents {
@@ -47,7 +47,7 @@ impl World {
         }
     }
 
-    /// The leader looks after leases and debts.
+    /// Handles expired leases and overdue acknowledgements.
     pub(super) fn lead(&mut self) {
         while self.machine.is_behind() {
             self.apply(None, Command::CatchUp);
@@ -96,7 +96,7 @@ impl World {
         self.agents.iter().any(|agent| agent.name == *name && agent.link.revoked)
     }
 
-    /// An agent that lives owes something for too long.
+    /// Handles a live agent whose acknowledgement is overdue.
     fn do_without(&mut self, AwaitedAck { agent, session, generation, revision, what, .. }: AwaitedAck) {
         if what != AckKind::Release {
             if self.machine.can_be_relieved(&session, &agent) {
@@ -116,7 +116,7 @@ impl World {
         }
     }
 
-    /// When the leader has something to look at again.
+    /// The leader's next deadline.
     pub(super) fn next_look(&self) -> Option<Duration> {
         let debts = self.leader.debts.values().map(|(since, patience)| *since + *patience);
         let leases = self.machine.agents().filter_map(|holder| {

@@ -1,4 +1,4 @@
-//! The link of an agent to the nodes: as `agent/src/link/mod.rs` and `node/src/services/agents.rs` have it, without waiting.
+//! An agent's link to the cluster: a non-blocking model of `agent/src/link/mod.rs` and `node/src/services/agents.rs`.
 
 use rekindle_protocol::recovery::policy::Retention;
 use rekindle_session::{Limits, ReplyHandling, Session, Setup};
@@ -15,7 +15,7 @@ use super::world::{World, session_id};
 const MAX_REPLAYED_REPORTS: usize = 8;
 
 impl World {
-    /// Another run of an agent begins.
+    /// Starts a new instance of an agent.
     pub(super) fn boot(&mut self, at: usize) {
         let (instance, number) = (self.next_instance(), self.next_number());
         let agent = &mut self.agents[at];
@@ -29,7 +29,7 @@ impl World {
         self.machine.agent(&agent.name).is_some_and(|known| known.instance == agent.instance)
     }
 
-    /// An agent attaches to the leader.
+    /// Attaches an agent to the leader.
     pub(super) fn attach(&mut self, at: usize) -> bool {
         let agent = &self.agents[at];
         if agent.link.up || agent.until.cut_off > self.now {
@@ -50,7 +50,7 @@ impl World {
             let traits = self.setting.traits(at);
             self.apply(None, Command::RegisterAgent { agent, instance, address, store, traits });
             if !self.holds_lease(at) {
-                // It has to ask again.
+                // The agent has to retry.
                 return true;
             }
         }
@@ -78,7 +78,7 @@ impl World {
         self.machine.missing_on_disk(&agent.name, agent.disk.id, &reached).is_some()
     }
 
-    /// What the agent ran belongs to others now.
+    /// Resets an agent whose lease has expired. Its roles now belong to other agents.
     fn start_anew(&mut self, at: usize) {
         self.tell(at, || "is notified that its lease has expired".to_owned());
         let instance = self.next_instance();
@@ -89,7 +89,7 @@ impl World {
         (agent.ended, agent.instance) = (None, instance);
     }
 
-    /// An agent hears the next word of the leader.
+    /// Delivers the leader's next message to an agent.
     pub(super) fn hear(&mut self, at: usize) -> bool {
         let agent = &mut self.agents[at];
         if agent.until.slow > self.now {
@@ -114,7 +114,7 @@ impl World {
         true
     }
 
-    /// Once every standing order has come: what has none is over, and the workers go on.
+    /// Once all current directives have arrived, drops a session that has none and resumes the workers.
     fn call_roll(&mut self, at: usize) {
         let agent = &mut self.agents[at];
         let Some((_, standing)) = agent.link.roll_call.take_if(|(missing, _)| *missing == 0) else { return };
@@ -130,7 +130,7 @@ impl World {
         }
     }
 
-    /// The next report of an agent reaches the log, and the answer is on its way.
+    /// Commits an agent's next report and queues the reply.
     pub(super) fn send_report(&mut self, at: usize) -> bool {
         let link = &mut self.agents[at].link;
         if !link.up {
@@ -181,7 +181,7 @@ impl World {
         }
     }
 
-    /// Hands an order to its session, which begins here with its first `Restore`.
+    /// Passes a directive to its session, which the first `Restore` creates on this agent.
     pub(super) fn order(&mut self, at: usize, order: Order) {
         self.tell(at, || super::trace::order(&order));
         if self.agents[at].session.is_none() && !self.begin_session(at, &order) {
@@ -198,7 +198,7 @@ impl World {
         }
     }
 
-    /// Whether there is a session now that the order is for.
+    /// Creates the session for a directive if possible. Returns whether it now exists.
     fn begin_session(&mut self, at: usize, order: &Order) -> bool {
         let (setting, agent) = (&self.setting, &mut self.agents[at]);
         let Goal::Restore(restore) = &order.goal else {

@@ -1,4 +1,4 @@
-//! Streams from an agent to others: each keeps its order, and may break at any time.
+//! Streams between agents. Each preserves order and may break at any time.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -17,7 +17,7 @@ pub(super) struct Stream {
 }
 
 impl Stream {
-    /// Breaks the connection: what is under way is lost. Whether there was one.
+    /// Breaks the connection, losing everything in flight. Returns whether it was connected.
     pub(super) fn cut(&mut self) -> bool {
         self.parcels.clear();
         self.answers.clear();

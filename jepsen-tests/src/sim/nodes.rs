@@ -1,18 +1,18 @@
 //! The second level of the simulation: real nodes and real clients over simulated disks, networks and clocks.
 //!
-//! All that a node is runs here as it is: consensus, log, services, founding. Each machine has a runtime of its own, and one
-//! thread lets them run in turn, whenever there is something to do for one; in between no time passes. To throw a runtime
-//! away is a crash, to leave it alone for a while is a pause.
+//! The whole node runs unmodified: consensus, log, services and bootstrap. Each machine has its own runtime, and a
+//! single thread runs them in turn whenever one has work; virtual time stands still meanwhile. Dropping a runtime
+//! simulates a crash, and not polling it simulates a pause.
 //!
-//! Faults come first; then a random majority heals while the rest stays broken, and a change has to be acknowledged soon; at
-//! last everything heals, and the nodes have to come to the same state.
+//! Faults are injected first. Then a random majority heals while the rest stays broken, and a write must be
+//! acknowledged soon. Finally everything heals, and the nodes must converge.
 //!
-//! A run has a process of its own, see [`CaseRunner`]: what libraries keep for a whole process, as tokio the seeds of its random
-//! numbers, is then the same in each.
+//! Each run gets its own process (see [`CaseRunner`]), so that process-wide library state, such as tokio's random
+//! seeds, is the same every time.
 //!
-//! * `setting`, `faults`: what a seed stands for;
-//! * `world`, `machine`: time, and whose turn it is; `breaking`: how faults are done, and how they end;
-//! * `node`, `disk`, `network`: what nodes run on; `clients`, `operator`: what is asked of them;
+//! * `setting`, `faults`: the scenario that a seed generates;
+//! * `world`, `machine`: time and scheduling; `breaking`: injecting and ending faults;
+//! * `node`, `disk`, `network`: what nodes run on; `clients`, `operator`: the workload;
 //! * `invariants`: what must hold, one file each.
 
 mod breaking;
@@ -45,17 +45,17 @@ use crate::schedule::SeededRng;
 use setting::Scenario;
 use world::World;
 
-/// Futures are large where nothing is optimised, and this is only address space.
+/// Futures are large in unoptimised builds, and this only reserves address space.
 const STACK_BYTES: usize = 256 << 20;
 
-/// How cases are run.
+/// Runs each case in a child process.
 #[derive(Clone, Debug)]
 pub struct CaseRunner {
-    /// `rekindle-jepsen`, which runs one case.
+    /// Path of `rekindle-jepsen`, which runs one case.
     pub program: PathBuf,
-    /// How many nodes.
+    /// The cluster size.
     pub nodes: usize,
-    /// A fault that is put into the product, by its name.
+    /// The name of a bug to inject into the product.
     pub mutant: Option<String>,
 }
 
@@ -69,17 +69,17 @@ struct CaseReport {
 }
 
 impl CaseRunner {
-    /// Names of all kinds of faults that so many nodes can have.
+    /// Names of all fault kinds that are possible at this cluster size.
     pub fn kinds(&self) -> Vec<String> {
         faults::Fault::all(self.nodes).iter().map(ToString::to_string).collect()
     }
 
-    /// Number and kind of each fault of a case.
+    /// The number and kind of each fault in a case.
     pub fn planned(&self, case: &Case) -> Vec<(usize, String)> {
         draw(case, self.nodes).1.iter().map(|planned| (planned.number, planned.fault.to_string())).collect()
     }
 
-    /// Runs a case, with its story if `traced`.
+    /// Runs a case, recording a trace if `traced`.
     pub fn run(&self, case: &Case, traced: bool) -> Outcome<Coverage> {
         let without: Vec<String> = case.without.iter().map(usize::to_string).collect();
         let mut command = Command::new(&self.program);

@@ -1,5 +1,6 @@
-//! The world outside, which nothing rolls back, and what a process has to do there: a step after some of the messages that it
-//! receives. The step is named after the message, so that it is the same one wherever the process comes to it after a failure.
+//! A model of external systems, which are never rolled back. A process runs a step there after some of the messages
+//! that it receives. The step's key derives from the message, so it is the same when the process reaches it again after
+//! a failure.
 
 use std::collections::BTreeMap;
 
@@ -15,12 +16,12 @@ const SIDE_EFFECT_ONE_IN: u32 = 3;
 /// All side effects that were ever performed.
 #[derive(Debug, Default)]
 pub(super) struct ExternalSystem {
-    /// By role and key, what came of it each time.
+    /// The result of each execution, by role and key.
     done: BTreeMap<(RoleId, String), Vec<u64>>,
     /// By role and key, the result that a program has continued with.
     settled: BTreeMap<(RoleId, String), u64>,
     acts: u64,
-    /// How often a process was told that a step was done, or that nobody knows.
+    /// How often a process was told that a step was already done, or that its outcome is unknown.
     pub(super) remembered: u64,
     pub(super) unknown: u64,
 }
@@ -32,7 +33,7 @@ pub(super) enum StepProgress {
     None,
     Ahead(String),
     Asked(String),
-    /// It is to do it; whether nobody has begun it before.
+    /// The process must run the step. The flag is set if no one has started it before.
     Told(String, bool),
     Done(String, u64),
     Said(String, u64),
@@ -46,7 +47,7 @@ pub(super) struct StepStatus<'a> {
 }
 
 impl StepProgress {
-    /// What follows from a message of this peer, the first one of which has index 1.
+    /// The step, if any, that follows message `index` (1-based) from `peer`.
     pub(super) fn after(peer: RoleId, index: u32) -> Self {
         if index.is_multiple_of(SIDE_EFFECT_ONE_IN) {
             StepProgress::Ahead(format!("{}/{index}", peer.0))
@@ -55,12 +56,12 @@ impl StepProgress {
         }
     }
 
-    /// Whether it waits for an answer.
+    /// Whether the process is waiting for a reply.
     pub(super) fn waits(&self) -> bool {
         matches!(self, StepProgress::Asked(_) | StepProgress::Said(..))
     }
 
-    /// Goes on; gives the line that belongs to that, if it has one.
+    /// Advances the step. Returns the line that the worker writes, if any.
     pub(super) fn act(&mut self, role: RoleId, outside: &mut ExternalSystem) -> Option<WorkerLine> {
         match std::mem::take(self) {
             StepProgress::Ahead(key) => {
@@ -86,7 +87,7 @@ impl StepProgress {
         }
     }
 
-    /// Takes an answer.
+    /// Handles a reply.
     pub(super) fn hear(&mut self, role: RoleId, known: StepStatus<'_>, outside: &mut ExternalSystem) {
         *self = match (std::mem::take(self), known.state) {
             (StepProgress::Asked(key), "done") => {
@@ -108,13 +109,13 @@ impl StepProgress {
     }
 }
 
-/// Whether it does no harm to do a step twice.
+/// Whether a step is safe to run twice.
 fn is_idempotent(key: &str) -> bool {
     key.ends_with(['0', '2', '4'])
 }
 
 impl ExternalSystem {
-    /// Does something. Whoever is not the first asks before whether it was done.
+    /// Executes a step. Unless this is the first attempt, checks first whether it was already executed.
     fn act(&mut self, role: RoleId, key: &str, first: bool) -> u64 {
         let results = self.done.entry((role, key.to_owned())).or_default();
         if !first && let Some(result) = results.last() {
@@ -128,7 +129,7 @@ impl ExternalSystem {
         self.acts
     }
 
-    /// A program continues with this result.
+    /// Records the result that a program continues with.
     fn settle(&mut self, role: RoleId, key: String, result: u64) {
         if let Some(before) = self.settled.get(&(role, key.clone())) {
             steps::check_same(role, &key, *before, result);

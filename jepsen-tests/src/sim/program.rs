@@ -1,4 +1,4 @@
-//! Worker processes: programs that play a role of any protocol.
+//! Simulated worker processes, which can play a role of any protocol.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -19,25 +19,25 @@ const FREQUENT_CHECKPOINT_EVENTS: usize = 3;
 /// choice by a role that in turn relies on this one's.
 const MAX_SHORTEST_PATH_EVENTS: usize = 400;
 
-/// What all processes of a role have in common.
+/// The behaviour shared by all processes of a role.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RoleBehaviour {
     pub(super) mode: Mode,
-    /// Whether it knows nothing at a border.
+    /// Whether it has no state at a border.
     pub(super) fresh: bool,
     pub(super) saves: CheckpointPolicy,
-    /// Events after which it takes the shortest way to its end.
+    /// The number of events after which it takes the shortest path to its end.
     pub(super) enough: usize,
-    /// Whether it does something outside now and then.
+    /// Whether it has occasional external side effects.
     pub(super) acts_outside: bool,
 }
 
 /// When a program checkpoints, if its mode uses checkpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CheckpointPolicy {
-    /// When it is told to, as the client libraries do.
+    /// When requested, as the client libraries do.
     AtBorders,
-    /// Every few events, wherever it is.
+    /// Every few events, in any state.
     Often,
     Never,
 }
@@ -51,7 +51,7 @@ enum PendingRequest {
 }
 
 impl RoleBehaviour {
-    /// Whether it may begin in a place about which it knows nothing.
+    /// Whether it can start at a position without any saved state.
     pub(super) fn knows_nothing(&self) -> bool {
         match self.mode {
             Mode::Stateless => true,
@@ -68,22 +68,22 @@ pub(super) struct Program {
     pub(super) incarnation: u64,
     character: RoleBehaviour,
     state: StateId,
-    /// Events of its role that it has done, or was given as done.
+    /// The number of events of its role that it has performed or inherited.
     at: usize,
     memory: u32,
     counts: BTreeMap<(Direction, RoleId), u32>,
     asked: PendingRequest,
     errand: StepProgress,
-    /// Where it was last told whether to save, and where it saved.
+    /// The position of its last border request, and (`saved`) of its last checkpoint.
     border: Option<usize>,
     saved: usize,
-    /// What it has written and nobody has read.
+    /// Lines that it has written and the agent has not read.
     pub(super) output: VecDeque<WorkerLine>,
-    /// It does nothing any more.
+    /// The process hangs.
     pub(super) stalled: bool,
 }
 
-/// A line to a worker.
+/// A line sent to a worker.
 #[derive(Deserialize)]
 pub(super) struct IncomingLine<'a> {
     #[serde(rename = "type")]
@@ -102,7 +102,7 @@ pub(super) struct IncomingLine<'a> {
 }
 
 impl Program {
-    /// A process that goes on after the first `base` events of its role.
+    /// Creates a process that resumes after the first `base` events of its role.
     pub(super) fn new(
         image: &Image,
         role: RoleId,
@@ -126,7 +126,7 @@ impl Program {
             memory: before.last().map_or(0, |deed| deed.memory),
             counts,
             asked: PendingRequest::Nothing,
-            // Whatever it has saved there may be from before its errand.
+            // The checkpoint may predate the step that follows its last event.
             errand: errand.map_or(StepProgress::None, |deed| StepProgress::after(deed.peer, deed.payload.index)),
             border: None,
             saved: base,
@@ -135,7 +135,7 @@ impl Program {
         }
     }
 
-    /// The state that it is in.
+    /// Its protocol state.
     pub(super) fn state(&self) -> StateId {
         self.state
     }
@@ -152,7 +152,7 @@ impl Program {
         self.asked == PendingRequest::Nothing && !self.errand.waits() && !self.stalled && self.output.len() < 8
     }
 
-    /// Writes its next line. `standing`: only as long as it does again what its role has done.
+    /// Writes its next line. With `standing`, only does so while replaying.
     pub(super) fn act(
         &mut self,
         protocol: &Protocol,
@@ -192,7 +192,7 @@ impl Program {
         edges.first().filter(|first| first.action.direction == Direction::Send).map(|_| self.choose(protocol, edges))
     }
 
-    /// Number of events of its role that it has done, or was given as done.
+    /// The number of events of its role that it has performed or inherited.
     pub(super) fn position(&self) -> usize {
         self.at
     }
@@ -209,7 +209,7 @@ impl Program {
         self.does(image, truth, edge, payload);
     }
 
-    /// Leaves the protocol, one way or another.
+    /// Violates the protocol in one of several ways.
     pub(super) fn misbehave(&mut self, way: usize) {
         let saves = matches!(self.character.mode, Mode::Checkpoint | Mode::Replay);
         let line = match way % 4 {
@@ -222,7 +222,7 @@ impl Program {
         self.stalled = true;
     }
 
-    /// Takes the answer to its question about a border.
+    /// Handles the reply to a border request.
     pub(super) fn told(&mut self, heard: &IncomingLine<'_>) {
         self.asked = PendingRequest::Nothing;
         if heard.save == Some(true) {
@@ -234,13 +234,13 @@ impl Program {
         }
     }
 
-    /// Takes the answer to what it has asked or said about a step.
+    /// Handles the reply to a step request or result.
     pub(super) fn hear_of_step(&mut self, heard: &IncomingLine<'_>, outside: &mut ExternalSystem) {
         let known = StepStatus { state: heard.state.unwrap_or_default(), result: heard.result };
         self.errand.hear(self.role, known, outside);
     }
 
-    /// Takes the answer to its `receive`; gives the sender and what it said.
+    /// Handles the reply to `receive`. Returns the edge taken and the payload.
     pub(super) fn take(&mut self, image: &Image, heard: &IncomingLine<'_>) -> (Edge, Payload) {
         let sender = heard.from.and_then(|from| image.role(from));
         let edges = edges(image, self.role, self.state).iter();
@@ -260,12 +260,12 @@ impl Program {
         (edge.clone(), Payload::of(heard.payload.unwrap_or_default()))
     }
 
-    /// How many messages of a peer it has received.
+    /// How many messages it has received from a peer.
     pub(super) fn received(&self, peer: RoleId) -> u32 {
         self.counts.get(&(Direction::Receive, peer)).copied().unwrap_or_default()
     }
 
-    /// It does an event, for the first time or again.
+    /// Performs or replays an event.
     pub(super) fn does(&mut self, image: &Image, truth: &mut GroundTruth, edge: &Edge, payload: Payload) {
         let (direction, peer) = (edge.action.direction, edge.action.peer);
         if direction == Direction::Receive {
@@ -293,7 +293,7 @@ impl Program {
         (self.state, self.at) = (edge.to, self.at + 1);
     }
 
-    /// A line about its state, if it is time for one.
+    /// A checkpoint or border line, if one is due.
     fn save(&mut self, image: &Image) -> Option<WorkerLine> {
         let RoleBehaviour { mode, fresh, saves, .. } = self.character;
         if fresh || !matches!(mode, Mode::Checkpoint | Mode::Replay) {
@@ -315,14 +315,13 @@ impl Program {
         }
     }
 
-    /// Whoever goes on from it is to find what belongs to its place.
+    /// The checkpoint contains its position, so that a restore can be verified.
     fn checkpoint(&self) -> WorkerLine {
         let data = RawValue::from_string(self.at.to_string()).expect("a number is JSON");
         WorkerLine::Checkpoint { state: OfferedState::Data(data) }
     }
 
-    /// What tells its messages from those of others, and those of one process from those of the next, unless it has to repeat
-    /// them.
+    /// Distinguishes its messages from those of other processes, unless it has to reproduce them in a replay.
     fn mark(&self) -> u32 {
         match self.character.mode {
             Mode::Replay => self.memory,
@@ -337,7 +336,7 @@ impl Program {
         let nearest = sends().min_by_key(distance);
         let hash = (self.at as u64 ^ (u64::from(self.mark()) << 20)).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
         let hash = usize::try_from(hash).unwrap_or_default();
-        // Left to chance, loops would end before much has happened.
+        // With a uniform choice, loops would end too early.
         let others = || sends().filter(|edge| nearest.is_some_and(|nearest| distance(edge) > distance(&nearest)));
         let any = others().nth(hash % others().count().max(1));
         let chosen = match self.at.checked_sub(self.character.enough) {

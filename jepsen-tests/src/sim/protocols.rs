@@ -1,4 +1,4 @@
-//! Protocols of simulated sessions: random ones, and some that the front end has compiled, with true borders.
+//! Protocols for simulated sessions: random ones, and compiled ones with real borders.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
@@ -11,7 +11,7 @@ use crate::schedule::SeededRng;
 #[path = "../../../protocol/tests/it/recovery/random.rs"]
 mod random;
 
-/// Name and text. Every loop ends when somebody wants it to.
+/// Name and source. Every loop has an exit that some role can choose.
 const TEXTS: [(&str, &str); 6] = [
     ("Questions", include_str!("protocols/questions.scr")),
     ("Triangle", include_str!("protocols/triangle.scr")),
@@ -24,16 +24,16 @@ const TEXTS: [(&str, &str); 6] = [
 /// A random protocol must end within this many events.
 const MAX_EVENTS: usize = 400;
 
-/// A protocol of a session, and how far each state of each role is from its end.
+/// A protocol, with the distance from each role's states to a final state.
 #[derive(Clone, Debug)]
 pub(super) struct Protocol {
     pub(super) image: Arc<Image>,
-    /// By role and state; `u32::MAX` where there is no end.
+    /// Indexed by role and state; `u32::MAX` if no final state is reachable.
     ends: Vec<Vec<u32>>,
 }
 
 impl Protocol {
-    /// One that comes to an end if everybody wants it to.
+    /// Draws a protocol that can terminate.
     pub(super) fn draw(dice: &mut SeededRng) -> Self {
         if dice.below(2) == 0 {
             return Self::compiled(dice.below(TEXTS.len()));
@@ -49,7 +49,7 @@ impl Protocol {
         Self::compiled(0)
     }
 
-    /// One that the front end has compiled.
+    /// Returns one of the compiled protocols.
     pub(super) fn compiled(number: usize) -> Self {
         static COMPILED: OnceLock<Vec<Protocol>> = OnceLock::new();
         let compile = |(name, text): &(&str, &str)| {
@@ -66,12 +66,12 @@ impl Protocol {
         Protocol { image, ends }
     }
 
-    /// How many events a state of a role is from its end.
+    /// The number of events from a role's state to a final state.
     pub(super) fn distance(&self, role: RoleId, state: usize) -> u32 {
         self.ends[role.index()][state]
     }
 
-    /// Whether a run in which everybody takes the shortest way out ends.
+    /// Whether the protocol terminates if every role takes the shortest path.
     fn comes_to_an_end(&self) -> bool {
         if self.ends.iter().flatten().any(|distance| *distance == u32::MAX) {
             return false;
@@ -105,7 +105,7 @@ impl Protocol {
     }
 }
 
-/// How far each state is from a final one.
+/// The distance from each state to a final state.
 fn distances(machine: &Machine) -> Vec<u32> {
     let mut far: Vec<u32> = machine.states.iter().map(|state| if state.is_final() { 0 } else { u32::MAX }).collect();
     loop {

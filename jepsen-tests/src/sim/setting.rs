@@ -1,4 +1,4 @@
-//! What a seed stands for: the session, its hosts, and how they are set up.
+//! The scenario that a seed generates: the session, its hosts and their configuration.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -27,7 +27,7 @@ pub(super) struct Scenario {
     /// One for each role.
     pub(super) characters: Vec<RoleBehaviour>,
     pub(super) agents: usize,
-    /// Whether each role may run on one agent only.
+    /// Whether each role is pinned to one agent.
     pub(super) pinned: bool,
     /// Whether checkpoints go to a blob store.
     pub(super) blobs: bool,
@@ -35,7 +35,7 @@ pub(super) struct Scenario {
     pub(super) limits: Limits,
     /// Whether the limits are so small that only requested checkpoints keep the session within them.
     pub(super) tight: bool,
-    /// Whether it runs for so long that it has to forget.
+    /// Whether the session runs long enough to need garbage collection.
     pub(super) long: bool,
     /// Whether its hosts have labels.
     labelled: bool,
@@ -43,13 +43,13 @@ pub(super) struct Scenario {
 
 const LABELS: [&str; 2] = ["zone=a", "zone=b"];
 
-/// Name of an agent by its number.
+/// The name of the agent with this number.
 pub(super) fn agent_name(number: usize) -> AgentId {
     AgentId(["east", "north", "south", "west"][number].to_owned())
 }
 
 impl Scenario {
-    /// Any.
+    /// Draws a random scenario.
     pub(super) fn draw(dice: &mut SeededRng) -> Self {
         let protocol = Protocol::draw(dice);
         let retention = [Retention::Volatile, Retention::Retained, Retention::Durable][dice.below(3)];
@@ -79,7 +79,7 @@ impl Scenario {
         setting.acting(dice).placed()
     }
 
-    /// One that loops for long, with roles that can save their states together.
+    /// Draws a long-running loop whose roles can take coordinated checkpoints.
     pub(super) fn draw_long(dice: &mut SeededRng, enough: usize) -> Self {
         let protocol = Protocol::compiled(dice.below(6));
         let character = |_: &String| {
@@ -127,7 +127,7 @@ impl Scenario {
         self
     }
 
-    /// Whether a recovery leaves what a run without failures could have come to.
+    /// Whether recovery yields a state that a failure-free run could have reached.
     pub(super) fn follows_protocol(&self) -> bool {
         self.spec.strategy == Strategy::Protocol
     }
@@ -161,7 +161,7 @@ impl Scenario {
         Scenario { protocol, spec, characters, agents, pinned, blobs, limits, tight, long, labelled: false }
     }
 
-    /// Every fourth seed has hosts with labels, and roles that would rather run on some of them.
+    /// Every fourth seed has labelled hosts, and roles that prefer some of them.
     pub(super) fn with_labels(mut self, seed: u64) -> Self {
         if seed.is_multiple_of(4) {
             self.labelled = true;
@@ -174,7 +174,7 @@ impl Scenario {
         self
     }
 
-    /// Some seeds bound how far roles go back, and others how far they are ahead of their disks.
+    /// Some seeds limit how far roles roll back, and others how much data may be unsynced.
     pub(super) fn bounded(mut self, seed: u64) -> Self {
         if seed % 16 == 6 {
             self.limits.unsynced_bytes = 200;
@@ -182,29 +182,29 @@ impl Scenario {
         if seed % 8 == 5 && self.follows_protocol() {
             self.spec.max_rollback = NonZeroU32::new(if seed % 16 == 5 { 1 } else { 2 });
             if self.long {
-                // Going at the pace of the slowest takes more steps for each event.
+                // Waiting for the slowest role takes more steps per event.
                 self.characters.iter_mut().for_each(|character| character.enough /= 10);
             }
         }
         self
     }
 
-    /// What an agent says of its host.
+    /// The profile that an agent reports for its host.
     pub(super) fn traits(&self, agent: usize) -> AgentProfile {
         let labels = self.labelled.then(|| LABELS[agent % 2].to_owned()).into_iter().collect();
-        // One that is lost leaves room enough for all of its roles on each of the others.
+        // If an agent is lost, each of the others has room for all of its roles.
         let capacity = self.labelled.then(|| u32::try_from(self.characters.len()).unwrap_or(u32::MAX));
         AgentProfile { labels, capacity }
     }
 
-    /// Some roles do something outside. No number is drawn for that: a seed stands for the same faults as ever.
+    /// Gives some roles side effects. Uses a copy of the generator, so that a seed's faults do not change.
     fn acting(mut self, dice: &SeededRng) -> Self {
         let mut dice = dice.clone();
         self.characters.iter_mut().for_each(|character| character.acts_outside = dice.below(3) == 0);
         self
     }
 
-    /// Each role to its agent, if that is fixed.
+    /// Assigns each role to an agent, if roles are pinned.
     fn placed(mut self) -> Self {
         for (number, role) in self.spec.roles.iter_mut().enumerate() {
             role.agent = self.pinned.then(|| agent_name(number % self.agents));

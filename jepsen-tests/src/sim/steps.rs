@@ -1,4 +1,4 @@
-//! What happens next: something that can happen, by chance; if nothing can, time passes until something does.
+//! The scheduler: picks a random enabled action, or advances time until one is enabled.
 
 use std::time::Duration;
 
@@ -6,7 +6,7 @@ use super::invariants::broken;
 use super::world::World;
 use crate::schedule::SeededRng;
 
-/// Something that an agent, a process of it, or the network does.
+/// An action of an agent, one of its processes, or the network.
 #[derive(Clone, Copy, Debug)]
 enum Act {
     Attach,
@@ -24,7 +24,7 @@ enum Act {
     Blobs,
 }
 
-/// The more often in the list, the more likely.
+/// Actions are weighted by how often they appear in this list.
 const ACTS: [Act; 32] = [
     Act::Attach,
     Act::Hear,
@@ -68,7 +68,7 @@ const MAX_STEPS_PER_EVENT: u64 = 4_000;
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(4 * 60 * 60);
 
 impl World {
-    /// Runs the session to its end: as long as there are faults to come with all of them, then without.
+    /// Runs the session to completion: first with faults, then with everything healed.
     pub(super) fn run(&mut self) {
         let last = self.faults.back().map_or(0, |planned| planned.step);
         while !self.has_ended() && self.step <= last {
@@ -85,7 +85,7 @@ impl World {
         }
     }
 
-    /// Whether anything happened, or can ever.
+    /// Takes one step. Returns `false` if nothing happened or ever can.
     pub(super) fn next_step(&mut self) -> bool {
         self.step += 1;
         self.dice = SeededRng::new(
@@ -107,7 +107,7 @@ impl World {
         }
         for number in 0..self.agents.len() {
             let at = (at + number) % self.agents.len();
-            // Steps of 5 come by each of the 32, and soon by each kind.
+            // A stride of 5 visits all 32 entries, and reaches each kind early.
             if (0..ACTS.len()).any(|number| self.act(at, ACTS[(first + 5 * number) % ACTS.len()])) {
                 self.idle = 0;
                 return true;
@@ -115,7 +115,7 @@ impl World {
         }
         match self.next_moment() {
             Some(next) => self.pass(next),
-            // What has just come to its end may let others begin.
+            // Something that just finished may enable other actions.
             None if self.idle < 3 => {
                 self.idle += 1;
                 self.pass(self.now + Duration::from_millis(1));

@@ -1,4 +1,4 @@
-//! Time of a simulation: it passes a little with each step, and in leaps when there is nothing else to do.
+//! Virtual time. It advances a little with each step, and jumps ahead when everything is idle.
 
 use std::time::Duration;
 
@@ -18,25 +18,25 @@ const OPERATOR_DELAY: Duration = Duration::from_secs(1);
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 impl World {
-    /// Whether an agent runs and does not stand still.
+    /// Whether an agent is running and not frozen.
     pub(super) fn is_awake(&self, at: usize) -> bool {
         let agent = &self.agents[at];
         agent.runs && agent.until.frozen <= self.now
     }
 
-    /// Whether the keeper of an agent lets its workers run.
+    /// Whether an agent's keeper lets its workers run.
     pub(super) fn keeps_running(&self, at: usize) -> bool {
         let agent = &self.agents[at];
         agent.runs && (self.is_renewed(at) || self.now < agent.link.renewed + LEASE_STOP_AFTER)
     }
 
-    /// Whether the lease of an agent is renewed all the time.
+    /// Whether an agent's lease is being renewed continuously.
     pub(super) fn is_renewed(&self, at: usize) -> bool {
         let link = &self.agents[at].link;
         link.up && !link.revoked && self.is_awake(at)
     }
 
-    /// Time has passed: whatever is due is done.
+    /// Advances the time to `now` and runs everything that is due.
     pub(super) fn pass(&mut self, now: Duration) {
         self.now = now.max(self.now);
         for at in 0..self.agents.len() {
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    /// An operator looks after what the cluster cannot decide.
+    /// Simulates an operator, who handles what the cluster cannot decide.
     fn operate(&mut self) {
         while let Some(at) = self.to_give_up.iter().position(|(due, _)| *due <= self.now) {
             let (_, agent) = self.to_give_up.swap_remove(at);
@@ -99,7 +99,7 @@ impl World {
                 self.apply(None, Command::CordonAgent { agent: self.agents[at].name.clone(), duty: Duty::Open });
             }
         }
-        // Where the protocol is not followed, the run itself decides.
+        // With other recovery strategies, the test itself decides.
         if self.session().paused.is_none() || !self.setting.follows_protocol() {
             self.paused = None;
             return;
@@ -114,7 +114,7 @@ impl World {
         }
     }
 
-    /// The next moment at which anything happens by itself.
+    /// The time of the next scheduled event.
     pub(super) fn next_moment(&self) -> Option<Duration> {
         let mut moments = vec![self.next_look(), self.paused.map(|since| since + OPERATOR_DELAY)];
         moments.extend(self.echoes.iter().map(|(due, ..)| Some(*due)));

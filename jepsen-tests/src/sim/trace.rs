@@ -1,4 +1,4 @@
-//! The story of a run, for whoever has to find out why it went wrong.
+//! The trace of a run, for debugging.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(super) struct Trace {
 }
 
 impl Trace {
-    /// One that keeps what it is told.
+    /// Creates an enabled trace.
     pub(super) fn on() -> Self {
         Trace { lines: Some(VecDeque::new()) }
     }
@@ -31,13 +31,13 @@ impl Trace {
         lines.push_back(format!("{seconds:>5}.{micros:06} {who:<6} {}", what()));
     }
 
-    /// What was told last.
+    /// The most recent lines.
     pub(super) fn into_lines(self) -> Vec<String> {
         self.lines.unwrap_or_default().into()
     }
 }
 
-/// A command, without what makes it long.
+/// A short description of a command.
 pub(super) fn command(command: &Command) -> String {
     match command {
         Command::RegisterProtocol { image } => format!("register protocol {}", image.name),
@@ -74,7 +74,7 @@ pub(super) fn command(command: &Command) -> String {
     }
 }
 
-/// An order, likewise.
+/// A short description of a directive.
 pub(super) fn order(order: &Order) -> String {
     let goal = match &order.goal {
         Goal::Freeze { recovery, roles } => format!("freeze {roles:?} for recovery {recovery}"),

@@ -1,7 +1,7 @@
-//! What every role has really done, as its processes have it: the measure of all that is delivered and decided.
+//! The ground truth: what each role's processes have actually done. Deliveries and decisions are checked against it.
 //!
-//! A process that begins at some place takes over what stands before it, so what was undone is forgotten here when the next
-//! process starts. Sends count from when the process has written them, receives from when it was answered.
+//! A process inherits the events before its start position, so rolled-back events are dropped here when the next
+//! process starts. A send counts once the process has written it, and a receive once it has been answered.
 
 use std::collections::BTreeMap;
 
@@ -12,27 +12,27 @@ pub(super) struct RoleEvent {
     pub(super) direction: Direction,
     pub(super) peer: RoleId,
     pub(super) payload: Payload,
-    /// The state after it.
+    /// The protocol state after the event.
     pub(super) after: StateId,
-    /// What its process knows then, if it is one that knows something.
+    /// The process's application state after the event, if it has any.
     pub(super) memory: u32,
 }
 
-/// What a message says: which one of its channel it is, and something that tells whose it is.
+/// A message's content: its index in its channel, and a mark that identifies its origin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Payload {
-    /// 1 for the first one of its channel.
+    /// Starts at 1 in each channel.
     pub(super) index: u32,
     pub(super) mark: u32,
 }
 
 impl Payload {
-    /// As JSON.
+    /// Encodes it as a JSON number.
     pub(super) fn number(self) -> u64 {
         (u64::from(self.index) << 32) | u64::from(self.mark)
     }
 
-    /// From JSON.
+    /// Decodes it from a JSON number.
     pub(super) fn of(number: u64) -> Self {
         let half = |number: u64| u32::try_from(number & u64::from(u32::MAX)).unwrap_or_default();
         Payload { index: half(number >> 32), mark: half(number) }
@@ -46,10 +46,10 @@ pub(super) struct GroundTruth {
 
 #[derive(Debug, Default)]
 struct SurvivingHistory {
-    /// The last process that was started.
+    /// The incarnation of the latest process.
     newest: u64,
     deeds: Vec<RoleEvent>,
-    /// Payloads of the messages to each peer and from there.
+    /// Payloads of the messages sent to and received from each peer.
     messages: BTreeMap<(Direction, RoleId), Vec<Payload>>,
 }
 
@@ -58,12 +58,12 @@ impl GroundTruth {
         GroundTruth { roles: (0..roles).map(|_| SurvivingHistory::default()).collect() }
     }
 
-    /// The last process of a role.
+    /// The incarnation of a role's latest process.
     pub(super) fn newest(&self, role: RoleId) -> u64 {
         self.roles[role.index()].newest
     }
 
-    /// What a role has done.
+    /// A role's surviving events.
     pub(super) fn deeds(&self, role: RoleId) -> &[RoleEvent] {
         &self.roles[role.index()].deeds
     }
@@ -73,7 +73,7 @@ impl GroundTruth {
         self.roles[role.index()].messages.get(&(direction, peer)).map_or(&[], Vec::as_slice)
     }
 
-    /// A process starts for which the first `position` events of its role stand. Whether there were so many.
+    /// Records a process start that keeps the first `position` events of its role. Returns whether that many exist.
     pub(super) fn begin(&mut self, role: RoleId, incarnation: u64, position: usize) -> bool {
         let standing = &mut self.roles[role.index()];
         standing.newest = standing.newest.max(incarnation);
@@ -85,8 +85,8 @@ impl GroundTruth {
         standing.deeds.len() == position
     }
 
-    /// The newest process of a role does the event after `at` others. The error is the one that it had done there before, if
-    /// that was another one.
+    /// Records the event at position `at` of a role's latest process. If a different event was recorded there, returns
+    /// it as the error.
     pub(super) fn done(&mut self, role: RoleId, at: usize, deed: RoleEvent) -> Result<(), RoleEvent> {
         let standing = &mut self.roles[role.index()];
         match standing.deeds.get(at) {

@@ -1,9 +1,9 @@
-//! The world of a simulation: the real state machine, an ideal log, and agents with real cores.
+//! The simulated world: the real state machine, an ideal log, and agents with real cores.
 //!
 //! Invariants
-//! * nothing but the case decides what happens: each step draws from numbers of its own, so that a run with a fault less is as
-//!   much like the other as can be;
-//! * whatever an agent learns of others comes over its streams, and may be lost with them.
+//! * a run is fully determined by its case. Each step has its own random numbers, so that removing a fault changes the
+//!   run as little as possible;
+//! * an agent only learns about other agents through its streams, which may lose data.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -43,69 +43,69 @@ use crate::schedule::SeededRng;
 pub(super) struct World {
     pub(super) seed: u64,
     pub(super) setting: Scenario,
-    /// What still breaks, in order.
+    /// Remaining faults, in order.
     pub(super) faults: VecDeque<PlannedFault>,
     pub(super) step: u64,
-    /// Steps in a row in which only time passed.
+    /// Consecutive steps in which only time passed.
     pub(super) idle: u32,
-    /// Of this step.
+    /// The generator for the current step.
     pub(super) dice: SeededRng,
     origin: Instant,
     pub(super) now: Duration,
     pub(super) machine: StateMachine,
     pub(super) index: u64,
-    /// Every entry, if they are to be applied again.
+    /// All entries, if this run replays them for the replica check.
     pub(super) log: Option<Vec<(u64, Entry)>>,
     pub(super) leader: Leader,
     pub(super) agents: Vec<Agent>,
-    /// Pairs of agents that do not reach each other, and until when.
+    /// Pairs of partitioned agents, and when each partition ends.
     pub(super) apart: BTreeMap<(usize, usize), Duration>,
     pub(super) blobs: BlobStore,
     /// Copies of disks, by agent.
     pub(super) copies: BTreeMap<usize, Disk>,
     pub(super) truth: GroundTruth,
     pub(super) outside: ExternalSystem,
-    /// Numbers that were given to instances, disks, connections and requests.
+    /// The counter for instance, disk, connection and request IDs.
     pub(super) given: u64,
-    /// Reports that reach the log once more.
+    /// Duplicate reports that will be committed later.
     pub(super) echoes: Vec<(Duration, RequestId, Command)>,
-    /// The last reports.
+    /// The most recent reports.
     pub(super) reports: VecDeque<(RequestId, Command)>,
-    /// Agents that an operator will give up, and when.
+    /// Agents that the operator will declare lost, and when.
     pub(super) to_give_up: Vec<(Duration, usize)>,
-    /// Since when the session is paused.
+    /// When the session was paused.
     pub(super) paused: Option<Duration>,
     pub(super) healed: bool,
-    /// Whether workers do what they have not done before.
+    /// Whether workers may perform new events, rather than only replay.
     pub(super) working: bool,
     pub(super) trace: Trace,
     pub(super) checks: Checks,
     pub(super) coverage: Coverage,
 }
 
-/// What the invariants remember.
+/// State of the invariant checkers.
 #[derive(Debug, Default)]
 pub(super) struct Checks {
     answers: Answers,
     decisions: Decisions,
     rollback: Rollback,
-    /// Whether a disk was replaced by a copy of it.
+    /// Whether a disk was restored from an older copy.
     pub(super) played_back: bool,
     pub(super) growth: Growth,
     pub(super) orders: Orders,
     pub(super) versions: Versions,
     pub(super) outputs: Outputs,
     pub(super) limits: Limits,
-    /// The last recovery that was seen to be over.
+    /// The last recovery that was seen to finish.
     resumed: Option<u32>,
     pub(super) recoveries: u64,
-    /// Positions that only a disk knew.
+    /// Positions that had to be read from a disk.
     pub(super) asked_of_disks: usize,
-    /// Disks that were older copies of themselves.
+    /// Disks that were detected as outdated copies.
     pub(super) older_disks: u64,
-    /// The most events that any agent remembered of a role.
+    /// The peak number of events that an agent retained for a role.
     pub(super) remembered: usize,
-    /// The most bytes that the session had in the replicated state.
+    /// The peak size of the session in the replicated state.
     pub(super) session_bytes: usize,
 }
 
@@ -128,7 +128,7 @@ impl World {
             origin: Instant::now(),
             now: Duration::ZERO,
             machine: StateMachine::default(),
-            // The first entries of a log are no client's.
+            // The first log entries do not come from clients.
             index: 1,
             log: seed.is_multiple_of(8).then(Vec::new),
             leader: Leader::default(),
@@ -165,7 +165,7 @@ impl World {
         let effort = TableBudget { configurations: 400, visits: 2_000 };
         let table = recovery_table_within(&image, &policy, effort);
         let (session, protocol) = (session_id(), protocol_id(&image));
-        // By the rules of now; those of earlier levels are in recorded logs.
+        // Use the current feature level. Recorded logs cover the earlier ones.
         self.apply(None, Command::RaiseLevel { to: Level::HIGHEST });
         self.apply(None, Command::RegisterProtocol { image: (*image).clone() });
         let (generation, secret, from) = (None, Some(SessionSecret::new([7; 32])), Vec::new());
@@ -176,17 +176,17 @@ impl World {
         }
     }
 
-    /// The time, as cores see it.
+    /// The current time as the cores see it.
     pub(super) fn instant(&self) -> Instant {
         self.origin + self.now
     }
 
-    /// A moment that a core has named.
+    /// Converts an instant from a core to simulation time.
     pub(super) fn since_start(&self, moment: Instant) -> Duration {
         moment.saturating_duration_since(self.origin)
     }
 
-    /// A number that nothing else has.
+    /// Returns a unique number.
     pub(super) fn next_number(&mut self) -> u64 {
         self.given += 1;
         self.given
@@ -215,7 +215,7 @@ impl World {
         self.setting.protocol.image.role_name(role).to_owned()
     }
 
-    /// The leader has a command committed; what follows from it goes to the agents that are attached.
+    /// Commits a command and sends the resulting directives to the attached agents.
     pub(super) fn apply(&mut self, request: Option<RequestId>, command: Command) -> Reply {
         self.index += 1;
         let time = EntryTime(1_000 + u64::try_from(self.now.as_millis()).unwrap_or_default());
@@ -297,7 +297,7 @@ impl World {
         }
     }
 
-    /// What the session and its roles wait for.
+    /// Describes what the session and its roles are waiting for.
     pub(super) fn stuck(&self) -> String {
         let session = self.session();
         let phase = match &session.phase {

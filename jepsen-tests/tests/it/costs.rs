@@ -1,4 +1,4 @@
-//! What `protocol analyze` foretells is what crashes cost.
+//! The predictions of `protocol analyze` match the measured cost of crashes.
 
 use std::sync::Arc;
 
@@ -26,8 +26,8 @@ fn compiled(text: &str) -> Arc<Image> {
     Arc::new(program.compile(None).expect("valid"))
 }
 
-/// The share of the work of restarting all is foretold within 1 %. The prediction does not know how long messages and checkpoints
-/// are under way: of short protocols under other deployments it is further off.
+/// The redone work, as a share of restarting all roles, is predicted within 1 %. The prediction ignores the latency of
+/// messages and checkpoints, so it is less accurate for short protocols under other deployments.
 #[expect(clippy::cast_precision_loss, reason = "a share of some thousands")]
 fn is_as_foretold(image: &Arc<Image>, deployment: &Deployment) {
     let analysis = analyse(image, deployment);
@@ -47,7 +47,7 @@ fn is_as_foretold(image: &Arc<Image>, deployment: &Deployment) {
 
 /// The crawler with an indexer that is replayed from its start.
 #[test]
-fn crashes_of_the_crawler_cost_what_is_foretold() {
+fn crashes_of_the_crawler_cost_what_is_predicted() {
     let image = compiled(include_str!("../../../examples/crawler/crawler.scr"));
     let role = |name: &String| match name.as_str() {
         "M" => RoleDeployment { mode: Mode::Checkpoint, fresh_at_borders: false },
@@ -58,7 +58,7 @@ fn crashes_of_the_crawler_cost_what_is_foretold() {
 }
 
 #[test]
-fn crashes_of_the_example_of_the_paper_cost_what_is_foretold() {
+fn crashes_of_the_papers_example_cost_what_is_predicted() {
     let image = compiled(TALK);
     let roles = vec![RoleDeployment { mode: Mode::Stateless, fresh_at_borders: false }; image.roles.len()];
     is_as_foretold(&image, &Deployment { retention: Retention::Volatile, roles, checkpoint_every: 1, event_us: None });

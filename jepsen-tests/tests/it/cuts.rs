@@ -8,7 +8,7 @@ use rekindle_jepsen::schedule::SeededRng;
 
 const FIVE: Hosts = Hosts { nodes: 5, agents: 2, leader: 2 };
 
-/// Whom each of five nodes exchanges messages with, itself included.
+/// For each of five nodes, the nodes that it can exchange messages with, including itself.
 fn neighbours(fault: Fault, seed: u64) -> Vec<BTreeSet<usize>> {
     let (cut, words) = pairs(fault, FIVE, &mut SeededRng::new(seed)).expect("a partition");
     assert!(!cut.is_empty() && !words.is_empty());
@@ -63,7 +63,7 @@ fn one_way_is_one_way() {
 }
 
 #[test]
-fn local_supervisors_are_cut_from_all_nodes_or_from_each_other() {
+fn agents_are_cut_from_all_nodes_or_from_each_other() {
     let (cut, _) = pairs(Fault::AgentCut, FIVE, &mut SeededRng::new(1)).expect("a partition");
     assert_eq!(cut.len(), 10);
     let (cut, _) = pairs(Fault::AgentsApart, FIVE, &mut SeededRng::new(1)).expect("a partition");

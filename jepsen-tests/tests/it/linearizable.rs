@@ -1,4 +1,4 @@
-//! Histories that no order explains, and some that one does.
+//! Linearizable and non-linearizable histories.
 
 use rekindle_jepsen::checkers::CheckResult;
 use rekindle_jepsen::checkers::Model as _;
@@ -72,20 +72,20 @@ fn something_that_failed_must_not_be_seen() {
 
 #[test]
 fn an_unknown_outcome_stays_open() {
-    // It takes effect long after its client gave up, or never.
+    // It may take effect long after its client gave up, or never.
     let asked = operation(0, start(0), Unknown, (0, 10));
     let absent = operation(1, get(), Known(Answer::Absent), (100, 110));
     let open = operation(1, get(), Known(Answer::SeenOpen), (200, 210));
     accepts(&judge(&[asked.clone(), absent.clone(), open.clone()]));
     accepts(&judge(&[asked.clone(), absent.clone()]));
     accepts(&judge(&[asked.clone(), open.clone()]));
-    // Once it has taken effect it stands.
+    // Once it has taken effect, it cannot be undone.
     let absent_again = operation(1, get(), Known(Answer::Absent), (300, 310));
     rejects(&judge(&[asked, absent, open, absent_again]), "not linearizable");
 }
 
 #[test]
-fn keys_are_judged_apart() {
+fn keys_are_checked_independently() {
     let other = Call::Get { name: "m".to_owned() };
     let history =
         [operation(0, start(0), Known(Answer::Started), (0, 10)), operation(1, other, Known(Answer::Absent), (20, 30))];
@@ -138,7 +138,7 @@ fn histories_with_an_order_are_accepted_and_a_flipped_answer_is_not() {
     for seed in 0..50 {
         let mut history = constructed(seed, 60);
         accepts(&judge(&history));
-        // The last read is told the opposite.
+        // Flip the result of the last read.
         let last = history.iter_mut().rev().find_map(|operation| match &mut operation.outcome {
             Known(answer @ Answer::SeenOpen) => Some((answer, Answer::Absent)),
             Known(answer @ Answer::SeenCancelled) => Some((answer, Answer::SeenOpen)),

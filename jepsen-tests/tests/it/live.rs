@@ -1,4 +1,4 @@
-//! Clusters that do not come back.
+//! Tests of the liveness checkers.
 
 use rekindle_jepsen::checkers::CheckResult;
 use rekindle_jepsen::checkers::liveness::progress as judge_progress;
@@ -37,18 +37,18 @@ fn progress(successes: &[u64], spans: &[Span], limit: u64) -> CheckResult {
 }
 
 #[test]
-fn a_disk_that_stood_still_explains_what_would_be_nothing_without_it() {
+fn a_disk_stall_excuses_only_the_gaps_that_it_explains() {
     let span = [Span { fault: "bridge".to_owned(), from: 10, to: 40 }];
     let stalled = |from, to| judge_progress(&[12, 32], &span, 10, &Stalls(vec![(from, to)]));
     assert!(matches!(stalled(15, 25), CheckResult::Stalled(_)), "ten of twenty are left");
     rejects(&stalled(15, 24), "during bridge");
     rejects(&stalled(33, 90), "during bridge");
-    // One that it does not explain is enough.
+    // One unexplained gap is enough to fail.
     rejects(&judge_progress(&[12], &[span[0].clone(), span[0].clone()], 10, &Stalls(vec![(0, 9)])), "during bridge");
 }
 
 #[test]
-fn a_node_that_ended_is_put_down_to_the_disk_only_if_that_hung_for_as_long() {
+fn a_node_exit_is_blamed_on_the_disk_only_after_a_long_enough_stall() {
     const SECOND: u64 = 1_000_000_000;
     let end = |at, status| [End { at: at * SECOND, back: 30 * SECOND, status, text: "n3 ended".to_owned() }];
     let stalls = Stalls(vec![(10 * SECOND, 20 * SECOND), (50 * SECOND, 53 * SECOND)]);
@@ -57,18 +57,18 @@ fn a_node_that_ended_is_put_down_to_the_disk_only_if_that_hung_for_as_long() {
         rejects(&ends(&other, &stalls), "n3 ended");
     }
     accepts(&ends(&[], &stalls));
-    // It is away until it is started again, so what does not go on meanwhile is no fault of those that are left.
+    // The node is down until it is restarted, so a lack of progress meanwhile is not the other nodes' fault.
     assert_eq!(stalls.with_ends(&end(21, Some(12))).within(0, 100 * SECOND), (10 + 9 + 3) * SECOND);
     assert_eq!(stalls.with_ends(&end(18, Some(12))).within(0, 100 * SECOND), (20 + 3) * SECOND);
     assert_eq!(stalls.with_ends(&end(18, Some(14))), stalls);
 }
 
 #[test]
-fn a_majority_that_stands_still_is_rejected() {
+fn a_majority_without_progress_is_rejected() {
     let bridge = |from, to| [Span { fault: "bridge".to_owned(), from, to }];
     accepts(&progress(&[5, 12, 19, 25], &bridge(10, 20), 7));
     rejects(&progress(&[5, 12, 25], &bridge(10, 20), 7), "during bridge");
     rejects(&progress(&[5, 25], &bridge(10, 20), 7), "no change was acknowledged");
-    // What came before or after does not count against the fault.
+    // Gaps before or after the fault do not count against it.
     accepts(&progress(&[1, 100], &bridge(10, 15), 7));
 }

@@ -1,4 +1,4 @@
-//! Every checker must reject bad histories, and every run must be what its seed says.
+//! Every checker must reject bad histories, and every run must be determined by its seed.
 
 mod costs;
 mod cuts;
@@ -38,7 +38,7 @@ fn get() -> Call {
     Call::Get { name: "n".to_owned() }
 }
 
-/// The judgement rejects, and says so with these words.
+/// Asserts a violation with a finding that contains `words`.
 #[track_caller]
 fn rejects(judgement: &CheckResult, words: &str) {
     match judgement {

@@ -1,11 +1,11 @@
-//! What can be said of runs without making one.
+//! Tests of the network namespace harness that need no actual run.
 
 use std::process::Command;
 
 #[test]
 fn wrong_arguments_are_refused_before_anything_is_made() {
     if let Some(obstacle) = rekindle_jepsen::netns::enter::obstacle() {
-        // The refusal of a machine that cannot do it comes first.
+        // On an unsupported machine, that error takes precedence.
         let output = Command::new(env!("CARGO_BIN_EXE_rekindle-jepsen")).arg("netns").output().expect("it runs");
         assert_eq!(output.status.code(), Some(77), "{obstacle}");
         assert!(String::from_utf8_lossy(&output.stderr).contains("skipped: "), "{output:?}");

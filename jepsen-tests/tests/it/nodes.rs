@@ -1,10 +1,11 @@
-//! The simulation of real nodes: it holds for the first seeds, and would not if nodes had faults.
+//! The simulation of real nodes passes for the first seeds, and catches injected bugs.
 
 use rekindle_jepsen::search::{search_with, tell_with};
 use rekindle_jepsen::sim::Case;
 use rekindle_jepsen::sim::nodes::CaseRunner;
 
-/// Seeds that every change has to pass, for each count of nodes. `rekindle-jepsen sim --nodes 3 --seeds N` runs more.
+/// The number of seeds that every change must pass, per cluster size. `rekindle-jepsen sim --nodes 3 --seeds N` runs
+/// more.
 const SEEDS: [(usize, u64); 2] = [(3, 70), (5, 30)];
 
 fn play(nodes: usize, mutant: Option<&str>) -> CaseRunner {
@@ -31,12 +32,12 @@ fn a_hundred_seeds_hold() {
     }
 }
 
-/// Within so many seeds each fault that is put in on purpose is caught.
+/// Every mutant is caught within this many seeds.
 const SEEDS_FOR_MUTANTS: u64 = 10;
 
 #[test]
 fn every_mutant_is_caught() {
-    // What shows each of them, whichever comes first.
+    // The invariants that may catch each mutant.
     let mutants: [(&str, &[&str]); 5] = [
         ("LeaderRestored", &["leaders"]),
         ("WritesNotSynced", &["leaders", "decided", "completeness", "linearizable", "process"]),
@@ -65,7 +66,7 @@ fn the_same_seed_is_the_same_run() {
 
 /// Each line is the number of nodes, and a case.
 #[test]
-fn every_bug_that_was_found_stays_mended() {
+fn regression_cases_pass() {
     let lines = include_str!("../../regressions/sim/nodes.txt").lines();
     for line in lines.filter(|line| !line.trim_start().starts_with('#')) {
         let (nodes, case) = line.split_once(' ').expect("the number of nodes, and a case");

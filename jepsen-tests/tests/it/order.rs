@@ -1,4 +1,4 @@
-//! Logs that do not explain the answers.
+//! Tests of the checker that compares replies with the log's order.
 
 use rekindle_jepsen::checkers::CheckResult;
 use rekindle_jepsen::checkers::names::{Answer, Call, Names};

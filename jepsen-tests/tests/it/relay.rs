@@ -1,4 +1,4 @@
-//! The harness's own worker: what it writes down is what it did.
+//! The harness's own worker records exactly what it does.
 
 use rekindle_jepsen::checkers::sessions::standing;
 use rekindle_jepsen::load::relay::{WorkerArgs, play};
@@ -7,7 +7,7 @@ use rekindle_jepsen::outside;
 const START: &str = r#"{"type":"start","session":"s","role":"B","incarnation":1,"position":0,"base":0,"state":"1","next":["A?work"],"roles":["A","B","C"],"mode":"replay","checkpoint":null}"#;
 
 #[test]
-fn a_role_writes_down_what_it_does() {
+fn a_role_records_what_it_does() {
     let folder = tempfile::tempdir().expect("a folder");
     let part = WorkerArgs { folder: folder.path().to_owned(), rounds: 1, pause: 0 };
     let input = format!(

@@ -1,4 +1,4 @@
-//! Nodes that contradict each other or themselves.
+//! Tests of the checker for nodes that contradict each other or themselves.
 
 use rekindle_jepsen::checkers::replicas::{Observation, check};
 

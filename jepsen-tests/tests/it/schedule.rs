@@ -1,4 +1,4 @@
-//! The same seed, the same schedule.
+//! The same seed gives the same fault schedule.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ fn schedules_of_known_faults_can_be_read() {
     for entry in std::fs::read_dir(folder).expect("the folder is there") {
         let path = entry.expect("readable").path();
         if path.is_dir() {
-            // Seeds of the simulation.
+            // Skip the directory of simulation seeds.
             continue;
         }
         let found = std::fs::read_to_string(&path).expect("readable");

@@ -1,4 +1,4 @@
-//! Sessions that lost something, did something twice, or came to something else.
+//! Tests of the checker for sessions that lost a message, duplicated one, or had a different result.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ fn finishes(result: u64) -> WorkerAction {
     WorkerAction::Finish { result: json!(result) }
 }
 
-/// A sends 1, 2, 3 to B, which adds them up.
+/// A failure-free run: A sends 1, 2, 3 to B, which adds them up.
 fn calm() -> Vec<Line> {
     let first = [begins(0), sends(1), sends(2), sends(3), finishes(3)].map(|what| line("A", 1, what));
     let second = [
@@ -54,7 +54,7 @@ fn calm() -> Vec<Line> {
     first.into_iter().chain(second).collect()
 }
 
-/// The calm run with another B.
+/// Checks the failure-free run with different lines for B.
 fn with_second(second: Vec<(u64, WorkerAction)>) -> CheckResult {
     let first = calm().into_iter().filter(|line| line.role == "A");
     let lines = first.chain(second.into_iter().map(|(incarnation, what)| line("B", incarnation, what))).collect();
@@ -87,7 +87,7 @@ fn a_run_that_recovers_to_the_same_is_accepted() {
 
 #[test]
 fn a_receive_that_was_done_but_not_written_stays_open() {
-    // The process died between the two; its successor is told that two events are done.
+    // The process died between receiving and recording. Its successor is told that two events are done.
     let lines = vec![
         (1, begins(0)),
         (1, WorkerAction::Ask),
@@ -99,7 +99,7 @@ fn a_receive_that_was_done_but_not_written_stays_open() {
         (2, finishes(6)),
     ];
     accepts(&with_second(lines.clone()));
-    // Without the request nothing can have been done.
+    // Without the request, the receive cannot have happened.
     let unasked = lines.into_iter().enumerate().filter(|(place, _)| *place != 3).map(|(_, line)| line).collect();
     rejects(&with_second(unasked), "resumes after 2 events, but earlier incarnations completed 1");
 }
@@ -145,7 +145,7 @@ fn a_role_that_never_ran_is_rejected() {
 }
 
 #[test]
-fn what_was_undone_does_not_stand() {
+fn undone_events_do_not_survive() {
     let (roles, broken) = standing(&[
         line("A", 1, begins(0)),
         line("A", 1, sends(1)),

@@ -1,4 +1,4 @@
-//! What the log says of outcomes that no client has heard.
+//! Resolving unknown outcomes from the log.
 
 use rekindle_jepsen::checkers::linearizable;
 use rekindle_jepsen::checkers::names::{Answer, Call, Names};
@@ -10,7 +10,7 @@ use crate::{accepts, cancel, get, operation, rejects, start};
 
 type Asked = Operation<Call, Answer>;
 
-/// All of it was seen at 15.
+/// A log whose entries were all observed at time 15.
 fn log(entries: &[(u64, ChangeKind)]) -> Log {
     let change =
         |(index, deed): &(u64, ChangeKind)| Change { index: *index, name: "n".to_owned(), deed: *deed, seen: 15 };
@@ -34,7 +34,7 @@ fn an_unknown_outcome_excuses_only_what_the_log_has() {
 }
 
 #[test]
-fn an_entry_is_of_who_was_answered_by_it_or_of_the_only_one_who_may_have_made_it() {
+fn an_entry_is_attributed_to_its_acknowledged_or_only_possible_requester() {
     let log = log(&[(5, ChangeKind::Started)]);
     let unknown = |client, invoked| operation(client, start(0), Unknown, (invoked, invoked + 10));
     let heard = operation(9, start(0), Known(Answer::Started), (0, 10));
@@ -47,7 +47,7 @@ fn an_entry_is_of_who_was_answered_by_it_or_of_the_only_one_who_may_have_made_it
 }
 
 #[test]
-fn where_the_log_is_not_whole_nothing_is_concluded_from_it() {
+fn nothing_is_concluded_where_the_log_is_incomplete() {
     let log = Log { whole_since: 5, ..log(&[]) };
     let history = [operation(0, cancel(), Unknown, (0, 10)), operation(1, cancel(), Unknown, (5, 10))];
     assert_eq!(outcomes(&log, &history), [Unknown, Failed]);

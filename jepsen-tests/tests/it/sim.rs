@@ -1,4 +1,4 @@
-//! The simulation of the real halves: it holds for thousands of seeds, and would not if the product had faults.
+//! The simulation of the real state machine and agent cores passes for thousands of seeds, and catches injected bugs.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ fn thousands_of_seeds_hold() {
     assert!(found.coverage.withdrawn_answers > 10 && found.coverage.checkpoint_requests > 100, "{}", found.coverage);
 }
 
-/// Within so many seeds each fault that is put in on purpose is caught.
+/// Every mutant is caught within a given number of seeds.
 #[test]
 fn every_mutant_is_caught() {
     let caught = |mutant: Mutant, seeds: u64| {
@@ -50,7 +50,7 @@ fn every_mutant_is_caught() {
 }
 
 #[test]
-fn every_bug_that_was_found_stays_mended() {
+fn regression_cases_pass() {
     for line in
         include_str!("../../regressions/sim/seeds.txt").lines().filter(|line| !line.trim_start().starts_with('#'))
     {
@@ -59,7 +59,7 @@ fn every_bug_that_was_found_stays_mended() {
     }
 }
 
-/// Without the protocol some roles wait for each other for ever: that is found, and of nobody else it is said.
+/// Other recovery strategies can deadlock. Deadlocks are detected, with no false positives.
 #[test]
 fn roles_that_wait_for_each_other_are_found_and_no_others() {
     let fates: Vec<SessionOutcome> = (1..=400)
@@ -88,9 +88,9 @@ fn the_same_seed_is_the_same_run() {
     }
 }
 
-/// What is left of the faults breaks the same invariant, and can be written down and read again.
+/// The shrunk case violates the same invariant, and survives a round trip through text.
 #[test]
-fn a_case_that_fails_is_made_smaller() {
+fn a_failing_case_is_shrunk() {
     with(Mutant::LineOffByOne, || {
         let fails = |seed: &u64| sim::run(&Case::from(*seed), false).violation.is_some();
         let case = Case::from((1..1_000).find(fails).expect("a mutant that is caught"));
@@ -102,10 +102,10 @@ fn a_case_that_fails_is_made_smaller() {
     });
 }
 
-/// Events of each role in a long session. `REKINDLE_EVENTS` sets more: what is held stays below the same bounds.
+/// Events per role in a long session. `REKINDLE_EVENTS` can raise it; the same bounds must still hold.
 const EVENTS: usize = 40_000;
 
-/// However long a session runs, its agents and the replicated state remember about as much of it.
+/// What agents and the replicated state retain of a session does not grow with its length.
 #[test]
 #[expect(clippy::print_stdout, reason = "how much is held is what somebody looks for")]
 fn a_long_session_is_forgotten_on_the_way() {
@@ -118,11 +118,11 @@ fn a_long_session_is_forgotten_on_the_way() {
         least = least.min(held.events);
         println!("seed {seed}: {events} events of each role, held at most {held:?}");
     }
-    // The bounds are those of roles without state, which report seldom. Where all save their states, next to nothing is held.
+    // The bounds are set by stateless roles, which rarely report. If all roles checkpoint, almost nothing is retained.
     assert!(least < events / 40, "each session holds {least} events or more");
 }
 
-/// The same failures of the same run come to the same cut, in whatever order reports, orders and answers arrive.
+/// The same failures in the same run give the same cut, whatever the order of reports, directives and replies.
 #[test]
 fn any_order_of_events_ends_in_the_same_cut() {
     let mut cuts = BTreeSet::new();

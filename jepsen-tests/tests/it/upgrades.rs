@@ -1,4 +1,4 @@
-//! Upgrades of which somebody noticed something.
+//! Tests of the checkers for upgrades that disrupt workers or clients.
 
 use rekindle_jepsen::checkers::names::Answer;
 use rekindle_jepsen::checkers::upgrades::{requests, workers};
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 use crate::{accepts, get, operation, rejects};
 
-/// Processes of one role: after how many events each begins, and how many it does.
+/// The lines of one role's processes, each given as (start position, number of events).
 fn role(processes: &[(u64, usize)]) -> Vec<Line> {
     let line = |incarnation: u64, what| Line {
         at: incarnation,
@@ -31,7 +31,7 @@ fn role(processes: &[(u64, usize)]) -> Vec<Line> {
 #[test]
 fn a_worker_that_left_is_not_one_that_was_killed() {
     accepts(&workers(&role(&[(0, 24), (24, 10)])));
-    // What it wrote down last had not been sent.
+    // Its last recorded event had not been sent.
     accepts(&workers(&role(&[(0, 25), (24, 10)])));
     rejects(&workers(&role(&[(0, 30), (24, 10)])), "resumes after 24 events, but its predecessor had completed 30");
 }

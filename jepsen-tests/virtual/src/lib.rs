@@ -1,11 +1,11 @@
-//! A thread that believes what it is told: what time it is, how long it has waited, and what comes out when it draws at random.
+//! Virtual time and seeded randomness for a thread, by overriding C library functions.
 //!
-//! A simulation is worth something only if a run can be repeated. Libraries ask the system for time and chance behind
-//! everybody's back: tokio for whom it wakes first, the standard library for the order of its maps. All of them do so
-//! through a few functions of the C library, and here are others in their place. Linked into a program, they answer each
-//! thread that has [entered](enter) with what it was told, and every other thread with what the system says.
+//! Simulation runs must be reproducible, but libraries read the clock and the system's random source on their own:
+//! tokio for its wake-up order, the standard library for the order of its hash maps. They all go through a few C
+//! library functions, which this crate replaces. A thread that has [entered](enter) gets virtual values; every other
+//! thread gets the system's.
 //!
-//! Invariant: no product links this. It is for `jepsen-tests` alone.
+//! Invariant: no product binary links this crate. It is for `jepsen-tests` only.
 
 use std::cell::{Cell, RefCell};
 use std::ffi::{c_int, c_uint, c_void};
@@ -16,40 +16,39 @@ use std::time::Duration;
 
 use libc::{clockid_t, epoll_event, size_t, ssize_t, timespec};
 
-/// What a thread is told.
+/// A thread's virtual clocks and random state.
 #[derive(Clone, Copy)]
 struct Told {
-    /// Since a moment that stays the same.
+    /// Time since a fixed origin.
     monotonic: Duration,
-    /// Since 1970.
+    /// Unix time.
     wall: Duration,
-    /// The last number that was drawn.
+    /// The state of the random number generator.
     chance: u64,
 }
 
 thread_local! {
     static TOLD: Cell<Option<Told>> = const { Cell::new(None) };
-    /// For how long the runtime of this thread wanted to wait, in milliseconds; -1 is for ever.
+    /// The timeout that this thread's runtime wanted to wait for, in milliseconds; -1 means forever.
     static WAITS: Cell<Option<c_int>> = const { Cell::new(None) };
-    /// Who is to hear of it.
+    /// The task to wake when the runtime is idle.
     static IDLE: RefCell<Option<Waker>> = const { RefCell::new(None) };
 }
 
-/// From now on this thread is told everything, and draws what follows from `seed`. To be called before it does anything
-/// else: what it has drawn already stays.
+/// Switches this thread to virtual time and to randomness derived from `seed`. Call it first: random values that the
+/// thread has already drawn are not replaced.
 pub fn enter(seed: u64) {
     TOLD.set(Some(Told { monotonic: Duration::ZERO, wall: Duration::ZERO, chance: seed }));
 }
 
-/// Sets the clocks of this thread, which has [entered](enter): the monotonic one, and the wall clock, since 1970.
+/// Sets the monotonic clock and the wall clock (Unix time) of this thread, which must have [entered](enter).
 pub fn set_clocks(monotonic: Duration, wall: Duration) {
     TOLD.set(TOLD.get().map(|told| Told { monotonic, wall, ..told }));
 }
 
-/// Returns when the runtime that runs this has nothing left to do. By itself it would go on after so long, or, with
-/// `None`, never.
+/// Completes when the current runtime is idle. Returns the time until its next timer, or `None` if it has none.
 ///
-/// To be waited for by `block_on` of a tokio runtime of one thread, which has entered. No time passes meanwhile.
+/// Must be run by `block_on` of a single-threaded tokio runtime on an entered thread. No virtual time passes meanwhile.
 pub async fn idle() -> Option<Duration> {
     WAITS.set(None);
     let waits = poll_fn(|context| {
@@ -62,10 +61,11 @@ pub async fn idle() -> Option<Duration> {
     u64::try_from(waits.await).ok().map(Duration::from_millis)
 }
 
-/// In place of the C library's.
+/// Replaces the C library function.
 ///
 /// # Safety
-/// As there: `time` is null or may be written to.
+///
+/// As for the original: `time` must be null or valid for writes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) -> c_int {
     let told = TOLD.get().and_then(|told| match clock {
@@ -73,46 +73,48 @@ pub unsafe extern "C" fn clock_gettime(clock: clockid_t, time: *mut timespec) ->
         libc::CLOCK_MONOTONIC | libc::CLOCK_MONOTONIC_COARSE | libc::CLOCK_MONOTONIC_RAW | libc::CLOCK_BOOTTIME => {
             Some(told.monotonic)
         }
-        // How long the processor was busy is nobody's fate.
+        // CPU-time clocks are not virtualised.
         _ => None,
     });
     let Some(told) = told.filter(|_| !time.is_null()) else {
-        // SAFETY: what the caller has promised is what the system asks for.
+        // SAFETY: the system call has the same requirements as this function.
         let done = unsafe { libc::syscall(libc::SYS_clock_gettime, clock, time) };
         return if done == 0 { 0 } else { -1 };
     };
     let time_told = timespec { tv_sec: told.as_secs().cast_signed(), tv_nsec: i64::from(told.subsec_nanos()) };
-    // SAFETY: it is not null, so it may be written to.
+    // SAFETY: `time` is not null, so the caller guarantees that it is valid for writes.
     unsafe { time.write(time_told) };
     0
 }
 
-/// In place of the C library's.
+/// Replaces the C library function.
 ///
 /// # Safety
-/// As there: `length` bytes from `buffer` on may be written to.
+///
+/// As for the original: `buffer` must be valid for writes of `length` bytes.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn getrandom(buffer: *mut c_void, length: size_t, flags: c_uint) -> ssize_t {
     let Some(mut told) = TOLD.get() else {
-        // SAFETY: what the caller has promised is what the system asks for.
+        // SAFETY: the system call has the same requirements as this function.
         let drawn = unsafe { libc::syscall(libc::SYS_getrandom, buffer, length, flags) };
         return ssize_t::try_from(drawn).unwrap_or(-1);
     };
     for at in 0..length {
-        // SAFETY: it is one of the bytes that may be written to.
+        // SAFETY: `at` is less than `length`, so the byte is valid for writes.
         unsafe { buffer.cast::<u8>().add(at).write(told.draw()) };
     }
     TOLD.set(Some(told));
     length.cast_signed()
 }
 
-/// In place of the C library's. A thread that has entered does not wait: it says that it would.
+/// Replaces the C library function. An entered thread does not block, but reports the timeout that it would wait for.
 ///
 /// # Safety
-/// As there: `most` events from `events` on may be written to.
+///
+/// As for the original: `events` must be valid for writes of `most` events.
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn epoll_wait(epoll: c_int, events: *mut epoll_event, most: c_int, timeout: c_int) -> c_int {
-    // SAFETY: what the caller has promised is what the C library asks for.
+    // SAFETY: `epoll_pwait` has the same requirements as this function.
     let wait = |timeout| unsafe { libc::epoll_pwait(epoll, events, most, timeout, ptr::null()) };
     if timeout == 0 || TOLD.get().is_none() {
         return wait(timeout);
@@ -122,7 +124,7 @@ pub unsafe extern "C" fn epoll_wait(epoll: c_int, events: *mut epoll_event, most
         return found;
     }
     let Some(idle) = IDLE.take() else {
-        // Nobody looks after the clocks but this thread itself.
+        // No scheduler is driving the clocks, so the thread advances them itself.
         let Ok(passed) = u64::try_from(timeout) else { return wait(timeout) };
         let passed = Duration::from_millis(passed);
         TOLD.set(TOLD.get().map(|told| Told { monotonic: told.monotonic + passed, wall: told.wall + passed, ..told }));
@@ -134,7 +136,7 @@ pub unsafe extern "C" fn epoll_wait(epoll: c_int, events: *mut epoll_event, most
 }
 
 impl Told {
-    /// `SplitMix64`, of which the highest byte is taken.
+    /// Returns the top byte of the next `SplitMix64` output.
     fn draw(&mut self) -> u8 {
         self.chance = self.chance.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut mixed = self.chance;
@@ -152,7 +154,7 @@ mod tests {
 
     use super::*;
 
-    /// What a new thread draws, and what it reads from its clocks.
+    /// A random value and the clock readings of a new thread.
     fn thread_of(seed: Option<u64>) -> (u64, Duration, Duration) {
         let told = move || {
             if let Some(seed) = seed {
@@ -167,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_entered_believes_what_it_is_told_and_nobody_else_does() {
+    fn only_entered_threads_get_virtual_time_and_seeded_randomness() {
         let told = thread_of(Some(1));
         assert_eq!((told.1, told.2), (Duration::from_secs(5), Duration::from_secs(7)));
         assert_eq!(thread_of(Some(1)), told);

@@ -1,5 +1,5 @@
-//! A request is answered once: whoever asks again gets the same answer, and nothing happens a second time. And what is
-//! refused for good is a fault of whoever asked: no agent of this simulation has any.
+//! Requests are idempotent: a repeated one gets the same reply and has no further effect. A rejection that is not
+//! merely stale is a bug in the requester, and no simulated agent may cause one.
 
 use std::collections::BTreeMap;
 
@@ -20,13 +20,14 @@ impl Answers {
             if !applied.effects.is_empty() {
                 broken("answers", format!("a rejected command has effects: {command:?}"));
             }
-            // Operators may want what cannot be.
+            // An operator may request an impossible move.
             let asked = matches!((command, rejection), (Command::MoveRole { .. }, Rejection::Invalid(_)));
             if !asked && !rejection.is_stale() && !is_over(rejection) {
                 broken("answers", format!("{rejection}: {command:?}"));
             }
         }
-        // These are answered by what is known now, however often they come: see `steps` and `outputs`.
+        // Steps and outputs are answered from the current state, however often they are repeated: see `steps` and
+        // `outputs`.
         let outside = matches!(
             command,
             Command::Report(
@@ -45,7 +46,7 @@ impl Answers {
     }
 }
 
-/// Two said the same, or an operator came too late.
+/// Whether the rejection only means that the request was a duplicate, or that an operator came too late.
 fn is_over(rejection: &Rejection) -> bool {
     match rejection {
         Rejection::Invalid(reason) => reason.ends_with("is done") || reason.ends_with("nothing waits for it"),

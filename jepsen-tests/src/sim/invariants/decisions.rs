@@ -16,7 +16,7 @@ pub(crate) struct Decisions {
 
 impl Decisions {
     pub(crate) fn check(&mut self, session: &Session) {
-        // Older ones are over, and were looked at when they were the newest.
+        // Older recoveries are finished, and were checked when they were the newest.
         for recovery in session.recoveries().rev().take(2) {
             let Some(decision) = recovery.decision else { continue };
             let (number, failed) = (recovery.opening.number, &recovery.opening.failed);

@@ -1,4 +1,4 @@
-//! Epochs, revisions, incarnations and stable lines only grow, and no decision sends a role below the stable line.
+//! Epochs, revisions, incarnations and stable lines only grow, and no decision rolls a role back below the stable line.
 
 use rekindle_statemachine::session::Session;
 

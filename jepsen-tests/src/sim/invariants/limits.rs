@@ -5,7 +5,7 @@ use rekindle_statemachine::session::Session;
 
 use super::broken;
 
-/// What is known about the limits of a run.
+/// The state of this check.
 #[derive(Debug, Default)]
 pub(crate) struct Limits {
     /// Whether a fault may have kept a request from an agent. A pause at a limit is legitimate then.

@@ -1,5 +1,5 @@
-//! Memory is bounded, however long a session runs: of events and messages an agent remembers about what one round takes, and so
-//! does the replicated state. Whoever saves at borders is never told that everything is kept.
+//! Memory is bounded however long a session runs: an agent retains about one round of events and messages, and so does
+//! the replicated state. If all roles checkpoint at borders, the stable line is never reported as stalled.
 
 use rekindle_session::RoleStatus;
 use rekindle_statemachine::events::SessionEventKind;
@@ -10,13 +10,13 @@ use super::broken;
 /// Events kept for one role of a session whose roles checkpoint together. A stateless role reports its position at
 /// least every 16,384 events, and what the others did meanwhile is kept too.
 const MAX_EVENTS: usize = 40_000;
-/// The same in bytes of messages.
+/// The most bytes of messages that an agent may retain for a role.
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
 
 /// Bytes of a session in the replicated state, written as JSON.
 const MAX_SESSION_BYTES: usize = 2 << 20;
 
-/// Of an agent.
+/// Checks an agent's memory.
 pub(crate) fn check(roles: &[RoleStatus]) {
     if let Some(role) = roles.iter().find(|role| role.remembered > MAX_EVENTS || role.kept_bytes > MAX_MESSAGE_BYTES) {
         let RoleStatus { role, remembered, kept_bytes, position, .. } = role;
@@ -27,7 +27,7 @@ pub(crate) fn check(roles: &[RoleStatus]) {
     }
 }
 
-/// Of the replicated state. Gives the bytes of the session.
+/// Checks the replicated state. Returns the size of the session in bytes.
 pub(crate) fn check_state(session: &Session) -> usize {
     let bytes = serde_json::to_vec(session).map_or(usize::MAX, |json| json.len());
     if bytes > MAX_SESSION_BYTES {

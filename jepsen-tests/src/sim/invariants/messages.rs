@@ -1,5 +1,5 @@
-//! Channels are FIFO without a gap or a double, and nothing undone is delivered: the n-th message that a role receives from a
-//! peer is the n-th one that the peer has sent, as far as what it did stands.
+//! Channels are FIFO without gaps or duplicates, and no rolled-back message is delivered: the n-th message that a role
+//! receives from a peer is the peer's n-th surviving send.
 
 use rekindle_protocol::image::{Direction, RoleId};
 
@@ -27,7 +27,7 @@ pub(crate) fn check(truth: &GroundTruth, from: RoleId, to: RoleId, received: u32
     }
 }
 
-/// The session is over: everybody has received all that was sent to it.
+/// Checks at the end of the session that every role has received all that was sent to it.
 pub(crate) fn check_all(truth: &GroundTruth, roles: &(impl Iterator<Item = RoleId> + Clone)) {
     for from in roles.clone() {
         for to in roles.clone() {

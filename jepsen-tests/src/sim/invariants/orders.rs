@@ -1,4 +1,5 @@
-//! The last order of an agent is enough alone: it says where everybody is, and the state has it for the next leader.
+//! An agent's latest directive is self-contained: it has the location of every role, and the state can rebuild it for
+//! the next leader.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -32,7 +33,8 @@ impl Orders {
                 Effect::Assign { .. } => {}
             }
         }
-        // Of several orders of one entry the last one counts. Whoever is frozen sends nothing.
+        // Of several directives from one entry, only the last counts. A frozen agent sends nothing, so it needs no
+        // locations.
         let mut last = told.into_iter().filter_map(|agent| self.sent.get(agent));
         let works = |order: &Order| !matches!(order.goal, Goal::Freeze { .. });
         if let Some(order) = last.find(|order| works(order) && order.places != places(machine, session)) {
@@ -40,14 +42,14 @@ impl Orders {
         }
     }
 
-    /// What a new leader, or an agent that attaches again, is told.
+    /// Checks the directive that a new leader would send, or that a reattaching agent would get.
     pub(crate) fn check_outstanding(&self, machine: &StateMachine, agent: &AgentId) {
-        // Where the roles are, which blobs they have, whether they are to leave, who is done and who has let go of one is said as
-        // it is now.
+        // Ignore the fields that always reflect the current state: locations, blobs, pending moves, finished roles and
+        // releases.
         let without = |order: &Order| {
             let mut order = Order { places: Vec::new(), blobs: Vec::new(), leaving: Vec::new(), ..order.clone() };
             order.outlived.clear();
-            // A border that is asked for during a recovery has to be told by its end.
+            // A checkpoint requested during a recovery need only be sent when that ends.
             if machine.session(&order.session).is_some_and(|session| session.phase != Phase::Running) {
                 order.save_at.clear();
                 order.save_every = None;

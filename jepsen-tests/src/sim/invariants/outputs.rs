@@ -1,5 +1,5 @@
-//! What is released of a role's outputs is never taken back, comes in order and without a gap, and is in the end just what the role has
-//! done: nothing twice, nothing that was undone, and nothing missing.
+//! A role's released outputs are never retracted, have no gaps, and in the end match exactly what the role did: no
+//! duplicates, nothing that was undone, and nothing missing.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use crate::sim::truth::{GroundTruth, RoleEvent};
 /// One in this many messages of each channel is emitted as an output.
 const OUTPUT_ONE_IN: u32 = 4;
 
-/// What was released of each role.
+/// Each role's released outputs.
 #[derive(Debug, Default)]
 pub(crate) struct Outputs {
     released: Vec<Vec<u64>>,
@@ -21,7 +21,7 @@ pub(crate) struct Outputs {
     fresh_starts: BTreeSet<(RoleId, usize)>,
 }
 
-/// What a role gives out after an event, if it does.
+/// The output that a role emits after an event, if any.
 pub(crate) fn after(deed: &RoleEvent) -> Option<u64> {
     let gives = deed.direction == Direction::Receive && deed.payload.index % OUTPUT_ONE_IN == 1;
     gives.then(|| deed.payload.number())
@@ -33,7 +33,7 @@ fn ended_badly(session: &Session, id: RoleId) -> bool {
 }
 
 impl Outputs {
-    /// Takes note of what is new.
+    /// Checks and records newly released outputs.
     pub(crate) fn check(&mut self, session: &Session) {
         self.released.resize(session.roles.len(), Vec::new());
         for (role, seen) in session.roles.iter().zip(&mut self.released) {
@@ -46,15 +46,16 @@ impl Outputs {
         }
     }
 
-    /// A process of a role without state starts after so many events.
+    /// Records that a process of a stateless role starts at `position`.
     pub(crate) fn starts_without_state(&mut self, role: RoleId, position: usize) {
         self.fresh_starts.insert((role, position));
     }
 
-    /// The session has completed.
+    /// Checks the outputs of a completed session.
     ///
-    /// The manual names two cases in which an output is never emitted, both after a worker died between an event and that output: the
-    /// next process starts right after the event without a state, or the event was the role's last and any exit status is accepted.
+    /// The manual names two cases in which an output is never emitted, both after a worker died between an event and
+    /// that output: the next process starts right after the event without a state, or the event was the role's last and
+    /// any exit status is accepted.
     pub(crate) fn check_all(&self, session: &Session, truth: &GroundTruth, gives: impl Fn(RoleId) -> bool) {
         for ((id, role), seen) in session.numbered_roles().zip(&self.released).filter(|((id, _), _)| gives(*id)) {
             let released: Vec<u64> =
@@ -68,7 +69,8 @@ impl Outputs {
             };
             let due: Vec<(usize, u64)> =
                 (1..).zip(deeds).filter_map(|(position, deed)| Some((position, after(deed)?))).collect();
-            // How many of the released outputs the due ones so far can account for. Values repeat, so there may be several ways.
+            // The possible numbers of released outputs that the expected ones so far account for. Values repeat, so
+            // there may be several.
             let mut matched = BTreeSet::from([0]);
             for &(position, output) in &due {
                 let emitted = matched.iter().filter(|count| seen.get(**count) == Some(&output)).map(|count| count + 1);

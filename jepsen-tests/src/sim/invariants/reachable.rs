@@ -1,5 +1,5 @@
-//! After a recovery the session stands where a run without failures could have brought it: whatever was received was sent, in
-//! that order. That nothing in transit is missing shows when the session comes to its end.
+//! After a recovery, the session is in a state that a failure-free run could have reached: everything received was
+//! sent, in that order. That no message in transit is lost is checked when the session ends.
 
 use rekindle_protocol::image::{Direction, RoleId};
 

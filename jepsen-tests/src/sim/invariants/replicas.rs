@@ -1,11 +1,11 @@
-//! The same entries lead to the same bytes on every node, also on one that began with a snapshot.
+//! The same entries produce the same state on every node, including one that started from a snapshot.
 
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::command::Entry;
 
 use super::broken;
 
-/// `log`: every entry with its index; one that begins at `place` starts with a snapshot.
+/// Replays `log` (entries with their indexes) on two replicas, one of which starts from a snapshot at `place`.
 pub(crate) fn check(machine: &StateMachine, log: &[(u64, Entry)], place: usize) {
     let mut whole = StateMachine::default();
     let (head, tail) = log.split_at(place.min(log.len()));

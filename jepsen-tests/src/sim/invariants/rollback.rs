@@ -1,6 +1,7 @@
-//! No failure takes more saved states from a role than the deployment allows, unless the role was warned that it would.
+//! No failure rolls a role back by more checkpoints than the deployment allows, unless the role was warned.
 //!
-//! With `checkpoint_every` above 1, a state at a border does not count if the role has passed no multiple since the state before.
+//! With `checkpoint_every` above 1, a checkpoint at a border only counts if the role has passed a multiple of that
+//! value since its previous checkpoint.
 
 use rekindle_protocol::image::{Image, Machine};
 use rekindle_statemachine::command::Warning;
@@ -13,12 +14,12 @@ use super::broken;
 #[derive(Debug, Default)]
 pub(crate) struct Rollback {
     checked: Option<RecoveryNumber>,
-    /// Of each role, the positions of the states that did not count before this entry.
+    /// Per role, the positions of the checkpoints that did not count before this entry.
     between: Vec<Vec<u64>>,
 }
 
 impl Rollback {
-    /// After each entry.
+    /// Called after each entry.
     pub(crate) fn check(&mut self, session: &Session, image: &Image) {
         if let Some(most) = session.spec.max_rollback.filter(|_| !session.has_ended()) {
             self.check_decision(session, most.get().into());
@@ -54,7 +55,7 @@ impl Rollback {
     }
 }
 
-/// Positions of the states that do not count, of a role that stands on the stable line after border `before`.
+/// Positions of the checkpoints that do not count, for a role whose place on the stable line is after border `before`.
 fn between(role: &Role, machine: &Machine, mut before: u64, every: u64) -> Vec<u64> {
     let mut positions = Vec::new();
     role.progress.visit_checkpoints(machine, |place| {

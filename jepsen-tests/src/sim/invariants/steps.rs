@@ -1,4 +1,4 @@
-//! What is done outside is done once for a key, unless it may be done twice, and whoever asks for it again hears what came of it.
+//! A step's side effect happens once per key unless it is idempotent, and a repeated request gets the recorded result.
 
 use std::fmt::Debug;
 
@@ -6,14 +6,14 @@ use rekindle_protocol::image::RoleId;
 
 use super::broken;
 
-/// A process is the first one to do a step, as it was told. `before`: what came of it earlier.
+/// Checks a process that was told it is the first to run a step. `before` holds the step's earlier results.
 pub(crate) fn check_act(role: RoleId, key: &str, before: &[u64]) {
     if !before.is_empty() {
         broken("steps", format!("{role:?} is instructed to run step {key}, but has already run it: {before:?}"));
     }
 }
 
-/// A process hears what came of a step.
+/// Checks the result that a process receives for a step.
 pub(crate) fn check_result(role: RoleId, key: &str, heard: Option<u64>, results: &[u64]) {
     if heard.is_none_or(|heard| !results.contains(&heard)) {
         broken("steps", format!("{role:?} receives {heard:?} as the result of step {key}, but it was {results:?}"));
@@ -27,7 +27,7 @@ pub(crate) fn check_same(role: RoleId, key: &str, before: u64, now: u64) {
     }
 }
 
-/// A process hears something of a step that it has not asked for.
+/// Fails because a process received a step reply that it did not request.
 pub(crate) fn nobody_asked(role: RoleId, errand: &dyn Debug, heard: &str) -> ! {
     broken("steps", format!("{role:?} receives `{heard}` for a step, but is at {errand:?}"))
 }

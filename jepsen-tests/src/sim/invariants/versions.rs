@@ -1,4 +1,4 @@
-//! No worker repeats what other code did: somebody may have changed it since.
+//! No worker replays events that a different version of its code produced.
 
 use std::collections::BTreeMap;
 
@@ -7,30 +7,30 @@ use rekindle_session::Launch;
 
 use super::broken;
 
-/// The code of each role, and which code did what stands.
+/// Each role's code version, and the versions that produced its surviving events.
 #[derive(Debug, Default)]
 pub(crate) struct Versions(BTreeMap<RoleId, RoleVersions>);
 
 #[derive(Debug, Default)]
 struct RoleVersions {
-    /// What a process that starts now runs.
+    /// The version that a newly started process runs.
     now: u64,
-    /// From which position on which code did it.
+    /// Pairs of (first position, version).
     did: Vec<(u64, u64)>,
 }
 
 impl Versions {
-    /// Somebody changes the code of a role.
+    /// Deploys a new version of a role's code.
     pub(crate) fn change(&mut self, role: RoleId) {
         self.0.entry(role).or_default().now += 1;
     }
 
-    /// The code of a role.
+    /// A role's current version.
     pub(crate) fn now(&self, role: RoleId) -> u64 {
         self.0.get(&role).map_or(0, |known| known.now)
     }
 
-    /// A process starts that is to repeat what was done.
+    /// Checks that a starting process only replays events of its own version.
     pub(crate) fn begin(&mut self, launch: &Launch) {
         let (role, base, position) = (launch.role, launch.start.base, launch.start.position);
         let known = self.0.entry(role).or_default();

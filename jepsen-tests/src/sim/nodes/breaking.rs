@@ -1,4 +1,4 @@
-//! How faults are done, and how they end.
+//! Injecting and ending faults.
 
 use std::time::Duration;
 
@@ -13,11 +13,11 @@ const MIN_RESTART_DELAY: Duration = Duration::from_millis(2);
 /// The delays of a slow network and of a slow disk.
 const SLOW_NETWORK_DELAY: Duration = Duration::from_millis(40);
 const SLOW_SYNC_DELAY: Duration = Duration::from_millis(300);
-/// A disk as slow as this hangs.
+/// The sync delay of a hanging disk.
 const HANGING_SYNC_DELAY: Duration = Duration::from_secs(3);
 const CLOCK_JUMP: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// The end of a fault.
+/// An action that ends a fault.
 #[derive(Clone, Debug)]
 pub(super) enum End {
     Mend(Vec<(usize, usize)>),
@@ -28,11 +28,11 @@ pub(super) enum End {
 }
 
 impl World {
-    /// Does a fault. Whether it has an effect.
+    /// Injects a fault. Returns whether it had an effect.
     pub(super) fn do_fault(&mut self, planned: &PlannedFault) -> bool {
         let mut dice = SeededRng::new(planned.draw);
         let (nodes, leader) = (self.nodes.len(), self.leader());
-        // Every other time it is the leader that something happens to.
+        // Target the leader half of the time.
         let at = leader.filter(|_| dice.below(2) == 0).unwrap_or_else(|| dice.below(nodes));
         let runs = self.machines[at].runs();
         let end = self.now() + planned.lasts;
@@ -60,7 +60,7 @@ impl World {
             Fault::Kill => self.kill(at, end),
             Fault::KillLeader => leader.is_some_and(|leader| self.kill(leader, self.now() + MIN_RESTART_DELAY)),
             Fault::KillAll => {
-                // The old leader is back first.
+                // The old leader restarts first.
                 let back = |at| self.now() + MIN_RESTART_DELAY * if Some(at) == leader { 1 } else { 5 };
                 let backs: Vec<Duration> = (0..nodes).map(back).collect();
                 backs.into_iter().enumerate().filter(|(at, back)| self.kill(*at, *back)).count() > 0
@@ -104,7 +104,7 @@ impl World {
             }
             Fault::Damage => {
                 self.nodes[at].may_leave = true;
-                // Most of a disk is read only at a start.
+                // Most of a disk is only read at startup.
                 if dice.below(3) > 0 {
                     self.kill(at, end);
                 }
@@ -113,20 +113,20 @@ impl World {
         }
     }
 
-    /// A node is lost with its disk, and an operator has a new one take its place.
+    /// Destroys a node and its disk, and has the operator replace it.
     pub(super) fn replace(&mut self, at: usize, back: Duration) {
         self.nodes[at].may_leave = true;
         self.wipe(at, back);
         self.load.operate(&mut self.machines[self.nodes.len()], |client| operator::renew(client, at, true));
     }
 
-    /// The next run on a machine is that of a new node.
+    /// Kills a node and wipes its disk, so that the machine restarts as a new node.
     pub(super) fn wipe(&mut self, at: usize, back: Duration) {
         self.kill(at, back);
         self.nodes[at].wipe();
     }
 
-    /// The program of a node ends without a word, and another run begins later. Whether there was one.
+    /// Kills a node's process and schedules its restart. Returns whether it was running.
     pub(super) fn kill(&mut self, at: usize, back: Duration) -> bool {
         if !self.machines[at].runs() {
             return false;
@@ -159,7 +159,7 @@ impl World {
         }
     }
 
-    /// Heals some nodes, and the ways between them. Everything else stays as it is.
+    /// Heals the nodes in `core` and the links between them. Other faults persist.
     pub(super) fn heal(&mut self, core: &[usize]) {
         self.end(&End::FastNetwork);
         self.ends.clear();
@@ -174,7 +174,7 @@ impl World {
         }
     }
 
-    /// Breaks every node that is not in the core, each in its own way, for good.
+    /// Permanently breaks each node outside `core` in a random way.
     pub(super) fn break_others(&mut self, core: &[usize], dice: &mut SeededRng) {
         for at in (0..self.nodes.len()).filter(|at| !core.contains(at)) {
             let from_core: Vec<(usize, usize)> = core.iter().map(|from| (at, *from)).collect();

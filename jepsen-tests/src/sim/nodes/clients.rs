@@ -1,4 +1,4 @@
-//! What is asked of the nodes: the load of the harness on real processes, and a last look at every name.
+//! The workload: the same as the harness runs against real processes, plus a final read of every name.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,24 +18,24 @@ use crate::checkers::names::Call;
 use crate::history::Outcome;
 use crate::load::commands::{Clients, History, NameOperation};
 
-/// The clients, on a machine of their own.
+/// The clients, on their own machine.
 pub(super) struct Load {
     clients: Clients,
     count: u32,
     ended: TaskResult,
     operating: Arc<AtomicBool>,
-    /// What was heard so far.
+    /// The history so far.
     pub(super) heard: Vec<NameOperation>,
 }
 
-/// How a task ended, once it has.
+/// A task's result, once it has finished.
 type TaskResult = Arc<Mutex<Option<anyhow::Result<()>>>>;
 
 impl Load {
     pub(super) fn begin(machine: &mut Machine, net: &Net, at: usize, setting: &Scenario, seed: u64) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
         let ended = TaskResult::default();
-        // The machine reads its clocks from the moment on at which it has a program.
+        // A machine's clocks only take effect once it runs a program.
         machine.start(std::future::ready(()));
         let clients = Clients {
             endpoints: (0..setting.nodes).map(endpoint).collect(),
@@ -55,7 +55,7 @@ impl Load {
         };
         let count = setting.clients;
         load.run(machine, async move {
-            // The first thing that they ask is not repeated.
+            // The clients do not retry their first request, so wait for a leader.
             while clients.client()?.find_leader().await.is_err() {}
             futures::future::try_join(clients.repeat_themselves(), clients.clone().run(count)).await.map(drop)
         });
@@ -75,7 +75,7 @@ impl Load {
         });
     }
 
-    /// Has an operator do something beside the clients.
+    /// Runs an operator task alongside the clients.
     pub(super) fn operate<F>(&self, machine: &mut Machine, task: impl FnOnce(Client) -> F)
     where
         F: Future<Output = ()> + Send + 'static,
@@ -89,19 +89,19 @@ impl Load {
         });
     }
 
-    /// Whether the operator is not through.
+    /// Whether the operator task is still running.
     pub(super) fn is_operating(&self) -> bool {
         self.operating.load(Ordering::Relaxed)
     }
 
-    /// Takes over what was heard lately.
+    /// Appends newly completed operations to the history and returns them.
     pub(super) fn listen(&mut self) -> &[NameOperation] {
         let known = self.heard.len();
         self.heard.extend(self.clients.history.take());
         &self.heard[known..]
     }
 
-    /// Whether all that was to be asked has been.
+    /// Whether the workload has finished.
     pub(super) fn has_ended(&self) -> bool {
         match &*self.ended.lock().unwrap_or_else(PoisonError::into_inner) {
             None => false,
@@ -110,12 +110,12 @@ impl Load {
         }
     }
 
-    /// They ask no more.
+    /// Stops the clients.
     pub(super) fn stop(&self) {
         self.clients.stop.store(true, Ordering::Relaxed);
     }
 
-    /// Has somebody look at every name that was used.
+    /// Reads every name that was used.
     pub(super) fn look_at_all(&self, machine: &mut Machine) {
         let names: BTreeSet<String> = self.heard.iter().map(|asked| asked.call.name().to_owned()).collect();
         let (clients, number) = (self.clients.clone(), self.count);
@@ -129,7 +129,7 @@ impl Load {
     }
 }
 
-/// Whether something was changed, or refused, by an entry of the log.
+/// Whether the operation is a write that a log entry applied or rejected.
 pub(super) fn is_acknowledged(asked: &NameOperation) -> bool {
     matches!(asked.outcome, Outcome::Known(_)) && !matches!(asked.call, Call::Get { .. })
 }

@@ -1,4 +1,4 @@
-//! What runs of real nodes have met.
+//! Coverage counters for runs with real nodes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -8,27 +8,27 @@ use serde::{Deserialize, Serialize};
 
 use super::faults::Fault;
 
-/// How often each kind of fault was done and had an effect, and what there was besides.
+/// How often each fault kind was injected and had an effect, and other counters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Coverage {
     faults: BTreeMap<String, (u64, u64)>,
-    /// Answers to clients.
+    /// Replies to clients.
     pub answers: u64,
-    /// Entries that were decided.
+    /// Committed entries.
     pub entries: u64,
-    /// Requests that were in the log more than once.
+    /// Requests that appeared in the log more than once.
     pub repeated: u64,
-    /// Leaderships.
+    /// Elected leaders.
     pub leaders: u64,
-    /// Those of them that were not the first of their term.
+    /// Leaders that were not the first of their term.
     pub not_first: u64,
-    /// Snapshots from which a node went on instead of the log.
+    /// Snapshots that a node resumed from instead of replaying the log.
     pub snapshots: u64,
-    /// Nodes that met damage on their disks, and stopped.
+    /// Nodes that stopped after detecting disk corruption.
     pub damaged: u64,
-    /// Of how many runs the history could not be judged within bounds.
+    /// Runs whose history could not be checked within the checker's limits.
     pub undecided: u64,
-    /// The longest time, in milliseconds, until a majority that had healed acknowledged a change.
+    /// The longest time, in milliseconds, that a healed majority took to acknowledge a write.
     pub longest_wait_ms: u64,
 }
 
@@ -38,7 +38,7 @@ impl Coverage {
         (*done, *hit) = (*done + 1, *hit + u64::from(bit));
     }
 
-    /// Kinds of faults that never had an effect on so many nodes.
+    /// Fault kinds that never had an effect at this cluster size.
     pub fn missing(&self, nodes: usize) -> Vec<String> {
         let names = Fault::all(nodes).into_iter().map(|fault| fault.to_string());
         names.filter(|name| self.faults.get(name).is_none_or(|(_, hit)| *hit == 0)).collect()

@@ -1,6 +1,6 @@
-//! The disk of a node: what was synced survives everything, and of what was not a part may.
+//! A node's simulated disk. Synced writes always survive; some unsynced writes may.
 //!
-//! The database of a real node has checksums, so what is damaged is never read as something else: it cannot be read.
+//! The real database has checksums, so corrupt data causes a read error and is never returned.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -23,11 +23,11 @@ const SIZE: u64 = 1 << 40;
 /// The error for a read of corrupted data.
 pub(super) const CORRUPTION_ERROR: &str = "checksum mismatch";
 
-/// Clones are the same disk.
+/// Clones share the same disk.
 #[derive(Clone)]
 pub(super) struct Disk {
     time: Time,
-    /// Where its machine is, which falls silent when a write fails.
+    /// Used to silence the disk's machine when a write fails.
     net: Net,
     machine: usize,
     state: Arc<Mutex<State>>,
@@ -35,16 +35,16 @@ pub(super) struct Disk {
 
 struct State {
     dice: SeededRng,
-    /// As whoever runs sees it.
+    /// The contents as the running node sees them.
     pairs: Pairs,
-    /// What survives in any case.
+    /// The contents that are durable.
     synced: Pairs,
-    /// What came after that, each with the time at which it is synced, if it is to be.
+    /// Later writes, each with the time at which its sync completes, if one was requested.
     journal: VecDeque<(Vec<Op>, Option<Duration>)>,
-    /// When the last sync is over.
+    /// When the last sync completes.
     busy: Duration,
     sync: Span,
-    /// By which each sync takes longer.
+    /// Extra latency of each sync.
     slow: Duration,
     full: bool,
     fails: bool,
@@ -54,9 +54,9 @@ struct State {
 
 #[derive(Default)]
 struct Damage {
-    /// The pair that cannot be read, for as long as it has this value.
+    /// The key-value pair that is unreadable until it is overwritten.
     pair: Option<((Table, Bytes), Bytes)>,
-    /// Whether this run of the node has tried.
+    /// Whether the current process has tried to read it.
     shown: bool,
 }
 
@@ -78,7 +78,7 @@ fn apply(pairs: &mut Pairs, ops: &[Op]) {
 }
 
 impl Damage {
-    /// A pair is about to be read.
+    /// Fails if the pair being read is the corrupt one.
     fn read(&mut self, table: Table, key: &[u8], value: &[u8]) -> io::Result<()> {
         if self.pair.as_ref().is_some_and(|((of, at), its)| (*of, &at[..], &its[..]) == (table, key, value)) {
             self.shown = true;
@@ -89,7 +89,7 @@ impl Damage {
 }
 
 impl State {
-    /// Syncs that are over.
+    /// Applies the syncs that have completed by `now`.
     fn settle(&mut self, now: Duration) {
         let over = |synced: &Option<Duration>| synced.is_some_and(|at| at <= now);
         let Some(last) = self.journal.iter().rposition(|(_, synced)| over(synced)) else { return };
@@ -121,7 +121,7 @@ impl Disk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The power is gone. Of what was not synced the first part is there all the same; a write that was torn is not.
+    /// Simulates a power loss. A random prefix of the unsynced writes survives; torn writes do not.
     pub(super) fn lose_power(&self) {
         let mut state = self.state();
         state.settle(self.time.now());
@@ -132,13 +132,13 @@ impl Disk {
         state.pairs = state.synced.clone();
     }
 
-    /// Nothing is left.
+    /// Erases the disk.
     pub(super) fn wipe(&self) {
         let mut state = self.state();
         (state.pairs, state.synced, state.journal, state.damage) = Default::default();
     }
 
-    /// A pair cannot be read from now on, of each table as likely as of the others. Whether there is one.
+    /// Corrupts a random pair, choosing the table uniformly first. Returns `false` if the disk is empty.
     pub(super) fn damage(&self, dice: &mut SeededRng) -> bool {
         let mut state = self.state();
         let mut tables: Vec<Table> = state.pairs.keys().map(|(table, _)| *table).collect();
@@ -150,17 +150,17 @@ impl Disk {
         true
     }
 
-    /// Another run of the node begins.
+    /// Called when the node restarts.
     pub(super) fn open(&self) {
         self.state().damage.shown = false;
     }
 
-    /// Whether this run of the node has met damage.
+    /// Whether the current process has read corrupt data.
     pub(super) fn has_shown_damage(&self) -> bool {
         self.state().damage.shown
     }
 
-    /// For who checks the node, and is no part of it.
+    /// Runs `look` with the corruption hidden, for invariant checks.
     pub(super) fn undamaged<T>(&self, look: impl FnOnce() -> T) -> T {
         let damaged = self.state().damage.pair.take();
         let seen = look();
@@ -168,27 +168,27 @@ impl Disk {
         seen
     }
 
-    /// From now on each sync takes so much longer.
+    /// Sets the extra latency of each sync.
     pub(super) fn slow(&self, by: Duration) {
         self.state().slow = by;
     }
 
-    /// Whether there is no room.
+    /// Sets whether the disk is full.
     pub(super) fn fill(&self, full: bool) {
         self.state().full = full;
     }
 
-    /// The next write fails.
+    /// Makes the next write fail.
     pub(super) fn fail(&self) {
         self.state().fails = true;
     }
 
-    /// Whether one has failed since this was asked last.
+    /// Whether a write has failed since the last call.
     pub(super) fn has_failed(&self) -> bool {
         std::mem::take(&mut self.state().failed)
     }
 
-    /// It is as it should be, from now on.
+    /// Clears all faults.
     pub(super) fn heal(&self) {
         let mut state = self.state();
         (state.slow, state.full, state.fails, state.damage.pair) = (Duration::ZERO, false, false, None);
@@ -201,13 +201,13 @@ impl NodeDisk for Disk {
         let now = self.time.now();
         if std::mem::take(&mut state.fails) {
             state.failed = true;
-            // Nobody knows what it has left behind.
+            // A failed write may or may not have reached the disk.
             if state.dice.below(2) == 0 {
                 apply(&mut state.pairs, ops);
                 state.journal.push_back((ops.to_vec(), None));
             }
             drop(state);
-            // The process of the node ends before anybody can hear of it, and this thread has to go on.
+            // A real node exits before any peer can observe it. This thread must continue, so silence the machine.
             self.net.darken(self.machine);
             panic!("a write fails");
         }
@@ -253,7 +253,7 @@ impl NodeDisk for Disk {
 
     fn last(&self, table: Table) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
         let State { pairs, damage, .. } = &mut *self.state();
-        // Keys have fewer bytes than this, and none is greater.
+        // Greater than every key, because keys are shorter than this.
         let after = (table, Bytes::from_static(&[u8::MAX; 64]));
         let last = pairs.range(..after).next_back().filter(|((of, _), _)| *of == table);
         last.map(|((_, key), value)| damage.read(table, key, value).map(|()| (key.to_vec(), value.to_vec())))

@@ -1,4 +1,4 @@
-//! What is broken in a run, and when: all of it is drawn from the seed before the run begins.
+//! The fault plan of a run, generated from the seed before the run starts.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -7,42 +7,42 @@ use std::time::Duration;
 use crate::faults::Fault as Shape;
 use crate::schedule::SeededRng;
 
-/// A kind of fault. Those with a duration end by themselves, or when a node is healed.
+/// A kind of fault. Those with a duration end by themselves, or when the node is healed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// Some nodes do not hear some others.
+    /// A network partition.
     Cut(Shape),
-    /// All connections of a node break once.
+    /// All of a node's connections are reset once.
     Reconnect,
-    /// Everything takes longer on its way.
+    /// Network latency increases.
     SlowNetwork,
-    /// A node stands still.
+    /// A node is paused.
     Pause,
-    /// A node is killed, and is back later.
+    /// A node is killed and restarted later.
     Kill,
-    /// The leader is killed, and started again at once.
+    /// The leader is killed and restarted immediately.
     KillLeader,
-    /// All are, at the same moment.
+    /// All nodes are killed at once.
     KillAll,
-    /// A machine is without power: what was not synced may be gone.
+    /// A machine loses power, so unsynced writes may be lost.
     PowerLoss,
-    /// All are, at the same moment.
+    /// All machines lose power at once.
     Blackout,
     /// Syncs take much longer.
     SlowDisk,
-    /// There is no room on a disk.
+    /// A disk is full.
     FullDisk,
     /// One write of a node fails.
     FailingWrite,
-    /// The wall clock of a machine jumps by years.
+    /// A machine's wall clock jumps by years.
     ClockJump,
-    /// The leader is asked to hand over.
+    /// The leader is asked to transfer leadership.
     Transfer,
-    /// A node is removed, and once it has ended a new one joins on its machine.
+    /// A node is removed. After it exits, a new node joins from its machine.
     Remove,
     /// A node loses its disk, and is replaced.
     Replace,
-    /// Something on a disk cannot be read any more. A node that stops for it is replaced.
+    /// Data on a disk becomes unreadable. A node that stops because of this is replaced.
     Damage,
 }
 
@@ -50,7 +50,7 @@ impl Fault {
     /// A run has at most one of these.
     const MEMBERSHIP_FAULTS: [Fault; 4] = [Fault::Transfer, Fault::Remove, Fault::Replace, Fault::Damage];
 
-    /// Those that make sense with so many nodes.
+    /// The faults that are possible at this cluster size.
     pub(super) fn all(nodes: usize) -> Vec<Fault> {
         Fault::accidents(nodes).into_iter().chain(Fault::MEMBERSHIP_FAULTS).collect()
     }
@@ -89,14 +89,14 @@ impl fmt::Display for Fault {
 /// One fault of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct PlannedFault {
-    /// Its number, by which it can be left out.
+    /// Identifies the fault, so that it can be excluded.
     pub(super) number: usize,
-    /// When it comes, after the cluster has begun.
+    /// When it is injected, measured from the end of bootstrap.
     pub(super) at: Duration,
     pub(super) fault: Fault,
-    /// Decides whom it hits.
+    /// Seeds the choice of target.
     pub(super) draw: u64,
-    /// For how long.
+    /// Its duration.
     pub(super) lasts: Duration,
 }
 
@@ -110,7 +110,7 @@ impl fmt::Display for PlannedFault {
 /// How long faults are injected.
 pub(super) const FAULT_PERIOD: Duration = Duration::from_secs(3);
 
-/// All faults of a run but those left out, in order.
+/// Generates a run's faults in time order, excluding those in `without`.
 pub(super) fn plan(dice: &mut SeededRng, nodes: usize, without: &BTreeSet<usize>) -> Vec<PlannedFault> {
     let possible = Fault::accidents(nodes);
     let count = [0, 1, 2, 3, 4, 6, 8, 12][dice.below(8)];
@@ -121,14 +121,14 @@ pub(super) fn plan(dice: &mut SeededRng, nodes: usize, without: &BTreeSet<usize>
             PlannedFault { number, at: dice.between(Duration::ZERO, FAULT_PERIOD), fault, draw: dice.roll(), lasts }
         })
         .collect();
-    // Two at once find more than two far apart.
+    // Overlapping faults find more bugs than isolated ones.
     for at in 1..faults.len() {
         if dice.below(3) == 0 {
             faults[at].at = faults[at - 1].at + dice.between(Duration::ZERO, Duration::from_millis(30));
         }
     }
     if let Some(&fault) = Fault::MEMBERSHIP_FAULTS.get(dice.below(9)) {
-        // Just before another one, which then meets it half done.
+        // Start just before another fault, so that it hits a half-finished membership change.
         let before = faults.first().map_or(FAULT_PERIOD, |other| other.at.min(FAULT_PERIOD));
         let at = before.saturating_sub(dice.between(Duration::ZERO, Duration::from_millis(300)));
         faults.push(PlannedFault { number: count, at, fault, draw: dice.roll(), lasts: Duration::from_millis(100) });

@@ -1,4 +1,4 @@
-//! What must hold of real nodes at every step. One file each.
+//! Invariants that real nodes must satisfy at every step, one per file.
 
 use std::collections::BTreeSet;
 
@@ -21,18 +21,18 @@ pub(super) mod logs;
 pub(super) mod requests;
 pub(super) mod states;
 
-/// What the product itself asserts, and what no part of a node does: panic.
+/// The product's own assertions hold, and nothing panics.
 pub(super) const ASSERT: &str = "assert";
-/// A process ends only if something ends it.
+/// A process only exits if a fault causes it.
 pub(super) const PROCESS: &str = "process";
-/// With a majority there is progress.
+/// A healthy majority makes progress.
 pub(super) const PROGRESS: &str = "progress";
-/// Nodes that have healed come to the same state.
+/// Healed nodes converge to the same state.
 pub(super) const CONVERGENCE: &str = "convergence";
-/// Clients are answered what they can understand.
+/// Clients get replies that they can handle.
 pub(super) const CLIENTS: &str = "clients";
 
-/// The names of all.
+/// The names of all invariants.
 pub(super) const ALL: [&str; 13] = [
     ASSERT,
     PROCESS,
@@ -53,13 +53,13 @@ pub(super) const ALL: [&str; 13] = [
 #[derive(Debug, Default)]
 pub(super) struct NodeObservations {
     now: Option<RaftStatus>,
-    /// Whose entry the last one is that it has applied, if that was seen.
+    /// The leader term of the last applied entry, if it was observed.
     before: Option<LeaderTerm>,
-    /// Its turns since it has met damage on its disk.
+    /// Turns that the node has taken since it read corrupt data.
     damaged: u32,
 }
 
-/// What the invariants remember.
+/// State of the invariant checkers.
 #[derive(Default)]
 pub(super) struct Checks {
     leaders: Leaders,
@@ -68,7 +68,7 @@ pub(super) struct Checks {
 }
 
 impl Checks {
-    /// Looks at a node that has just run. What is worth telling.
+    /// Checks a node that has just run. Returns a line for the trace, if any.
     pub(super) fn look(
         &mut self,
         at: usize,
@@ -104,7 +104,8 @@ impl Checks {
         begins.then(|| format!("leads in term {}, with entries up to {:?}", now.leader_term.term, now.last_log))
     }
 
-    /// All nodes have applied everything. Whether what clients have heard could be judged within bounds.
+    /// Final checks, once all nodes have applied everything. Returns whether the client history could be checked within
+    /// the checker's limits.
     pub(super) fn finish(&self, nodes: &[Node], heard: &[NameOperation]) -> bool {
         for (at, node) in nodes.iter().enumerate() {
             if let Some(observer) = node.observer() {

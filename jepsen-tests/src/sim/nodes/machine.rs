@@ -1,4 +1,4 @@
-//! A machine: a runtime that is let run when there is something to do for it, and clocks of its own.
+//! A simulated machine: a runtime that is polled when it has work, and its own clocks.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -8,7 +8,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::super::invariants::broken;
 
-/// The time of the whole world since it began. Clones share it.
+/// Virtual time since the start of the simulation. Clones share it.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Time(Arc<AtomicU64>);
 
@@ -22,14 +22,14 @@ impl Time {
     }
 }
 
-/// What the clocks of a machine show.
+/// A machine's clock offsets and drift.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clocks {
-    /// When the world began. Programs may ask what was some time before they began.
+    /// Uptime at the start of the simulation. Programs may compute instants from before they started.
     pub(super) boot: Duration,
-    /// By how many millionths they are too fast.
+    /// Drift, in parts per million.
     pub(super) fast: u64,
-    /// The wall clock when the world began, since 1970.
+    /// Unix time at the start of the simulation.
     pub(super) wall: Duration,
 }
 
@@ -49,9 +49,9 @@ pub(super) struct Machine {
     time: Time,
     pub(super) clocks: Clocks,
     runtime: Option<Runtime>,
-    /// When it goes on by itself.
+    /// When its next timer fires.
     wakes_at: Option<Duration>,
-    /// It is left alone.
+    /// A paused machine is not polled.
     pub(super) paused: bool,
 }
 
@@ -60,7 +60,7 @@ impl Machine {
         Machine { time, clocks, runtime: None, wakes_at: None, paused: false }
     }
 
-    /// Runs a program on it; one that ran before must have been [stopped](Machine::stop).
+    /// Starts a program. Any previous one must have been [stopped](Machine::stop).
     pub(super) fn start(&mut self, program: impl Future<Output = ()> + Send + 'static) {
         self.clocks.set(self.time.now());
         let runtime = match Builder::new_current_thread().enable_all().build() {
@@ -72,7 +72,7 @@ impl Machine {
         self.wakes_at = Some(self.time.now());
     }
 
-    /// Runs something beside the program.
+    /// Spawns a task alongside the program.
     pub(super) fn spawn(&mut self, task: impl Future<Output = ()> + Send + 'static) {
         if let Some(runtime) = &self.runtime {
             runtime.spawn(task);
@@ -80,7 +80,7 @@ impl Machine {
         }
     }
 
-    /// The program ends without a word.
+    /// Kills the program.
     pub(super) fn stop(&mut self) {
         self.clocks.set(self.time.now());
         self.runtime = None;
@@ -90,17 +90,17 @@ impl Machine {
         self.runtime.is_some()
     }
 
-    /// Whether it can do anything at all.
+    /// Whether it has a program and is not paused.
     pub(super) fn can_run(&self) -> bool {
         self.runs() && !self.paused
     }
 
-    /// When it goes on by itself, if it does.
+    /// When it next needs to be polled, if ever.
     pub(super) fn next(&self) -> Option<Duration> {
         self.wakes_at.filter(|_| self.can_run())
     }
 
-    /// Does what there is to do.
+    /// Runs its tasks until all are idle.
     pub(super) fn let_run(&mut self) {
         let Some(runtime) = &self.runtime else { return };
         let now = self.time.now();

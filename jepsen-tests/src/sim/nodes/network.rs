@@ -1,9 +1,10 @@
-//! The network between machines, as TCP shows it: connections that carry bytes in order.
+//! A simulated TCP network: connections deliver bytes in order.
 //!
-//! What is sent while a way is cut arrives when it is whole again, and who dials meanwhile waits. A machine without power says
-//! nothing, one whose program has ended says that nobody is there.
+//! Data sent across a partition arrives when it heals, and connection attempts wait until then. A machine without power
+//! does not respond; one whose program has exited refuses connections.
 //!
-//! Invariant: nobody is woken, and no connection dropped, while the state is locked: both lead back here.
+//! Invariant: no task is woken and no connection is dropped while the state is locked, because both re-enter this
+//! module.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap, VecDeque};
@@ -34,7 +35,7 @@ const RETRANSMIT_DELAY_RANGE: Span = (Duration::ZERO, Duration::from_millis(200)
 /// Incoming connections of a machine.
 pub(super) type Listener = UnboundedReceiver<io::Result<Pipe>>;
 
-/// Clones are the same network.
+/// Clones share the same network.
 #[derive(Clone)]
 pub(super) struct Net {
     time: Time,
@@ -46,7 +47,7 @@ struct State {
     way: Span,
     slow: Duration,
     machines: Vec<Machine>,
-    /// Pairs (at, from): what comes from there does not arrive.
+    /// Pairs of (receiver, sender) between which packets are blocked.
     cut: BTreeSet<(usize, usize)>,
     wires: BTreeMap<u64, Wire>,
     dials: BTreeMap<u64, Dial>,
@@ -57,27 +58,27 @@ struct State {
 #[derive(Default)]
 struct Machine {
     door: Option<UnboundedSender<io::Result<Pipe>>>,
-    /// It neither hears nor says anything.
+    /// The machine neither sends nor receives.
     dark: bool,
-    /// Something has come for it.
+    /// It has network events to process.
     ready: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
-    /// Something arrives at an end of a connection.
+    /// Data arrives at one end of a connection.
     Arrival(u64, usize),
-    /// Somebody wants a connection, and hears what came of it.
+    /// A connection attempt reaches its target. `Answer` delivers the result.
     Dial(u64),
     Answer(u64),
 }
 
-/// A connection; end 0 is who wanted it.
+/// A connection. End 0 is the initiator.
 struct Wire {
     machines: [usize; 2],
-    /// What goes to each end.
+    /// The data flowing to each end.
     to: [Flow; 2],
-    /// Ends that nobody holds any more.
+    /// Which ends have been dropped.
     gone: [bool; 2],
     broken: bool,
 }
@@ -86,9 +87,9 @@ struct Wire {
 struct Flow {
     under_way: VecDeque<(Duration, Segment)>,
     here: VecDeque<Bytes>,
-    /// When the last parcel arrives: none overtakes another.
+    /// Arrival time of the last packet, used to keep packets in order.
     last: Duration,
-    /// Bytes that are not read.
+    /// The number of unread bytes.
     unread: usize,
     ended: bool,
     reader: Option<Waker>,
@@ -103,19 +104,19 @@ enum Segment {
 struct Dial {
     from: usize,
     to: usize,
-    /// The connection, or nothing for who was refused; and whether that has been heard.
+    /// The connection (`None` if refused), and whether that result has reached the initiator.
     answer: Option<(Option<u64>, bool)>,
     waker: Option<Waker>,
 }
 
-/// What is left to do once the state is not locked any more.
+/// Work deferred until the state is unlocked.
 enum Work {
     Nothing,
     Wake(Vec<Waker>),
     Open(UnboundedSender<io::Result<Pipe>>, u64),
 }
 
-/// Where a machine is reached.
+/// A machine's address.
 pub(super) fn endpoint(machine: usize) -> String {
     format!("n{}:1", machine + 1)
 }
@@ -163,7 +164,7 @@ impl State {
         Work::Wake(flow.reader.take().into_iter().collect())
     }
 
-    /// A connection breaks. Who is to hear of it.
+    /// Breaks a connection. Returns the tasks to wake.
     fn tear(&mut self, id: u64) -> Vec<Waker> {
         let Some(wire) = self.wires.get_mut(&id) else { return Vec::new() };
         wire.broken = true;
@@ -226,12 +227,12 @@ impl Net {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// How a machine reaches others.
+    /// A machine's network interface.
     pub(super) fn card(&self, machine: usize) -> Arc<dyn Network> {
         Arc::new(NetworkInterface { net: self.clone(), machine })
     }
 
-    /// The program of a machine begins to listen.
+    /// Starts listening on a machine.
     pub(super) fn listen(&self, machine: usize) -> Listener {
         let (door, connections) = unbounded();
         let mut state = self.state();
@@ -243,7 +244,7 @@ impl Net {
         connections
     }
 
-    /// The program of a machine has ended.
+    /// Called when a machine's program has exited.
     pub(super) fn hang_up(&self, machine: usize) {
         let mut state = self.state();
         let known = &mut state.machines[machine];
@@ -253,18 +254,17 @@ impl Net {
         drop(old);
     }
 
-    /// From now on a machine neither hears nor says anything, until its program [listens](Net::listen) again or [has
-    /// ended](Net::hang_up).
+    /// Silences a machine until its program [listens](Net::listen) again or [has exited](Net::hang_up).
     pub(super) fn darken(&self, machine: usize) {
         self.state().machines[machine].dark = true;
     }
 
-    /// Cuts ways: pairs (at, from).
+    /// Blocks links, given as pairs of (receiver, sender).
     pub(super) fn cut(&self, pairs: &[(usize, usize)]) {
         self.state().cut.extend(pairs);
     }
 
-    /// They are whole again.
+    /// Unblocks links.
     pub(super) fn mend(&self, pairs: &[(usize, usize)]) {
         let now = self.time.now();
         let mut state = self.state();
@@ -280,17 +280,17 @@ impl Net {
         }
     }
 
-    /// Whether any way is cut.
+    /// Whether this link is blocked.
     pub(super) fn is_cut(&self, pair: (usize, usize)) -> bool {
         self.state().cut.contains(&pair)
     }
 
-    /// Everything takes so much longer on its way.
+    /// Sets the extra latency of all links.
     pub(super) fn slow(&self, by: Duration) {
         self.state().slow = by;
     }
 
-    /// Breaks all connections of a machine. How many there were.
+    /// Breaks all of a machine's connections and returns their number.
     pub(super) fn tear(&self, machine: usize) -> usize {
         let mut state = self.state();
         let whole = state.wires.iter().filter(|(_, wire)| wire.machines.contains(&machine) && !wire.broken);
@@ -301,12 +301,12 @@ impl Net {
         torn.len()
     }
 
-    /// When the next thing happens.
+    /// The time of the next event.
     pub(super) fn next(&self) -> Option<Duration> {
         self.state().events.peek().map(|Reverse((at, ..))| *at)
     }
 
-    /// Lets everything happen that is due.
+    /// Processes all events that are due.
     pub(super) fn catch_up(&self) {
         let now = self.time.now();
         loop {
@@ -323,13 +323,13 @@ impl Net {
             match work {
                 Work::Nothing => {}
                 Work::Wake(wakers) => wakers.into_iter().for_each(Waker::wake),
-                // Who does not listen any more lets it go, which breaks the connection.
+                // If the listener is gone, the pipe is dropped, which breaks the connection.
                 Work::Open(door, wire) => drop(door.unbounded_send(Ok(Pipe { net: self.clone(), wire, end: 1 }))),
             }
         }
     }
 
-    /// Whether something has come for a machine since this was asked last.
+    /// Whether a machine has had network events since the last call.
     pub(super) fn has_come(&self, machine: usize) -> bool {
         std::mem::take(&mut self.state().machines[machine].ready)
     }
@@ -387,7 +387,7 @@ impl Future for Dialling {
 }
 
 impl Drop for Dialling {
-    /// Whoever gives up after the other side has agreed leaves a connection, which ends.
+    /// Closes the connection if the attempt is cancelled after the peer has accepted it.
     fn drop(&mut self) {
         let given_up = self.net.state().dials.remove(&self.id);
         if let Some((Some(wire), _)) = given_up.as_ref().and_then(|dial| dial.answer) {
@@ -396,7 +396,7 @@ impl Drop for Dialling {
     }
 }
 
-/// An end of a connection.
+/// One end of a connection.
 pub(super) struct Pipe {
     net: Net,
     wire: u64,

@@ -1,4 +1,4 @@
-//! A node, on its disk.
+//! A simulated node and its disk.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -18,20 +18,20 @@ use super::network::{Listener, Net, endpoint};
 use super::operator::RETRY_DELAY;
 use super::setting::Scenario;
 
-/// So that a new node gets its vote while faults still come.
+/// Short enough that a new node becomes a voter while faults are still being injected.
 const VOTE_AFTER: Duration = Duration::from_millis(250);
 
 pub(super) struct Node {
     pub(super) disk: Disk,
-    /// How often it was started.
+    /// How often it has been started.
     pub(super) run: u32,
-    /// Of this run.
+    /// The state of the current process.
     life: Arc<Mutex<NodeState>>,
-    /// What was seen of this run.
+    /// Observations of the current process.
     pub(super) seen: NodeObservations,
-    /// An operator wants another one in its place.
+    /// The operator is removing or replacing it.
     pub(super) may_leave: bool,
-    /// Of one that joins: what its folder was made for.
+    /// For a joining node, the configuration that its data directory was created with.
     joined: Option<Arc<OnceCell<NodeConfig>>>,
 }
 
@@ -40,9 +40,9 @@ pub(super) struct Node {
 pub(super) enum NodeState {
     Begins,
     Runs(Observer),
-    /// It cannot go on, for this reason.
+    /// It has stopped with this error.
     Ended(String),
-    /// The same because the cluster has no place for it any more.
+    /// It has stopped because it is no longer a member of the cluster.
     Out(String),
 }
 
@@ -58,7 +58,7 @@ impl Node {
         }
     }
 
-    /// From now on it is a new one, which joins the others.
+    /// Wipes the disk, so that the node restarts as a new one and joins the cluster.
     pub(super) fn wipe(&mut self) {
         self.disk.wipe();
         self.joined = Some(Arc::default());
@@ -75,7 +75,7 @@ impl Node {
         }
     }
 
-    /// The next run, for a machine.
+    /// Returns the program for the node's next start.
     pub(super) fn program(
         &mut self,
         at: usize,
@@ -109,7 +109,7 @@ impl Node {
     }
 }
 
-/// Asks for a place until there is one, as a service does that is started again when it ends.
+/// Retries joining until it succeeds, like a service that is restarted on exit.
 async fn join(config: NodeConfig, at: usize) -> NodeConfig {
     let here = endpoint(at);
     let others: Vec<String> = config.peers.values().filter(|other| **other != here).cloned().collect();
@@ -131,7 +131,7 @@ async fn live(config: NodeConfig, disk: Arc<Disk>, transport: Transport, door: L
         connector: Arc::new(transport),
     };
     let set = |now| *life.lock().unwrap_or_else(PoisonError::into_inner) = now;
-    // Nobody is told it.
+    // This address is never advertised.
     let address = SocketAddr::from(([127, 0, 0, 1], 1));
     let end = match rekindle_node::start_with(config, environment, address, door).await {
         Ok(mut node) => {

@@ -1,4 +1,4 @@
-//! What a seed stands for, beside its faults.
+//! The scenario that a seed generates, apart from its faults.
 
 use std::fmt;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use rekindle_node::Compaction;
 
 use crate::schedule::SeededRng;
 
-/// From the shortest to the longest.
+/// A range of durations: (minimum, maximum).
 pub(super) type Span = (Duration, Duration);
 
 /// The parameters of one run.
@@ -15,16 +15,16 @@ pub(super) type Span = (Duration, Duration);
 pub(super) struct Scenario {
     pub(super) nodes: usize,
     pub(super) clients: u32,
-    /// From one machine to another.
+    /// Network latency.
     pub(super) way: Span,
-    /// Until a write is synced.
+    /// Disk sync latency.
     pub(super) sync: Span,
-    /// By how many millionths clocks are too fast or too slow at most.
+    /// Maximum clock drift, in parts per million.
     pub(super) drift: u64,
     pub(super) compaction: Compaction,
 }
 
-/// A span is drawn to the microsecond.
+/// Draws a duration from a span, with microsecond resolution.
 pub(super) fn within(dice: &mut SeededRng, (shortest, longest): Span) -> Duration {
     let spread = u64::try_from(longest.saturating_sub(shortest).as_micros()).unwrap_or(u64::MAX);
     shortest + Duration::from_micros(dice.roll() % spread.max(1))

@@ -1,8 +1,8 @@
-//! The world of a run: machines, the network between them, and time.
+//! The simulated world: machines, the network between them, and virtual time.
 //!
 //! Invariants
-//! * nothing but the case decides what happens;
-//! * time passes only while nobody has anything to do.
+//! * a run is fully determined by its case;
+//! * time only advances while all machines are idle.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -45,16 +45,16 @@ const RESTART_DELAY: Duration = Duration::from_millis(50);
 pub(super) struct World {
     pub(super) time: Time,
     pub(super) net: Net,
-    /// Those of the nodes, and that of the clients.
+    /// The nodes' machines, followed by the clients' machine.
     pub(super) machines: Vec<Machine>,
     pub(super) nodes: Vec<Node>,
     pub(super) load: Load,
     setting: Scenario,
-    /// What still breaks, in order; times are counted from `begun`.
+    /// Remaining faults, in order. Their times are relative to `begun`.
     faults: VecDeque<PlannedFault>,
     begun: Option<Duration>,
     pub(super) ends: Vec<(Duration, End)>,
-    /// Of what is decided after the faults.
+    /// For random choices after the fault period.
     dice: SeededRng,
     pub(super) trace: Trace,
     checks: Checks,
@@ -67,7 +67,7 @@ impl World {
         let net = Net::new(time.clone(), SeededRng::new(dice.roll()), setting.nodes + 1, setting.way);
         let mut machines: Vec<Machine> = (0..=setting.nodes)
             .map(|at| {
-                // That of the clients is right: what they heard is judged by it.
+                // The clients' clock has no drift, because their history is checked against it.
                 let fast = if at == setting.nodes { 0 } else { dice.roll() % (setting.drift + 1) };
                 Machine::new(time.clone(), Clocks { boot: INITIAL_UPTIME, fast, wall: INITIAL_WALL_TIME })
             })
@@ -85,7 +85,7 @@ impl World {
         self.time.now()
     }
 
-    /// The whole run.
+    /// Runs the whole simulation.
     pub(super) fn run(&mut self) {
         if !self.pass(BOOTSTRAP_TIMEOUT, |world| world.load.heard.iter().any(is_acknowledged)) {
             broken(PROGRESS, format!("a fault-free cluster did not bootstrap within {BOOTSTRAP_TIMEOUT:?}"));
@@ -94,7 +94,7 @@ impl World {
         self.pass(FAULT_PERIOD, |_| false);
         let everyone: Vec<usize> = (0..self.nodes.len()).collect();
         if self.nodes.iter().any(|node| node.may_leave) {
-            // Half of the machines are a majority only once all know who votes.
+            // A majority of the machines is only a quorum once all nodes agree on the voters.
             self.faults.clear();
             self.heal(&everyone);
             let is_whole = |world: &World| !world.nodes.iter().any(|node| node.disk.has_shown_damage());
@@ -121,11 +121,11 @@ impl World {
         self.coverage.undecided += u64::from(!self.checks.finish(&self.nodes, &self.load.heard));
     }
 
-    /// After the last fault a random majority heals, and goes on without the others.
+    /// After the last fault, heals a random majority, which must make progress without the others.
     fn heal_a_majority(&mut self) {
         let count = self.nodes.len();
         let mut core = self.dice.shuffled(count);
-        // Every other time the leader is among those who are left behind: it may not know that it leads no more.
+        // Half of the time the leader stays in the minority, where it may not know that it was deposed.
         let leader = self.leader().filter(|_| self.dice.below(2) == 0);
         core.sort_by_key(|at| Some(*at) == leader);
         core.truncate(count / 2 + 1);
@@ -148,11 +148,11 @@ impl World {
         }
         let waited = u64::try_from(self.now().saturating_sub(from).as_millis()).unwrap_or(u64::MAX);
         self.coverage.longest_wait_ms = self.coverage.longest_wait_ms.max(waited);
-        // Whoever is left behind may yet say something wrong.
+        // Give the minority time to violate an invariant.
         self.pass(MAJORITY_ONLY_DURATION, |_| false);
     }
 
-    /// Lets so much time pass, or less if there is enough. Whether there was.
+    /// Advances by `time`, or until `enough` returns true. Returns whether it did.
     fn pass(&mut self, time: Duration, mut enough: impl FnMut(&mut World) -> bool) -> bool {
         let end = self.now() + time;
         loop {
@@ -170,7 +170,7 @@ impl World {
         }
     }
 
-    /// When the next thing happens.
+    /// The time of the next event.
     fn next(&self) -> Option<Duration> {
         let begun = self.begun.unwrap_or(Duration::MAX);
         let fault = self.faults.front().map(|planned| begun.saturating_add(planned.at));
@@ -192,13 +192,13 @@ impl World {
         }
     }
 
-    /// Lets every machine run that has something to do.
+    /// Runs every machine that has work.
     fn take_turns(&mut self) {
         for _ in 0..MAX_TURNS_PER_INSTANT {
             let now = self.now();
             let is_due = |at: &usize| {
                 let machine = &self.machines[*at];
-                // One turn is enough for both.
+                // One turn handles both network events and timers.
                 machine.can_run() && (self.net.has_come(*at) | machine.next().is_some_and(|at| at <= now))
             };
             let Some(at) = (0..self.machines.len()).find(is_due) else { return };
@@ -213,7 +213,7 @@ impl World {
         broken(PROGRESS, "livelock: tasks keep running, but simulated time does not advance".to_owned());
     }
 
-    /// What came of a turn.
+    /// Checks a machine after its turn.
     fn look(&mut self, at: usize) {
         let panicked = said();
         let Some(node) = self.nodes.get_mut(at) else {
@@ -268,7 +268,7 @@ impl World {
         }
     }
 
-    /// The latest leader.
+    /// The leader with the highest term.
     pub(super) fn leader(&self) -> Option<usize> {
         let now = |at: &usize| self.nodes[*at].observer()?.now().filter(|now| now.leads);
         let leaders = (0..self.nodes.len()).filter(|at| self.machines[*at].runs());
@@ -283,7 +283,7 @@ impl World {
         self.machines[at].start(program);
     }
 
-    /// Whether no change of the members is under way anywhere.
+    /// Whether no node has a membership change in progress.
     fn know_the_members(&self) -> bool {
         let knows = |node: &Node| Some(node.observer()?.now()?.voters? == self.nodes.len());
         self.nodes.iter().all(|node| knows(node) == Some(true))
@@ -297,7 +297,7 @@ impl World {
         applied == last && all.all(|other| other == Some((applied, last)))
     }
 
-    /// How the nodes are, in a line each.
+    /// The status of each node, one per line.
     fn standing(&self) -> String {
         let standing = |(at, node): (usize, &Node)| {
             let machine = &self.machines[at];
@@ -314,7 +314,7 @@ impl World {
         self.nodes.iter().enumerate().map(standing).collect()
     }
 
-    /// What the run met, and its story.
+    /// The run's coverage and trace.
     pub(super) fn into_story(mut self) -> (Coverage, Vec<String>) {
         self.checks.count(&mut self.coverage);
         (self.coverage, self.trace.into_lines())
@@ -326,7 +326,7 @@ fn name(machine: usize) -> String {
 }
 
 thread_local! {
-    /// What was logged lately.
+    /// Recent log lines.
     static LINES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
@@ -344,9 +344,10 @@ impl Write for LogCapture {
     }
 }
 
-/// From now on what this process logs is told with the story; `SIM_LOG` may ask for more, as in `openraft=debug`.
+/// Captures this process's log in the trace. `SIM_LOG` overrides the filter, for example `openraft=debug`.
 ///
-/// Not for the thread of the run: whatever makes a hash map draws a number there, and the story would be that of another run.
+/// Must not be called on the simulation's thread: creating a hash map draws a random number there, so the trace would
+/// show a different run.
 pub(super) fn hear_the_log() -> Result<(), String> {
     let wanted = std::env::var("SIM_LOG")
         .unwrap_or_else(|_| "rekindle_node=info,rekindle_proto=info,rekindle_net=info".to_owned());

@@ -1,4 +1,4 @@
-//! A node that meets damage on its disk says so, and stops.
+//! A node that reads corrupt data reports it and stops.
 
 use super::super::disk::CORRUPTION_ERROR;
 use super::{NodeObservations, broken};
@@ -8,7 +8,7 @@ pub(crate) const NAME: &str = "damage";
 /// Turns that a node may take to react to corruption.
 const MAX_DETECTION_TURNS: u32 = 100;
 
-/// A node that has met damage has had another turn.
+/// Called when a node has taken another turn after reading corrupt data.
 pub(crate) fn goes_on(at: usize, seen: &mut NodeObservations) {
     seen.damaged += 1;
     if seen.damaged > MAX_DETECTION_TURNS {
@@ -16,7 +16,7 @@ pub(crate) fn goes_on(at: usize, seen: &mut NodeObservations) {
     }
 }
 
-/// It has ended with these words.
+/// Checks the node's exit reason.
 pub(crate) fn ends(at: usize, reason: &str) {
     if !reason.contains(CORRUPTION_ERROR) {
         broken(NAME, format!("n{} read corrupt data from its disk, but exits for another reason: {reason}", at + 1));

@@ -1,4 +1,4 @@
-//! State machine safety: what one node has applied at an index, every node applies there.
+//! State machine safety: all nodes apply the same entry at a given index.
 
 use rekindle_node::{Content, LeaderTerm, LoggedEntry};
 use rekindle_statemachine::StateMachine;
@@ -12,14 +12,14 @@ use crate::load::commands::PREFIX;
 
 pub(crate) const NAME: &str = "decided";
 
-/// The entries that were decided, and the state that they lead to.
+/// The committed entries and the resulting state.
 #[derive(Default)]
 pub(crate) struct Decided {
-    /// By index: whose it is, and the latest leader that whoever applied it first had heard of.
+    /// Per index: the entry's leader term, and the latest leader term known to the first node that applied it.
     entries: Vec<(LeaderTerm, LeaderTerm)>,
     pub(crate) machine: StateMachine,
     pub(crate) requests: Requests,
-    /// What they did to the names of the clients.
+    /// The entries' effects on the clients' names.
     pub(crate) log: Log,
 }
 
@@ -28,13 +28,14 @@ impl Decided {
         self.entries.len() as u64
     }
 
-    /// Entries from an index on, with whose they are and by whom they were decided at the latest.
+    /// The entries starting at `index`, each with its leader term and the latest term in which it can have been
+    /// committed.
     pub(crate) fn from(&self, index: u64) -> impl Iterator<Item = (u64, LeaderTerm, LeaderTerm)> {
         let skip = usize::try_from(index).unwrap_or(usize::MAX);
         (0..).zip(&self.entries).skip(skip).map(|(index, (of, by))| (index, *of, *by))
     }
 
-    /// A node that has heard of this leader has applied these entries. Whose the last one is.
+    /// Checks entries applied by a node whose latest known leader is `by`. Returns the last entry's leader term.
     pub(crate) fn check<'a>(
         &mut self,
         at: usize,

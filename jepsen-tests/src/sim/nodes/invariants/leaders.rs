@@ -1,7 +1,7 @@
-//! A leadership belongs to one run of one node: whoever was killed is elected again before it leads again. It may have
-//! forgotten entries that it gave to others.
+//! A leadership belongs to a single process: a restarted node must be re-elected before it leads again, because it may
+//! have lost entries that it sent to others.
 //!
-//! In a term there may be several, one after the other: see [`LeaderTerm`].
+//! A term may have several successive leaders: see [`LeaderTerm`].
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use super::broken;
 
 pub(crate) const NAME: &str = "leaders";
 
-/// The run of each leader.
+/// The run (process number) of each leader.
 #[derive(Default)]
 pub(crate) struct Leaders(BTreeMap<LeaderTerm, u32>);
 
 impl Leaders {
-    /// Whether this is the first that is seen of a leader.
+    /// Checks a node's status. Returns whether it shows a leader not seen before.
     pub(crate) fn check(&mut self, now: &RaftStatus, run: u32) -> bool {
         if !now.leads {
             return false;

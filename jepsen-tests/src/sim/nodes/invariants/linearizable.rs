@@ -1,5 +1,4 @@
-//! What clients heard can be explained, and by the log's own order: no acknowledged change is lost, and no read is older than what was
-//! known.
+//! The client history is linearizable, and in the log's order: no acknowledged write is lost, and no read is stale.
 
 use super::broken;
 use crate::checkers::names::{Call, Names};
@@ -9,7 +8,7 @@ use crate::load::commands::{NameOperation, logged};
 
 pub(crate) const NAME: &str = "linearizable";
 
-/// Whether that could be judged within bounds.
+/// Checks the history. Returns whether the checker reached a result within its limits.
 pub(crate) fn holds(heard: &[NameOperation], log: &Log) -> bool {
     let (settled, name) = (log.settle(heard), |call: &Call| call.name().to_owned());
     let answers = linearizable::check(&Names, &settled, name).and(order::check(&Names, &logged(&settled), name));

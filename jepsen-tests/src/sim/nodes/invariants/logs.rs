@@ -1,4 +1,4 @@
-//! Log matching: two entries of one leader at one index are the same, and so is everything before them.
+//! Log matching: two entries with the same index and leader term are identical, and so are all preceding entries.
 
 use std::collections::BTreeMap;
 
@@ -8,12 +8,12 @@ use super::broken;
 
 pub(crate) const NAME: &str = "logs";
 
-/// Every entry that was seen, with whose the one before it is, if that was seen, too.
+/// Every observed entry, with its predecessor's leader term if that was observed too.
 #[derive(Default)]
 pub(crate) struct Logs(BTreeMap<(u64, LeaderTerm), (Content, Option<LeaderTerm>)>);
 
 impl Logs {
-    /// Looks at entries that follow each other, the first one after one of `before`.
+    /// Checks consecutive entries. `before` is the leader term of the first one's predecessor.
     pub(crate) fn check(&mut self, at: usize, mut before: Option<LeaderTerm>, entries: &[LoggedEntry]) {
         for entry in entries {
             let LoggedEntry { index, leader_term, content } = entry;

@@ -1,4 +1,4 @@
-//! No request is carried out twice: whoever asks again gets the same answer, and nothing happens.
+//! No request is executed twice: a retry gets the same reply and has no effect.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +10,11 @@ use super::broken;
 
 pub(crate) const NAME: &str = "requests";
 
-/// What was answered.
+/// The replies given so far.
 #[derive(Default)]
 pub(crate) struct Requests {
     given: BTreeMap<RequestId, Reply>,
-    /// How many came again.
+    /// The number of duplicate requests.
     pub(crate) repeated: u64,
 }
 

@@ -1,4 +1,4 @@
-//! Equal entries, equal digests: also at a node that went on from a snapshot, or from what its disk had after a crash.
+//! Equal entries give equal digests, including on a node that resumed from a snapshot or from its disk after a crash.
 
 use rekindle_node::Observer;
 
@@ -10,7 +10,8 @@ pub(crate) const NAME: &str = "states";
 /// The cost of a digest grows with the state.
 const DIGEST_EVERY: u64 = 16;
 
-/// Compares the state of a node with that after the last entry that was decided, if it is there; `now` is every time.
+/// Compares a node's state with the expected one, if it has applied the last committed entry. Only checks every
+/// `DIGEST_EVERY` entries unless `now` is set.
 pub(crate) fn check(at: usize, observer: &Observer, decided: &Decided, now: bool) {
     let last = decided.count().saturating_sub(1);
     if !now && !last.is_multiple_of(DIGEST_EVERY) {
