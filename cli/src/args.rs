@@ -120,7 +120,7 @@ pub(crate) struct TlsFlags {
 pub(crate) enum Command {
     /// Watch an app survive the crash of a nondeterministic role together with the cluster's leader; needs only this binary
     Demo(starter::Demo),
-    /// Create a project with an app, its protocol and a test
+    /// Create a project with a workflow or another app, and a test
     Init(starter::Init),
     /// Run one session of an app or a deployment file on an embedded cluster of three nodes and an agent
     Run(Run),

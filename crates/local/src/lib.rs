@@ -43,6 +43,8 @@ pub struct SiteConfig {
     pub addresses: Vec<String>,
     /// The cluster secret, which is created if the file does not exist. `None`: requests need no credentials.
     pub secret_file: Option<PathBuf>,
+    /// Where callbacks reach the HTTP API, if it is served.
+    pub public_url: Option<String>,
     /// The agent's limits.
     pub limits: Limits,
     /// The agent's counted resources. With none, it runs every role, whatever the role requests.
@@ -55,6 +57,7 @@ impl SiteConfig {
         SiteConfig {
             addresses: nodes::any_ports(),
             secret_file: Some(folder.join("secret")),
+            public_url: None,
             folder,
             blobs: None,
             log: log.to_owned(),
@@ -109,7 +112,8 @@ impl LocalSite {
         let lock = lock(&config.folder)?;
         let secret_file = config.secret_file.as_deref();
         let secret = secret_file.map(secret::read_or_create).transpose()?;
-        let nodes = LocalNodes::start_at(&config.addresses, &config.folder, secret_file, &config.log)?;
+        let public_url = config.public_url.as_deref();
+        let nodes = LocalNodes::start_at(&config.addresses, &config.folder, secret_file, public_url, &config.log)?;
         let endpoints = nodes.endpoints().to_vec();
         let listener = TcpListener::bind("127.0.0.1:0").context("cannot bind a port on 127.0.0.1")?;
         let address = listener.local_addr()?.to_string();

@@ -59,6 +59,7 @@ struct NodeLaunch {
     peers: String,
     folder: PathBuf,
     secret_file: Option<PathBuf>,
+    public_url: Option<String>,
     log: PathBuf,
     filter: String,
 }
@@ -66,11 +67,17 @@ struct NodeLaunch {
 impl LocalNodes {
     /// Starts the nodes, their data below `folder`, which is there. They elect a leader by themselves.
     pub fn start(folder: &Path, secret_file: &Path, filter: &str) -> Result<Self> {
-        Self::start_at(&any_ports(), folder, Some(secret_file), filter)
+        Self::start_at(&any_ports(), folder, Some(secret_file), None, filter)
     }
 
     /// Starts one node for each address, unless the directory has the addresses of an earlier run.
-    pub(crate) fn start_at(wanted: &[String], folder: &Path, secret_file: Option<&Path>, filter: &str) -> Result<Self> {
+    pub(crate) fn start_at(
+        wanted: &[String],
+        folder: &Path,
+        secret_file: Option<&Path>,
+        public_url: Option<&str>,
+        filter: &str,
+    ) -> Result<Self> {
         let listeners = listeners(&folder.join("addresses"), wanted)?;
         let addresses: BTreeMap<NodeId, SocketAddr> =
             listeners.iter().map(|(id, listener)| Ok((*id, listener.local_addr()?))).collect::<std::io::Result<_>>()?;
@@ -83,6 +90,7 @@ impl LocalNodes {
                 peers: peers.join(","),
                 folder: folder.join(format!("node-{id}")),
                 secret_file: secret_file.map(Path::to_owned),
+                public_url: public_url.map(str::to_owned),
                 log: folder.join(format!("node-{id}.log")),
                 filter: filter.to_owned(),
             };
@@ -166,6 +174,7 @@ impl NodeLaunch {
             .args(["--peers", &self.peers, "--data-dir"])
             .arg(&self.folder)
             .args(self.secret_file.iter().flat_map(|file| [Path::new("--secret-file"), file.as_path()]))
+            .args(self.public_url.iter().flat_map(|url| ["--public-url", url.as_str()]))
             .args(["--log", &self.filter, "--color", "never"])
             .stdin(Stdio::from(OwnedFd::from(listener)))
             .stdout(Stdio::null())

@@ -52,6 +52,7 @@ pub(crate) fn run(args: &Dev, global: &Global, output: &Output) -> Result<ExitCo
         let config = SiteConfig {
             addresses,
             secret_file,
+            public_url: Some(embedded::public_url(&web)?),
             resources: args.resources.clone(),
             ..SiteConfig::new(data.path().to_owned(), &global.log)
         };
@@ -92,8 +93,8 @@ impl Server<'_> {
     async fn serve(&self, app: AppFile, loaded: SystemTime, web: TcpListener) -> Result<Infallible> {
         let mut sources = Sources { directory: app.project.root.clone(), others: app.other_files() };
         let mut seen = sources.scan();
-        let deployed = self.deploy(app, &web).await?;
-        self.announce(&deployed, web.try_clone()?)?;
+        let deployed = self.deploy(app).await?;
+        self.announce(&deployed, web)?;
         let now = SystemTime::now();
         if seen.iter().any(|(_, _, modified)| modified.is_some_and(|time| (loaded..now).contains(&time))) {
             // A file was saved during the start.
@@ -104,15 +105,14 @@ impl Server<'_> {
             let redeployed = async {
                 let app = AppFile::read_local(&self.args.app.file, &self.args.app.env).await?;
                 sources.others = app.other_files();
-                self.deploy(app, &web).await
+                self.deploy(app).await
             };
             self.report(redeployed.await)?;
         }
     }
 
     /// Workers run a copy of the code, so that a broken save reaches neither running sessions nor new ones.
-    async fn deploy(&self, mut app: AppFile, web: &TcpListener) -> Result<v1::DeployReply> {
-        embedded::set_public_url(&mut app, Some(web))?;
+    async fn deploy(&self, mut app: AppFile) -> Result<v1::DeployReply> {
         // The interpreter that has just imported the app is on this host.
         app.add_environment(&[(INSTALL_VARIABLE.to_owned(), "0".to_owned())])?;
         embedded::allow_debugging(&mut app, self.data_dir)?;

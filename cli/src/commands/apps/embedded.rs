@@ -48,13 +48,9 @@ pub(super) fn allow_debugging(app: &mut AppFile, data_dir: &Path) -> Result<()> 
     app.set("abort_timeout_ms", &DEBUG_ABORT_TIMEOUT_MS)
 }
 
-/// Tells the workers where callbacks reach the HTTP API, if it is served.
-pub(super) fn set_public_url(app: &mut AppFile, web: Option<&TcpListener>) -> Result<()> {
-    const VARIABLE: &str = "REKINDLE_PUBLIC_URL";
-    match web.filter(|_| std::env::var_os(VARIABLE).is_none()) {
-        Some(web) => app.default_variable(VARIABLE, format!("http://{}", web.local_addr()?)),
-        None => Ok(()),
-    }
+/// Where callbacks reach the HTTP API.
+pub(super) fn public_url(web: &TcpListener) -> Result<String> {
+    Ok(format!("http://{}", web.local_addr()?))
 }
 
 /// Deploys once the agent is attached and the cluster has the feature level for it.

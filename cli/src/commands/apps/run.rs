@@ -35,7 +35,6 @@ pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> 
         let mut interrupts = Interrupts::new()?;
         let web = args.web.map(rekindle_web::listen).transpose()?;
         let data = DataFolder::new(args.data_dir.clone())?;
-        embedded::set_public_url(&mut app, web.as_ref())?;
         // Only the session that was asked for runs.
         app.set("schedules", &[(); 0])?;
         if std::io::stdin().is_terminal() {
@@ -43,6 +42,7 @@ pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> 
         }
         let revision = app.in_place()?;
         let config = SiteConfig {
+            public_url: web.as_ref().map(embedded::public_url).transpose()?,
             blobs: args.blobs.clone(),
             limits: args.limits.resolve(),
             resources: args.resources.clone(),

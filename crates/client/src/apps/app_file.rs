@@ -102,13 +102,6 @@ impl AppFile {
         Ok(sources)
     }
 
-    /// Sets an environment variable for the workers, unless the app does.
-    pub fn default_variable(&mut self, name: &str, value: String) -> Result<()> {
-        let mut environment: BTreeMap<String, String> = self.get("environment").unwrap_or_default();
-        environment.entry(name.to_owned()).or_insert(value);
-        self.set("environment", &environment)
-    }
-
     fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
         self.manifest.get(key)
     }
