@@ -6,7 +6,7 @@ import json
 import math
 import os
 from collections.abc import Awaitable, Callable, Generator
-from datetime import datetime, timedelta
+from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
 
 from . import codecs
@@ -146,8 +146,6 @@ class Signals:
     if TYPE_CHECKING:
         _enter: Callable[..., Instance]
 
-        def now(self) -> datetime: ...
-
     @overload
     async def signal(self, name: str, type: type[T], *, about: Any = ...) -> T: ...
     @overload
@@ -251,12 +249,11 @@ class Signals:
         if isinstance(timeout, datetime):
             if timeout.utcoffset() is None:
                 raise UsageError(f"`ctx.{call}` needs a time zone for {timeout}: set `tzinfo`, or add to `ctx.now()`")
-            timeout = timeout - self.now()
-        limit_ms = None if timeout is None else min(math.ceil(round(seconds(timeout) * 1000, 6)), _MAX_TIMEOUT_MS)
-        began = self.now()
+            timeout = timeout.timestamp() - instance.now_ms / 1000
+        limit_ms = None if timeout is None else min(math.ceil(round(seconds(timeout) * 1000, 3)), _MAX_TIMEOUT_MS)
+        began_ms = instance.now_ms
         while True:
-            passed_ms = (self.now() - began) // timedelta(milliseconds=1)
-            left_ms = None if limit_ms is None else max(0, limit_ms - passed_ms)
+            left_ms = None if limit_ms is None else max(0, limit_ms - (instance.now_ms - began_ms))
             fields = {"callback": call == "callback", "timeout_ms": left_ms, "type_name": _type_name(type)}
             if (delivery := await instance.inbox.wait(name, label, fields, subject)) is None:
                 return None
