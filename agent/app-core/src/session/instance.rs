@@ -106,7 +106,6 @@ impl Action {
                 | Action::LocalCheckpoint(_)
                 | Action::Log { .. }
                 | Action::Note(_)
-                | Action::Note(_)
         )
     }
 }
