@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from ..errors import UsageError
 from ..retry import Retry
@@ -106,14 +106,23 @@ async def run(
     options = {**options, "retry": policy and RecordedRetry(policy)}
     try:
         with waiting():
-            result, changes = await ctx.step(name, call.attempt, argument, **options)
+            result = await ctx.step(name, call.attempt, argument, **options)
     except AttemptFailed as failure:
         error = failure.original()
     else:
+        if not isinstance(result, WithChanges):
+            return result
         if not call.has_run:
-            states.apply(state, changes)
-        return result
+            states.apply(state, result.changes)
+        return result.result
     raise error
+
+
+class WithChanges(NamedTuple):
+    """The recorded result of a call that changed its `state`."""
+
+    result: Any
+    changes: Any
 
 
 class _Call:
@@ -126,12 +135,14 @@ class _Call:
         self._before: states.Fields | None = None
         self.has_run = False
 
-    async def attempt(self, _argument: Any) -> tuple[Any, Any]:
+    async def attempt(self, _argument: Any) -> Any:
         self.has_run = True
         if self._before is None:
             self._before = states.snapshot(self._state)
         try:
-            return await self._body(), states.changes(self._state, self._before)
+            result = await self._body()
+            changes = states.changes(self._state, self._before)
+            return WithChanges(result, changes) if changes else result
         except Exception as error:
             failure = AttemptFailed.of(error, self._policy is not None and self._policy.allows(error, step_attempt()))
         # Outside the handler, so that the recorded traceback does not include the unmasked exception.

@@ -81,7 +81,7 @@ class _Attempt:
         """Other errors are for the node's own `RetryPolicy`."""
         return any(error is it for it in self._listener.errors) and is_transient(error)
 
-    async def run(self) -> tuple[str, values.Record]:
+    async def run(self) -> tuple[str, Any]:
         listener = self._listener = _StreamingListener() if self._stream else _Listener()
         publishing = None if self._stream is False else asyncio.ensure_future(listener.publish())
         try:

@@ -50,7 +50,7 @@ async def loaded(saver: Any, *configs: RunnableConfig | None) -> AsyncIterator[N
         return
     thread: RunnableConfig = {"configurable": {"thread_id": keys["thread_id"], "checkpoint_ns": ""}}
 
-    async def load() -> values.Record:
+    async def load() -> Any:
         stored = await saver.aget_tuple({CONF: thread[CONF] | {"checkpoint_id": keys.get("checkpoint_id")}})
         return values.encode(stored and (stored.checkpoint, stored.metadata))
 

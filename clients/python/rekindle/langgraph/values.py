@@ -2,38 +2,42 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, NamedTuple
 
 from langchain_core.messages import BaseMessage
 from langgraph.checkpoint.serde.jsonplus import JsonPlusSerializer
 
-from .. import codecs
 from ..ai import steps
 from ..codecs import exact
 from ..errors import PayloadError
 
 _SERIALIZER = JsonPlusSerializer(allowed_msgpack_modules=True)
 
-Record = tuple[bool, str, bytes]
 Writes = list[tuple[str, Any]]
 
 
-def encode(value: Any) -> Record:
-    """Prefers the exact encoding, because LangGraph's own turns tuples into lists. That one covers `Send`."""
+class Serialized(NamedTuple):
+    """A value in LangGraph's encoding."""
+
+    kind: str
+    body: bytes
+
+
+def encode(value: Any) -> Any:
+    """Returns what a step can record. LangGraph's encoding covers `Send`, but turns tuples into lists, so it is second."""
     try:
-        content_type, body = codecs.join(exact.encode(value))
-        return True, content_type, bytes(body)
+        exact.encode(value)
     except PayloadError as refusal:
         try:
-            return False, *_SERIALIZER.dumps_typed(value)
+            return Serialized(*_SERIALIZER.dumps_typed(value))
         except TypeError:
             raise refusal from None
+    return value
 
 
-def decode(record: Record) -> Any:
+def decode(record: Any) -> Any:
     """The inverse of `encode`."""
-    is_exact, kind, body = record
-    return exact.decode(kind, body) if is_exact else _SERIALIZER.loads_typed((kind, body))
+    return _SERIALIZER.loads_typed(record) if isinstance(record, Serialized) else record
 
 
 async def with_recorded_ids(writes: Writes) -> Writes:
