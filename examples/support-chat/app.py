@@ -69,9 +69,7 @@ async def pay_back(order: str, amount: int) -> None:
 
 @app.role("billing")
 async def billing(ctx: rekindle.Context) -> None:
-    order: str
-    refunded: set[str]
-    order, refunded = ctx.restored or ("", set())
+    order, refunded = ctx.restored or ("", set[str]())
     while True:
         await ctx.checkpoint((order, refunded))
         message = await ctx.receive("assistant", {"check": Order, "refund": Refund})

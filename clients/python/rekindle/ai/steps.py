@@ -97,8 +97,11 @@ async def run(
         argument: Describes the call in the timeline. It must not hold credentials.
         state: An object whose changes by `body` a replay repeats.
     """
-    ctx = role_context()
-    assert ctx is not None
+    instance, ctx = current_instance.get(), role_context()
+    assert instance is not None and ctx is not None
+    # `Context.step` would take an unknown limit for an argument of the function.
+    if "limit" in options and options["limit"] not in instance.host.app.settings.get("limits", {}):
+        raise UsageError(f"step `{name}` has the limit {options['limit']!r}, which no `app.limit` declares")
     policy = options.get("retry") or None
     if isinstance(policy, int):
         policy = Retry(attempts=policy)

@@ -122,6 +122,20 @@ def test_outside_a_session_the_agent_runs_as_before(model):
     assert asyncio.run(_output(Agent(MODEL, capabilities=[Durability()]).run("hi"))) == "plain"
 
 
+def test_model_calls_wait_for_a_declared_limit(model):
+    app, agent = rekindle.App("limited"), Agent(MODEL, capabilities=[Durability(model_step={"limit": "provider"})])
+    model.script = lambda request: Reply("hello")
+
+    @app.workflow
+    async def twice(ctx):
+        return [(await agent.run("hi")).output for _ in range(2)]
+
+    with pytest.raises(rekindle.SessionPaused, match="which no `app.limit` declares"):
+        run(twice)
+    app.limit("provider", rate="1/h")
+    assert simulate(twice).elapsed >= timedelta(minutes=59)
+
+
 def test_an_unknown_step_option_is_refused():
     with pytest.raises(rekindle.UsageError, match="unknown step option 'idempotant'"):
         Durability(tool_step={"idempotant": True})

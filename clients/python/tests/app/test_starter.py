@@ -33,6 +33,13 @@ def test_a_new_project_runs_without_the_package_and_passes_its_tests(tmp_path, t
     assert tested.returncode == 0, tested.stdout
 
 
+@pytest.mark.parametrize("template", ["agent-team", "support-chat"])
+def test_an_example_is_a_template_under_the_name_of_the_project(tmp_path, template):
+    cli("init", tmp_path / "helpdesk", "--template", template)
+    example = (TEMPLATES.parents[1] / "examples" / template / "app.py").read_text()
+    assert (tmp_path / "helpdesk/app.py").read_text() == example.replace(f'App("{template}"', 'App("helpdesk"') != example
+
+
 def test_init_overwrites_nothing(tmp_path):
     (tmp_path / ".gitignore").write_text("mine")
     (tmp_path / "test_app.py").write_text("mine")
