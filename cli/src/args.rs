@@ -147,7 +147,7 @@ pub(crate) enum Command {
     Test(test::Test),
     /// Serve an external role of a session, or the workflows of an app, to an MCP client
     ///
-    /// It needs Python with `rekindle[mcp]`: the active virtual environment, or the interpreter in REKINDLE_PYTHON.
+    /// It needs Python with `rekindle[mcp]`: the active virtual environment, or the interpreter in `REKINDLE_PYTHON`.
     Mcp(mcp::Mcp),
     /// Helper processes of `test`
     #[command(subcommand, hide = true)]

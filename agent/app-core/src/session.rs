@@ -366,7 +366,9 @@ impl Session {
         }
         let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
         if role.instance.compensation.is_some() {
-            compensation::accept(role, track, &mut self.context, header).into_iter().for_each(|it| self.fail(id, it));
+            if let Some(failure) = compensation::accept(role, track, &mut self.context, header) {
+                self.fail(id, failure);
+            }
         } else if let Err(violation) = role.accept(track, &mut self.context, header, body) {
             self.reject(id, violation);
         }

@@ -130,6 +130,12 @@ fn peer(text: &str) -> Result<(u64, String), String> {
     Ok((id.trim().parse().map_err(|_| malformed())?, normalise(endpoint).map_err(|_| malformed())?))
 }
 
+fn public_url(text: &str) -> Result<String, String> {
+    let is_url =
+        ["http://", "https://"].iter().any(|scheme| text.strip_prefix(scheme).is_some_and(|it| !it.is_empty()));
+    if is_url { Ok(text.trim_end_matches('/').to_owned()) } else { Err("use http://HOST or https://HOST".to_owned()) }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -141,10 +147,4 @@ mod tests {
             assert!(peer(bad).is_err(), "{bad}");
         }
     }
-}
-
-fn public_url(text: &str) -> Result<String, String> {
-    let is_url =
-        ["http://", "https://"].iter().any(|scheme| text.strip_prefix(scheme).is_some_and(|it| !it.is_empty()));
-    if is_url { Ok(text.trim_end_matches('/').to_owned()) } else { Err("use http://HOST or https://HOST".to_owned()) }
 }

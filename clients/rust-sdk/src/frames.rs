@@ -28,6 +28,7 @@ pub(crate) struct StepLimit {
 }
 
 #[derive(Debug, Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "the keys of a frame")]
 pub(crate) struct Start {
     pub(crate) session: String,
     pub(crate) role: String,

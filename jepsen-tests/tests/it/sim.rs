@@ -43,7 +43,10 @@ fn every_mutant_is_caught() {
         | Mutant::MinorityDelivered
         | Mutant::InTransitNotStored
         | Mutant::StoredDeletedEarly
-        | Mutant::StoredNeverDeleted => unreachable!("not among these"),
+        | Mutant::StoredNeverDeleted
+        | Mutant::OrphanSurvives
+        | Mutant::OutputReleasedEarly
+        | Mutant::CompensationLost => unreachable!("not among these"),
     };
     let missed: Vec<Mutant> = Mutant::ALL.into_iter().filter(|it| caught(*it, seeds(*it)).is_none()).collect();
     assert_eq!(missed, []);

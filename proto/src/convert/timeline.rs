@@ -57,7 +57,7 @@ fn settle(row: &mut Row, session: &v1::AppSession) {
     let has_finished = session.finished_ms > 0;
     match (row.kind(), row.outcome()) {
         (RowKind::Step, Outcome::Running) if session.status() != v1::AppStatus::Running || row.undone_ms > 0 => {
-            interrupt(row)
+            interrupt(row);
         }
         (RowKind::Step, Outcome::Retrying) if has_finished => row.set_outcome(Outcome::Failed),
         (_, Outcome::Running | Outcome::Waiting) if has_finished => row.set_outcome(Outcome::Cancelled),

@@ -83,8 +83,11 @@ impl AppCommand {
             AppCommand::Deploy(spec) => spec.extension != RevisionExtension::default(),
             AppCommand::Start(start) => start.extension != StartExtension::default(),
             AppCommand::Restore(restore) => restore.saved.extension != SavedExtension::default(),
-            AppCommand::Send { .. } | AppCommand::Callback { .. } | AppCommand::Schedule(_) => true,
-            AppCommand::Rewind(_) | AppCommand::Control { action: Action::ResumeWithRollback, .. } => true,
+            AppCommand::Send { .. }
+            | AppCommand::Callback { .. }
+            | AppCommand::Schedule(_)
+            | AppCommand::Rewind(_)
+            | AppCommand::Control { action: Action::ResumeWithRollback, .. } => true,
             AppCommand::Report(report) => report.records.iter().any(Record::is_extended),
             _ => false,
         };

@@ -134,9 +134,8 @@ impl Role {
     pub(super) fn roll_back(&mut self, is_down: bool, now: EntryTime) -> Vec<(Attempt, bool)> {
         match self.lifecycle {
             Lifecycle::Finished | Lifecycle::Absent(NEVER) if !is_down => self.lifecycle = Lifecycle::Absent(now),
-            Lifecycle::Finished | Lifecycle::Absent(_) => {}
             Lifecycle::Running | Lifecycle::Draining(NEVER) | Lifecycle::Aborting(NEVER) => self.restart_at(now),
-            Lifecycle::Draining(_) | Lifecycle::Aborting(_) => {}
+            Lifecycle::Finished | Lifecycle::Absent(_) | Lifecycle::Draining(_) | Lifecycle::Aborting(_) => {}
         }
         self.instance.is_rolled_back = !matches!(self.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished);
         (self.instance.held, self.has_run, self.retracts_stream, self.repeats_logs) = (false, false, true, false);

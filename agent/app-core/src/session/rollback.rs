@@ -230,7 +230,9 @@ fn roll_back(
     context.rollback.state.cut(&mut applied, &execution, |cut| removed.remove(&cut.role).unwrap_or_default());
     context.reporter.push_now(Record::Rollback(Box::new(Change::Cut { rollback, execution })));
     context.reporter.mark_choice();
-    unstarted.into_iter().for_each(|change| context.change(change));
+    for change in unstarted {
+        context.change(change);
+    }
     Ok(applied.cuts)
 }
 

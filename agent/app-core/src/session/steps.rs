@@ -153,7 +153,9 @@ impl StepLog {
         context.steps += 1;
         let outcome = StepOutcome { order: context.steps, ..outcome };
         context.record(track, Event::Step(Box::new(outcome.clone())));
-        change.into_iter().for_each(|change| context.change(change));
+        if let Some(change) = change {
+            context.change(change);
+        }
         self.recorded = context.reporter.flush();
         self.answer(track, instance, step, outcome);
     }

@@ -186,7 +186,7 @@ impl World {
                 self.outside.complaints.push(summary.reason);
             }
             Some((summary, _)) if summary.status == Status::Paused => {
-                drop(self.cluster.control(SESSION, Action::Resume))
+                drop(self.cluster.control(SESSION, Action::Resume));
             }
             _ => {}
         }
@@ -197,13 +197,17 @@ impl World {
         match (self.random.random_range(0..24), faults) {
             (0..8, Faults::All) => {
                 let process = agent.workers.0.keys().copied().choose(&mut self.random);
-                process.into_iter().for_each(|process| agent.kill(process, &self.cluster));
+                if let Some(process) = process {
+                    agent.kill(process, &self.cluster);
+                }
             }
             (0..8, Faults::Of(name)) => {
                 let role = self.spec.network.role(name);
                 let hosts = |process: &Process| process.instances.values().any(|it| it.role() == role);
                 let process = agent.workers.0.iter().find(|(_, process)| hosts(process)).map(|(id, _)| *id);
-                process.into_iter().for_each(|process| agent.kill(process, &self.cluster));
+                if let Some(process) = process {
+                    agent.kill(process, &self.cluster);
+                }
             }
             (_, Faults::Of(_)) => {}
             (8..10, Faults::All) => agent.restart(&mut self.cluster),
@@ -278,8 +282,7 @@ fn no_orphan_survives_no_output_is_retracted_and_no_compensation_is_lost() {
         rollbacks.extend(world.run(Faults::All).unwrap_or_else(|error| panic!("seed {seed}: {error}")));
         searches += world.searches;
     }
-    println!("{} rollbacks; {searches} lines equal to the exhaustive search", rollbacks.len());
-    assert!(searches > 0);
+    assert!(searches > 0, "no line of {} rollbacks was compared with the exhaustive search", rollbacks.len());
     assert!(rollbacks.iter().any(|it| it.cuts.len() == 1) && rollbacks.iter().any(|it| it.cuts.len() > 2));
     for fate in [Fate::Compensated, Fate::Kept] {
         assert!(rollbacks.iter().flat_map(|it| &it.steps).any(|step| step.fate == fate), "no step was {fate:?}");

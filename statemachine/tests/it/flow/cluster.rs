@@ -117,7 +117,9 @@ impl Cluster {
         self.host.instance.0 += 1;
         let (Host { agent, instance }, address) = (self.host.clone(), "east:1".to_owned());
         self.commit(Command::RegisterAgent { agent, instance, address, store: StoreId::NONE, traits: <_>::default() });
-        lost.into_iter().for_each(|session| drop(self.apply(AppCommand::Wake { session, host: None })));
+        for session in lost {
+            drop(self.apply(AppCommand::Wake { session, host: None }));
+        }
     }
 
     pub(super) fn start(&mut self, start: Start) -> Result<AppReply, Refusal> {
@@ -146,7 +148,9 @@ impl Cluster {
             if sessions.is_empty() {
                 return assert!(index.next_due().is_none_or(|at| at > self.now), "the leader would not sleep");
             }
-            sessions.into_iter().for_each(|session| self.wake(session));
+            for session in sessions {
+                self.wake(session);
+            }
         }
         panic!("the leader's wakes have no effect");
     }

@@ -51,7 +51,9 @@ fn no_delay_or_crash_exceeds_a_limit_or_leaks_a_permit() {
         let rate = Rate { count: 10, period_ms: 1_000, burst: u32::try_from(burst).ok() };
         let mut cluster = Cluster::new(limited(Some(rate), u32::try_from(concurrent).ok()));
         let ids: Vec<_> = (0..8).map(|number| number.to_string()).collect();
-        ids.iter().for_each(|id| drop(cluster.start(start(id, ["a", "b"][usize::from(id.as_str() < "2")], 0))));
+        for id in &ids {
+            drop(cluster.start(start(id, ["a", "b"][usize::from(id.as_str() < "2")], 0)));
+        }
         // The attempts that run, with their permits and whether their start is reported; and when attempts have started.
         let (mut attempts, mut starts) = (BTreeMap::<String, (u64, bool)>::new(), Vec::new());
         for _ in 0..600 {
@@ -93,9 +95,13 @@ fn no_delay_or_crash_exceeds_a_limit_or_leaks_a_permit() {
             let is_within = |(count, to): (u64, &u64)| count <= burst + (to - from) / 100;
             assert!((1..).zip(&starts[first..]).all(is_within), "seed {seed}: burst {burst}, starts {starts:?}");
         }
-        ids.iter().for_each(|id| cluster.control(id, Action::Terminate));
+        for id in &ids {
+            cluster.control(id, Action::Terminate);
+        }
         cluster.now.0 += 1_000;
-        ids.iter().for_each(|id| enter(&mut cluster, (&format!("later{id}"), "", 0), ""));
+        for id in &ids {
+            enter(&mut cluster, (&format!("later{id}"), "", 0), "");
+        }
         assert_eq!(granted(&mut cluster).len() as u64, burst.min(concurrent), "seed {seed}");
     }
 }
@@ -103,7 +109,9 @@ fn no_delay_or_crash_exceeds_a_limit_or_leaks_a_permit() {
 #[test]
 fn the_leader_sleeps_until_the_next_token_and_an_evicted_session_is_woken_for_it() {
     let mut cluster = Cluster::new(limited(Some(Rate { count: 30, period_ms: 60_000, burst: None }), None));
-    ["first", "second"].into_iter().for_each(|id| enter(&mut cluster, (id, "", 0), ""));
+    for id in ["first", "second"] {
+        enter(&mut cluster, (id, "", 0), "");
+    }
     let seen = Notices::from(cluster.session("second")).version;
     cluster.report("second", Record::Release(Release::Evicted { seen }));
     assert_eq!(cluster.machine.app_index().next_due(), None, "the only token is reserved");
@@ -131,7 +139,9 @@ fn steps_wait_by_priority_and_the_keys_of_their_sessions_take_turns() {
 #[test]
 fn a_deploy_changes_the_limit_of_waiting_steps() {
     let mut cluster = Cluster::new(limited(None, Some(1)));
-    ["a", "b", "c"].into_iter().for_each(|id| enter(&mut cluster, (id, "", 0), ""));
+    for id in ["a", "b", "c"] {
+        enter(&mut cluster, (id, "", 0), "");
+    }
     cluster.apply(AppCommand::Deploy(Arc::new(limited(None, Some(2))))).expect("deployed");
     assert_eq!(granted(&mut cluster), ["a", "b"]);
 }

@@ -83,7 +83,9 @@ fn keys_keep_their_limit_and_their_order_whatever_happens() {
             audit(&cluster, &mut admitted, limits).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         }
         let ids: Vec<_> = cluster.sessions().map(|session| session.id.0.clone()).collect();
-        ids.iter().for_each(|id| cluster.control(id, Action::Resume));
+        for id in &ids {
+            cluster.control(id, Action::Resume);
+        }
         cluster.now.0 += 10;
         drain(&mut cluster, ids.len());
         assert_eq!(*cluster.machine.app_index(), <_>::default(), "seed {seed}: idle keys leave nothing behind");

@@ -19,7 +19,7 @@ fn clerk(ctx: Ctx) -> Body {
         while round < ROUNDS {
             ctx.checkpoint(round);
             // Every third wait is withdrawn, so that signals cross withdrawals.
-            let mut item = ctx.signal("add", None, round % 3 == 0).await;
+            let mut item = ctx.signal("add", None, round.is_multiple_of(3)).await;
             while item.is_none() {
                 item = ctx.signal("add", None, false).await;
             }
