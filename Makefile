@@ -49,6 +49,7 @@ test-rust: setup venv
 test-python: build venv
 	cd clients/python && $(IN_VENV) python -m pytest tests
 	cd tools/bench/apps && $(IN_VENV) python -m pytest tests
+	$(IN_VENV) python -m pytest tools/generator/tests
 
 test-typescript: setup-node
 	cd clients/typescript && rm -rf build && tsc -p test && node --test build/test/*.test.js
