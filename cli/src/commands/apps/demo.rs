@@ -1,6 +1,7 @@
 //! `rekindle demo`: an app whose workers are this binary, and whose nondeterministic role dies together with the leader.
 
 mod roles;
+mod summary;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -121,13 +122,15 @@ async fn crash(site: &LocalSite, client: &Client, pid_file: &Path, output: &Outp
 }
 
 fn conclude(session: &v1::AppSession, output: &Output) -> Result<ExitCode> {
-    if output.is_text() {
-        for rollback in &session.rollbacks {
-            say(&format!("\nThe recovery line:\n  {}\n", rollbacks::lines(rollback).join("\n  ")));
-        }
+    if !output.is_text() {
+        output.value(&summary::json(session)?, |_| String::new())?;
+        return Ok(if session.status() == v1::AppStatus::Completed { ExitCode::SUCCESS } else { ExitCode::FAILURE });
+    }
+    for rollback in &session.rollbacks {
+        say(&format!("\nThe recovery line:\n  {}\n", rollbacks::lines(rollback).join("\n  ")));
     }
     let status = session::conclude(session, output)?;
-    if output.is_text() && status == ExitCode::SUCCESS {
+    if status == ExitCode::SUCCESS {
         say(CONCLUSION);
     }
     Ok(status)

@@ -14,9 +14,10 @@ TEMPLATES = Path(__file__).resolve().parents[4] / "cli/templates"
 def test_the_demo_recovers_without_python(tmp_path):
     summary = json.loads(cli("demo", "-o", "json", PATH="/nonexistent", TMPDIR=str(tmp_path)).stdout)
     assert summary["outcome"] == "completed"
-    assert [output["data"] for output in summary["outputs"]] == [{"orders": 24, "revenue": 3000}]
-    restarted = {role for recovery in summary["recoveries"] for role in recovery["restarted"]}
-    assert {"warehouse", "bank"} <= restarted and "shop" not in restarted
+    assert [output["data"]["orders"] for output in summary["outputs"]] == [12]
+    [recovery] = summary["recoveries"]
+    assert recovery["restarted"] == sorted(recovery["line"]) == ["bank", "ledger"]
+    assert recovery["untouched"] == recovery["unaffected"] == ["shop", "warehouse"]
     assert not list(tmp_path.iterdir())
 
 
