@@ -24,6 +24,12 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("cli/src/commands/apps/dev.rs", "serve", &[For("changes of the app")]),
     ("cli/src/commands/apps/list.rs", "app_sessions", &[For("pages")]),
     ("cli/src/commands/apps/watch.rs", "follow", &[For("events of a session"), For("its last events")]),
+    ("cli/src/commands/apps/answers.rs", "serve", &[For("questions, and their answers")]),
+    ("cli/src/commands/apps/progress.rs", "show", &[For("the progress of a session")]),
+    ("node/src/services/apps/signals.rs", "ask", &[For("the reply to a request")]),
+    ("node/src/services/apps/signals.rs", "query", &[For("a published value, with a deadline")]),
+    ("cli/src/commands/apps/demo/roles.rs", "ledger", &[For("orders")]),
+    ("cli/src/commands/apps/demo/roles.rs", "warehouse", &[For("orders")]),
     ("cli/src/commands/apps/demo/roles.rs", "shop", &[For("the time of the next order")]),
     ("cli/src/commands/apps/demo/roles.rs", "bank", &[For("its injected crash")]),
     (
@@ -219,7 +225,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
 ];
 
 /// Directories whose loops are listed.
-const DIRECTORIES: [&str; 12] = [
+const DIRECTORIES: [&str; 13] = [
     "agent/src",
     "tools/bench/src",
     "cli/src",
@@ -228,6 +234,7 @@ const DIRECTORIES: [&str; 12] = [
     "agent/keeper/src",
     "crates/local/src",
     "crates/net/src",
+    "crates/rpc/src",
     "node/src",
     "proto/src",
     "crates/telemetry/src",

@@ -47,7 +47,7 @@ fn an_id_runs_once_until_its_history_expires() {
     let output = Record::Output { role: RoleId(0), payload: Payload::json("1") };
     report(&mut cluster, "a", [vec![output; 600], vec![finish()]].concat());
     assert_eq!(cluster.get("a").and_then(|(_, details)| details.result), Some(Payload::json("42")));
-    assert_eq!(cluster.store.len(), 4, "a summary, details, and two chunks of outputs");
+    assert_eq!(cluster.store.len(), 5, "a summary, details, journals, and two chunks of outputs");
     assert_eq!(cluster.start(Start { app: "other".into(), ..start("a") }), Err(Refusal::IdInUse(id("a"))));
     cluster.now.0 += spec().keep_ms - 1;
     cluster.apply(AppCommand::Expire).expect("applied");
@@ -68,7 +68,7 @@ fn a_node_that_installs_a_snapshot_deletes_the_records_that_have_gone_meanwhile(
     let mut follower = Cluster { store: cluster.store.clone(), ..Cluster::default() };
     cluster.control("a", Action::Delete).expect("deleted");
     behind.apps().obsolete_in(cluster.machine.apps()).into_iter().for_each(|write| follower.write(write));
-    assert_eq!((follower.store.len(), &follower.store), (2, &cluster.store));
+    assert_eq!((follower.store.len(), &follower.store), (3, &cluster.store));
 }
 
 #[test]
