@@ -86,7 +86,7 @@ def test_a_test_names_a_sleep_that_it_cannot_skip(solo, monkeypatch):
 
 
 @pytest.mark.parametrize("statement", ["from service.models import X", "from ..models import X"])
-def test_an_app_inside_a_package_runs_under_its_full_name(tmp_path, statement):
+def test_an_app_inside_a_package_is_told_how_to_load_it(tmp_path, statement):
     flows = tmp_path / "service" / "flows"
     flows.mkdir(parents=True)
     for name in ("__init__.py", "flows/__init__.py", "models.py"):
@@ -96,9 +96,11 @@ def test_an_app_inside_a_package_runs_under_its_full_name(tmp_path, statement):
         f"{statement}\nimport rekindle\napp = rekindle.App('order')\napp.external('b')\n"
         "@app.role()\nasync def a(ctx):\n    await ctx.send('b', 'go')\n    return X\n"
     )
-    assert cli("run", flows / "order.py").stdout == "1\n"
+    assert f"requirements.txt into {tmp_path}," in cli("run", flows / "order.py", status=1).stderr
     (tmp_path / "main.py").write_text("from service.flows.order import app")
     assert cli("run", tmp_path / "main.py").stdout == "1\n"
+    (tmp_path / "requirements.txt").touch()
+    assert cli("run", flows / "order.py").stdout == "1\n"
 
 
 CARELESS = """
