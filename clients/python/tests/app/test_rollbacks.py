@@ -10,7 +10,7 @@ import rekindle
 
 JOBS = Path(__file__).resolve().parent / "jobs"
 ORDER = """
-import os, random
+import os, random, time
 from pathlib import Path
 import rekindle
 
@@ -23,8 +23,15 @@ def effect(directory, name):
 def refund(_, directory, name):
     effect(directory, "refund")
 
+def prepare(directory):
+    effect(directory, "prepare")
+    # Another role's step ends after the failed one.
+    time.sleep(1 if {broken} else 0)
+
 def ship(directory):
     if {broken}:
+        while "prepare" not in Path(directory, "effects").read_text():
+            time.sleep(0.01)
         raise rekindle.TerminalError("no carrier")
     effect(directory, "ship")
 
@@ -45,7 +52,7 @@ async def shop(ctx, directory: str):
 
 @app.role("mailer", hosting="process")
 async def mailer(ctx, directory: str):
-    await ctx.step("prepare", effect, directory, "prepare")
+    await ctx.step("prepare", prepare, directory)
     token = (await ctx.receive("shop")).payload
     await ctx.step("mail", effect, directory, "mail")
     await ctx.send("shop", "mailed", token)

@@ -3,6 +3,8 @@
 //! The session holds the request until its agent performs it, so a rewind takes the same path as the rollback after a failure. A fork
 //! is a session that starts from a copy with such a request.
 
+use std::collections::BTreeSet;
+
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
@@ -21,6 +23,8 @@ use crate::shared::Shared;
 
 /// How many steps an error message lists.
 const LISTED_STEPS: usize = 12;
+/// The `order` of an attempt without an outcome.
+const OPEN: u64 = u64::MAX;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -91,12 +95,12 @@ fn first_attempt(timeline: &Timeline<'_>, key: &str) -> Option<u64> {
 fn attempts(journal: &Journal) -> impl Iterator<Item = (&Attempt, u64, bool)> {
     let outcomes = journal.events.iter().take_while(|event| **event != Event::Cancelled).filter_map(Event::outcome);
     let ended = outcomes.map(|outcome| (&outcome.attempt, outcome.order, outcome.verdict != Verdict::Ok));
-    ended.chain(journal.begun.iter().map(|attempt| (attempt, u64::MAX, false)))
+    ended.chain(journal.begun.iter().map(|attempt| (attempt, OPEN, false)))
 }
 
 impl Saved {
     /// The place that an operator has named. `step` is a key, or a name that stands for its last call. With neither a role nor a step,
-    /// it is the last step, if that has failed.
+    /// it is the latest failed step that is the last of its role to have ended.
     pub fn target(&self, role: Option<&str>, step: Option<&str>) -> Result<Option<Target>, Refusal> {
         let names: Vec<&str> = self.network.roles.iter().map(|role| role.name.as_str()).collect();
         let only = role.map(|name| self.network.role(name).ok_or_else(|| unknown_role(name, &names))).transpose()?;
@@ -106,7 +110,9 @@ impl Saved {
         all.sort_by_key(|(_, (_, order, _))| *order);
         let target = |role: RoleId, attempt: &Attempt| Target { role, step: Some(attempt.step().to_owned()) };
         let Some(step) = step else {
-            let failed = all.last().filter(|(_, (.., has_failed))| *has_failed).map(|(id, (it, ..))| target(*id, it));
+            let mut seen = BTreeSet::new();
+            let mut last = all.iter().rev().filter(|(id, (_, order, _))| *order != OPEN && seen.insert(*id));
+            let failed = last.find(|(_, (.., has_failed))| *has_failed).map(|(id, (it, ..))| target(*id, it));
             return Ok(only.map(|role| Target { role, step: None }).or(failed));
         };
         all.dedup_by_key(|(id, (attempt, ..))| (*id, attempt.step()));
