@@ -346,7 +346,7 @@ impl Runner<'_> {
             Some(Event::Received { from, .. }) => format!("receive from `{}`", network.role_name(*from)),
             Some(Event::Step(outcome)) => format!("run step `{}`", outcome.attempt.name),
             Some(Event::Fired(timer)) if timer.outcome.is_some() => "call a child session".to_owned(),
-            Some(Event::Fired(_)) => "sleep".to_owned(),
+            Some(Event::Fired(timer)) => format!("wait for the timer `{}`", timer.key),
             Some(Event::Output) => "emit an output".to_owned(),
             Some(Event::Signal(signal)) => format!("wait for the signal `{}`", signal.name()),
             Some(Event::Cancelled | Event::Taken(_)) | None => "stop".to_owned(),
