@@ -137,11 +137,11 @@ export class Unavailable extends ClientError {
 
 /** No app of this name is deployed. */
 export class UnknownApp extends ClientError {
-  static override readonly code: string = "UNKNOWN_APP";
+  static override readonly code = "UNKNOWN_APP";
 }
 
 /** The app has no workflow of this name, or has several and none was named. The message lists them. */
-export class UnknownWorkflow extends UnknownApp {
+export class UnknownWorkflow extends ClientError {
   static override readonly code = "UNKNOWN_WORKFLOW";
 }
 

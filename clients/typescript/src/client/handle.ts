@@ -3,10 +3,10 @@ import { randomBytes, randomUUID } from "node:crypto";
 import type { Parser } from "../context.js";
 import { type Duration, after, milliseconds } from "../durations.js";
 import { InvalidRequest, Timeout } from "../errors.js";
-import { fromPayload, sessionInfo, sessionResult, sizeEntries, toPayload } from "./messages.js";
+import { fromPayload, rollback, sessionInfo, sessionResult, sizeEntries, toPayload } from "./messages.js";
 import type { LogLine, Question, SessionInfo, StreamEvent } from "./models.js";
 import type { Fields, Reply } from "./protobuf.js";
-import { type RewindOptions, type Rollback, rollback } from "./rollbacks.js";
+import type { RewindOptions, Rollback } from "./rollbacks.js";
 import type { Router } from "./router.js";
 
 /** `AppAction`. */

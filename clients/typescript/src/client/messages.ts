@@ -6,6 +6,7 @@ import type { Parser } from "../context.js";
 import * as errors from "../errors.js";
 import type { SessionInfo, Status } from "./models.js";
 import { type Fields, type Reply, mapEntries } from "./protobuf.js";
+import type { Rollback } from "./rollbacks.js";
 
 /** `AppStatus`, from 1. */
 const STATUSES: readonly Status[] = [
@@ -120,4 +121,18 @@ function displayed(payload: Reply): unknown {
   } catch {
     return payload.bytes(2);
   }
+}
+
+export function rollback(plan: Reply): Rollback {
+  return {
+    origin: plan.string(2),
+    cause: plan.string(3),
+    cuts: plan
+      .messages(4)
+      .map((it) => ({ role: it.string(1), fromPosition: it.number(2), toPosition: it.number(3), reason: it.string(4) })),
+    unaffected: plan.strings(5),
+    steps: plan
+      .messages(6)
+      .map((it) => ({ role: it.string(1), key: it.string(2), name: it.string(3), fate: it.string(4) })),
+  };
 }
