@@ -5,12 +5,13 @@ use std::path::Path;
 use crate::layers::{check, uses};
 
 /// Lowest layer first.
-const LAYERS: [&str; 35] = [
+const LAYERS: [&str; 36] = [
     "cost",
     "features",
     "printable",
     "ids",
     "bytes",
+    "tagged",
     "shared",
     "tables",
     "limits",
