@@ -97,7 +97,9 @@ def test_a_worker_dies_at_every_event(cluster, model, tmp_path):
         print(number, event := marker.read_text())
         # The cluster has recorded the beginning of a tool that runs at most once, and cannot know more.
         is_interrupted = event.startswith("run") and "tool.book" in event
-        assert answer == (ANSWER.replace("booked Lisbon", INTERRUPTED) if is_interrupted else ANSWER), event
+        # Pydantic AI passes a tool's failure to the model as an object.
+        outcomes = [INTERRUPTED, f'{{"error":"{INTERRUPTED}"}}'] if is_interrupted else ["booked Lisbon"]
+        assert answer in [ANSWER.replace("booked Lisbon", outcome) for outcome in outcomes], event
         assert text.result() == PREAMBLE + answer, event
         assert [len(request.results) for request in model.finished] == [0, 2, 3], event
         assert model.effects == ([] if is_interrupted else ["book Lisbon"]), event
