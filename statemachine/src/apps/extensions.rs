@@ -80,7 +80,7 @@ pub struct RevisionExtension {
     pub max_concurrent_per_key: Option<u64>,
     /// The limits that steps may name.
     pub limits: BTreeMap<String, Limit>,
-    /// The `--apps` prefix of the token that deployed it. Its sessions start no other children, whoever starts them.
+    /// The `--apps` prefix of the token that deployed it. Its sessions can start children only of apps with this prefix.
     pub apps: String,
 }
 

@@ -188,7 +188,7 @@ fn release_outputs(slots: &[Slot], context: &mut Context) {
     }
 }
 
-/// Whether the role could leave its process now, and nobody would go back.
+/// Whether the role could leave its process now without causing a rollback.
 pub(super) fn is_at_checkpoint(slot: &Slot, context: &Context) -> bool {
     let (track, Some(role)) = (&slot.track, &slot.role) else { return true };
     let has_saved_all =
@@ -199,7 +199,7 @@ pub(super) fn is_at_checkpoint(slot: &Slot, context: &Context) -> bool {
         || (has_saved_all() && (role.lifecycle != Lifecycle::Running || role.instance.held || is_waiting))
 }
 
-/// Whether the session could leave its agent now, and nobody would go back.
+/// Whether the session could leave its agent now without causing a rollback.
 pub(super) fn is_settled(slots: &[Slot], context: &Context) -> bool {
     let is_committed = |slot: &Slot| !slot.track.is_nondeterministic() || slot.track.tentative().is_empty();
     slots.iter().all(|slot| is_at_checkpoint(slot, context) && is_committed(slot))

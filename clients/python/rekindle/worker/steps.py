@@ -40,7 +40,7 @@ def idempotency_key() -> str:
     """Returns a UUID that identifies the running step, to pass to an external system.
 
     It is the same in every attempt and after every crash, and differs between sessions, roles and steps. A step that
-    runs anew after a rollback has a new one.
+    runs again after a rollback has a new one.
 
     Raises:
         UsageError: No step is running.

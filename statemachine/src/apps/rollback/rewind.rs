@@ -67,7 +67,7 @@ impl Rewind {
             };
             let name = trace.network.role_name(*role);
             if timeline.base.down {
-                return Err(format!("role `{name}` has ended for good"));
+                return Err(format!("role `{name}` has crashed or was removed, and cannot run again"));
             }
             let position = position.ok_or_else(|| format!("role `{name}` has saved a checkpoint after the step"))?;
             bounds.push(Bound { role: *role, position, reason: Reason::Requested { step: step.clone() } });
