@@ -156,6 +156,9 @@ impl StoreId {
     pub(crate) const LOST: StoreId = StoreId(u64::MAX);
 }
 
+/// Identifies a session by its name and generation.
+pub type SessionKey = (SessionId, Generation);
+
 impl Generation {
     /// Matches whichever session has the name. Used in reports logged before generations existed, and by clients that
     /// do not know the generation.

@@ -8,7 +8,8 @@
 //!   and the client table;
 //! * effects may be lost with a leader: [`StateMachine::outstanding`] returns every directive that is still
 //!   outstanding.
-
+//!
+//! The two engines are [`apps`], for applications, and `deployment`, for deployment files.
 //!
 //! Modules form layers, each of which uses only those below: the vocabulary (ids, limits, specification, commands,
 //! directives, events, the data of agents, recoveries and sessions), the stored state, the rules, and on top the
@@ -23,35 +24,26 @@ mod clients;
 pub mod codec;
 pub mod command;
 mod cost;
-pub mod effect;
-pub mod events;
+mod deployment;
 pub mod features;
 pub mod ids;
-mod index;
 mod labels;
 pub mod limits;
 pub mod machine;
-mod outputs;
 pub mod printable;
-pub mod protocols;
-mod questions;
-pub mod recovery;
-mod rules;
 pub mod saved;
-pub mod session;
 pub mod shared;
 mod silent_agents;
 pub mod spec;
 mod state;
-mod steps;
-mod tables;
 pub mod tagged;
 pub mod tokens;
 pub mod traits;
 mod view;
 pub mod waiting;
 
+pub use deployment::rules::start::check_spec;
+pub use deployment::{effect, events, protocols, recovery, session};
 pub use machine::{Applied, StateMachine};
-pub use rules::start::check_spec;
 pub use silent_agents::SilentAgents;
 pub use view::{Outstanding, Refusal, View};

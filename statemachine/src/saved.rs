@@ -3,11 +3,14 @@
 //!
 //! Invariant: a blob name is used once. A blob never changes, and one that may be deleted is never needed again.
 
+mod transfer;
+
 use std::fmt;
 
 use rekindle_protocol::history::Base;
 use serde::{Deserialize, Serialize};
 
+pub use self::transfer::{BlobCleanup, SaveError, Source};
 use crate::ids::{Incarnation, StoreId};
 
 /// A worker's state at a position.

@@ -5,10 +5,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use crate::deployment::index::{AgentGroup, SharedSet};
+use crate::deployment::session::Session;
 use crate::ids::AgentId;
-use crate::index::{AgentGroup, SharedSet};
 use crate::machine::StateMachine;
-use crate::session::Session;
 use crate::view::View;
 
 /// Unresponsive agents and the sessions that they take part in.

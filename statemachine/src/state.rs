@@ -9,13 +9,13 @@ use crate::agents::{Agent, AgentCredential};
 use crate::apps::Apps;
 use crate::clients::Clients;
 use crate::command::Duty;
+use crate::deployment::protocols;
+use crate::deployment::session::Session;
+use crate::deployment::tables::{Tables, table_id};
 use crate::features::Level;
 use crate::ids::{AgentId, EntryTime, NodeId, ProtocolId, SessionId, TableId};
 use crate::limits;
-use crate::protocols;
-use crate::session::Session;
 use crate::shared::{Shared, SharedMap};
-use crate::tables::{Tables, table_id};
 use crate::tokens::Tokens;
 
 /// The whole replicated state. Cloning takes constant time, because the data is shared.

@@ -14,7 +14,6 @@
 //! * no I/O, no clock, no randomness: the same inputs give the same effects;
 //! * no event of a worker counts, and no message leaves the host, before the monitor has checked it.
 
-mod blobs;
 mod channel;
 mod faults;
 mod limits;
@@ -23,11 +22,11 @@ mod session;
 pub mod store;
 pub mod worker_api;
 
-pub use blobs::{BlobCleanup, SaveError, Source};
 pub use channel::message::{Acknowledgement, Message, RoutedMessage};
 pub use channel::outbox::{LOCAL, Route};
 pub use faults::CrashAt;
 pub use limits::Limits;
+pub use rekindle_statemachine::saved::{BlobCleanup, SaveError, Source};
 pub use role::recent::RoleEvent;
 pub use role::{Exit, Published};
 pub use session::{ArrivingRole, Effect, Launch, ReplyHandling, Report, RoleStatus, Session, Setup, Wire};

@@ -25,9 +25,9 @@ use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::command::{FailureCause, Hold};
 use rekindle_statemachine::ids::Incarnation;
+use rekindle_statemachine::saved::BlobCleanup;
 use serde_json::value::RawValue;
 
-use crate::blobs::BlobCleanup;
 use crate::channel::digest::Digests;
 use crate::channel::inbox::Inbox;
 use crate::channel::message::Message;

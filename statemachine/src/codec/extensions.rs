@@ -3,8 +3,8 @@
 use rekindle_protocol::image::RoleId;
 
 use crate::bytes::DecodeError;
+use crate::deployment::session::RoleExtension;
 use crate::ids::SessionId;
-use crate::session::RoleExtension;
 use crate::state::State;
 
 /// The extensions that differ from the default.

@@ -14,13 +14,13 @@ use serde::Deserialize;
 use super::v2::{self, Agent, Decision, Ending, Gathering, History, Image, RecoveryLine, Restoring, Role, SessionSpec};
 use crate::clients::Clients;
 use crate::command::{FailureCause, Outcome};
-use crate::events::SessionEvent;
+use crate::deployment::events::SessionEvent;
+use crate::deployment::recovery::{Acknowledged, FailedRole, Opening, Scope};
+use crate::deployment::session;
 use crate::ids::{
     AgentId, AgentInstance, EntryTime, Epoch, Generation, Incarnation, NodeId, ProtocolId, RecoveryNumber, RequestId,
     SessionId,
 };
-use crate::recovery::{Acknowledged, FailedRole, Opening, Scope};
-use crate::session;
 
 /// The version byte of entries and of snapshots.
 pub(super) const VERSION: u8 = 1;

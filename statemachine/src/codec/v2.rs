@@ -17,18 +17,18 @@ use serde::Deserialize;
 use crate::agents;
 use crate::clients::Clients;
 use crate::command::{self, AgentReport, FailureCause, Outcome};
-use crate::effect;
-use crate::events::SessionEvent;
+use crate::deployment::effect;
+use crate::deployment::events::SessionEvent;
+use crate::deployment::recovery::{self, Acknowledged, Opening};
+use crate::deployment::session::{self, IssuedOrder};
+use crate::deployment::tables::{table_id, tables_of};
 use crate::ids::{
     AgentId, AgentInstance, EntryTime, Epoch, Generation, Incarnation, NodeId, ProtocolId, RecoveryNumber, RequestId,
     SessionId, StoreId,
 };
-use crate::recovery::{self, Acknowledged, Opening};
-use crate::session::{self, IssuedOrder};
 use crate::shared::Shared;
 use crate::spec;
 use crate::state;
-use crate::tables::{table_id, tables_of};
 use crate::traits::AgentProfile;
 
 use super::v3::{self, RestartBudget};

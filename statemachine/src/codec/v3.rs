@@ -14,17 +14,17 @@ use serde::Deserialize;
 
 use crate::clients::Clients;
 use crate::command::{self, AgentReport, FailureCause, Hold};
-use crate::effect::Floor;
-use crate::events::SessionEvent;
+use crate::deployment::effect::Floor;
+use crate::deployment::events::SessionEvent;
+use crate::deployment::session::{self, Home, IssuedOrder};
+use crate::deployment::tables::{table_id, tables_of};
 use crate::ids::{
     AgentId, AgentInstance, EntryTime, Epoch, Generation, Incarnation, NodeId, ProtocolId, RecoveryNumber, RequestId,
     SessionId, SessionSecret, StoreId,
 };
-use crate::session::{self, Home, IssuedOrder};
 use crate::shared::{Shared, SharedMap};
 use crate::spec::{self, ProcessSpec};
 use crate::state;
-use crate::tables::{table_id, tables_of};
 use crate::traits::AgentProfile;
 
 use super::v4::{self, Phase, Recovery};

@@ -17,20 +17,20 @@ use crate::agents;
 use crate::bytes::{self, DecodeError};
 use crate::clients::Clients;
 use crate::command::{self, AgentReport, Command, Duty, Hold, Outcome};
-use crate::effect::Floor;
-use crate::events::SessionEvent;
+use crate::deployment::effect::Floor;
+use crate::deployment::events::SessionEvent;
+use crate::deployment::recovery::{self, Acknowledged, Gathering, Opening};
+use crate::deployment::session::{self, CrashLoop, Home, IssuedOrder, Pause, UnsuitableAgent};
+use crate::deployment::tables::{table_id, tables_of};
 use crate::features::Level;
 use crate::ids::{
     AgentId, AgentInstance, EntryTime, Epoch, Generation, Incarnation, NodeId, ProtocolId, RequestId, SessionId,
     SessionSecret, StoreId,
 };
-use crate::recovery::{self, Acknowledged, Gathering, Opening};
 use crate::saved::SavedState;
-use crate::session::{self, CrashLoop, Home, IssuedOrder, Pause, UnsuitableAgent};
 use crate::shared::{Shared, SharedMap};
 use crate::spec::{self, ProcessLimits, RestartBudget, Secret, Sizes};
 use crate::state;
-use crate::tables::{table_id, tables_of};
 use crate::tokens::Tokens;
 use crate::traits::AgentProfile;
 

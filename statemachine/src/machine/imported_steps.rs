@@ -1,13 +1,13 @@
 //! Starts a session from a snapshot that contains steps.
 
 use crate::command::{Rejection, Reply};
-use crate::effect::Effect;
+use crate::deployment::effect::Effect;
+use crate::deployment::rules::context::EntryMeta;
+use crate::deployment::rules::start::Launch;
+use crate::deployment::steps::Steps;
 use crate::ids::Generation;
 use crate::machine::StateMachine;
-use crate::rules::context::EntryMeta;
-use crate::rules::start::Launch;
 use crate::saved::SavedStep;
-use crate::steps::Steps;
 
 impl StateMachine {
     /// Handles [`Command::StartSessionWithSteps`](crate::command::Command::StartSessionWithSteps).

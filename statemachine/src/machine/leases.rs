@@ -7,15 +7,15 @@ use rekindle_protocol::image::RoleId;
 use crate::access::TokenDigest;
 use crate::agents::{Agent, AgentCredential, DiskProgress, RoleProgress, check_agent, check_name};
 use crate::command::{Duty, Rejection, Reply};
-use crate::effect::Effect;
+use crate::deployment::effect::Effect;
+use crate::deployment::rules::agent_loss::AgentLoss;
+use crate::deployment::rules::context::EntryMeta;
+use crate::deployment::rules::{agent_loss, placement, relocation};
+use crate::deployment::session::{Phase, Role, Session};
 use crate::features::Feature;
 use crate::ids::{AgentId, AgentInstance, SessionId, StoreId};
 use crate::limits;
 use crate::machine::StateMachine;
-use crate::rules::agent_loss::AgentLoss;
-use crate::rules::context::EntryMeta;
-use crate::rules::{agent_loss, placement, relocation};
-use crate::session::{Phase, Role, Session};
 use crate::traits::AgentProfile;
 
 impl StateMachine {

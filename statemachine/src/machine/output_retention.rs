@@ -3,9 +3,9 @@
 //! A session keeps all its outputs when it ends, because followers have not read the last ones yet. It loses the excess over
 //! [`OUTPUTS_LEFT_BYTES`](limits::OUTPUTS_LEFT_BYTES) per role when later sessions need the space.
 
+use crate::deployment::session::Session;
 use crate::limits;
 use crate::machine::StateMachine;
-use crate::session::Session;
 
 impl StateMachine {
     /// Called when a session has ended. Visits the other ended sessions only if that one has an excess.

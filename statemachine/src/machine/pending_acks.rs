@@ -7,11 +7,11 @@ use rekindle_protocol::image::RoleId;
 use super::StateMachine;
 use crate::agents::{AckKind, AwaitedAck};
 use crate::command::{Rejection, Reply};
-use crate::effect::Effect;
+use crate::deployment::effect::Effect;
+use crate::deployment::rules::context::{EntryMeta, RuleContext, require_named};
+use crate::deployment::rules::release;
+use crate::deployment::session::{Phase, Session};
 use crate::ids::{AgentId, Generation, NodeId, SessionId};
-use crate::rules::context::{EntryMeta, RuleContext, require_named};
-use crate::rules::release;
-use crate::session::{Phase, Session};
 use crate::state::State;
 
 impl StateMachine {

@@ -4,9 +4,9 @@ use rekindle_protocol::image::Image;
 
 use super::StateMachine;
 use crate::agents::Agent;
+use crate::deployment::session::Session;
 use crate::features::Level;
 use crate::ids::{AgentId, EntryTime, ProtocolId, SessionId, TokenName};
-use crate::session::Session;
 use crate::shared::SharedMap;
 use crate::tokens::Token;
 use crate::view::{Outstanding, View};
@@ -69,7 +69,7 @@ impl StateMachine {
 
     /// The agent's outstanding directives: exactly one for each session that it takes part in, ordered by session.
     ///
-    /// An ended session is listed, with the goal [`Goal::End`](crate::effect::Goal::End), as long as it is in memory
+    /// An ended session is listed, with the goal [`Goal::End`](crate::deployment::effect::Goal::End), as long as it is in memory
     /// and the agent keeps its lease. The list is complete, so the agent may discard the data of any other session.
     ///
     /// Takes constant time: each directive is built lazily, from the state as of this call.

@@ -4,14 +4,15 @@ use rekindle_protocol::image::Image;
 
 use super::StateMachine;
 use crate::command::{Rejection, Reply};
-use crate::effect::Effect;
+use crate::deployment::effect::Effect;
+use crate::deployment::protocols;
+use crate::deployment::rules::context::{EntryMeta, require_named};
+use crate::deployment::rules::start::Launch;
+use crate::deployment::rules::{placement, start};
+use crate::deployment::tables::table_id;
 use crate::ids::{Generation, ProtocolId, SessionId};
-use crate::rules::context::{EntryMeta, require_named};
-use crate::rules::start::Launch;
-use crate::rules::{placement, start};
+use crate::limits;
 use crate::shared::Shared;
-use crate::tables::table_id;
-use crate::{limits, protocols};
 
 impl StateMachine {
     pub(super) fn register_protocol(&mut self, image: &Image) -> Result<Reply, Rejection> {

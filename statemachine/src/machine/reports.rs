@@ -2,13 +2,13 @@
 
 use super::StateMachine;
 use crate::command::{AgentReport, Rejection, Reply};
-use crate::effect::Effect;
-use crate::ids::EntryTime;
-use crate::rules::context::{EntryMeta, Process, Report};
-use crate::rules::{
+use crate::deployment::effect::Effect;
+use crate::deployment::rules::context::{EntryMeta, Process, Report};
+use crate::deployment::rules::{
     acknowledgement, blocked, checkpoint, checkpoint_request, deadlock, emit, failure, finish, position, release,
     relocation, signal, step, version,
 };
+use crate::ids::EntryTime;
 
 impl StateMachine {
     #[allow(clippy::too_many_lines, reason = "one flat match")]

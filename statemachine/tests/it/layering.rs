@@ -80,11 +80,13 @@ const RULES: [&str; 30] = [
 
 #[test]
 fn modules_use_only_those_below() {
-    let first = |path: &str| path.split("::").next().map(|name| name.trim().to_owned());
+    // Each module of the deployment engine is a layer of its own.
+    let first =
+        |path: &str| path.trim_start_matches("deployment::").split("::").next().map(|name| name.trim().to_owned());
     let named =
         |path: &str| first(path).filter(|name| name.chars().all(|letter| letter.is_lowercase() || letter == '_'));
     let module = |below: &Path| {
-        let name = below.components().next()?.as_os_str().to_str()?;
+        let name = below.strip_prefix("deployment").unwrap_or(below).components().next()?.as_os_str().to_str()?;
         Some(name.trim_end_matches(".rs").to_owned())
     };
     let arrows = uses(named, module);
@@ -94,9 +96,9 @@ fn modules_use_only_those_below() {
 
 #[test]
 fn rules_use_only_those_below() {
-    let named = |path: &str| path.strip_prefix("rules::")?.split("::").next().map(str::to_owned);
+    let named = |path: &str| path.strip_prefix("deployment::rules::")?.split("::").next().map(str::to_owned);
     let module = |below: &Path| {
-        let name = below.strip_prefix("rules").ok()?.to_str()?;
+        let name = below.strip_prefix("deployment/rules").ok()?.to_str()?;
         Some(name.trim_end_matches(".rs").to_owned())
     };
     let arrows = uses(named, module);

@@ -6,10 +6,9 @@ use std::time::{Duration, Instant};
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::command::{AgentReport, Version};
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
-use rekindle_statemachine::saved::{Blob, BlobName};
+use rekindle_statemachine::saved::{Blob, BlobCleanup, BlobName, Source};
 use rekindle_statemachine::spec::ProcessSpec;
 
-use crate::blobs::{BlobCleanup, Source};
 use crate::store::ledger::ChangeTracker;
 use crate::store::{Change, PendingSync};
 use crate::worker_api::Start;

@@ -6,13 +6,12 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::command::{AgentReport, FailureCause, Hold, Version, Warning};
 use rekindle_statemachine::ids::Incarnation;
 use rekindle_statemachine::printable;
-use rekindle_statemachine::saved::{Blob, BlobName};
+use rekindle_statemachine::saved::{Blob, BlobName, SaveError};
 
 use super::Session;
 use super::effects::{Effect, Launch, ReplyHandling};
 use super::rules::messages::Event;
 use super::rules::{Halt, Scope, checkpoints, departure, lines, reports, steps};
-use crate::blobs::SaveError;
 use crate::role::{Exit, Stage, StdoutState, Wait};
 use crate::worker_api::WorkerLine;
 

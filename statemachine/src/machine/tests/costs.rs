@@ -9,9 +9,9 @@ use rekindle_protocol::recovery::table::{Policy, recovery_table};
 
 use crate::command::{AgentReport, Command, Entry, FailureCause, Reply};
 use crate::cost;
+use crate::deployment::protocols::protocol_id;
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, Incarnation, NodeId, RequestId, SessionId, StoreId};
 use crate::machine::StateMachine;
-use crate::protocols::protocol_id;
 use crate::spec::{Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy};
 use crate::traits::AgentProfile;
 

@@ -10,10 +10,9 @@ use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::command::{AgentReport, Hold, Rejection, Reply, Warning};
 use rekindle_statemachine::features::Feature;
-use rekindle_statemachine::saved::{Blob, BlobName};
+use rekindle_statemachine::saved::{Blob, BlobCleanup, BlobName, SaveError, Source};
 
 use super::{Halt, Scope};
-use crate::blobs::{BlobCleanup, SaveError, Source};
 use crate::role::checkpoints::{Checkpoint, Data};
 use crate::role::{Role, Stage, Wait};
 use crate::session::config::Config;

@@ -1,0 +1,13 @@
+//! The engine for deployment files: its sessions, recoveries, rules and directives. It is frozen, and gets only fixes.
+
+pub mod effect;
+pub mod events;
+pub(crate) mod index;
+pub(crate) mod outputs;
+pub mod protocols;
+pub(crate) mod questions;
+pub mod recovery;
+pub(crate) mod rules;
+pub mod session;
+pub(crate) mod steps;
+pub(crate) mod tables;
