@@ -13,8 +13,12 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use rekindle_blobs::Blobs;
 use rekindle_files::Links;
 use rekindle_keeper::lookup::SearchPath;
+use rekindle_launch::WORKING_DIRECTORY_FILE;
+use rekindle_launch::cache::{Cache, Entry};
+use rekindle_launch::python::{self, Dependencies, Interpreter, Project, Variables};
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
 use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
@@ -22,16 +26,10 @@ use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 use self::lease_file::LeaseFile;
-use crate::blobs::Blobs;
-use crate::cache::{Cache, Entry};
 use crate::log::{LogSink, WorkerLog};
-use crate::python::{self, Dependencies, Interpreter, Project, Variables};
 
 /// Workers that start this soon after a failed preparation fail with the same cause, instead of repeating it one after the other.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// A file of a bundle that names the directory in which workers run, if that is not the bundle's root.
-pub const WORKING_DIRECTORY_FILE: &str = ".rekindle/working-directory";
 
 /// The agent's cache, which is created with the first revision.
 pub(super) struct CodeStore {

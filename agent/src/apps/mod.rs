@@ -21,6 +21,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use rekindle_blobs::Blobs;
 use rekindle_net::secret::Credential;
 use rekindle_net::transport::Dialer;
 use rekindle_session::Limits;
@@ -32,15 +33,13 @@ use tonic::transport::Channel;
 
 use self::actor::Actor;
 use self::code::CodeStore;
-pub use self::code::WORKING_DIRECTORY_FILE;
 use self::delegated::Grants;
 pub(crate) use self::delegated::WorkerService;
 pub(crate) use self::process::{TAIL_LINES, describe_end, with_tail};
 pub(crate) use self::resources::Inventory;
 use self::store::Store;
-use crate::blobs::Blobs;
+use crate::launcher::keeper::Keeper;
 use crate::log::LogSink;
-use crate::worker::keeper::Keeper;
 
 /// A process in uninterruptible sleep is not waited for any longer than this.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -23,9 +23,9 @@ use super::Environment;
 use super::code::{CodeDir, Launch};
 use super::shared::SharedBodies;
 use super::socket::{self, Outgoing, Reader};
+use crate::launcher::descriptors;
 use crate::log::rate_limit::LogRateLimiter;
 use crate::log::{LogLines, WorkerLog};
-use crate::worker::descriptors;
 
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// A worker that closes its socket is usually exiting, and its exit status says more than that.

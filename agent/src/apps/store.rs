@@ -7,6 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use rekindle_blobs::Blobs;
 use rekindle_proto::v1::BatchPiece;
 use rekindle_proto::v1::app_hosts_client::AppHostsClient;
 use rekindle_proto::values::{self, FromStore, ToStore};
@@ -19,7 +20,6 @@ use tokio::time::{sleep, timeout};
 use tonic::{Status, Streaming};
 
 use super::Route;
-use crate::blobs::Blobs;
 
 /// The least time between two collections for running sessions.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(500);

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 use rekindle_apps::frames::{CREDIT_BYTES, FamilyInfo, FromWorker, Take, ToWorker, credit_cost};
+use rekindle_launch::json_lines::Spec;
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_session::worker_api::{ACCEPTS, AgentLine, OfferedState, Start, WorkerLimits, WorkerLine};
 use rekindle_statemachine::apps::payload::JSON;
@@ -16,17 +17,6 @@ use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use self::steps::Steps;
-
-/// How a role's worker is started.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Spec {
-    pub command: Vec<String>,
-    pub environment: BTreeMap<String, String>,
-    /// The protocol's roles and families.
-    pub roles: Vec<String>,
-    pub fresh_at_borders: bool,
-    pub line_bytes: u64,
-}
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Output {

@@ -11,6 +11,7 @@ use nix::unistd::Pid;
 use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_keeper::lookup::SearchPath;
 use rekindle_keeper::messages::End;
+use rekindle_launch::json_lines::Spec;
 use rekindle_session::worker_api::LineSplitter;
 use rekindle_statemachine::apps::limits::TEXT_BYTES;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
@@ -18,7 +19,7 @@ use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::adapter::{Adapter, Output, Spec};
+use super::adapter::{Adapter, Output};
 use super::{ToAgent, send_frame};
 use crate::apps::{TAIL_LINES, describe_end, with_tail};
 use crate::log::LogLines;

@@ -12,16 +12,13 @@ use std::os::fd::AsFd;
 
 use bytes::{Bytes, BytesMut};
 use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
+use rekindle_launch::json_lines::Spec;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-pub use self::adapter::Spec;
-
-/// The command's one argument is a [`Spec`] in JSON.
-pub const COMMAND: [&str; 2] = ["rekindle", "json-lines"];
 /// Frames that wait for the socket, beyond which instances stop reading their processes.
 const MAX_QUEUED_FRAMES: usize = 256;
 

@@ -7,11 +7,9 @@
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
-use rekindle_files::Links;
+use rekindle_files::{Links, blocking};
 use rekindle_rpc::normalise;
 use tokio::task::JoinHandle;
-
-use crate::blocking::blocking;
 
 const IDENTITY_FILE: &str = "cluster";
 /// Far above the file's actual size.

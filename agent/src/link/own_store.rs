@@ -4,7 +4,7 @@ use rekindle_proto::convert::disk;
 use rekindle_proto::v1;
 use rekindle_statemachine::ids::StoreId;
 
-use crate::store::writer::Store;
+use crate::deployment::store::writer::Store;
 
 /// With more roles no positions are reported, and the cluster assumes that the disk is complete.
 const MAX_REPORTED_ROLES: usize = 20_000;

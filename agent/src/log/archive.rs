@@ -20,13 +20,12 @@ use std::time::SystemTime;
 use rekindle_files::Links;
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::ids::Incarnation;
+use rekindle_statemachine::ids::{Incarnation, SessionKey};
 use tokio::sync::oneshot;
 
 use self::line::millis;
 use self::logs::{Capacity, Logs};
 use self::medium::Medium;
-use crate::channel::carrier::SessionKey;
 use rekindle_session::Limits;
 
 /// Maximum size of the lines that wait for the disk.

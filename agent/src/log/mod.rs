@@ -9,14 +9,13 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::ids::{Incarnation, SessionId};
+use rekindle_statemachine::ids::{Incarnation, SessionId, SessionKey};
 use rekindle_statemachine::printable::printable;
 use tokio::time::Instant;
 
 use self::archive::{Archive, Process};
 use self::rate_limit::LogRateLimiter;
 use self::secrets::Secrets;
-use crate::channel::carrier::SessionKey;
 use rekindle_session::Limits;
 
 /// One line of a worker's log, without its line break.

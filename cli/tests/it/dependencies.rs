@@ -28,6 +28,18 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-statemachine",
         ],
     ),
+    (
+        "rekindle-blobs",
+        &[
+            "rekindle-files",
+            "rekindle-net",
+            "rekindle-proto",
+            "rekindle-protocol",
+            "rekindle-rpc",
+            "rekindle-statemachine",
+        ],
+    ),
+    ("rekindle-launch", &["rekindle-files", "rekindle-keeper"]),
     ("rekindle-apps", &["rekindle-protocol", "rekindle-statemachine"]),
     ("rekindle-session", &["rekindle-protocol", "rekindle-statemachine"]),
     (
@@ -35,6 +47,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
         &[
             "rekindle-os",
             "rekindle-apps",
+            "rekindle-blobs",
+            "rekindle-launch",
             "rekindle-files",
             "rekindle-keeper",
             "rekindle-net",
@@ -56,7 +70,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-statemachine",
             "rekindle-proto",
             "rekindle-rpc",
-            "rekindle-agent",
+            "rekindle-blobs",
+            "rekindle-launch",
         ],
     ),
     (
@@ -254,7 +269,9 @@ fn the_agent_uses_only_the_types_of_the_state_machine() {
         "traits",
         "waiting",
     ];
-    let built = |path: &Path| path.starts_with("agent/deployment-core/src") || path.starts_with("agent/src");
+    let built = |path: &Path| {
+        ["agent/deployment-core/src", "agent/src", "crates/blobs/src"].iter().any(|root| path.starts_with(root))
+    };
     for (path, code) in sources().into_iter().filter(|(path, _)| built(path)) {
         for (at, name) in code.match_indices("rekindle_statemachine::") {
             let word =

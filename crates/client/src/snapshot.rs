@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
-use rekindle_agent::BlobStore;
+use rekindle_blobs::BlobStore;
 use rekindle_files::Links;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;

@@ -5,6 +5,7 @@
 //! * nothing is written through a link, and nothing that exists is emptied: a file is made anew or left as it is;
 //! * what Rekindle keeps is for its own user alone.
 
+mod blocking;
 mod paths;
 mod text;
 mod torn_log;
@@ -18,6 +19,7 @@ use std::path::{Path, PathBuf};
 use nix::fcntl::OFlag;
 use nix::sys::statvfs::statvfs;
 
+pub use self::blocking::blocking;
 pub use self::paths::{has_extension, parse_path};
 pub use self::text::{abridge, decode_text, json_error, read_document, read_text, syntax_error};
 pub use self::torn_log::open_despite_torn_log;

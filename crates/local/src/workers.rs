@@ -9,7 +9,7 @@ use rekindle_client::terminal::stderr_log::{quote, say};
 
 /// The sink for an agent of this process: standard error, each line with the role in front.
 pub fn log() -> LogSink {
-    Arc::new(quote)
+    Arc::new(|line: &WorkerLog<'_>| quote(line.session, line.role, line.incarnation, line.text))
 }
 
 /// A sink for words that nobody needs.

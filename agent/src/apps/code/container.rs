@@ -5,9 +5,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
 use rekindle_keeper::lookup::SearchPath;
+use rekindle_launch::python::{Project, Variables};
 
 use super::Launch;
-use crate::python::{Project, Variables};
 
 const RELAY: &str = include_str!("relay.py");
 /// In the agent's environment: further flags for `docker run`, such as `--gpus=all` or `--env-file=FILE`.

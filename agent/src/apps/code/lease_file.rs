@@ -8,9 +8,8 @@ use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 
+use rekindle_launch::cache::{Cache, Entry};
 use tokio::sync::watch;
-
-use crate::cache::{Cache, Entry};
 
 /// Holds 8 bytes in little-endian order: milliseconds on the boot clock.
 pub(super) struct LeaseFile {

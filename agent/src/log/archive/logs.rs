@@ -13,12 +13,11 @@ use std::time::SystemTime;
 
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::ids::Incarnation;
+use rekindle_statemachine::ids::{Incarnation, SessionKey};
 
 use super::Process;
 use super::line::{self, millis};
 use super::medium::{FoundSegment, Medium, SegmentKey, SegmentPath, label};
-use crate::channel::carrier::SessionKey;
 
 /// Buffered lines are written when they reach this size.
 const FLUSH_BYTES: u64 = 64 << 10;

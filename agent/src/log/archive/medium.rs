@@ -7,13 +7,11 @@ use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write};
 use std::path::PathBuf;
 
-use rekindle_files::Links;
-use rekindle_files::volume;
+use rekindle_files::{Links, volume};
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
+use rekindle_statemachine::ids::{Generation, Incarnation, SessionId, SessionKey};
 
 use super::line::millis;
-use crate::channel::carrier::SessionKey;
 
 /// Characters of a role's name that appear in its file names, for readability.
 const MAX_LABEL_CHARS: usize = 64;

@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use rekindle_agent::WORKING_DIRECTORY_FILE;
-use rekindle_agent::python::{Dependencies, Project, Variables};
 use rekindle_files::format_size;
+use rekindle_launch::WORKING_DIRECTORY_FILE;
+use rekindle_launch::python::{Dependencies, Project, Variables};
 use rekindle_proto::v1;
 use rekindle_protocol::program::load;
 use rekindle_rpc::{Client, ClientError};

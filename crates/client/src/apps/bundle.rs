@@ -9,8 +9,8 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, bail, ensure};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use rekindle_agent::python::{Dependencies, Project, Variables};
 use rekindle_files::format_size;
+use rekindle_launch::python::{Dependencies, Project, Variables};
 
 use super::ignore::{Rules, Verdict};
 

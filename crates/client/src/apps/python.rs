@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf, absolute};
 use std::process::Stdio;
 
 use anyhow::{Context, Result, anyhow, bail};
-use rekindle_agent::cache::Cache;
-use rekindle_agent::python::{Dependencies, Interpreter, Project, Variables};
+use rekindle_launch::cache::Cache;
+use rekindle_launch::python::{Dependencies, Interpreter, Project, Variables};
 use tokio::process::Command;
 
 use super::bundle;

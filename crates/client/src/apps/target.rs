@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Context, Result, bail, ensure};
-use rekindle_agent::python::{Project, enclosing};
+use rekindle_launch::python::{Project, enclosing};
 
 /// All paths are absolute.
 #[derive(Clone, Debug)]

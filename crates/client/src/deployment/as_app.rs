@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use rekindle_agent::json_lines::{COMMAND, Spec};
+use rekindle_launch::json_lines::{COMMAND, Spec};
 use rekindle_protocol::code::Code;
 use rekindle_protocol::network::Network;
 use rekindle_protocol::recovery::policy::Retention;

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use rekindle_agent::signals::{self, ExternalMessage, SignalReply, SignalRequest};
+use rekindle_launch::signals::{self, ExternalMessage, SignalReply, SignalRequest};
 use rekindle_net::backoff::Backoff;
 use rekindle_protocol::image::{Direction, Edge, StateId};
 use serde::Deserialize;

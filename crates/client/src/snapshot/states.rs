@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use blake3::{Hash, Hasher};
 use futures::future::try_join_all;
-use rekindle_agent::{BlobOwner, BlobStore};
+use rekindle_blobs::{BlobOwner, BlobStore};
 use rekindle_files::Links;
 use rekindle_proto::convert::saved;
 use rekindle_proto::v1;

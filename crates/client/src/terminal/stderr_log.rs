@@ -6,7 +6,7 @@ use std::os::fd::AsFd;
 use std::sync::{Mutex, OnceLock, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use rekindle_agent::WorkerLog;
+use rekindle_statemachine::ids::{Incarnation, SessionId};
 use serde_json::{Value, json};
 use tracing::Level;
 
@@ -48,13 +48,13 @@ pub(crate) fn print_error(text: &str) {
 }
 
 /// Writes one line of a worker's log.
-pub fn quote(said: &WorkerLog<'_>) {
+pub fn quote(session: &SessionId, role: &str, incarnation: Incarnation, text: &str) {
     if !is_json() {
-        return say(&said.to_string());
+        return say(&format!("{role}: {text}"));
     }
-    let mut object = object(Level::INFO, "worker", said.text);
-    (object["session"], object["role"]) = (json!(said.session.0), json!(said.role));
-    object["incarnation"] = json!(said.incarnation.0);
+    let mut object = object(Level::INFO, "worker", text);
+    (object["session"], object["role"]) = (json!(session.0), json!(role));
+    object["incarnation"] = json!(incarnation.0);
     enqueue(format!("{object}\n").into_bytes());
 }
 

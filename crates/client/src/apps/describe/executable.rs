@@ -5,7 +5,7 @@ use std::io::Read;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use rekindle_agent::python::Variables;
+use rekindle_launch::python::Variables;
 use tokio::process::Command;
 
 use super::{Description, run_in_directory_of};

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use anyhow::{Context, Result, bail, ensure};
-use rekindle_agent::python::Variables;
+use rekindle_launch::python::Variables;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use rekindle_agent::python::Variables;
+use rekindle_launch::python::Variables;
 use tokio::process::Command;
 
 use super::run_in_directory_of;

@@ -1,0 +1,348 @@
+//! The blob store, a directory or S3 bucket, for checkpoints and values that are too large for the log.
+//!
+//! A blob is named `CLUSTER/SESSION/GENERATION/ROLE/PROCESS-NUMBER-POSITION`, so its name identifies its owner.
+//!
+//! Invariants
+//! * a blob is complete and synced before the cluster learns of it, unless a session starts from it;
+//! * data given to a worker has the hash that the cluster recorded;
+//! * names are never reused, so garbage stays garbage;
+//! * a missing blob counts as lost only if this is the store that it was written to.
+
+mod copy;
+mod directory;
+mod errors;
+mod hold;
+mod janitor;
+mod portable;
+mod s3;
+mod s3_settings;
+#[cfg(test)]
+mod tests;
+mod values;
+
+use std::io::{self, ErrorKind};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use rekindle_files::{Links, blocking};
+use rekindle_net::backoff::Backoff;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::ids::{SessionKey, StoreId};
+use rekindle_statemachine::saved::{Blob, BlobName, Content, SaveError, Source};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Semaphore;
+
+use copy::{ContentDigest, CopyError, copy};
+use directory::Directory;
+use errors::describe;
+use janitor::CleanupQueue;
+pub use janitor::Janitor;
+pub use portable::{BlobError, BlobOwner, BlobStore};
+use s3::Bucket;
+
+/// Attempts at a transfer before its failure is reported.
+const MAX_ATTEMPTS: usize = 6;
+/// Delay before the first retry.
+const INITIAL_BACKOFF: Duration = Duration::from_millis(200);
+const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// Maximum number of application values that are written or read at a time.
+const MAX_CONCURRENT_TRANSFERS: usize = 8;
+
+/// The directory name for clusters that have no identity.
+const UNNAMED_CLUSTER: &str = "unnamed";
+
+/// A stream of bytes.
+type Reader = Box<dyn AsyncRead + Send + Unpin>;
+
+/// The blob store of an agent. Clones share it.
+#[derive(Clone, Debug)]
+pub struct Blobs(Arc<Shared>);
+
+#[derive(Debug)]
+struct Shared {
+    /// The store's URL, as configured.
+    url: String,
+    backend: Backend,
+    /// Where workers find their files.
+    fetched: PathBuf,
+    cluster: OnceLock<String>,
+    cleanup: CleanupQueue,
+    transfers: Semaphore,
+}
+
+#[derive(Debug)]
+enum Backend {
+    Directory(Directory),
+    Bucket(Bucket),
+}
+
+/// Why a blob cannot be fetched.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FetchError {
+    /// The blob is permanently missing or corrupt.
+    Lost(String),
+    /// The blob is in another store.
+    Elsewhere(String),
+    /// The store is temporarily unavailable.
+    Failed(String),
+}
+
+/// A file that was fetched for a worker. It is deleted soon after this value is dropped.
+#[derive(Debug)]
+pub struct FetchedFile {
+    pub path: PathBuf,
+}
+
+impl Drop for FetchedFile {
+    fn drop(&mut self) {
+        let path = std::mem::take(&mut self.path);
+        // The worker may have moved the file. Files left at exit are deleted at the agent's next start.
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn_blocking(|| std::fs::remove_file(path));
+        }
+    }
+}
+
+/// The name of a cluster's directory, derived from its identity.
+fn cluster_directory(cluster: &[u8]) -> String {
+    if cluster.is_empty() { UNNAMED_CLUSTER.to_owned() } else { hex(cluster) }
+}
+
+impl Blobs {
+    /// Opens the store at `url`: `file:///DIRECTORY` or `s3://BUCKET/PREFIX`. Files for workers go to `fetched`, which
+    /// is emptied.
+    pub fn open(url: &str, fetched: PathBuf) -> Result<Self, String> {
+        Self::at(Backend::open(url)?, url, fetched)
+    }
+
+    fn at(backend: Backend, url: &str, fetched: PathBuf) -> Result<Self, String> {
+        let emptied = match std::fs::remove_dir_all(&fetched) {
+            Err(error) if error.kind() != ErrorKind::NotFound => Err(error),
+            Ok(()) | Err(_) => rekindle_files::ensure_private_dir(&fetched, &[], Links::Refused),
+        };
+        emptied.map_err(|error| format!("{}: {error}", fetched.display()))?;
+        Ok(Self::new(backend, url, fetched))
+    }
+
+    fn new(backend: Backend, url: &str, fetched: PathBuf) -> Self {
+        let (cluster, cleanup) = (OnceLock::new(), CleanupQueue::default());
+        Blobs(Arc::new(Shared {
+            url: url.to_owned(),
+            backend,
+            fetched,
+            cluster,
+            cleanup,
+            transfers: Semaphore::new(MAX_CONCURRENT_TRANSFERS),
+        }))
+    }
+
+    /// The store's URL, as it was given.
+    pub fn url(&self) -> &str {
+        &self.0.url
+    }
+
+    /// Sets the cluster that owns the blobs, before any is written. Clusters may share a store.
+    pub fn set_cluster(&self, cluster: &[u8]) {
+        self.0.cluster.get_or_init(|| cluster_directory(cluster));
+    }
+
+    /// Saves a blob. It is durable when this returns.
+    pub async fn save(
+        &self,
+        session: &SessionKey,
+        role: RoleId,
+        name: BlobName,
+        source: &Source,
+        limit: u64,
+    ) -> Result<Blob, SaveError> {
+        let failed = |error: io::Error| SaveError::Failed(format!("{}: {}", self.0.url, describe(&error)));
+        let store = self.0.backend.id().await.map_err(failed)?;
+        let (mut from, content): (Reader, Content) = match source {
+            Source::Json(text) => (Box::new(io::Cursor::new(Arc::<[u8]>::from(Arc::clone(text)))), Content::Json),
+            Source::File(path) => {
+                let refused = |error| SaveError::Refused(format!("the file {}: {error}", path.display()));
+                let file = open(path).await.map_err(refused)?;
+                (Box::new(file), Content::File)
+            }
+        };
+        let path = format!("{}/{name}", self.role_path(session, role));
+        match self.0.backend.write(&path, &mut from, limit).await {
+            Ok(ContentDigest { bytes, hash }) => Ok(Blob { store, name, bytes, hash, content }),
+            Err(CopyError::TooLong) => Err(SaveError::Refused(format!("a checkpoint of more than {limit} bytes"))),
+            Err(CopyError::From(error)) => {
+                Err(SaveError::Refused(format!("a checkpoint that cannot be read: {error}")))
+            }
+            Err(CopyError::To(error)) => Err(failed(error)),
+        }
+    }
+
+    /// Like [`Blobs::save`], but retries for a while if the store fails.
+    pub async fn save_with_retries(
+        &self,
+        session: &SessionKey,
+        role: RoleId,
+        name: BlobName,
+        source: &Source,
+        limit: u64,
+    ) -> Result<Blob, SaveError> {
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+        for _ in 1..MAX_ATTEMPTS {
+            match self.save(session, role, name, source, limit).await {
+                Err(SaveError::Failed(reason)) => {
+                    tracing::debug!(session = %session.0, %name, reason, "cannot save a checkpoint yet");
+                    tokio::time::sleep(backoff.next_wait()).await;
+                }
+                outcome => return outcome,
+            }
+        }
+        self.save(session, role, name, source, limit).await
+    }
+
+    /// The text of a blob.
+    pub async fn text(&self, session: &SessionKey, role: RoleId, blob: &Blob) -> Result<String, FetchError> {
+        let mut bytes = Vec::new();
+        self.fetch(session, role, blob, &mut bytes).await?;
+        String::from_utf8(bytes).map_err(|_| FetchError::Lost("it is not text".to_owned()))
+    }
+
+    /// The file of a blob, for a worker.
+    pub async fn file(&self, session: &SessionKey, role: RoleId, blob: &Blob) -> Result<FetchedFile, FetchError> {
+        let path = self.0.fetched.join(format!("{}-{}-{}-{:x}", session.0, role.0, blob.name, rand::random::<u32>()));
+        let failed = |error| FetchError::Failed(format!("{}: {error}", path.display()));
+        let new = path.clone();
+        let file = blocking(move || rekindle_files::create_new(&new)).await.map_err(failed)?;
+        let fetched = FetchedFile { path: path.clone() };
+        let mut file = tokio::fs::File::from_std(file);
+        self.fetch(session, role, blob, &mut file).await?;
+        Ok(fetched)
+    }
+
+    async fn fetch(
+        &self,
+        session: &SessionKey,
+        role: RoleId,
+        blob: &Blob,
+        to: &mut (impl AsyncWrite + Unpin),
+    ) -> Result<(), FetchError> {
+        let url = &self.0.url;
+        let failed = |error: io::Error| FetchError::Failed(format!("{url}: {}", describe(&error)));
+        let path = format!("{}/{}", self.role_path(session, role), blob.name);
+        let mut from = match self.0.backend.read(&path).await {
+            Ok(from) => from,
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                return Err(self.absent(blob, format!("{url}/{path} is missing")).await);
+            }
+            Err(error) => return Err(failed(error)),
+        };
+        match copy(&mut from, to, blob.bytes).await {
+            Ok(digest) if digest == (ContentDigest { bytes: blob.bytes, hash: blob.hash }) => Ok(()),
+            Ok(_) | Err(CopyError::TooLong) => Err(FetchError::Lost(format!("{url}/{path} is damaged"))),
+            Err(CopyError::From(error) | CopyError::To(error)) => Err(failed(error)),
+        }
+    }
+
+    /// Why a blob is not in this store. Only now does the store's id matter: a blob with the right hash is right in any store.
+    async fn absent(&self, blob: &Blob, missing: String) -> FetchError {
+        let url = &self.0.url;
+        match self.0.backend.recorded_id().await {
+            // The bucket does not exist, or the directory is not mounted.
+            Err(error) => FetchError::Failed(format!("{url}: {}", describe(&error))),
+            Ok(id) if id != blob.store => {
+                FetchError::Elsewhere(format!("its checkpoint is in a different blob store than {url}"))
+            }
+            Ok(_) if blob.name.is_initial() => {
+                let who = "the command with `--from` uploads it, and can be run again";
+                FetchError::Failed(format!("its initial state is not in {url} yet: {who}"))
+            }
+            Ok(_) => FetchError::Lost(missing),
+        }
+    }
+
+    fn cluster_path(&self) -> &str {
+        self.0.cluster.get().map_or(UNNAMED_CLUSTER, String::as_str)
+    }
+
+    fn session_path(&self, (session, generation): &SessionKey) -> String {
+        format!("{}/{session}/{generation}", self.cluster_path())
+    }
+
+    fn role_path(&self, session: &SessionKey, role: RoleId) -> String {
+        format!("{}/{}", self.session_path(session), role.0)
+    }
+}
+
+/// The operations of a store. Paths are relative to its root, and a path's children are the names that extend it.
+impl Backend {
+    fn open(url: &str) -> Result<Self, String> {
+        match url.split_once("://") {
+            Some(("file", path)) if path.starts_with('/') => {
+                Directory::open(Path::new(path)).map(Backend::Directory).map_err(|error| error.to_string())
+            }
+            Some(("s3", _)) => Bucket::open(url).map(Backend::Bucket),
+            _ => Err("it is neither file:///DIRECTORY nor s3://BUCKET/PREFIX".to_owned()),
+        }
+    }
+
+    /// The store's id.
+    async fn id(&self) -> io::Result<StoreId> {
+        match self {
+            Backend::Directory(folder) => folder.id(),
+            Backend::Bucket(bucket) => bucket.id().await,
+        }
+    }
+
+    /// The id as the store has it now. Creates nothing.
+    async fn recorded_id(&self) -> io::Result<StoreId> {
+        match self {
+            Backend::Directory(folder) => folder.id(),
+            Backend::Bucket(bucket) => bucket.recorded_id().await,
+        }
+    }
+
+    async fn write(&self, path: &str, from: &mut Reader, limit: u64) -> Result<ContentDigest, CopyError> {
+        match self {
+            Backend::Directory(folder) => folder.write(path, from, limit).await,
+            Backend::Bucket(bucket) => bucket.write(path, from, limit).await,
+        }
+    }
+
+    async fn read(&self, path: &str) -> io::Result<Reader> {
+        match self {
+            Backend::Directory(folder) => folder.read(path).await,
+            Backend::Bucket(bucket) => bucket.read(path).await,
+        }
+    }
+
+    async fn list(&self, path: &str) -> io::Result<Vec<String>> {
+        match self {
+            Backend::Directory(folder) => folder.list(path).await,
+            Backend::Bucket(bucket) => bucket.list(path).await,
+        }
+    }
+
+    /// Removes a blob, if it exists.
+    async fn remove(&self, path: &str) -> io::Result<()> {
+        match self {
+            Backend::Directory(folder) => folder.remove(path).await,
+            Backend::Bucket(bucket) => bucket.remove(path).await,
+        }
+    }
+
+    /// Removes everything below a path.
+    async fn clear(&self, path: &str) -> io::Result<()> {
+        match self {
+            Backend::Directory(folder) => folder.clear(path).await,
+            Backend::Bucket(bucket) => bucket.clear(path).await,
+        }
+    }
+}
+
+async fn open(path: &Path) -> io::Result<tokio::fs::File> {
+    let path = path.to_owned();
+    blocking(move || rekindle_files::open(&path, Links::Refused)).await.map(tokio::fs::File::from_std)
+}
+
+fn hex(bytes: &[u8]) -> String {
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}

@@ -1,0 +1,160 @@
+//! Blob store access for clients: exports states for a snapshot, and imports them for a session that starts from one.
+
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Mutex, PoisonError};
+
+use rekindle_files::blocking;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::blobs::Reference;
+use rekindle_statemachine::ids::{Generation, SessionId, StoreId};
+use rekindle_statemachine::saved::{Blob, SaveError, Source};
+use tokio::io::AsyncReadExt;
+
+use super::copy::{ContentDigest, CopyError};
+use super::directory::Directory;
+use super::values::path_of;
+use super::{Backend, Blobs, FetchError, Reader, describe};
+
+/// A client's handle to the agents' blob store.
+#[derive(Debug)]
+pub struct BlobStore {
+    blobs: Blobs,
+    /// The name of the hold that this process has placed.
+    hold: Mutex<Option<String>>,
+}
+
+/// The role whose state a blob is.
+#[derive(Clone, Debug)]
+pub struct BlobOwner {
+    /// Identity of the cluster.
+    pub cluster: Vec<u8>,
+    pub session: (SessionId, Generation),
+    pub role: RoleId,
+}
+
+/// Why a blob cannot be copied.
+#[derive(Debug, thiserror::Error)]
+pub enum BlobError {
+    /// The blob is missing or corrupt; the session may have advanced to a later checkpoint.
+    #[error("{0}")]
+    Gone(String),
+    /// The store or the file cannot be used.
+    #[error("{0}")]
+    Failed(String),
+}
+
+impl BlobStore {
+    /// Opens the store at `url`, `file:///DIRECTORY` or `s3://BUCKET/PREFIX`, for use with one cluster.
+    pub fn open(url: &str) -> Result<Self, BlobError> {
+        // An agent has created it. Creating it here would hide a mistyped path.
+        let Some(directory) = url.strip_prefix("file://") else { return Self::create(url) };
+        match Directory::existing(Path::new(directory)) {
+            Ok(folder) => Ok(Self::at(Backend::Directory(folder), url)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Err(BlobError::Failed(format!(
+                "{url} is not a blob store: no agent has used that directory on this host"
+            ))),
+            Err(error) => Err(BlobError::Failed(format!("{url}: {error}"))),
+        }
+    }
+
+    /// The same, but creates a directory that is not a store yet.
+    pub fn create(url: &str) -> Result<Self, BlobError> {
+        let backend = Backend::open(url).map_err(|reason| BlobError::Failed(format!("{url}: {reason}")))?;
+        Ok(Self::at(backend, url))
+    }
+
+    fn at(backend: Backend, url: &str) -> Self {
+        // Nothing is fetched for workers.
+        BlobStore { blobs: Blobs::new(backend, url, PathBuf::new()), hold: Mutex::default() }
+    }
+
+    /// Keeps agents from deleting blobs until [`BlobStore::release`], or for 15 minutes. Call it again to extend that.
+    pub async fn hold(&self) -> Result<(), BlobError> {
+        // Nothing is written to a bucket that is not a store, as with other credentials or another endpoint than the agents'.
+        self.blobs.0.backend.recorded_id().await.map_err(|error| self.failed(&error))?;
+        let name = self.blobs.hold().await.map_err(|error| self.failed(&error))?;
+        self.replace_hold(Some(name)).await;
+        Ok(())
+    }
+
+    /// Lets agents delete blobs again.
+    pub async fn release(&self) {
+        self.replace_hold(None).await;
+    }
+
+    async fn replace_hold(&self, new: Option<String>) {
+        let old = std::mem::replace(&mut *self.hold.lock().unwrap_or_else(PoisonError::into_inner), new);
+        if let Some(old) = old {
+            // A hold that cannot be removed expires by itself.
+            drop(self.blobs.0.backend.remove(&old).await);
+        }
+    }
+
+    fn failed(&self, error: &io::Error) -> BlobError {
+        BlobError::Failed(format!("{}: {}", self.blobs.url(), describe(error)))
+    }
+
+    /// Copies the next bytes of a file to where the cluster expects this blob.
+    pub async fn put_from(&self, owner: &BlobOwner, blob: &Blob, file: std::fs::File) -> Result<(), BlobError> {
+        self.id().await?;
+        self.blobs.set_cluster(&owner.cluster);
+        let path = format!("{}/{}", self.blobs.role_path(&owner.session, owner.role), blob.name);
+        self.put(&path, ContentDigest { bytes: blob.bytes, hash: blob.hash }, file).await
+    }
+
+    /// The same for a large value of an app.
+    pub async fn put_value(&self, reference: &Reference, file: std::fs::File) -> Result<(), BlobError> {
+        self.id().await?;
+        self.put(&path_of(reference), ContentDigest { bytes: reference.bytes, hash: reference.hash }, file).await
+    }
+
+    async fn put(&self, path: &str, expected: ContentDigest, file: std::fs::File) -> Result<(), BlobError> {
+        let mut from: Reader = Box::new(tokio::fs::File::from_std(file).take(expected.bytes));
+        match self.blobs.0.backend.write(path, &mut from, expected.bytes).await {
+            Ok(digest) if digest == expected => Ok(()),
+            Ok(_) | Err(CopyError::TooLong) => Err(BlobError::Failed(format!("the copy of {path} is damaged"))),
+            Err(CopyError::From(error) | CopyError::To(error)) => Err(self.failed(&error)),
+        }
+    }
+
+    /// The store's id.
+    pub async fn id(&self) -> Result<StoreId, BlobError> {
+        self.blobs.0.backend.id().await.map_err(|error| self.failed(&error))
+    }
+
+    /// Copies a blob to a new file, which is synced and has its hash if this succeeds.
+    pub async fn export_blob(&self, owner: &BlobOwner, blob: &Blob, to: &Path) -> Result<(), BlobError> {
+        let failed = |error: io::Error| BlobError::Failed(format!("{}: {error}", to.display()));
+        let new = to.to_owned();
+        let mut file =
+            tokio::fs::File::from_std(blocking(move || rekindle_files::create_new(&new)).await.map_err(failed)?);
+        self.blobs.set_cluster(&owner.cluster);
+        match self.blobs.fetch(&owner.session, owner.role, blob, &mut file).await {
+            Ok(()) => file.sync_all().await.map_err(failed),
+            Err(FetchError::Lost(reason)) => Err(BlobError::Gone(reason)),
+            Err(FetchError::Elsewhere(reason) | FetchError::Failed(reason)) => Err(BlobError::Failed(reason)),
+        }
+    }
+
+    /// Copies a large value of an app to a file.
+    pub async fn export_value(&self, reference: &Reference, to: &Path) -> Result<(), BlobError> {
+        match self.blobs.read_value(reference).await {
+            Ok(data) => tokio::fs::write(to, data)
+                .await
+                .map_err(|error| BlobError::Failed(format!("{}: {error}", to.display()))),
+            Err(FetchError::Lost(reason)) => Err(BlobError::Gone(reason)),
+            Err(FetchError::Elsewhere(reason) | FetchError::Failed(reason)) => Err(BlobError::Failed(reason)),
+        }
+    }
+
+    /// Copies a file to where the cluster expects this blob. Readers verify its hash.
+    pub async fn import_blob(&self, owner: &BlobOwner, blob: &Blob, from: &Path) -> Result<(), BlobError> {
+        self.blobs.set_cluster(&owner.cluster);
+        let source = Source::File(from.to_owned());
+        match self.blobs.save_with_retries(&owner.session, owner.role, blob.name, &source, blob.bytes).await {
+            Ok(_) => Ok(()),
+            Err(SaveError::Refused(reason) | SaveError::Failed(reason)) => Err(BlobError::Failed(reason)),
+        }
+    }
+}

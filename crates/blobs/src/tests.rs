@@ -1,0 +1,229 @@
+//! Tests that apply to every blob store, run on a directory and on an S3-compatible server.
+
+mod s3_servers;
+
+use std::collections::HashMap;
+use std::fs;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::process::{Child, Command, Stdio};
+use std::time::Duration;
+
+use rekindle_proto::v1;
+use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
+use rekindle_statemachine::saved::BlobCleanup;
+use tempfile::TempDir;
+
+use super::*;
+
+const ROLE: RoleId = RoleId(2);
+
+fn session(name: &str) -> SessionKey {
+    (SessionId(name.to_owned()), Generation(7))
+}
+
+fn name(number: u64) -> BlobName {
+    BlobName { incarnation: Incarnation(1), number, position: 10 * number }
+}
+
+fn json(bytes: usize) -> Source {
+    Source::Json(format!("\"{}\"", "x".repeat(bytes - 2)).into())
+}
+
+/// Returns a store in a directory, and its path.
+fn in_directory(folder: &TempDir) -> (Blobs, PathBuf) {
+    let root = folder.path().join("blobs");
+    let blobs = Blobs::open(&format!("file://{}", root.display()), folder.path().join("fetched")).expect("a store");
+    blobs.set_cluster(&[0xab; 2]);
+    (blobs, root)
+}
+
+async fn keeps_what_it_is_given(blobs: &Blobs, folder: &Path) {
+    let s1 = session("s1");
+    // A small blob, and one large enough for a multipart upload.
+    for (number, bytes) in [(1, 2), (2, 25 << 20)] {
+        let source = json(bytes);
+        let saved = blobs.save(&s1, ROLE, name(number), &source, 1 << 30).await.expect("saved");
+        assert_eq!((saved.bytes, saved.content), (bytes as u64, Content::Json));
+        let text = blobs.text(&s1, ROLE, &saved).await.expect("it is there");
+        assert!(source == Source::Json(text.into()), "another text");
+        assert!(matches!(blobs.text(&s1, RoleId(1), &saved).await, Err(FetchError::Lost(_))), "that is another role");
+        let other = Blob { hash: [0; 32], ..saved };
+        assert!(matches!(blobs.text(&s1, ROLE, &other).await, Err(FetchError::Lost(why)) if why.ends_with("damaged")));
+        let elsewhere = Blob { store: StoreId(1), ..saved };
+        blobs.text(&s1, ROLE, &elsewhere).await.expect("a copy from another store has the right hash");
+        assert!(matches!(blobs.text(&s1, RoleId(1), &elsewhere).await, Err(FetchError::Elsewhere(_))));
+    }
+    let file = folder.join("state");
+    fs::write(&file, vec![7; 12 << 20]).expect("writable");
+    let source = Source::File(file.clone());
+    let saved = blobs.save(&s1, ROLE, name(3), &source, 1 << 30).await.expect("saved");
+    let fetched = blobs.file(&s1, ROLE, &saved).await.expect("it is there");
+    assert!(fs::read(&fetched.path).expect("it is there") == vec![7; 12 << 20], "another file");
+    let path = fetched.path.clone();
+    drop(fetched);
+    let gone = async {
+        while path.exists() {
+            tokio::task::yield_now().await;
+        }
+    };
+    tokio::time::timeout(std::time::Duration::from_mins(1), gone).await.expect("it goes with its process");
+    for (source, why) in [(source, "more than 1024 bytes"), (Source::File(folder.join("none")), "No such file")] {
+        match blobs.save(&s1, ROLE, name(4), &source, 1 << 10).await {
+            Err(SaveError::Refused(what)) => assert!(what.contains(why), "{what}"),
+            other => panic!("{other:?}"),
+        }
+    }
+}
+
+async fn removes_what_nobody_needs(blobs: &Blobs) {
+    let s2 = session("s2");
+    for number in 1..=4 {
+        blobs.save(&s2, ROLE, name(number), &json(9), 1 << 10).await.expect("saved");
+    }
+    let path = blobs.role_path(&s2, ROLE);
+    let blob_cleanup = BlobCleanup { incarnation: Incarnation(1), stable: 20, known: vec![name(3)] };
+    blobs.delete_obsolete(&path, &blob_cleanup).await.expect("removed");
+    let mut left = blobs.0.backend.list(&path).await.expect("a list");
+    left.sort();
+    assert_eq!(left, ["1-3-30", "1-4-40"]);
+    assert!(blobs.0.backend.list(blobs.cluster_path()).await.expect("a list").contains(&"s2".to_owned()));
+    blobs.0.backend.clear(&blobs.session_path(&s2)).await.expect("removed");
+    assert!(blobs.0.backend.list(&path).await.expect("a list").is_empty());
+}
+
+#[tokio::test]
+async fn a_directory_is_a_store() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (blobs, _) = in_directory(&folder);
+    keeps_what_it_is_given(&blobs, folder.path()).await;
+    removes_what_nobody_needs(&blobs).await;
+}
+
+#[tokio::test]
+async fn a_missing_blob_is_lost_only_if_the_store_is_the_same() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (blobs, root) = in_directory(&folder);
+    let s1 = session("s1");
+    let saved = blobs.save(&s1, ROLE, name(1), &json(9), 1 << 10).await.expect("saved");
+    let file = root.join("abab/s1/7/2/1-1-10");
+    fs::write(&file, "\"xxxxxxy\"").expect("it is there, and writable");
+    assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(FetchError::Lost(why)) if why.ends_with("is damaged")));
+    fs::remove_file(&file).expect("it is there");
+    assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(FetchError::Lost(why)) if why.ends_with("is missing")));
+    // Simulate an unmounted directory.
+    fs::rename(&root, folder.path().join("elsewhere")).expect("it is there");
+    fs::create_dir(&root).expect("a folder");
+    assert!(matches!(blobs.text(&s1, ROLE, &saved).await, Err(FetchError::Failed(_))));
+    assert!(matches!(blobs.save(&s1, ROLE, name(2), &json(9), 1 << 10).await, Err(SaveError::Failed(_))));
+    let (another, _) = in_directory(&folder);
+    assert!(matches!(another.text(&s1, ROLE, &saved).await, Err(FetchError::Elsewhere(_))));
+}
+
+#[tokio::test]
+async fn a_partial_blob_of_a_killed_agent_is_garbage_collected() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (blobs, root) = in_directory(&folder);
+    blobs.save(&session("s1"), ROLE, name(1), &json(9), 1 << 10).await.expect("saved");
+    let at = root.join("abab/s1/7/2");
+    fs::write(at.join("1-2-20.part"), "half").expect("writable");
+    let blob_cleanup = BlobCleanup { incarnation: Incarnation(2), stable: 10, known: vec![name(1)] };
+    blobs.delete_obsolete("abab/s1/7/2", &blob_cleanup).await.expect("removed");
+    let left: Vec<_> = fs::read_dir(at).expect("a folder").map(|entry| entry.expect("an entry").file_name()).collect();
+    assert_eq!(left, ["1-1-10"]);
+}
+
+/// The role's current agent uses another store, and deletes nothing in this one.
+#[tokio::test]
+async fn blobs_left_on_a_former_host_are_deleted_once_the_stable_line_passes_them() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (blobs, root) = in_directory(&folder);
+    for number in 1..=4 {
+        blobs.save(&session("s1"), ROLE, name(number), &json(9), 1 << 10).await.expect("saved");
+    }
+    let left = || -> Vec<_> {
+        let entries = fs::read_dir(root.join("abab/s1/7/2")).expect("a folder");
+        let mut names: Vec<_> = entries.map(|entry| entry.expect("an entry").file_name()).collect();
+        names.sort();
+        names
+    };
+    let mut role = v1::Role { incarnation: 1, checkpoints: vec![20, 30], stable_position: 20, ..v1::Role::default() };
+    blobs.delete_obsolete_for_role("abab/s1/7/2", &role).await.expect("removed");
+    assert_eq!(left(), ["1-2-20", "1-3-30", "1-4-40"], "the cluster may hear of the last one yet");
+    (role.incarnation, role.checkpoints, role.stable_position) = (2, vec![30, 50], 30);
+    blobs.delete_obsolete_for_role("abab/s1/7/2", &role).await.expect("removed");
+    assert_eq!(left(), ["1-3-30"]);
+    (role.checkpoints, role.stable_position) = (vec![50], 50);
+    blobs.delete_obsolete_for_role("abab/s1/7/2", &role).await.expect("removed");
+    assert!(left().is_empty());
+}
+
+/// Settings with which every request goes to this endpoint, whatever proxy the environment names.
+fn s3_variables(endpoint: &str) -> HashMap<String, String> {
+    let variables = [
+        ("AWS_ENDPOINT", endpoint),
+        ("AWS_REGION", "us-east-1"),
+        ("AWS_ACCESS_KEY_ID", "key"),
+        ("AWS_SECRET_ACCESS_KEY", "secret"),
+        ("AWS_PROXY_URL", "http://127.0.0.1:1"),
+        ("AWS_PROXY_EXCLUDES", "127.0.0.1"),
+    ];
+    variables.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
+}
+
+/// A local S3 server. Install it with `pip install 'moto[server]'`.
+struct S3 {
+    process: Child,
+    port: u16,
+}
+
+impl S3 {
+    /// `None` if `moto_server` is not installed.
+    fn start() -> Option<Self> {
+        let port = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("an address").port();
+        let mut command = Command::new("moto_server");
+        command.args(["-H", "127.0.0.1", "-p", &port.to_string()]).stdout(Stdio::null()).stderr(Stdio::null());
+        let server = S3 { process: command.spawn().ok()?, port };
+        let deadline = std::time::Instant::now() + Duration::from_secs(60);
+        while !server.put("/checkpoints") {
+            assert!(std::time::Instant::now() < deadline, "the server does not answer");
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        Some(server)
+    }
+
+    fn put(&self, path: &str) -> bool {
+        let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.port)) else { return false };
+        let request = format!("PUT {path} HTTP/1.0\r\nHost: 127.0.0.1\r\nContent-Length: 0\r\n\r\n");
+        let mut answer = String::new();
+        stream.write_all(request.as_bytes()).is_ok()
+            && stream.read_to_string(&mut answer).is_ok()
+            && answer.contains(" 200 ")
+    }
+}
+
+impl Drop for S3 {
+    fn drop(&mut self) {
+        // Fails only if it has ended already.
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+#[tokio::test]
+async fn s3_is_a_store() {
+    let Some(server) = S3::start() else {
+        // Unlike `eprintln`, this is not captured by the test harness.
+        writeln!(std::io::stderr(), "skipped: S3 is not tested, there is no `moto_server` on this machine")
+            .expect("stderr");
+        return;
+    };
+    let service = s3_variables(&format!("http://127.0.0.1:{}", server.port));
+    let folder = tempfile::tempdir().expect("a folder");
+    let url = "s3://checkpoints/below/here";
+    let backend = Backend::Bucket(Bucket::with(service, url).expect("a bucket"));
+    let blobs = Blobs::at(backend, url, folder.path().join("fetched")).expect("a store");
+    blobs.set_cluster(&[1; 16]);
+    keeps_what_it_is_given(&blobs, folder.path()).await;
+    removes_what_nobody_needs(&blobs).await;
+}

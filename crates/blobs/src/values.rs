@@ -1,0 +1,133 @@
+//! Large values of application sessions, as `CLUSTER-apps/NAME`. They are outside the cluster's own directory, in which the janitor
+//! deletes everything that belongs to no session of a deployment file.
+
+use std::io::{self, ErrorKind};
+
+use bytes::Bytes;
+use rekindle_net::backoff::Backoff;
+use rekindle_statemachine::apps::blobs::{Name, Reference};
+use rekindle_statemachine::apps::limits::BLOB_BYTES;
+use rekindle_statemachine::apps::payload::Payload;
+
+use super::copy::{ContentDigest, CopyError, copy};
+use super::{
+    Backend, Blobs, FetchError, INITIAL_BACKOFF, MAX_ATTEMPTS, MAX_BACKOFF, Reader, UNNAMED_CLUSTER, describe,
+};
+
+/// Suffix of the file that an interrupted write leaves behind.
+const PARTIAL_SUFFIX: &str = ".part";
+
+fn root(cluster: &str) -> String {
+    format!("{cluster}-apps")
+}
+
+pub(super) fn path_of(reference: &Reference) -> String {
+    format!("{}/{}", root(&reference.cluster), reference.name)
+}
+
+impl Blobs {
+    /// Stores a value durably and returns the reference to it. Retries for a few seconds.
+    pub async fn save_value(&self, name: Name, value: &Payload) -> Result<Payload, String> {
+        let path = format!("{}/{name}", root(self.cluster_path()));
+        let (mut backoff, mut attempts) = (Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF), 1..MAX_ATTEMPTS);
+        let _turn = self.0.transfers.acquire().await;
+        loop {
+            match self.write_value(&path, value.data.clone()).await {
+                Ok(ContentDigest { bytes, hash }) => {
+                    let (cluster, content_type) = (self.cluster_path().to_owned(), value.content_type.clone());
+                    return Ok(Reference { cluster, name, content_type, bytes, hash }.payload());
+                }
+                Err(CopyError::TooLong) => return Err(format!("a value has at most {BLOB_BYTES} bytes")),
+                Err(_) if attempts.next().is_some() => tokio::time::sleep(backoff.next_wait()).await,
+                Err(CopyError::From(error) | CopyError::To(error)) => {
+                    return Err(format!("cannot write to the blob store {}: {}", self.url(), describe(&error)));
+                }
+            }
+        }
+    }
+
+    async fn write_value(&self, path: &str, data: Bytes) -> Result<ContentDigest, CopyError> {
+        if let Backend::Directory(folder) = &self.0.backend {
+            return folder.write_all(path, data).await.map_err(CopyError::To);
+        }
+        self.0.backend.id().await.map_err(CopyError::To)?;
+        let mut from: Reader = Box::new(io::Cursor::new(data));
+        self.0.backend.write(path, &mut from, BLOB_BYTES as u64).await
+    }
+
+    /// Reads a value and verifies it. Retries for a few seconds.
+    pub async fn load_value(&self, reference: &Reference) -> Result<Payload, String> {
+        let (mut backoff, mut attempts) = (Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF), 1..MAX_ATTEMPTS);
+        let _turn = self.0.transfers.acquire().await;
+        loop {
+            match self.read_value(reference).await {
+                Ok(data) => return Ok(Payload { content_type: reference.content_type.clone(), data: data.into() }),
+                Err(FetchError::Failed(_)) if attempts.next().is_some() => {
+                    tokio::time::sleep(backoff.next_wait()).await;
+                }
+                Err(FetchError::Failed(why) | FetchError::Lost(why) | FetchError::Elsewhere(why)) => return Err(why),
+            }
+        }
+    }
+
+    pub(super) async fn read_value(&self, reference: &Reference) -> Result<Vec<u8>, FetchError> {
+        let (url, path) = (self.url(), path_of(reference));
+        let failed = |error: io::Error| match error.kind() {
+            ErrorKind::NotFound => FetchError::Lost(format!(
+                "a large value is missing from the blob store: {url}/{path}\nhint: all agents need the same `--blobs`"
+            )),
+            _ => FetchError::Failed(format!("cannot read from the blob store {url}: {}", describe(&error))),
+        };
+        let length = usize::try_from(reference.bytes).unwrap_or(usize::MAX).min(BLOB_BYTES);
+        let read = if let Backend::Directory(folder) = &self.0.backend {
+            folder.read_all(&path, length).await.map_err(CopyError::From)
+        } else {
+            let (mut from, mut data) = (self.0.backend.read(&path).await.map_err(failed)?, Vec::with_capacity(length));
+            let copied = copy(&mut from, &mut data, length as u64).await;
+            copied.map(|digest| (data, digest))
+        };
+        match read {
+            Ok((data, digest)) if digest == (ContentDigest { bytes: reference.bytes, hash: reference.hash }) => {
+                Ok(data)
+            }
+            Ok(_) | Err(CopyError::TooLong) => Err(FetchError::Lost(format!("the blob {url}/{path} is damaged"))),
+            Err(CopyError::From(error) | CopyError::To(error)) => Err(failed(error)),
+        }
+    }
+
+    /// The directories that hold values. None for a cluster without an identity, whose blobs may be another's.
+    pub async fn value_directories(&self) -> Result<Vec<String>, String> {
+        if self.cluster_path() == UNNAMED_CLUSTER {
+            return Ok(Vec::new());
+        }
+        self.0.backend.list(&root(self.cluster_path())).await.map_err(|error| describe(&error))
+    }
+
+    /// The values in one of them, including partly written ones.
+    pub async fn values_in(&self, directory: &str) -> Result<Vec<Name>, String> {
+        let files = match self.0.backend.list(&format!("{}/{directory}", root(self.cluster_path()))).await {
+            Err(error) if error.kind() == ErrorKind::NotADirectory => Vec::new(),
+            files => files.map_err(|error| describe(&error))?,
+        };
+        Ok(files
+            .iter()
+            .filter_map(|file| format!("{directory}/{}", file.trim_end_matches(PARTIAL_SUFFIX)).parse().ok())
+            .collect())
+    }
+
+    /// Deletes garbage, unless a backup holds the store.
+    pub async fn delete_values(&self, names: &[Name]) -> Result<(), String> {
+        if names.is_empty() || self.is_held().await {
+            return Ok(());
+        }
+        for name in names {
+            let path = format!("{}/{name}", root(self.cluster_path()));
+            self.0.backend.remove(&path).await.map_err(|error| describe(&error))?;
+            if let Backend::Directory(folder) = &self.0.backend {
+                folder.remove(&format!("{path}{PARTIAL_SUFFIX}")).await.map_err(|error| describe(&error))?;
+                folder.remove_empty_parent(&path).await;
+            }
+        }
+        Ok(())
+    }
+}
