@@ -1,0 +1,67 @@
+"""The calls that a role makes. Each module has those of one topic."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING, Any
+
+from ..signals import Signals
+from .checkpoints import Checkpoints
+from .children import Children
+from .clock import Clock
+from .families import Families
+from .messages import Messages
+from .outputs import Outputs
+from .steps import Steps
+
+if TYPE_CHECKING:
+    from ..app import Role
+    from ..hooks import Recovery
+    from ..worker.instance import Instance
+
+
+class Context(Messages, Families, Children, Steps, Clock, Outputs, Checkpoints, Signals):
+    """A role's connection to its session.
+
+    After a crash the role's function runs again and gets the recorded answers to these calls. Everything else in it
+    must be deterministic: put I/O, clocks and randomness into `step`, or use `now`, `random` and `uuid`.
+
+    Attributes:
+        session: The session's id.
+        role: The role's name, such as `shop` or `trainer[3]`.
+        incarnation: Increases each time the role restarts. For diagnostics only: it differs on replay.
+        restored: The state of the checkpoint from which the role resumes, or None. For a pair of functions, the
+            directory. If None would hide that earlier calls are done, `NO_STATE`, which is false.
+    """
+
+    __slots__ = ("incarnation", "restored", "session")
+
+    def __init__(self, instance: Instance, role: Role, restored: Any) -> None:
+        self._instance = instance
+        self._schedule_checkpoints(role)
+        self.session: str = instance.start["session"]
+        self.role = instance.start["role"]
+        self.incarnation: int = instance.start["incarnation"]
+        self.restored = restored
+
+    @property
+    def session_id(self) -> str:
+        """The same as `session`."""
+        return self.session
+
+    @property
+    def loaded(self) -> Any:
+        """What the role's `app.on_load` function returned in this process."""
+        return self._instance.loaded
+
+    @property
+    def recovery(self) -> Recovery | None:
+        """Why this incarnation was started; None unless it is a restart. For diagnostics: it differs on replay."""
+        return self._instance.recovery
+
+    @property
+    def replica(self) -> int | None:
+        """Which copy of a role with `replicas` this is, from 0. For diagnostics: copies must behave alike."""
+        return self._instance.start.get("replica")
+
+    def __repr__(self) -> str:
+        return f"Context(session={self.session!r}, role={self.role!r}, incarnation={self.incarnation})"

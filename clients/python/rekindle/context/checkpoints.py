@@ -1,0 +1,121 @@
+"""Saving a role's state."""
+
+from __future__ import annotations
+
+import math
+import time
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from .. import codecs
+from ..errors import PayloadError
+from ..worker.introspection import Answer
+from ..worker.progress import NO_STATE
+from .base import Base
+
+if TYPE_CHECKING:
+    from ..app import Role
+
+# A nondeterministic role saves a larger state only within this share of its time, or when the agent asks.
+_SMALL_CHECKPOINT_BYTES = 64 << 10
+_MAX_SAVING_SHARE = 0.05
+# A local checkpoint stays in the agent's memory, and shortens the replay after the failure of a worker. A role saves one
+# after so many calls, or after more if its state is large. A role without state also saves one after so many seconds.
+_LOCAL_CALLS = 200
+_LOCAL_BYTES_PER_CALL = 8
+_LOCAL_INTERVAL = 0.1
+
+
+class Checkpoints(Base):
+    """The part of `Context` that saves checkpoints."""
+
+    __slots__ = ("_checkpoint_every", "_local_at", "_local_calls", "_save_again_at", "_saves_every_round")
+
+    _checkpoint_every: int | None
+    _local_at: float
+    _local_calls: float
+    _save_again_at: float
+    _saves_every_round: bool
+
+    def _schedule_checkpoints(self, role: Role) -> None:
+        self._checkpoint_every = role.checkpoint_every
+        self._saves_every_round, self._save_again_at = role.saves_every_round, 0.0
+        self._local_at = time.monotonic() + _LOCAL_INTERVAL
+        self._local_calls = _LOCAL_CALLS if role.saves_locally else math.inf
+
+    async def checkpoint(self, state: Any = None, load: Callable[..., Any] | None = None) -> None:
+        """Marks the head of a loop, and saves `state` if a checkpoint is due and no other call is pending.
+
+        A role that resumes here starts from its first line with `ctx.restored` set, and must reach this call without
+        repeating earlier steps or messages.
+
+        Args:
+            state: Any value that a step could return, or a pair of functions `(save, load)` that each take a directory.
+                After a restore, the first call runs `load`.
+
+        Raises:
+            PayloadError: The state or a registered compensation cannot be saved.
+        """
+        instance = self._enter("checkpoint")
+        if instance.inbox.listens:
+            await instance.inbox.settle()
+        progress = instance.progress
+        if load is None and type(state) in (tuple, list) and len(state) == 2 and all(map(callable, state)):
+            state, load = state
+        is_new = progress.pass_checkpoint(state)
+        if load is not None and (restored := progress.take_unloaded_directory()) and not is_new:
+            from ..worker import directories
+
+            await directories.call(load, restored.path)
+        if is_new and self._checkpoint_every and progress.checkpoint_calls % self._checkpoint_every == 0:
+            instance.checkpoint_due = True
+        began = time.monotonic()
+        if is_new and self._saves_every_round and began >= self._save_again_at:
+            instance.checkpoint_due = True
+        if state is None and not progress.can_restore(state):
+            state = NO_STATE
+        if is_new and not instance.checkpoint_due and load is None:
+            is_stateless = state is None or state is NO_STATE
+            if progress.calls >= self._local_calls or (is_stateless and began >= self._local_at):
+                self._save_locally(state)
+        if not (is_new and instance.checkpoint_due and instance.can_checkpoint()):
+            return
+        directory = None
+        if load is not None:
+            from ..worker import directories
+
+            state, directory = None, await directories.pack(state)
+            if not instance.can_checkpoint():
+                return
+        content_type, parts = progress.save(state, directory, instance.compensations)
+        size = codecs.size((content_type, parts))
+        self._postpone_local_save(size)
+        if size > _SMALL_CHECKPOINT_BYTES:
+            self._save_again_at = began + (time.monotonic() - began) / _MAX_SAVING_SHARE
+        instance.checkpoint_due = False
+        instance.timers.clear()
+        stopped = ',"stopped":true' if instance.stops_at_checkpoint else ""
+        instance.write(f'{{"type":"checkpoint","content_type":"{content_type}"{stopped}}}', parts)
+        if stopped:
+            await Answer(loop=instance.loop)
+
+    def _save_locally(self, state: Any) -> None:
+        instance = self._instance
+        # The copies of a voting role would each choose their own moments.
+        if instance.compensations or instance.timers or "replica" in instance.start or not instance.can_checkpoint():
+            return
+        self._local_at = time.monotonic() + _LOCAL_INTERVAL
+        try:
+            content_type, parts = instance.progress.save(state, None, [])
+        except PayloadError:
+            # The role gets this error when a checkpoint is due.
+            self._local_calls = math.inf
+            return
+        size = codecs.size((content_type, parts))
+        self._postpone_local_save(size)
+        if size <= _SMALL_CHECKPOINT_BYTES or state is None or state is NO_STATE:
+            instance.write(f'{{"type":"checkpoint","content_type":"{content_type}","local":true}}', parts)
+
+    def _postpone_local_save(self, size: int) -> None:
+        calls = self._instance.progress.calls + max(_LOCAL_CALLS, size // _LOCAL_BYTES_PER_CALL)
+        self._local_calls = max(self._local_calls, calls)

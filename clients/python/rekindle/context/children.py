@@ -1,0 +1,99 @@
+"""Starting child sessions."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any
+
+from .. import children, workflows
+from ..app import App
+from ..durations import Duration, milliseconds
+from ..errors import UsageError
+from ..worker.introspection import Answer
+from .base import Base
+
+
+class Children(Base):
+    """The part of `Context` that runs other sessions."""
+
+    __slots__ = ()
+
+    async def call(
+        self,
+        app: App | workflows.Workflow | str,
+        input: Any = None,
+        *,
+        key: object = None,
+        type: Any = None,
+        timeout: Duration | None = None,
+        sizes: Mapping[str, int] | None = None,
+        priority: int = 0,
+    ) -> Any:
+        """Runs a workflow or a deployed app, once however often this role restarts, and returns its result.
+
+        Args:
+            app: A name such as "shop.etl", or the workflow's function or the `App`, whose return annotation then decodes
+                the result.
+            input: The child's input.
+            key: Names the child: its id is `SESSION:ROLE:KEY`. Like a step's key, it may be used repeatedly.
+                It is also the child's key for `max_concurrent_per_key`.
+            type: The annotation that decodes the result.
+            timeout: Cancels the child if it has not finished in this time.
+            sizes: The sizes of the child's families, instead of their `count`.
+            priority: Among waiting sessions, a higher one comes first.
+
+        Raises:
+            SessionError: The child could not start, failed, timed out, or was cancelled or terminated.
+        """
+        _, end, type = self._request_child("call", app, input, key, type, timeout, sizes, priority, (False, True))
+        assert end is not None
+        try:
+            return children.decode(await end, type)
+        except asyncio.CancelledError:
+            self._instance.note_cancelled_call()
+            raise
+
+    async def start(
+        self,
+        app: App | workflows.Workflow | str,
+        input: Any = None,
+        *,
+        key: object = None,
+        type: Any = None,
+        timeout: Duration | None = None,
+        sizes: Mapping[str, int] | None = None,
+        priority: int = 0,
+        detach: bool = False,
+    ) -> children.Child:
+        """Like `call`, but returns once the child has started. The role saves no checkpoint until it has finished.
+
+        With `detach`, the child is not cancelled with its parent, returns no result, and delays no checkpoint.
+        """
+        started, end, type = self._request_child("start", app, input, key, type, timeout, sizes, priority, (True, not detach))
+        assert started is not None
+        return await children.start(self._instance, started, end, type)
+
+    def _request_child(
+        self,
+        call: str,
+        app: App | workflows.Workflow | str,
+        input: Any,
+        key: object,
+        type: Any,
+        timeout: Duration | None,
+        sizes: Mapping[str, int] | None,
+        priority: int,
+        waits: tuple[bool, bool],
+    ) -> tuple[Answer | None, Answer | None, Any]:
+        instance = self._enter(call)
+        if not isinstance(app, str):
+            if (target := workflows.definition(app)) is None:
+                raise UsageError(
+                    f"`ctx.{call}` takes an app or an app's name, or a function with `@app.workflow`, but got {app!r}; "
+                    "to run a function, use `ctx.step(name, function)`"
+                )
+            type = workflows.result_type(target) if type is None else type
+            app = target.name
+        timeout_ms = None if timeout is None else max(1, milliseconds(timeout, "timeout"))
+        return *children.request(instance, app, input, key, timeout_ms, sizes, *waits, priority=priority), type

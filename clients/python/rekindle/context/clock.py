@@ -1,0 +1,46 @@
+"""Time and randomness that are the same on replay."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING
+
+from ..durations import Duration
+from ..worker.scope import current_step
+from .base import EPOCH, Base
+
+if TYPE_CHECKING:
+    from random import Random
+    from uuid import UUID
+
+
+class Clock(Base):
+    """The part of `Context` that waits, reads the time and draws values."""
+
+    __slots__ = ()
+
+    async def sleep(self, duration: Duration | datetime) -> None:
+        """Waits for a duration, or until an aware `datetime`. The cluster holds the timer, so it survives crashes."""
+        instance = self._enter("sleep")
+        try:
+            await self._start_timer("sleep", duration)
+        except asyncio.CancelledError:
+            instance.note_cancelled_call()
+            raise
+
+    def now(self) -> datetime:
+        """The role's logical time in UTC. It advances with steps, timers and signals, and is the same on replay."""
+        now_ms = self._instance.now_ms
+        if current_step.get() is None:
+            now_ms = self._instance.progress.read_clock(now_ms)
+        return EPOCH + timedelta(milliseconds=now_ms)
+
+    @property
+    def random(self) -> Random:
+        """A generator that yields the same values on replay. Not for secrets."""
+        return self._enter("random").progress.random
+
+    def uuid(self) -> UUID:
+        """Returns a new UUID, which is the same on replay."""
+        return self._enter("uuid").progress.uuid()

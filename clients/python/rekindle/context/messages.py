@@ -1,0 +1,138 @@
+"""Sending and receiving messages."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Mapping
+from datetime import datetime
+from json.encoder import encode_basestring_ascii as quote
+from typing import TYPE_CHECKING, Any, TypeVar, overload
+
+from .. import codecs
+from ..allowed import AllowedMessages, describe
+from ..durations import Duration
+from ..errors import Timeout, UsageError
+from ..message import Message
+from ..worker.introspection import Answer
+from .base import Base
+
+if TYPE_CHECKING:
+    from ..worker.mailbox import Delivery
+
+T = TypeVar("T")
+
+
+class Messages(Base):
+    """The part of `Context` that talks to one other role at a time."""
+
+    __slots__ = ()
+
+    async def send(self, to: str, label: str, payload: Any = None) -> None:
+        """Sends a message to a role, to a member such as `trainer[3]`, or to all of `trainer[*]`.
+
+        Waits only if the receiver is far behind.
+
+        Raises:
+            PayloadError: The payload cannot be encoded or exceeds 256 MiB.
+        """
+        encoded = codecs.check_size(codecs.encode(payload), "the message", codecs.MESSAGE_BYTES)
+        await self._send_encoded(to, label, encoded)
+
+    def _send_encoded(self, to: str, label: str, encoded: codecs.Encoded) -> Awaitable[None]:
+        instance = self._enter("send", while_cancelled=False)
+        try:
+            fields = f'"type":"send","to":{quote(to)},"label":{quote(label)}'
+        except TypeError:
+            raise UsageError(
+                "the receiver and the label must be strings, as in `ctx.send(to, label, payload)`, "
+                f"but have the types `{type(to).__name__}` and `{type(label).__name__}`"
+            ) from None
+        instance.progress.note_call()
+        instance.position.note_send(to, label)
+        return instance.emit(fields, encoded)
+
+    def allowed(self) -> AllowedMessages:
+        """Returns the messages that the protocol lets the role send now, with the JSON schemas of their payloads.
+
+        Raises:
+            UsageError: The role is in the lanes of a `par` or of a family.
+        """
+        instance = self._enter("allowed")
+        return AllowedMessages(describe(instance, edge) for edge in instance.position.sends())
+
+    @overload
+    async def receive(
+        self, from_: str | None, type: type[T], *, timeout: Duration | datetime | None = None
+    ) -> Message[T]: ...
+    @overload
+    async def receive(self, *, type: type[T], timeout: Duration | datetime | None = None) -> Message[T]: ...
+    @overload
+    async def receive(
+        self, from_: str | None = None, type: Any = None, *, timeout: Duration | datetime | None = None
+    ) -> Message[Any]: ...
+    async def receive(
+        self, from_: str | None = None, type: Any = None, *, timeout: Duration | datetime | None = None
+    ) -> Message[Any]:
+        """Returns the next message. A call that is cancelled or times out loses no message.
+
+        Args:
+            from_: The sender, or a family as `trainer[*]`. Default: any role that the protocol allows.
+            type: The annotation that decodes the payload, or a dict of annotations by label.
+            timeout: A durable limit on the wait: a duration, or an aware `datetime`.
+
+        Raises:
+            Timeout: No message arrived within `timeout`.
+        """
+        instance = self._enter("receive", while_cancelled=False)
+        if from_ is not None and not isinstance(from_, str):
+            raise UsageError(
+                f"the first argument of `ctx.receive` is the sender's name, not {from_!r}; pass a type as `type=`"
+            )
+        if isinstance(type, str):
+            raise UsageError(
+                f"`ctx.receive` cannot wait for the label {type!r}: its second argument is the payload's type; "
+                "check the `label` of the message that it returns"
+            )
+        timer = None if timeout is None else self._start_timer("receive", timeout)
+        try:
+            delivery = instance.mailbox.take(from_) if instance.mailbox.unclaimed else None
+            header, body = delivery or await self._next_message(from_, timer)
+        finally:
+            if timer is not None:
+                timer.cancel()
+        if type is None:
+            return Message(header["from"], header["label"], header.get("content_type", ""), body)
+        return to_message((header, body), type)
+
+    async def _next_message(self, sender: str | None, timer: Answer | None) -> Delivery:
+        instance = self._instance
+        mailbox = instance.mailbox
+        answer = Answer(loop=instance.loop)
+        if not (mailbox.requests and mailbox.reuse_request(sender, answer)):
+            request = instance.request("receive", "" if sender is None else f',"from":{quote(sender)}')
+            mailbox.requests[request] = (sender, answer)
+        if timer is not None:
+
+            def expire(_: object) -> None:
+                if not answer.done() and not timer.cancelled():
+                    answer.set_exception(
+                        Timeout(f"no message from {f'`{sender}`' if sender else 'any role'} arrived in time")
+                    )
+
+            instance.expect_races()
+            timer.add_done_callback(expire)
+        try:
+            delivery: Delivery = await answer
+        except asyncio.CancelledError:
+            instance.note_cancelled_call()
+            if answer.done() and not answer.cancelled() and answer.exception() is None:
+                mailbox.put_back(answer.result())
+            raise
+        return delivery
+
+
+def to_message(delivery: Delivery, type: Any) -> Message[Any]:
+    """Returns a message whose payload decodes as `type`."""
+    header, body = delivery
+    annotation = dict(type) if type is not None and isinstance(type, Mapping) else type
+    return Message(header["from"], header["label"], header.get("content_type", ""), body, annotation)

@@ -1,0 +1,127 @@
+"""Running side effects."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar, overload
+
+from .. import flow
+from ..durations import Duration, seconds
+from ..errors import UsageError, printable
+from ..retry import Retry
+from ..worker import places
+from ..worker.compensations import Compensation, needed_keywords
+from ..worker.steps import Step
+from .base import Base
+
+T = TypeVar("T")
+
+
+class Steps(Base):
+    """The part of `Context` that runs steps."""
+
+    __slots__ = ()
+
+    @overload
+    async def step(
+        self,
+        key: str,
+        fn: Callable[..., Awaitable[T]],
+        /,
+        *args: Any,
+        retry: Retry | int | None = None,
+        timeout: Duration | None = None,
+        idempotent: bool = False,
+        unknown: Callable[..., Any] | None = None,
+        compensate: Callable[..., Any] | None = None,
+        **kwargs: Any,
+    ) -> T: ...
+    @overload
+    async def step(
+        self,
+        key: str,
+        fn: Callable[..., T],
+        /,
+        *args: Any,
+        retry: Retry | int | None = None,
+        timeout: Duration | None = None,
+        idempotent: bool = False,
+        unknown: Callable[..., Any] | None = None,
+        compensate: Callable[..., Any] | None = None,
+        **kwargs: Any,
+    ) -> T: ...
+    async def step(
+        self,
+        key: str,
+        fn: Callable[..., Any],
+        /,
+        *args: Any,
+        retry: Retry | int | None = None,
+        timeout: Duration | None = None,
+        idempotent: bool = False,
+        unknown: Callable[..., Any] | None = None,
+        compensate: Callable[..., Any] | None = None,
+        **kwargs: Any,
+    ) -> Any:
+        """Runs `fn(*args, **kwargs)` and records its result or exception. A replay returns the record instead.
+
+        If the awaiting task is cancelled, the current attempt still finishes and registers its compensation. If the
+        session stops, an attempt without a compensation is interrupted after the app's `cancel_grace`.
+
+        Args:
+            key: Names the step. It may be used repeatedly.
+            fn: A coroutine function, or a function, which runs in a thread.
+            retry: A policy, or a number of attempts. Default: one attempt.
+            timeout: Fails an attempt with `StepTimeout`. A coroutine is cancelled. A thread cannot be, so a retry
+                waits for it, and a success that comes after the last attempt is compensated.
+            idempotent: If a crash interrupts the step, run it again.
+            unknown: If a crash interrupts the step, call this with the same arguments and use its result. It raises
+                `NotExecuted` to have the step run. After any other exception the outcome stays unknown.
+            compensate: Undoes the step if the session is cancelled, times out or fails. It receives the step's result,
+                followed by `args` and `kwargs` if it requires them, and must be idempotent.
+            kwargs: For `fn`, except `limit`, if it is the name of an `app.limit`, and then `limit_key`. Each attempt
+                waits for that limit. `limit_key` is a value, or a function of the step's arguments that returns one;
+                each value has the whole limit to itself.
+
+        Raises:
+            OutcomeUnknown: A crash interrupted the step, which is not `idempotent`, and no lookup has answered.
+            StepError: `fn` raised an exception that cannot be recorded as it is.
+            PayloadError: The result cannot be saved.
+            UsageError: `compensate` does not accept those arguments. The step has not run.
+        """
+        instance = self._enter("step")
+        if not callable(fn):
+            raise UsageError(f'step {key!r} needs a function, not {fn!r}: write `ctx.step("name", function, argument)`')
+        if not (unknown is None or callable(unknown)) or not (compensate is None or callable(compensate)):
+            raise UsageError(f"step {key!r}: `unknown` and `compensate` must be functions")
+        if not (retry is None or isinstance(retry, Retry | int | float)):
+            raise UsageError(f"step {key!r}: `retry` must be a `rekindle.Retry(...)` or a number, but is {retry!r}")
+        name = printable(str(key)[:200])
+        limit_field = ""
+        if kwargs:
+            limit_field = flow.take_limit(instance.host.app.settings.get("limits", {}), name, fn, args, kwargs)
+        undo_keywords = {} if compensate is None else needed_keywords(name, compensate, args, kwargs)
+        step = Step(instance, instance.progress.key(f"step/{key}"), name, fn, args)
+        step.keywords, step.idempotent, step.unknown = kwargs, idempotent, unknown
+        step.limit_field = limit_field
+        step.place = places.caller() or places.definition(fn) or f"role `{self.role}`"
+        if retry:
+            step.retry = retry if isinstance(retry, Retry) else Retry() if retry is True else Retry(attempts=retry)
+        if timeout is not None:
+            step.timeout = seconds(timeout)
+        if compensate is not None:
+            undo = (step.key, name, compensate, args)
+            unbound = Compensation(*undo, 0, "", b"", undo_keywords)
+            step.undo = unbound.bind
+            step.describe_undo = unbound.describe if "undo" in instance.start else None
+            step.on_success = lambda order, content_type, body: instance.compensations.append(
+                Compensation(*undo, order, content_type, bytes(body), undo_keywords)
+            )
+        step.begin_attempt()
+        try:
+            return await step.answer
+        except asyncio.CancelledError:
+            instance.note_cancelled_call()
+            step.abandon()
+            raise
