@@ -49,7 +49,6 @@ test-rust: setup venv
 test-python: build venv
 	cd clients/python && $(IN_VENV) python -m pytest tests
 	cd tools/bench/apps && $(IN_VENV) python -m pytest tests
-	$(IN_VENV) python -m pytest tools/generator/tests
 
 test-typescript: setup-node
 	cd clients/typescript && rm -rf build && tsc -p test && node --test build/test/*.test.js
@@ -57,6 +56,7 @@ test-typescript: setup-node
 # The same scenarios for every SDK; see clients/conformance/README.md.
 test-conformance: build venv setup-node
 	$(IN_VENV) python -m pytest clients/conformance/tests
+	$(IN_VENV) python -m pytest tools/generator/tests
 
 # Checks the links of all Markdown pages, and runs the tutorials and task pages as printed.
 test-docs: build venv
@@ -125,12 +125,12 @@ bench-apps: setup
 	tools/bench/apps/install.sh "$(BENCH_VENV)"
 	"$(BENCH_VENV)/bin/python" tools/bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
 
-# Regenerates the results and charts in docs/reference/benchmarks/. Takes 20 minutes on an idle machine.
+# Regenerates the results and charts in docs/reference/benchmarks/. Takes 25 minutes on an idle machine.
 # Includes Erlang if `erl` is installed.
 evaluation: setup
 	$(CARGO) build --locked --release --bin rekindle
-	$(TARGET)/release/rekindle bench strategies $(addprefix --crashes ,0 1 2 4 8) --out docs/reference/benchmarks
-	$(TARGET)/release/rekindle bench strategies ring --crashes 0 --runs 3 --length 20 --out docs/reference/benchmarks/long
+	$(TARGET)/release/rekindle bench strategies $(addprefix --crashes ,0 1 2 4 8) --lines 1000 --log error --out docs/reference/benchmarks
+	$(TARGET)/release/rekindle bench strategies ring --crashes 0 --runs 3 --length 20 --lines 0 --out docs/reference/benchmarks/long
 
 # Time and peak memory of the front end by shape and size of a protocol; see protocol/benches/front_end.rs.
 bench-protocol:

@@ -39,7 +39,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-statemachine",
         ],
     ),
-    ("rekindle-launch", &["rekindle-files", "rekindle-keeper"]),
+    ("rekindle-launch", &["rekindle-files", "rekindle-keeper", "rekindle-protocol"]),
     ("rekindle-apps", &["rekindle-protocol", "rekindle-statemachine"]),
     ("rekindle-session", &["rekindle-protocol", "rekindle-statemachine"]),
     (
@@ -116,6 +116,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-net",
             "rekindle-client",
             "rekindle-local",
+            "rekindle-sdk",
         ],
     ),
     (
@@ -144,6 +145,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "rekindle-jepsen",
         &[
+            "rekindle-apps",
+            "rekindle-sdk",
             "rekindle-net",
             "rekindle-node",
             "rekindle-proto",

@@ -98,7 +98,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("tools/bench/src/recovery.rs", "enough", &[For("recoveries, looked at ten times a second")]),
     ("tools/bench/src/strategies.rs", "ends", &[For("the end of a session, and marks of its workers")]),
     ("tools/bench/src/strategies/erlang.rs", "finish", &[For("the end of its machine, looked at")]),
-    ("tools/bench/src/strategies/part.rs", "crash_if_due", &[For("the moment of a crash")]),
+    ("tools/bench/src/strategies/part.rs", "wait_until_settled", &[For("the other roles to block")]),
     ("cli/src/commands/changes.rs", "watch", &[For("events of sessions; the client retries")]),
     ("cli/src/commands/cluster/members.rs", "follow", &[For("a node to catch up, looked at")]),
     ("cli/src/commands/cluster/checkpoints.rs", "renew", &[For("the next renewal of a hold")]),

@@ -7,7 +7,7 @@ use crate::support::{finish, last_json, rekindle};
 #[test]
 fn protocol_recovery_always_completes_and_redoes_no_unnecessary_work() {
     let mut bench = rekindle(["bench", "strategies", "ring", "crawler", "--crashes", "2", "--runs", "1", "-o", "json"]);
-    let output = finish(&mut bench);
+    let output = finish(bench.args(["--lines", "4"]));
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let report = last_json(&output);
     let rows = report["rows"].as_array().expect("rows");
@@ -16,7 +16,13 @@ fn protocol_recovery_always_completes_and_redoes_no_unnecessary_work() {
         found.unwrap_or_else(|| panic!("no row for {workload}, {strategy}: {report}"))
     };
     for workload in ["ring", "crawler"] {
-        for strategy in ["protocol", "protocol, workers start over", "restart-all from checkpoint", "all-for-one"] {
+        for strategy in [
+            "protocol",
+            "protocol, as an app",
+            "protocol, workers start over",
+            "restart-all from checkpoint",
+            "all-for-one",
+        ] {
             let row = of(workload, strategy);
             assert_eq!(
                 (&row["deadlocks"], &row["violations"]),
@@ -30,6 +36,12 @@ fn protocol_recovery_always_completes_and_redoes_no_unnecessary_work() {
             "whoever goes on from its state does nothing again: {report}"
         );
     }
+    let lines = report["lines"].as_array().expect("lines");
+    assert_eq!(lines.len(), 2, "{report}");
+    for line in lines {
+        assert_eq!((&line["crash_points"], &line["differences"]), (&4.into(), &Value::Array(Vec::new())), "{report}");
+    }
+    assert!(lines.iter().any(|line| line["with_dependants"] != 0), "some crash rolls another role back: {report}");
     let redone = |strategy| {
         ["ring", "crawler"].map(|it| of(it, strategy)["redone"].as_f64().expect("a count")).iter().sum::<f64>()
     };

@@ -29,6 +29,12 @@ pub enum Bench {
         #[arg(long)]
         plan: PathBuf,
     },
+    /// Run an app's worker for `bench strategies`
+    #[command(hide = true)]
+    Roles {
+        /// The roles of the workload
+        roles: Vec<String>,
+    },
     /// Run a worker for `bench messages`
     #[command(hide = true)]
     Player {

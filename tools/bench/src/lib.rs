@@ -39,6 +39,7 @@ pub fn run(bench: Bench, global: &Global, output: &Output) -> Result<ExitCode> {
         Bench::Messages(args) => Scratch::with(|scratch| messages::run(&args, scratch, global, output)),
         Bench::Strategies(args) => Scratch::with(|scratch| strategies::run(&args, scratch, global, output)),
         Bench::Part { plan } => strategies::play_part(&plan),
+        Bench::Roles { roles } => strategies::host_roles(&roles),
         Bench::Player { rounds, bytes, crash_every, under_way, times } => {
             player::run(&player::WorkerSettings { rounds, bytes, crash_every, under_way }, &times)
         }

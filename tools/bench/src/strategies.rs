@@ -1,10 +1,12 @@
 //! `rekindle bench strategies`: what crashes cost, by who is restarted.
 //!
-//! Every strategy plays the same workloads with the same crashes, chosen by a seed: on a cluster of three nodes with two local
-//! supervisors, and where Erlang is installed as processes under its supervisors. A run that gets no further counts as stuck.
+//! Every strategy plays the same workloads with the same crashes, chosen by a seed: on a cluster of three nodes with two
+//! agents, as a deployment file and as an app, and where Erlang is installed as processes under its supervisors. A run that gets no further counts as stuck.
 
+mod app;
 pub(crate) mod args;
 mod erlang;
+mod lines;
 mod part;
 mod pipes;
 mod report;
@@ -37,7 +39,9 @@ use serde::Serialize;
 use tokio::time::interval;
 use tokio_stream::StreamExt;
 
+pub(super) use self::app::host as host_roles;
 use self::args::BenchStrategies;
+use self::lines::Comparison;
 pub(super) use self::part::run as play_part;
 use self::part::{Crash, Plan};
 use self::report::Report;
@@ -63,6 +67,8 @@ const STRATEGIES: [(&str, Strategy, Mode); 6] = [
     ("rest-for-one", Strategy::RestForOne, Mode::Restart),
     (ALL_FOR_ONE, Strategy::AllForOne, Mode::Restart),
 ];
+/// The recovery line in an app whose roles are nondeterministic and save a checkpoint after every event.
+const AS_APP: &str = "protocol, as an app";
 /// The baseline: workers save a checkpoint after every event, and all restart from the last common one.
 const RESTART_ALL: &str = "restart-all from checkpoint";
 /// The baseline for workers that save nothing.
@@ -121,6 +127,12 @@ struct Counts {
     hit: u64,
 }
 
+/// The files that the workers of one run share.
+struct RunFiles {
+    plan: PathBuf,
+    marks: PathBuf,
+}
+
 /// Measures everything that was asked for.
 pub(super) fn run(args: &BenchStrategies, scratch: &Scratch, global: &Global, output: &Output) -> Result<ExitCode> {
     let kinds = if args.workload.is_empty() { Kind::value_variants() } else { &args.workload };
@@ -136,19 +148,23 @@ pub(super) fn run(args: &BenchStrategies, scratch: &Scratch, global: &Global, ou
             }
         }
     }
+    let line_cases = kinds.iter().flat_map(|kind| lines::cases(*kind, args.lines, args.seed, site.port));
+    let line_cases: Vec<Case> = line_cases.collect();
     // Both mostly wait, and so they meet the same machine.
     let in_erlang = erlang::ErlangRun::start(&cases, scratch.path())?;
     let pipes_ms = on_pipes(&cases, scratch)?;
-    let mut runs = block_on_agent(on_a_cluster(&cases, scratch, global))?;
+    let (mut runs, lines) = block_on_agent(on_a_cluster(&cases, &line_cases, scratch, global))?;
     match in_erlang {
         Some(playing) => runs.extend(playing.finish(scratch)?),
         None => say("skipping Erlang: `erlc` is not installed"),
     }
-    let report = Report::new(args.seed, args.length, &runs, &pipes_ms);
+    let lines_are_equal = lines.iter().all(|comparison| comparison.differences.is_empty());
+    let report = Report::new(args.seed, args.length, &runs, &pipes_ms, lines);
     if let Some(out) = &args.out {
         report.write(out, &runs)?;
     }
     output.value(&report, Report::text)?;
+    ensure!(lines_are_equal, "an app and a deployment file got different recovery lines for the same crash");
     Ok(ExitCode::SUCCESS)
 }
 
@@ -157,6 +173,9 @@ struct Case {
     kind: Kind,
     workload: Workload,
     crashes: Vec<Crash>,
+    /// These two are those of [`Plan`].
+    checkpoint_every: usize,
+    settled_marks: Option<u64>,
     run: usize,
     unit_ms: u64,
     /// Port of the web site.
@@ -180,7 +199,7 @@ impl Case {
                 crashes.push(Crash { role: workload.roles[role].clone(), step, after });
             }
         }
-        Case { kind, workload, crashes, run, unit_ms, site: site.port }
+        Case { kind, workload, crashes, checkpoint_every: 1, settled_marks: None, run, unit_ms, site: site.port }
     }
 
     fn unit(&self) -> Duration {
@@ -194,17 +213,25 @@ impl Case {
     }
 
     /// Writes down what the workers are to do, and an empty file for their marks.
-    fn plan(&self, folder: &Path) -> Result<(PathBuf, PathBuf)> {
+    fn plan(&self, folder: &Path) -> Result<RunFiles> {
         // A directory for each run: the workers of a cancelled run may still be alive.
         let folder = folder.join(random_session());
         let (plan, marks, spent) = (folder.join("plan"), folder.join("marks"), folder.join(CRASHES_DIRECTORY));
         std::fs::create_dir_all(&spent)?;
         std::fs::write(&marks, "")?;
-        let (steps, crashes) = (self.workload.steps(), self.crashes.clone());
-        let (downloaders, site) = (self.workload.downloaders.clone(), self.site);
-        let known = Plan { steps, downloaders, site, unit: self.unit(), crashes, marks: marks.clone(), spent };
+        let known = Plan {
+            steps: self.workload.steps(),
+            unit: self.unit(),
+            downloaders: self.workload.downloaders.clone(),
+            site: self.site,
+            crashes: self.crashes.clone(),
+            checkpoint_every: self.checkpoint_every,
+            settled_marks: self.settled_marks,
+            marks: marks.clone(),
+            spent,
+        };
         std::fs::write(&plan, serde_json::to_vec(&known)?)?;
-        Ok((plan, marks))
+        Ok(RunFiles { plan, marks })
     }
 
     fn result(&self, system: &'static str, strategy: &str, (outcome, ms): (Outcome, f64), counts: &Counts) -> Run {
@@ -235,9 +262,25 @@ impl Counts {
         ensure!(count('w') == 0, "a worker received a message that was never sent");
         Ok(Counts { starts: count('s'), sent: count('m'), received: count('r'), hit })
     }
+
+    /// A run that has ended must have had all its messages and crashes.
+    fn check_complete(&self, case: &Case, strategy: &str) -> Result<()> {
+        let Counts { sent, received, hit, .. } = *self;
+        ensure!(
+            sent.min(received) >= case.workload.events() / 2 && hit == case.crashes.len() as u64,
+            "{:?} ended under `{strategy}` with messages or crashes missing: {sent} messages sent, {received} received, {hit} crashes",
+            case.kind
+        );
+        Ok(())
+    }
 }
 
-async fn on_a_cluster(cases: &[Case], scratch: &Scratch, global: &Global) -> Result<Vec<Run>> {
+async fn on_a_cluster(
+    cases: &[Case],
+    line_cases: &[Case],
+    scratch: &Scratch,
+    global: &Global,
+) -> Result<(Vec<Run>, Vec<Comparison>)> {
     let folder = scratch.path();
     let (told, _faults) = tokio::sync::mpsc::unbounded_channel();
     let site = LocalSite::start(SiteConfig::new(folder.join("site"), &global.log), told).await?;
@@ -247,7 +290,7 @@ async fn on_a_cluster(cases: &[Case], scratch: &Scratch, global: &Global) -> Res
         let mut runs = Vec::new();
         for (number, case) in cases.iter().enumerate() {
             for by in STRATEGIES {
-                let run = play(&client, case, by, folder).await?;
+                let run = play(&client, case, by, folder, &case.plan(folder)?).await?;
                 // Nothing that is measured after that would mean anything.
                 let (name, strategy, _) = by;
                 ensure!(
@@ -259,21 +302,28 @@ async fn on_a_cluster(cases: &[Case], scratch: &Scratch, global: &Global) -> Res
                 );
                 runs.push(run);
             }
+            runs.push(app::play(&client, case, folder, &case.plan(folder)?).await?);
             if number % 10 == 9 {
                 say(&format!("{} of {} cases", number + 1, cases.len()));
             }
         }
-        anyhow::Ok(runs)
+        anyhow::Ok((runs, lines::compare(&client, line_cases, folder).await?))
     };
     let played = scratch.unless_interrupted(Box::pin(played)).await;
     site.stop().await;
     played
 }
 
-async fn play(client: &Client, case: &Case, by: (&str, Strategy, Mode), folder: &Path) -> Result<Run> {
+async fn play(
+    client: &Client,
+    case: &Case,
+    by: (&str, Strategy, Mode),
+    folder: &Path,
+    files: &RunFiles,
+) -> Result<Run> {
     let (name, strategy, mode) = by;
     let can_miss = matches!(strategy, Strategy::OneForOne | Strategy::RestForOne);
-    let (plan, marks) = case.plan(folder)?;
+    let RunFiles { plan, marks } = files;
     let mut deployment = format!(
         "protocol = \"work.scr\"\nrecovery = \"{}\"\nmax_restarts = 1000\n\
          backoff = {{ first = \"1ms\", most = \"1ms\" }}\n",
@@ -295,20 +345,16 @@ async fn play(client: &Client, case: &Case, by: (&str, Strategy, Mode), folder: 
     let session = random_session();
     let begin = Instant::now();
     prepared.start(client, &session).await?;
-    let (outcome, launched) = ends(client, &session, &marks, case.patience(can_miss)).await?;
+    let (outcome, launched) = ends(client, &session, marks, case.patience(can_miss)).await?;
     let ms = as_ms(begin.elapsed());
     if outcome != Outcome::Done {
         client.cancel_session(v1::CancelSessionRequest { session, ..Default::default() }).await?;
     }
     let launch_ms = launched.map(|launched| as_ms(launched - begin));
-    let counts = Counts::read(&marks)?;
-    let Counts { sent, received, hit, .. } = counts;
-    ensure!(
-        outcome != Outcome::Done
-            || (sent.min(received) >= case.workload.events() / 2 && hit == case.crashes.len() as u64),
-        "{:?} ended under `{name}` with messages or crashes missing: {sent} messages sent, {received} received, {hit} crashes",
-        case.kind
-    );
+    let counts = Counts::read(marks)?;
+    if outcome == Outcome::Done {
+        counts.check_complete(case, name)?;
+    }
     Ok(Run { launch_ms, ..case.result("rekindle", name, (outcome, ms), &counts) })
 }
 
@@ -350,7 +396,7 @@ fn on_pipes(cases: &[Case], scratch: &Scratch) -> Result<BTreeMap<(Kind, u64), V
     let mut times: BTreeMap<(Kind, u64), Vec<f64>> = BTreeMap::new();
     for case in cases.iter().filter(|case| case.crashes.is_empty()) {
         scratch.go_on()?;
-        let (plan, _) = case.plan(scratch.path())?;
+        let plan = case.plan(scratch.path())?.plan;
         let took = pipes::run(&case.workload.roles, &plan)?;
         times.entry((case.kind, case.unit_ms)).or_default().push(as_ms(took));
     }

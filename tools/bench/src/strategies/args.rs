@@ -27,6 +27,9 @@ pub struct BenchStrategies {
     /// Number of times the workload is repeated within one session
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub(crate) length: u16,
+    /// Number of crash points per workload at which an app and a deployment file must get the same recovery line
+    #[arg(long, default_value_t = 10)]
+    pub(crate) lines: usize,
     /// Directory for the results as CSV (one row per run), text and SVG charts
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,

@@ -20,6 +20,9 @@ use serde_json::json;
 use super::workload::Step;
 
 pub(super) const PAYLOAD_BYTES: usize = 1_000;
+/// Beside the marks: a line for each start of a worker, with its role and position.
+pub(super) const STARTS_FILE: &str = "starts";
+const SETTLE_INTERVAL: Duration = Duration::from_millis(2);
 
 /// What all workers of a run know.
 #[derive(Serialize, Deserialize)]
@@ -31,6 +34,10 @@ pub(super) struct Plan {
     pub(super) downloaders: Vec<String>,
     pub(super) site: u16,
     pub(super) crashes: Vec<Crash>,
+    /// In events, for the roles that save checkpoints.
+    pub(super) checkpoint_every: usize,
+    /// If set, a crash waits for so many marks, and a worker waits until its checkpoint is stored.
+    pub(super) settled_marks: Option<u64>,
     pub(super) marks: PathBuf,
     /// A folder with an empty file for each crash that has happened, named by its place among them.
     pub(super) spent: PathBuf,
@@ -68,24 +75,35 @@ pub(super) fn page() -> String {
 }
 
 /// Each message of a workload has a label of its own.
-fn stamped(mut page: String, label: &str) -> String {
+pub(super) fn stamped(mut page: String, label: &str) -> String {
     page.replace_range(..label.len().min(page.len()), label);
     page
 }
 
+/// The mark for a received message.
+pub(super) fn receipt(payload: &str, label: &str) -> &'static [u8; 1] {
+    if payload == stamped(page(), label) { b"r" } else { b"w" }
+}
+
 /// Plays the role that the first line of the input names.
 pub(crate) fn run(plan: &Path) -> Result<ExitCode> {
-    let plan: Plan = serde_json::from_slice(&std::fs::read(plan)?)?;
-    let mut marks = File::options().append(true).open(&plan.marks)?;
+    let plan = Plan::read(plan)?;
     let mut input = io::stdin().lock().lines();
     let start: Start = serde_json::from_str(&input.next().context("no start line")??)?;
-    marks.write_all(b"s")?;
+    let mut marks = plan.note_start(&start.role, start.position)?;
     let steps = plan.steps.get(&start.role).context("no such role")?;
     let mut output = io::stdout().lock();
     for (number, step) in steps.iter().enumerate().skip(start.position) {
-        if start.mode == "checkpoint" && number > start.position {
+        if start.mode == "checkpoint" && number > start.position && plan.saves_at(number) {
             writeln!(output, "{}", json!({"type": "checkpoint", "data": number}))?;
             output.flush()?;
+            // No request is pending, so the next line confirms the checkpoint or stops the worker.
+            if plan.settled_marks.is_some() {
+                let reply: IncomingLine = serde_json::from_str(&input.next().context("no reply to a checkpoint")??)?;
+                if reply.kind != "stored" {
+                    return Ok(ExitCode::FAILURE);
+                }
+            }
         }
         plan.crash_if_due(&start.role, number)?;
         match step {
@@ -107,7 +125,7 @@ pub(crate) fn run(plan: &Path) -> Result<ExitCode> {
                 };
                 // It is told to stop if there is none.
                 let Some(payload) = heard.payload else { return Ok(ExitCode::FAILURE) };
-                marks.write_all(if payload == stamped(page(), label) { b"r" } else { b"w" })?;
+                marks.write_all(receipt(&payload, label))?;
             }
         }
     }
@@ -115,8 +133,26 @@ pub(crate) fn run(plan: &Path) -> Result<ExitCode> {
 }
 
 impl Plan {
+    pub(super) fn read(path: &Path) -> Result<Self> {
+        Ok(serde_json::from_slice(&std::fs::read(path)?)?)
+    }
+
+    /// Records where a worker begins, and returns the file for its marks.
+    pub(super) fn note_start(&self, role: &str, position: usize) -> Result<File> {
+        let mut starts = File::options().create(true).append(true).open(self.marks.with_file_name(STARTS_FILE))?;
+        let line = format!("{role} {position}\n");
+        starts.write_all(line.as_bytes())?;
+        let mut marks = File::options().append(true).open(&self.marks)?;
+        marks.write_all(b"s")?;
+        Ok(marks)
+    }
+
+    pub(super) fn saves_at(&self, position: usize) -> bool {
+        position > 0 && position.is_multiple_of(self.checkpoint_every)
+    }
+
     /// Works for so many units; gives what is sent then.
-    fn work(&self, role: &str, units: u32) -> Result<String> {
+    pub(super) fn work(&self, role: &str, units: u32) -> Result<String> {
         let takes = self.unit * units;
         if self.downloaders.iter().any(|downloader| downloader == role) {
             let request = ureq::get(format!("http://127.0.0.1:{}/{}", self.site, takes.as_millis()));
@@ -126,17 +162,28 @@ impl Plan {
         Ok(page())
     }
 
+    /// The first crash in this step that has yet to happen, with the file that records it.
+    pub(super) fn due_crash(&self, role: &str, step: usize) -> Option<(&Crash, PathBuf)> {
+        let own = self.crashes.iter().enumerate().filter(|(_, crash)| crash.role == role && crash.step == step);
+        own.map(|(number, crash)| (crash, self.spent.join(number.to_string()))).find(|(_, spent)| !spent.exists())
+    }
+
     /// Dies in a step, unless it has done so before.
-    fn crash_if_due(&self, role: &str, step: usize) -> Result<()> {
-        for (number, crash) in self.crashes.iter().enumerate() {
-            let spent = self.spent.join(number.to_string());
-            if crash.role != role || crash.step != step || spent.exists() {
-                continue;
-            }
+    pub(super) fn crash_if_due(&self, role: &str, step: usize) -> Result<()> {
+        if let Some((crash, spent)) = self.due_crash(role, step) {
             std::thread::sleep(crash.after);
+            self.wait_until_settled()?;
             // The only record of the crash: another recovery may kill this process between any two system calls.
             File::create_new(spent)?;
             raise(Signal::SIGKILL)?;
+        }
+        Ok(())
+    }
+
+    fn wait_until_settled(&self) -> Result<()> {
+        let Some(marks) = self.settled_marks else { return Ok(()) };
+        while std::fs::metadata(&self.marks)?.len() < marks {
+            std::thread::sleep(SETTLE_INTERVAL);
         }
         Ok(())
     }

@@ -9,8 +9,9 @@ use clap::ValueEnum;
 use rekindle_client::terminal::output::columns;
 use serde::Serialize;
 
+use super::lines::Comparison;
 use super::workload::{Kind, Workload};
-use super::{ALL_FOR_ONE, Outcome, RESTART_ALL, Run, STRATEGIES, erlang};
+use super::{ALL_FOR_ONE, AS_APP, Outcome, RESTART_ALL, Run, STRATEGIES, erlang};
 use crate::plot::{Chart, Line};
 
 /// Those whose gain is told.
@@ -24,6 +25,7 @@ pub(super) struct Report {
     rows: Vec<Row>,
     undisturbed: Vec<CrashFreeTimes>,
     gains: Vec<Gain>,
+    lines: Vec<Comparison>,
 }
 
 /// Many runs of the same.
@@ -66,8 +68,10 @@ struct Gain {
     workload: Kind,
     unit_ms: u64,
     crashes: usize,
-    /// Compared with restarting all from the last common checkpoint. The other figures compare with a restart from the start.
+    /// Compared with restarting all from the last common checkpoint.
     protocol_over_restart_all: Option<f64>,
+    app_over_restart_all: Option<f64>,
+    /// This and the following figures compare with a restart from the start.
     protocol: Option<f64>,
     workers_start_over: Option<f64>,
     /// If crashes cost nothing, and neither did starting and stopping anything.
@@ -75,7 +79,13 @@ struct Gain {
 }
 
 impl Report {
-    pub(super) fn new(seed: u64, length: u16, runs: &[Run], pipes_ms: &BTreeMap<(Kind, u64), Vec<f64>>) -> Self {
+    pub(super) fn new(
+        seed: u64,
+        length: u16,
+        runs: &[Run],
+        pipes_ms: &BTreeMap<(Kind, u64), Vec<f64>>,
+        lines: Vec<Comparison>,
+    ) -> Self {
         let rows = rows(runs);
         let settings: BTreeSet<(Kind, u64)> = rows.iter().map(|row| (row.workload, row.unit_ms)).collect();
         let undisturbed = |&(workload, unit_ms): &(Kind, u64)| {
@@ -95,7 +105,7 @@ impl Report {
         };
         let undisturbed: Vec<_> = settings.iter().map(undisturbed).filter(|it| it.session_ms.is_some()).collect();
         let gains = settings.iter().filter_map(|setting| gain(*setting, length, &rows)).collect();
-        Report { seed, length, rows, undisturbed, gains }
+        Report { seed, length, rows, undisturbed, gains, lines }
     }
 
     pub(super) fn text(&self) -> String {
@@ -136,9 +146,10 @@ impl Report {
                 "\nTime saved compared with restart-all from the last common checkpoint (one checkpoint per event)\n\n",
             );
             let rows = self.gains.iter().map(|it| {
-                vec![name(it.workload), unit(it.unit_ms), it.crashes.to_string(), percent(it.protocol_over_restart_all)]
+                let shares = [it.protocol_over_restart_all, it.app_over_restart_all].map(percent);
+                [name(it.workload), unit(it.unit_ms), it.crashes.to_string()].into_iter().chain(shares).collect()
             });
-            text.push_str(&table("WORKLOAD|UNIT|CRASHES|PROTOCOL", rows));
+            text.push_str(&table("WORKLOAD|UNIT|CRASHES|PROTOCOL|AS AN APP", rows));
             text.push_str(
                 "\nTime saved compared with all-for-one without checkpoints; AT MOST assumes no crash or session overhead\n\n",
             );
@@ -147,6 +158,10 @@ impl Report {
                 [name(it.workload), unit(it.unit_ms), it.crashes.to_string()].into_iter().chain(shares).collect()
             });
             text.push_str(&table("WORKLOAD|UNIT|CRASHES|PROTOCOL|WORKERS START OVER|AT MOST", rows));
+        }
+        if !self.lines.is_empty() {
+            text.push_str("\nRecovery lines of an app and of a deployment file for the same crash of a worker\n\n");
+            text.push_str(&lines_text(&self.lines));
         }
         text
     }
@@ -193,6 +208,20 @@ impl Report {
         let title = format!("{}: time relative to all-for-one", name(kind));
         chart(&title, "unit of work (ms)", "%", lines)
     }
+}
+
+fn lines_text(lines: &[Comparison]) -> String {
+    let rows = lines.iter().map(|it| {
+        let counts = [it.crash_points, it.with_dependants, it.with_unaffected, it.differences.len()];
+        std::iter::once(name(it.workload)).chain(counts.map(|count| count.to_string())).collect()
+    });
+    let mut text = table("WORKLOAD|CRASH POINTS|WITH DEPENDANTS|WITH UNAFFECTED ROLES|DIFFERENT", rows);
+    for it in lines {
+        for difference in &it.differences {
+            let _ = writeln!(text, "{}: {}", name(it.workload), difference.text());
+        }
+    }
+    text
 }
 
 /// A line for each strategy, and one for the work alone.
@@ -259,11 +288,13 @@ fn gain((workload, unit_ms): (Kind, u64), length: u16, rows: &[Row]) -> Option<G
     };
     let all = median(ALL_FOR_ONE)?;
     let less = |time: f64| 1.0 - time / all;
+    let over_restart_all = |strategy: &str| Some(1.0 - median(strategy)? / median(RESTART_ALL)?);
     Some(Gain {
         workload,
         unit_ms,
         crashes,
-        protocol_over_restart_all: median(PROTOCOL).zip(median(RESTART_ALL)).map(|(time, all)| 1.0 - time / all),
+        protocol_over_restart_all: over_restart_all(PROTOCOL),
+        app_over_restart_all: over_restart_all(AS_APP),
         protocol: median(PROTOCOL).map(less),
         workers_start_over: median(START_OVER).map(less),
         at_most: Some(less(work_ms(workload, length, unit_ms))),
@@ -277,7 +308,12 @@ fn work_ms(workload: Kind, length: u16, unit_ms: u64) -> f64 {
 
 /// The place of a strategy in tables and pictures.
 fn place(strategy: &str) -> Option<usize> {
-    STRATEGIES.iter().map(|(name, ..)| *name).chain(erlang::STRATEGIES).position(|name| name == strategy)
+    STRATEGIES
+        .iter()
+        .map(|(name, ..)| *name)
+        .chain([AS_APP])
+        .chain(erlang::STRATEGIES)
+        .position(|name| name == strategy)
 }
 
 /// By the nearest rank.

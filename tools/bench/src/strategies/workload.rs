@@ -140,6 +140,18 @@ impl Workload {
         None
     }
 
+    /// The events of all roles that happen while one role stays before this step.
+    pub(super) fn events_without(&self, role: usize, step: usize) -> u64 {
+        let (mut done, mut is_blocked) = (vec![0; self.roles.len()], vec![false; self.roles.len()]);
+        for Interaction { from, to, .. } in &self.interactions {
+            is_blocked[role] |= done[role] == step;
+            is_blocked[*to] |= is_blocked[*from];
+            done[*from] += usize::from(!is_blocked[*from]);
+            done[*to] += usize::from(!is_blocked[*to]);
+        }
+        done.into_iter().sum::<usize>() as u64
+    }
+
     fn labelled(&self) -> impl Iterator<Item = (String, &Interaction)> {
         self.interactions.iter().enumerate().map(|(number, it)| (format!("m{number}"), it))
     }
@@ -161,6 +173,14 @@ mod tests {
             assert_eq!(steps.values().map(Vec::len).sum::<usize>() as u64, workload.events());
             assert!((20..40).contains(&workload.units()), "{kind:?} takes {} units", workload.units());
         }
+    }
+
+    #[test]
+    fn a_role_that_stops_blocks_only_those_that_wait_for_it() {
+        // The token is sent to R2, which does not receive it.
+        assert_eq!(Workload::new(Kind::Ring).events_without(1, 0), 1);
+        // The client does nothing, and the two unrelated roles finish.
+        assert_eq!(Workload::new(Kind::Calculator).events_without(0, 0), 20);
     }
 
     #[test]
