@@ -1,6 +1,6 @@
 //! CPU priority for the processes that keep leases. Raising it needs `CAP_SYS_NICE` or `RLIMIT_NICE`; without either, nothing changes.
 
-use rustix::process::{getpid, getpriority_process, getsid, setpriority_process};
+use rustix::process::{getpid, getpriority_process, setpriority_process};
 
 /// About nine times the CPU share of an ordinary task.
 const NICE_BOOST: i32 = -10;
@@ -23,7 +23,15 @@ pub fn set(nice: i32) {
 /// session of a shell that started this process is left unchanged.
 pub fn raise_session() {
     let is_default = || crate::read_proc("/proc/self/autogroup").is_ok_and(|text| text.trim_end().ends_with(" nice 0"));
-    if getsid(None) == Ok(getpid()) && is_default() {
+    if leads_session() && is_default() {
         let _ = std::fs::write("/proc/self/autogroup", NICE_BOOST.to_string());
     }
+}
+
+/// The session's id is 0 if its leader is outside this PID namespace. For rustix's `getsid`, that is undefined behaviour.
+#[expect(unsafe_code, reason = "rustix has no wrapper that accepts every result")]
+fn leads_session() -> bool {
+    // SAFETY: `getsid` takes no pointer and changes nothing.
+    let session = unsafe { libc::getsid(0) };
+    session == getpid().as_raw_nonzero().get()
 }
