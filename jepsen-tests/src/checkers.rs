@@ -2,6 +2,7 @@
 //!
 //! A checker takes evidence and returns a [`CheckResult`]; it knows nothing of processes, networks or files.
 
+pub mod apps;
 pub mod linearizable;
 pub mod liveness;
 pub mod names;

@@ -10,7 +10,7 @@
 //! * [`run`]: one run on real processes: in network namespaces of their own ([`netns`]), or in containers
 //!   ([`compose`]).
 //! * [`sim`], [`search`]: the state machine and the cores of agents in one simulated world, for many seeds.
-//! * [`load`]: clients and sessions that run meanwhile.
+//! * [`load`]: clients, sessions of a deployment file and app sessions that run meanwhile.
 //!
 //! Invariants
 //! * a checker never turns an unknown outcome into a known one;

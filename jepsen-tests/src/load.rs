@@ -1,5 +1,6 @@
 //! The workloads that run during faults.
 
+pub mod apps;
 pub mod commands;
 pub mod following;
 pub mod relay;

@@ -9,6 +9,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Parser, Subcommand};
 use rekindle_jepsen::faults::{self, Fault};
+use rekindle_jepsen::load::apps;
 use rekindle_jepsen::load::relay::{self, WorkerArgs};
 use rekindle_jepsen::netns::upgrade::{self, Build};
 use rekindle_jepsen::netns::{self, Layout, enter};
@@ -58,6 +59,12 @@ enum Command {
     /// Run a worker of the test sessions
     #[command(hide = true)]
     Worker(WorkerArgs),
+    /// Run a worker of the test apps
+    #[command(hide = true)]
+    AppWorker {
+        #[arg(long)]
+        nondeterministic: bool,
+    },
 }
 
 #[derive(Args)]
@@ -96,6 +103,9 @@ struct Sim {
     /// Run this many real nodes (3 to 9) on simulated disks and networks, instead of sessions on an ideal log
     #[arg(long, value_parser = clap::value_parser!(u8).range(3..=9))]
     nodes: Option<u8>,
+    /// Also run app sessions on the nodes, with the agents' real engine and model workers
+    #[arg(long, requires = "nodes")]
+    apps: bool,
     /// Number of threads
     #[arg(long, default_value_t = 2)]
     threads: usize,
@@ -111,6 +121,8 @@ struct One {
     without: Vec<usize>,
     #[arg(long)]
     traced: bool,
+    #[arg(long)]
+    apps: bool,
     #[arg(long)]
     mutant: Option<String>,
 }
@@ -185,6 +197,9 @@ struct Load {
     /// Number of concurrent sessions
     #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(u8).range(1..=200))]
     sessions: u8,
+    /// Number of concurrent app sessions, not counting their children
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(1..=200))]
+    app_sessions: u8,
     /// Directory for the history, logs, verdict and timeline
     #[arg(long, default_value = "target/jepsen")]
     out: PathBuf,
@@ -199,6 +214,10 @@ fn main() -> Result<ExitCode> {
             relay::play_stdio(&part)?;
             Ok(ExitCode::SUCCESS)
         }
+        Command::AppWorker { nondeterministic } => {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            Ok(runtime.block_on(apps::worker::work(nondeterministic)))
+        }
         Command::Schedule { what, nodes } => {
             say(&schedule::text(&plan(&what, &known(&what, nodes)?)?));
             Ok(ExitCode::SUCCESS)
@@ -206,13 +225,18 @@ fn main() -> Result<ExitCode> {
         Command::Sim(sim) => match sim.nodes {
             None => simulate(&sim, sim::kinds(), sim::planned, sim::run),
             Some(nodes) => {
-                let play = CaseRunner { program: std::env::current_exe()?, nodes: nodes.into(), mutant: None };
+                let play = CaseRunner {
+                    program: std::env::current_exe()?,
+                    nodes: nodes.into(),
+                    has_apps: sim.apps,
+                    mutant: None,
+                };
                 simulate(&sim, play.kinds(), |case| play.planned(case), |case, traced| play.run(case, traced))
             }
         },
         Command::One(one) => {
             let case = Case { seed: one.seed, without: one.without.into_iter().collect() };
-            let told = nodes::one(&case, one.nodes, one.traced, one.mutant.as_deref());
+            let told = nodes::one(&case, (one.nodes, one.apps), one.traced, one.mutant.as_deref());
             say(&told.map_err(anyhow::Error::msg)?);
             Ok(ExitCode::SUCCESS)
         }
@@ -330,7 +354,8 @@ fn calm(seed: u64, duration: Duration, load: &Load) -> Result<Options> {
     std::fs::create_dir_all(&load.out).with_context(|| format!("cannot create {}", load.out.display()))?;
     let (clients, sessions, out, patience) =
         (load.clients, load.sessions.into(), load.out.canonicalize()?, load.patience);
-    Ok(Options { seed, duration, plan: Vec::new(), clients, sessions, out, patience, unnoticed: false })
+    let app_sessions = load.app_sessions.into();
+    Ok(Options { seed, duration, plan: Vec::new(), clients, sessions, app_sessions, out, patience, unnoticed: false })
 }
 
 fn layout(cluster: ClusterArgs, nodes: usize) -> Result<Layout> {

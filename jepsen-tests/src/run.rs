@@ -27,6 +27,8 @@ use crate::checkers::liveness::RecoveryObservations;
 use crate::checkers::settling::Log;
 use crate::checkers::stalls::End;
 use crate::history::nanos;
+use crate::load::apps::revisions::Workers;
+use crate::load::apps::{Orders, ledger};
 use crate::load::commands::{Clients, History};
 use crate::load::following::follow;
 use crate::load::sessions::{Sessions, phase};
@@ -58,6 +60,8 @@ pub struct Options {
     pub clients: u32,
     /// How many sessions at a time.
     pub sessions: usize,
+    /// How many app sessions at a time.
+    pub app_sessions: usize,
     /// Where history, logs, verdict and timeline go.
     pub out: PathBuf,
     /// How long the cluster may take to recover after the last fault.
@@ -231,13 +235,21 @@ async fn under_faults(
     let following = tokio::spawn(follow(clients.clone()));
     let asking = tokio::spawn(clients.clone().run(options.clients));
     let working = tokio::spawn(sessions.clone().run(options.sessions));
+    let workers = Workers::Processes { program: std::env::current_exe()?, directory: options.outside() };
+    let (ledger, stop) = (ledger::path(&options.outside()), Arc::clone(&sessions.stop));
+    let orders = Orders::new(sessions.client()?, workers, ledger, options.seed, stop);
+    let ordering = tokio::spawn(orders.clone().run(options.app_sessions));
     let mut bites = bed.prelude(begin).await?;
     // A task that ends early has failed, and reports why when it is joined.
-    let is_whole = || !(following.is_finished() || [&watching, &asking, &working].iter().any(|it| it.is_finished()));
+    let tasks = [&watching, &asking, &working, &ordering];
+    let is_whole = || !(following.is_finished() || tasks.iter().any(|it| it.is_finished()));
     bites.extend(strike(&**bed, options, begin, is_whole).await?);
     let healed = history.now();
     sessions.stop.store(true, Ordering::Relaxed);
-    let aftermath = settle(&sessions, options.patience, witness).await?;
+    let (aftermath, ()) = tokio::try_join!(
+        settle(&sessions, options.patience, witness),
+        settle_apps(ordering, options.patience, witness)
+    )?;
     stop_clients.store(true, Ordering::Relaxed);
     joined(asking, "clients").await?;
     joined(working, "sessions").await?;
@@ -253,7 +265,8 @@ async fn under_faults(
     let aftermath = RecoveryObservations { first_change_ms: first.map(|at| (at - healed) / 1_000_000), ..aftermath };
     let (observations, findings, stalls) = (watch.seen(), bed.take_findings(), witness.stalls()?);
     let ends = bed.take_ends(begin)?;
-    Ok(Evidence { operations, log, observations, aftermath, bites, findings, ends, stalls, agreed })
+    let apps = orders.observations().clone();
+    Ok(Evidence { operations, log, observations, aftermath, apps, bites, findings, ends, stalls, agreed })
 }
 
 async fn joined<T>(task: JoinHandle<Result<T>>, what: &str) -> Result<T> {
@@ -334,6 +347,19 @@ async fn settle(sessions: &Sessions, patience: Duration, witness: &DiskStallMoni
         }
         sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Waits until the clients of the app sessions have finished, or for `patience`. The checkers report the sessions that are left.
+async fn settle_apps(ordering: JoinHandle<Result<()>>, patience: Duration, witness: &DiskStallMonitor) -> Result<()> {
+    let begin = Instant::now();
+    while !ordering.is_finished() {
+        if witness.elapsed(begin)? > patience {
+            ordering.abort();
+            return Ok(());
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+    joined(ordering, "clients of the apps").await
 }
 
 /// Commits end markers until the log's follower has seen one. It may miss a marker in a compacted part.

@@ -102,8 +102,10 @@ pub async fn told_to_stop() {
     let _ = tokio::task::spawn_blocking(|| std::io::stdin().read(&mut [0])).await;
 }
 
-/// Creates the directories that are private to the run: network namespace names and mount points.
+/// Creates what is private to the run: its process session, network namespace names and mount points.
 pub fn prepare(mounts: &Path) -> Result<()> {
+    // An unoptimised build of release 9339f13e aborts if its session's leader is outside its PID namespace.
+    nix::unistd::setsid().context("cannot start a process session")?;
     std::fs::create_dir_all("/run/netns")?;
     std::fs::create_dir_all(mounts)?;
     super::process::done(Command::new("mount").args(["-t", "tmpfs", "rekindle-jepsen", "/run/netns"]))

@@ -143,7 +143,7 @@ impl Nemesis {
                 let agent = &self.site.agents[dice.below(self.site.agents.len())];
                 Ok((agent.host.name.clone(), agent.restart()?.then(|| "killed by signal 9, restarted".to_owned())))
             }
-            Fault::KillWorker => kill_worker(dice).await,
+            Fault::KillWorker => kill_workers(dice).await,
             Fault::DiskFull => fill(node, planned.lasts).await,
             Fault::DiskFreeze => freeze(node, planned.lasts).await,
             Fault::PowerLoss => cut_power(node),
@@ -264,10 +264,17 @@ async fn pause(node: &Member, lasts: Duration) -> Result<FaultOutcome> {
     Ok((node.host.name.clone(), stood.then(|| format!("all {} threads were stopped", states.len()))))
 }
 
-async fn kill_worker(dice: &mut SeededRng) -> Result<FaultOutcome> {
+/// Kills a worker of a deployment file, and one of an app.
+async fn kill_workers(dice: &mut SeededRng) -> Result<FaultOutcome> {
+    let (first, first_effect) = kill_worker(&["worker", "--rounds"], dice).await?;
+    let (second, second_effect) = kill_worker(&["app-worker"], dice).await?;
+    Ok((format!("{first} and {second}"), first_effect.or(second_effect)))
+}
+
+async fn kill_worker(arguments: &[&str], dice: &mut SeededRng) -> Result<FaultOutcome> {
     let deadline = Instant::now() + WORKER_SEARCH_TIMEOUT;
     loop {
-        let workers = find(&["worker", "--rounds"]);
+        let workers = find(arguments);
         if !workers.is_empty() {
             let pid = workers[dice.below(workers.len())];
             let killed = nix::sys::signal::kill(nix::unistd::Pid::from_raw(i32::try_from(pid)?), Signal::SIGKILL);

@@ -12,9 +12,10 @@ use crate::checkers::names::{Answer, Call, Names};
 use crate::checkers::sessions::{self, ObservedSession};
 use crate::checkers::settling::Log;
 use crate::checkers::stalls::{self, End, Stalls};
-use crate::checkers::{CheckResult, linearizable, order, overlap, replicas, upgrades};
+use crate::checkers::{CheckResult, apps, linearizable, order, overlap, replicas, upgrades};
 use crate::faults::Fault;
 use crate::history::{Outcome, edn};
+use crate::load::apps::ledger;
 use crate::load::commands::{NameOperation, logged};
 use crate::verdict::{FaultRecord, Verdict, guarded};
 use crate::{outside, timeline};
@@ -29,6 +30,7 @@ pub(super) struct Evidence {
     pub(super) log: Result<Log, String>,
     pub(super) observations: Vec<replicas::Observation>,
     pub(super) aftermath: RecoveryObservations,
+    pub(super) apps: apps::Observations,
     pub(super) bites: Vec<FaultRecord>,
     /// Violations that were observed during faults.
     pub(super) findings: Vec<String>,
@@ -90,6 +92,8 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
         ("overlap", overlap),
         ("liveness", guarded(AssertUnwindSafe(|| liveness::check(&evidence.aftermath)))),
     ];
+    let ledger = ledger::read(&ledger::path(&options.outside())).context("cannot read the ledger of the apps")?;
+    checked.extend(evidence.apps.check(&ledger).map(|(checker, result)| (checker, Ok(result))));
     if options.unnoticed {
         checked.push(("requests", guarded(AssertUnwindSafe(|| upgrades::requests(operations)))));
         checked.push(("workers", workers));
@@ -113,6 +117,7 @@ pub(super) fn report(options: &Options, evidence: &Evidence) -> Result<Verdict> 
         std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
     };
     write("history.edn", &edn::history(operations))?;
+    write("apps.txt", &format!("{:#?}\n", evidence.apps))?;
     write("verdict.json", &serde_json::to_string_pretty(&(&verdict, &evidence.bites))?)?;
     write("timeline.html", &timeline::page(operations, &evidence.bites, &verdict))?;
     let unknown = |all: &[NameOperation]| all.iter().filter(|asked| asked.outcome == Outcome::Unknown).count();
@@ -148,6 +153,7 @@ fn summary(options: &Options, evidence: &Evidence) {
         evidence.aftermath.sessions.len(),
         calm as u128 * 1000 / calm_end.as_millis().max(1)
     ));
+    note(&evidence.apps.summary());
     let mut gaps: BTreeMap<&str, Vec<u64>> = BTreeMap::new();
     for bite in &evidence.bites {
         let gap = liveness::longest_gap(&successes, bite.from, bite.to);

@@ -13,8 +13,10 @@
 //! * `setting`, `faults`: the scenario that a seed generates;
 //! * `world`, `machine`: time and scheduling; `breaking`: injecting and ending faults;
 //! * `node`, `disk`, `network`: what nodes run on; `clients`, `operator`: the workload;
+//! * `agent`, `roles`: what runs app sessions, if the case has them;
 //! * `invariants`: what must hold, one file each.
 
+mod agent;
 mod breaking;
 mod clients;
 mod coverage;
@@ -25,6 +27,7 @@ mod machine;
 mod network;
 mod node;
 mod operator;
+mod roles;
 mod setting;
 mod world;
 
@@ -55,6 +58,8 @@ pub struct CaseRunner {
     pub program: PathBuf,
     /// The cluster size.
     pub nodes: usize,
+    /// Whether app sessions run beside the other clients.
+    pub has_apps: bool,
     /// The name of a bug to inject into the product.
     pub mutant: Option<String>,
 }
@@ -85,7 +90,7 @@ impl CaseRunner {
         let mut command = Command::new(&self.program);
         command.args(["one", "--nodes", &self.nodes.to_string(), "--seed", &case.seed.to_string()]);
         command.args((!without.is_empty()).then(|| format!("--without={}", without.join(","))));
-        command.args(traced.then_some("--traced"));
+        command.args(traced.then_some("--traced")).args(self.has_apps.then_some("--apps"));
         command.args(self.mutant.iter().map(|name| format!("--mutant={name}")));
         let told = command.output().and_then(|output| {
             serde_json::from_slice(&output.stdout).map_err(|_| {
@@ -106,7 +111,12 @@ impl CaseRunner {
 }
 
 /// Runs a case in this process, which must not have run another one. Gives what [`CaseRunner::run`] reads.
-pub fn one(case: &Case, nodes: usize, traced: bool, mutant: Option<&str>) -> Result<String, String> {
+pub fn one(
+    case: &Case,
+    (nodes, has_apps): (usize, bool),
+    traced: bool,
+    mutant: Option<&str>,
+) -> Result<String, String> {
     let (case, mutant) = (case.clone(), mutant.map(str::to_owned));
     if traced {
         world::hear_the_log()?;
@@ -119,7 +129,7 @@ pub fn one(case: &Case, nodes: usize, traced: bool, mutant: Option<&str>) -> Res
         {
             return Err(format!("this build has no mutant `{name}`"));
         }
-        serde_json::to_string(&play(&case, nodes, traced)).map_err(|error| error.to_string())
+        serde_json::to_string(&play(&case, (nodes, has_apps), traced)).map_err(|error| error.to_string())
     };
     let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(run).map_err(|error| error.to_string())?;
     thread.join().unwrap_or_else(|_| Err("the simulation itself panicked".to_owned()))
@@ -137,8 +147,9 @@ fn draw(case: &Case, nodes: usize) -> (Scenario, Vec<faults::PlannedFault>) {
     (setting, faults::plan(&mut dice, nodes, &case.without))
 }
 
-fn play(case: &Case, nodes: usize, traced: bool) -> CaseReport {
-    let (setting, faults) = draw(case, nodes);
+fn play(case: &Case, (nodes, has_apps): (usize, bool), traced: bool) -> CaseReport {
+    let (mut setting, faults) = draw(case, nodes);
+    setting.has_apps = has_apps;
     let numbers = faults.iter().map(|planned| planned.number).collect();
     let header = traced.then(|| setting.to_string());
     let mut world = None;

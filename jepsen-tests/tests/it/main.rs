@@ -1,5 +1,6 @@
 //! Every checker must reject bad histories, and every run must be determined by its seed.
 
+mod apps;
 mod costs;
 mod cuts;
 mod linearizable;

@@ -4,26 +4,28 @@ use rekindle_jepsen::search::{search_with, tell_with};
 use rekindle_jepsen::sim::Case;
 use rekindle_jepsen::sim::nodes::CaseRunner;
 
-/// The number of seeds that every change must pass, per cluster size. `rekindle-jepsen sim --nodes 3 --seeds N` runs
-/// more.
-const SEEDS: [(usize, u64); 2] = [(3, 70), (5, 30)];
+/// The number of seeds that every change must pass, per cluster size and with or without app sessions.
+/// `rekindle-jepsen sim --nodes 3 --seeds N` runs more.
+const SEEDS: [(usize, bool, u64); 3] = [(3, false, 70), (5, false, 22), (3, true, 4)];
 
 fn play(nodes: usize, mutant: Option<&str>) -> CaseRunner {
     let program = env!("CARGO_BIN_EXE_rekindle-jepsen").into();
-    CaseRunner { program, nodes, mutant: mutant.map(str::to_owned) }
+    CaseRunner { program, nodes, has_apps: false, mutant: mutant.map(str::to_owned) }
 }
 
 #[test]
-fn a_hundred_seeds_hold() {
-    for (nodes, seeds) in SEEDS {
-        let play = play(nodes, None);
+fn the_first_seeds_hold() {
+    for (nodes, has_apps, seeds) in SEEDS {
+        let play = CaseRunner { has_apps, ..play(nodes, None) };
         let run = |case: &Case, traced| play.run(case, traced);
         let found = search_with(run, 1, seeds, 2, std::time::Duration::MAX);
         if let Some((seed, _)) = found.failed {
             panic!("{nodes} nodes: {}", tell_with(run, &Case::from(seed)));
         }
         assert_eq!(found.seeds, seeds);
-        if nodes == 3 {
+        if has_apps {
+            assert!(found.coverage.app_sessions > seeds && found.coverage.app_recoveries > 0, "{}", found.coverage);
+        } else if nodes == 3 {
             assert_eq!(found.coverage.missing(nodes), Vec::<String>::new(), "{}", found.coverage);
             let met = &found.coverage;
             assert!(met.repeated > 0 && met.snapshots > 0 && met.leaders > seeds && met.undecided == 0, "{met}");

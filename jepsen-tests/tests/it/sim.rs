@@ -45,6 +45,7 @@ fn every_mutant_is_caught() {
         | Mutant::StoredDeletedEarly
         | Mutant::StoredNeverDeleted
         | Mutant::OrphanSurvives
+        | Mutant::SurvivorKeepsOrphan
         | Mutant::OutputReleasedEarly
         | Mutant::CompensationLost => unreachable!("not among these"),
     };

@@ -1,27 +1,39 @@
 //! The workload: the same as the harness runs against real processes, plus a final read of every name.
 
 use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
+use futures::future::{try_join_all, try_join3};
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
 use rekindle_rpc::Client;
 
 use super::super::invariants::broken;
-use super::invariants::CLIENTS;
+use super::agent::{Agent, Ledger};
+use super::coverage::Coverage;
+use super::invariants::{APPS, CLIENTS};
 use super::machine::Machine;
 use super::network::{Net, endpoint};
 use super::setting::Scenario;
+use crate::checkers::CheckResult;
 use crate::checkers::names::Call;
 use crate::history::Outcome;
+use crate::load::apps::Orders;
+use crate::load::apps::revisions::Workers;
 use crate::load::commands::{Clients, History, NameOperation};
+use crate::schedule::SeededRng;
+
+const AGENTS: [&str; 2] = ["east", "west"];
+const CONCURRENT_APP_SESSIONS: usize = 3;
 
 /// The clients, on their own machine.
 pub(super) struct Load {
     clients: Clients,
     count: u32,
+    apps: Option<(Orders, Ledger)>,
     ended: TaskResult,
     operating: Arc<AtomicBool>,
     /// The history so far.
@@ -46,7 +58,10 @@ impl Load {
             history: Arc::new(History::new(Instant::now())),
             stop,
         };
+        let apps = setting.has_apps.then(|| start_agents(machine, &clients));
+        let orders = apps.as_ref().map(|(orders, _)| orders.clone());
         let load = Load {
+            apps,
             clients: clients.clone(),
             count: setting.clients,
             ended,
@@ -57,7 +72,8 @@ impl Load {
         load.run(machine, async move {
             // The clients do not retry their first request, so wait for a leader.
             while clients.client()?.find_leader().await.is_err() {}
-            futures::future::try_join(clients.repeat_themselves(), clients.clone().run(count)).await.map(drop)
+            let orders = try_join_all(orders.map(|orders| orders.run(CONCURRENT_APP_SESSIONS)));
+            try_join3(clients.repeat_themselves(), clients.clone().run(count), orders).await.map(drop)
         });
         load
     }
@@ -115,6 +131,22 @@ impl Load {
         self.clients.stop.store(true, Ordering::Relaxed);
     }
 
+    /// Runs the checkers of app sessions, if there are any.
+    pub(super) fn check_apps(&self, coverage: &mut Coverage) {
+        let Some((orders, ledger)) = &self.apps else { return };
+        let (observations, ledger) =
+            (orders.observations().clone(), ledger.lock().unwrap_or_else(PoisonError::into_inner));
+        for (checker, result) in observations.check(&ledger) {
+            if let CheckResult::Violated(findings) = result {
+                broken(APPS, format!("{checker}: {}", findings.join("; ")));
+            }
+        }
+        for end in observations.orders.values().filter_map(|order| order.views.last()) {
+            coverage.app_sessions += 1;
+            coverage.app_recoveries += end.recoveries as u64;
+        }
+    }
+
     /// Reads every name that was used.
     pub(super) fn look_at_all(&self, machine: &mut Machine) {
         let names: BTreeSet<String> = self.heard.iter().map(|asked| asked.call.name().to_owned()).collect();
@@ -127,6 +159,16 @@ impl Load {
             Ok(())
         });
     }
+}
+
+/// Starts the agents. Returns the clients of the app sessions, and the ledger of the agents' workers.
+fn start_agents(machine: &mut Machine, clients: &Clients) -> (Orders, Ledger) {
+    let (ledger, mut dice) = (Ledger::default(), SeededRng::new(clients.seed));
+    for name in AGENTS {
+        machine.spawn(Agent::new(name, clients.clone(), Arc::clone(&ledger), SeededRng::new(dice.roll())).run());
+    }
+    let client = clients.client().unwrap_or_else(|error| broken(CLIENTS, error.to_string()));
+    (Orders::new(client, Workers::Models, PathBuf::new(), clients.seed, Arc::clone(&clients.stop)), ledger)
 }
 
 /// Whether the operation is a write that a log entry applied or rejected.

@@ -26,6 +26,10 @@ pub struct Coverage {
     pub snapshots: u64,
     /// Nodes that stopped after detecting disk corruption.
     pub damaged: u64,
+    /// App sessions that have ended, not counting children.
+    pub app_sessions: u64,
+    /// Their recoveries.
+    pub app_recoveries: u64,
     /// Runs whose history could not be checked within the checker's limits.
     pub undecided: u64,
     /// The longest time, in milliseconds, that a healed majority took to acknowledge a write.
@@ -58,6 +62,8 @@ impl AddAssign<&Coverage> for Coverage {
         self.not_first += other.not_first;
         self.snapshots += other.snapshots;
         self.damaged += other.damaged;
+        self.app_sessions += other.app_sessions;
+        self.app_recoveries += other.app_recoveries;
         self.undecided += other.undecided;
         self.longest_wait_ms = self.longest_wait_ms.max(other.longest_wait_ms);
     }
@@ -70,6 +76,7 @@ impl fmt::Display for Coverage {
         writeln!(f, "{leaders} leaders, {not_first} of them not the first of their term, {snapshots} snapshots sent")?;
         writeln!(f, "a healed majority resumed within {} ms", self.longest_wait_ms)?;
         writeln!(f, "{damaged} nodes exited on disk corruption")?;
+        writeln!(f, "{} app sessions with {} recoveries", self.app_sessions, self.app_recoveries)?;
         writeln!(f, "{undecided} histories could not be checked")?;
         let faults = self.faults.iter().map(|(fault, (done, hit))| format!("{fault} {hit} of {done}"));
         write!(f, "faults with an effect: {}", faults.collect::<Vec<_>>().join(", "))

@@ -31,9 +31,12 @@ pub(super) const PROGRESS: &str = "progress";
 pub(super) const CONVERGENCE: &str = "convergence";
 /// Clients get replies that they can handle.
 pub(super) const CLIENTS: &str = "clients";
+/// App sessions pass the [checkers](crate::checkers::apps) of real runs.
+pub(super) const APPS: &str = "apps";
 
 /// The names of all invariants.
-pub(super) const ALL: [&str; 13] = [
+pub(super) const ALL: [&str; 14] = [
+    APPS,
     ASSERT,
     PROCESS,
     PROGRESS,

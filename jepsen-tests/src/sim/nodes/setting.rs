@@ -15,6 +15,8 @@ pub(super) type Span = (Duration, Duration);
 pub(super) struct Scenario {
     pub(super) nodes: usize,
     pub(super) clients: u32,
+    /// Whether app sessions run too. The seed does not decide this.
+    pub(super) has_apps: bool,
     /// Network latency.
     pub(super) way: Span,
     /// Disk sync latency.
@@ -44,6 +46,7 @@ impl Scenario {
         Scenario {
             nodes,
             clients: 3 + u32::try_from(dice.below(2)).unwrap_or_default(),
+            has_apps: false,
             way: (micros(way.0), micros(way.1)),
             sync: (micros(sync.0), micros(sync.1)),
             drift: [0, 100, 10_000][dice.below(3)],
@@ -54,7 +57,7 @@ impl Scenario {
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Scenario { nodes, clients, way, sync, drift, compaction } = self;
+        let Scenario { nodes, clients, way, sync, drift, compaction, .. } = self;
         write!(
             f,
             "{nodes} nodes, {clients} clients; network latency {way:?}, sync latency {sync:?}, clock drift up \

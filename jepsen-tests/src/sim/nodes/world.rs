@@ -110,7 +110,9 @@ impl World {
         self.heal_a_majority();
         self.heal(&everyone);
         self.load.stop();
-        if !self.pass(CONVERGENCE_TIMEOUT, |world| world.load.has_ended()) {
+        let has_ended = self.pass(CONVERGENCE_TIMEOUT, |world| world.load.has_ended());
+        self.load.check_apps(&mut self.coverage);
+        if !has_ended {
             broken(PROGRESS, "clients are still blocked, although all faults have healed".to_owned());
         }
         let clients = self.nodes.len();

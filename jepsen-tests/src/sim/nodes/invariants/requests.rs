@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use rekindle_statemachine::Applied;
-use rekindle_statemachine::command::{Entry, Reply};
+use rekindle_statemachine::command::{Entry, Rejection, Reply};
 use rekindle_statemachine::ids::RequestId;
 
 use super::broken;
@@ -22,11 +22,14 @@ impl Requests {
     pub(crate) fn check(&mut self, entry: &Entry, applied: &Applied) {
         let Some(request) = entry.request else { return };
         let Some(first) = self.given.get(&request) else {
-            self.given.insert(request, applied.reply.clone());
+            // An app's refusal has changed nothing, and a retry is judged again.
+            if !matches!(applied.reply, Reply::Rejected(Rejection::App(_))) {
+                self.given.insert(request, applied.reply.clone());
+            }
             return;
         };
         self.repeated += 1;
-        if *first != applied.reply || !applied.effects.is_empty() {
+        if *first != applied.reply || !applied.effects.is_empty() || !applied.app_effects.is_empty() {
             let (command, again) = (&entry.command, &applied.reply);
             broken(NAME, format!("the same request returned {first:?}, then {again:?}: {command:?}"));
         }

@@ -1,0 +1,127 @@
+//! The apps of the workload. All but the nondeterministic ones need only what the first release with apps has.
+//!
+//! In each round, `shop` chooses an amount, waits for a timer, has `bank` charge it, runs a child that files a receipt, emits the
+//! amount as an output, and asks the external `manager` for approval. Its result is the list of amounts.
+
+use std::path::PathBuf;
+
+use rekindle_proto::v1;
+use rekindle_statemachine::features::{Feature, Level};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+const ORDER_PROTOCOL: &str = "global protocol Order(role shop, role bank, role manager) {
+  rec Round {
+    choice at shop {
+      charge() from shop to bank;
+      paid() from bank to shop;
+      ask() from shop to manager;
+      approve() from manager to shop;
+      continue Round;
+    } or {
+      close() from shop to bank;
+      close() from shop to manager;
+    }
+  }
+}
+";
+const RECEIPT_PROTOCOL: &str = "global protocol Receipt(role clerk, role archive) {
+  file() from clerk to archive;
+  filed() from archive to clerk;
+}
+";
+/// The timer of each round. A session is evicted during the longest one.
+pub const TIMER_MS: [u64; 3] = [20, 300, 20];
+const EVICT_AFTER_MS: u64 = 150;
+/// Longer than any run, even with its clock jumps.
+const KEEP_MS: u64 = 100 * 365 * 24 * 3_600_000;
+
+/// The input of an order. That of a receipt is a pair of this and the round.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub struct Input {
+    /// The order's session id.
+    pub order: String,
+    /// The path of the [`ledger`](super::ledger).
+    pub ledger: PathBuf,
+    /// The round in which `shop` fails the session, after the charge.
+    pub fails_in: Option<u64>,
+}
+
+/// One app.
+#[derive(Clone, Copy, Debug)]
+pub struct Revision {
+    /// Its name.
+    pub app: &'static str,
+    /// Whether `shop` draws its amounts outside a step, so that its failure rolls back the charges of `bank`.
+    pub is_nondeterministic: bool,
+    is_spread: bool,
+}
+
+impl Revision {
+    /// The app of the children.
+    pub const RECEIPTS: Revision = Revision { app: "receipts", is_nondeterministic: false, is_spread: false };
+    const ORDERS: [Revision; 4] = [
+        Revision { app: "orders", is_nondeterministic: false, is_spread: false },
+        Revision { app: "spread-orders", is_nondeterministic: false, is_spread: true },
+        Revision { app: "random-orders", is_nondeterministic: true, is_spread: false },
+        Revision { app: "spread-random-orders", is_nondeterministic: true, is_spread: true },
+    ];
+}
+
+/// What plays the roles.
+#[derive(Clone, Debug)]
+pub enum Workers {
+    /// Processes of the harness's own [`worker`](super::worker).
+    Processes {
+        /// The harness's executable, at a path that every agent has.
+        program: PathBuf,
+        /// Their working directory.
+        directory: PathBuf,
+    },
+    /// The models of the node simulation, which neither run on another agent nor roll back.
+    Models,
+}
+
+impl Workers {
+    /// The apps of orders that they can run at a feature level.
+    pub(super) fn revisions(&self, level: Level) -> &'static [Revision] {
+        match self {
+            _ if !level.has(Feature::Applications) => &[],
+            Workers::Models => &Revision::ORDERS[..1],
+            Workers::Processes { .. } if level.has(Feature::Extensions) => &Revision::ORDERS,
+            Workers::Processes { .. } => &Revision::ORDERS[..2],
+        }
+    }
+
+    pub(super) fn deploy_request(&self, revision: Revision) -> v1::DeployRequest {
+        let (program, directory) = match self {
+            Workers::Processes { program, directory } => (program.to_string_lossy(), directory.to_string_lossy()),
+            Workers::Models => ("model".into(), "/".into()),
+        };
+        let mut command = vec![&*program, "app-worker"];
+        command.extend(revision.is_nondeterministic.then_some("--nondeterministic"));
+        let (protocol, roles) = if revision.app == Revision::RECEIPTS.app {
+            (RECEIPT_PROTOCOL, json!({"clerk": {}, "archive": {}}))
+        } else {
+            // A release without rollbacks rejects the key.
+            let shop = if revision.is_nondeterministic { json!({"deterministic": false}) } else { json!({}) };
+            (ORDER_PROTOCOL, json!({"shop": shop, "bank": {}, "manager": {"external": true}}))
+        };
+        let manifest = json!({
+            "name": revision.app,
+            "protocol": "app.scr",
+            "command": command,
+            "roles": roles,
+            "spread": revision.is_spread.then_some("host"),
+            "max_restarts": 1_000,
+            "evict_after_ms": EVICT_AFTER_MS,
+            "keep_ms": KEEP_MS,
+        });
+        v1::DeployRequest {
+            manifest: manifest.to_string(),
+            sources: [("app.scr".to_owned(), protocol.to_owned())].into(),
+            directory: directory.into_owned(),
+            ..Default::default()
+        }
+    }
+}
