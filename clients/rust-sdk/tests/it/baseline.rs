@@ -1,0 +1,311 @@
+//! The public items of release 9339f13e. A change that stops this file from compiling breaks programs.
+//!
+//! Add the items of a new release; never change or remove one. Struct patterns are exhaustive where a program's may be.
+
+use std::collections::BTreeMap;
+use std::fmt::{Debug, Display};
+use std::hash::Hash;
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use futures::Stream;
+use futures::stream::BoxStream;
+use rand::RngCore;
+use rekindle_sdk::client::{
+    ClientBuilder, Filter, Handle, Items, LogLine, Question, Recovery, SessionInfo, StartOptions, Status, StepInfo,
+    StreamEvent,
+};
+use rekindle_sdk::{
+    App, BoxError, Child, ChildCall, Client, Context, Decode, Encode, Error, ErrorKind, Family, Message, Payload,
+    Restart, Retry, RoleFn, RoleSettings, Schedule, Step, attempt, idempotency_key,
+};
+
+type Res<T> = Result<T, Error>;
+type Done<T> = std::future::Ready<rekindle_sdk::Result<T>>;
+type Act = fn() -> Done<u8>;
+type Undo = fn(u8) -> Done<()>;
+type Plain = fn(Context) -> Done<u8>;
+type WithInput = fn(Context, String) -> Done<()>;
+type Predicate = fn(&(dyn std::error::Error + 'static)) -> bool;
+type Settings = RoleSettings;
+
+/// Asserts that each expression has its type.
+macro_rules! types {
+    ($($item:expr => $type:ty;)*) => { $(let _: $type = $item;)* };
+}
+
+/// Asserts that each expression is a future with this output, which a task can hold.
+macro_rules! futures {
+    ($($call:expr => $type:ty;)*) => { $(drop(future::<$type>($call));)* };
+}
+
+/// Asserts that each type implements the traits.
+macro_rules! implements {
+    ($($type:ty: [$($bounds:tt)*];)*) => { $({ fn check<T: $($bounds)* + Send>() {} check::<$type>(); })* };
+}
+
+fn future<T>(call: impl Future<Output = T> + Send) -> impl Future<Output = T> {
+    call
+}
+
+/// A program may implement these traits, so they gain no required method.
+struct Own;
+
+impl Encode for Own {
+    fn encode(&self) -> Res<Payload> {
+        Ok(Payload { content_type: String::new(), data: Bytes::new() })
+    }
+}
+
+impl Decode for Own {
+    fn decode(_: &Payload) -> Res<Self> {
+        Ok(Own)
+    }
+}
+
+const _: fn(App) = |app| {
+    types! {
+        App::new => fn(&str, PathBuf) -> App;
+        App::new => fn(&str, &'static str) -> App;
+        App::role => fn(App, &str, Plain) -> App;
+        App::role_with => fn(App, &str, WithInput, Settings) -> App;
+        [App::external, App::global_protocol, App::spread] => [fn(App, &str) -> App; 3];
+        App::external_family => fn(App, &str, u32) -> App;
+        App::compensation => fn(App, &str, Undo) -> App;
+        App::schedule => fn(App, Schedule) -> App;
+        [App::timeout, App::keep, App::evict_after, App::abort_timeout] => [fn(App, Duration) -> App; 4];
+        [App::max_concurrent, App::max_queued, App::max_restarts] => [fn(App, u32) -> App; 3];
+        App::durable_messages => fn(App) -> App;
+        App::environment => fn(App, &str, &str) -> App;
+        [Settings::count, Settings::processes, Settings::max_concurrent] => [fn(Settings, u32) -> Settings; 3];
+        Settings::own_process => fn(Settings) -> Settings;
+        [Settings::standby, Settings::replicas] => [fn(Settings, u16) -> Settings; 2];
+        [Settings::restart_every, Settings::checkpoint_interval] => [fn(Settings, Duration) -> Settings; 2];
+        [Settings::restart_every_sessions, Settings::restart_above] => [fn(Settings, u64) -> Settings; 2];
+        Settings::checkpoint_every => fn(Settings, u64) -> Settings;
+        [Settings::relies_on, Settings::labels] => [fn(Settings, &[&str]) -> Settings; 2];
+        Settings::resource => fn(Settings, &str, u32) -> Settings;
+        Schedule::new => fn(&str) -> Schedule;
+        [Schedule::name, Schedule::timezone] => [fn(Schedule, &str) -> Schedule; 2];
+        Schedule::input => fn(Schedule, &u8) -> Schedule;
+        Schedule::allow_overlap => fn(Schedule) -> Schedule;
+    }
+    futures! { app.run() => ExitCode; }
+    implements! {
+        Plain: [RoleFn<()>];
+        WithInput: [RoleFn<(String,)>];
+        Settings: [Clone + Debug + Default];
+        Schedule: [Clone + Debug];
+    }
+};
+
+const _: fn(&Context, Family<'_>, Step<u8>) = |ctx, family, step| {
+    types! {
+        [Context::session, Context::role] => [fn(&Context) -> &str; 2];
+        Context::incarnation => fn(&Context) -> u64;
+        Context::recovery => fn(&Context) -> Option<&Restart>;
+        [Context::replica, Context::index] => [fn(&Context) -> Option<usize>; 2];
+        Context::joined => fn(&Context) -> bool;
+        Context::family => for<'a> fn(&'a Context, &str) -> Res<Family<'a>>;
+        Context::child::<str> => fn(&Context, &str, &str) -> ChildCall;
+        Context::step => fn(&Context, &str, Act) -> Step<u8>;
+        Context::now => fn(&Context) -> SystemTime;
+        Context::random => fn(&Context) -> f64;
+        Context::uuid => fn(&Context) -> String;
+        Context::log => fn(&Context, &str, u8);
+        Context::restored => fn(&Context) -> Res<Option<Own>>;
+        Box::new(ctx.rng()) => Box<dyn RngCore + Send + '_>;
+        family.size() => usize;
+        family.member(1_usize) => String;
+        family.pool("") => Family<'_>;
+        Box::new(family.messages()) => Box<dyn Stream<Item = Res<Message>> + Send + Unpin + '_>;
+        Step::retry => fn(Step<u8>, Retry) -> Step<u8>;
+        [Step::timeout, Step::cancel_grace] => [fn(Step<u8>, Duration) -> Step<u8>; 2];
+        Step::idempotent => fn(Step<u8>) -> Step<u8>;
+        Step::unknown => fn(Step<u8>, Act) -> Step<u8>;
+        Step::compensate => fn(Step<u8>, Undo) -> Step<u8>;
+        idempotency_key => fn() -> Res<String>;
+        attempt => fn() -> Res<u32>;
+        Retry::on => fn(Retry, Predicate) -> Retry;
+        Retry::attempts => fn(Retry, u32) -> Retry;
+        [Retry::initial, Retry::max] => [fn(Retry, Duration) -> Retry; 2];
+        Retry::factor => fn(Retry, f64) -> Retry;
+    }
+    futures! {
+        ctx.send("", "", "unsized") => Res<()>;
+        ctx.receive("") => Res<Message>;
+        ctx.receive_any() => Res<Message>;
+        ctx.sleep(Duration::ZERO) => Res<()>;
+        ctx.sleep_until(SystemTime::UNIX_EPOCH) => Res<()>;
+        ctx.timeout(Duration::ZERO, step) => Res<u8>;
+        ctx.output("unsized") => Res<()>;
+        ctx.stream("unsized") => Res<()>;
+        ctx.checkpoint("unsized") => Res<()>;
+        family.send("", "unsized") => Res<()>;
+        family.gather() => Res<Vec<Message>>;
+        family.dispatch([Own]) => Res<Vec<Message>>;
+        family.dispatch_with([Own], &Own) => Res<Vec<Message>>;
+    }
+    implements! {
+        Context: [Clone + Debug + Sync];
+        Family<'static>: [Copy + Debug];
+        Step<u8>: [IntoFuture<Output = Res<u8>>];
+        Retry: [Clone + Debug + Default];
+    }
+};
+
+const _: fn([ChildCall; 3], Child) = |[first, second, third], child| {
+    types! {
+        ChildCall::key => fn(ChildCall, &str) -> ChildCall;
+        ChildCall::timeout => fn(ChildCall, Duration) -> ChildCall;
+        ChildCall::size => fn(ChildCall, &str, u32) -> ChildCall;
+        Child::id => fn(&Child) -> &str;
+    }
+    futures! {
+        first.call::<u8>() => Res<u8>;
+        second.start() => Res<Child>;
+        third.detach() => Res<String>;
+        child.result::<u8>() => Res<u8>;
+    }
+};
+
+const _: fn(Message, Restart, rekindle_sdk::Result) = |message, restart, result| {
+    types! {
+        Message::decode => fn(&Message) -> Res<u8>;
+        Message::index => fn(&Message) -> Option<usize>;
+        (message.sender, message.label, message.payload) => (String, String, Payload);
+        (restart.reason, restart.cause, restart.replay) => (String, String, usize);
+        Payload::bytes => fn(Vec<u8>) -> Payload;
+        Payload::decode => fn(&Payload) -> Res<u8>;
+        result => Result<(), Box<dyn std::error::Error + Send + Sync>>;
+        Err(Error::terminal("")) => rekindle_sdk::Result<u8, Error>;
+        Error::terminal(1).into() => BoxError;
+        Error::kind => fn(&Error) -> ErrorKind;
+        Error::code => fn(&Error) -> &str;
+        Error::retry_after => fn(&Error) -> Option<Duration>;
+    }
+    implements! {
+        Message: [Clone + Debug + Eq];
+        Restart: [Clone + Debug + Eq + serde::de::DeserializeOwned];
+        Payload: [Clone + Debug + Default + Eq + Encode + Decode];
+        Error: [Clone + Display + Eq + std::error::Error + Sync];
+        ErrorKind: [Copy + Debug + Eq + Hash];
+    }
+};
+
+const _: [ErrorKind; 32] = [
+    ErrorKind::InvalidApp,
+    ErrorKind::Usage,
+    ErrorKind::Payload,
+    ErrorKind::Limit,
+    ErrorKind::Terminal,
+    ErrorKind::Step,
+    ErrorKind::StepTimeout,
+    ErrorKind::OutcomeUnknown,
+    ErrorKind::Timeout,
+    ErrorKind::Cancelled,
+    ErrorKind::Failed,
+    ErrorKind::TimedOut,
+    ErrorKind::Terminated,
+    ErrorKind::Paused,
+    ErrorKind::Unavailable,
+    ErrorKind::Overloaded,
+    ErrorKind::RateLimited,
+    ErrorKind::DiskFull,
+    ErrorKind::UnknownApp,
+    ErrorKind::UnknownSession,
+    ErrorKind::SessionExists,
+    ErrorKind::SessionEnded,
+    ErrorKind::SessionLives,
+    ErrorKind::NotPaused,
+    ErrorKind::StaleQuestion,
+    ErrorKind::QueueFull,
+    ErrorKind::HistoryFull,
+    ErrorKind::Invalid,
+    ErrorKind::Protocol,
+    ErrorKind::Unauthenticated,
+    ErrorKind::Forbidden,
+    ErrorKind::Other,
+];
+
+const _: fn(&Client, &Handle, &Question) = |client, handle, question| {
+    types! {
+        Client::from_env => fn() -> Res<Client>;
+        Client::builder => fn() -> ClientBuilder;
+        Client::session => fn(&Client, &str) -> Handle;
+        Client::list => fn(&Client, Filter) -> BoxStream<'static, Res<SessionInfo>>;
+        [ClientBuilder::endpoints, ClientBuilder::token] => [fn(ClientBuilder, &str) -> ClientBuilder; 2];
+        ClientBuilder::timeout => fn(ClientBuilder, Duration) -> ClientBuilder;
+        [ClientBuilder::token_file, ClientBuilder::secret_file] => [fn(ClientBuilder, PathBuf) -> ClientBuilder; 2];
+        ClientBuilder::tls_dir => fn(ClientBuilder, &'static str) -> ClientBuilder;
+        ClientBuilder::build => fn(ClientBuilder) -> Res<Client>;
+        StartOptions::id => fn(StartOptions, &str) -> StartOptions;
+        [StartOptions::timeout, StartOptions::delay] => [fn(StartOptions, Duration) -> StartOptions; 2];
+        StartOptions::size => fn(StartOptions, &str, u32) -> StartOptions;
+        StartOptions::label => fn(StartOptions, &str, &str) -> StartOptions;
+        Filter::app => fn(Filter, &str) -> Filter;
+        Filter::status => fn(Filter, Status) -> Filter;
+        Filter::label => fn(Filter, &str, &str) -> Filter;
+        Filter::since => fn(Filter, SystemTime) -> Filter;
+        Filter::page_size => fn(Filter, u32) -> Filter;
+        Handle::id => fn(&Handle) -> &str;
+        Handle::created => fn(&Handle) -> bool;
+        Handle::outputs => fn(&Handle, Option<&str>) -> Items<u8>;
+        Handle::outputs_after => fn(&Handle, Option<&str>, u64, bool) -> Items<u8>;
+        Handle::stream => fn(&Handle, Option<&str>) -> Items<StreamEvent<u8>>;
+        Handle::logs => fn(&Handle, bool) -> Items<LogLine>;
+    }
+    futures! {
+        client.start("", "unsized") => Res<Handle>;
+        client.start_with("", "unsized", StartOptions::default()) => Res<Handle>;
+        handle.result::<u8>() => Res<u8>;
+        handle.result_or_paused::<u8>() => Res<u8>;
+        handle.status() => Res<SessionInfo>;
+        handle.signal("", "", "unsized") => Res<()>;
+        handle.answer(question, "", "unsized") => Res<()>;
+        handle.cancel("") => Res<()>;
+        handle.terminate("") => Res<()>;
+        handle.pause("") => Res<()>;
+        handle.resume() => Res<()>;
+        handle.resize("", 1_u32) => Res<()>;
+        handle.upgrade() => Res<()>;
+        handle.delete() => Res<()>;
+    }
+    implements! {
+        Client: [Clone + Sync];
+        Handle: [Clone + Debug + Sync];
+        ClientBuilder: [Clone + Default];
+        StartOptions: [Clone + Debug + Default];
+        Filter: [Clone + Debug + Default];
+    }
+};
+
+const _: fn(SessionInfo, StepInfo, Recovery, Question) = |info, step, recovery, question| {
+    types! {
+        [info.id, info.app, info.reason, step.role, step.name, recovery.cause] => [String; 6];
+        [question.role, question.sender, question.label] => [String; 3];
+        [step.errors, recovery.restarted, recovery.unaffected, question.answers] => [Vec<String>; 4];
+        [info.input, info.result, question.payload] => [Payload; 3];
+        [info.started, step.time, recovery.time] => [SystemTime; 3];
+        [info.revision, question.number] => [u64; 2];
+        (info.status, info.finished, info.agent) => (Status, Option<SystemTime>, Option<String>);
+        info.labels => BTreeMap<String, String>;
+        (info.steps, info.recoveries, info.questions) => (Vec<StepInfo>, Vec<Recovery>, Vec<Question>);
+        (step.attempts, step.succeeded, step.running) => (u32, bool, bool);
+    }
+};
+
+const _: fn(StreamEvent<u8>, LogLine) = |event, line| {
+    types! {
+        (event.value, event.role, event.scope, event.index) => (Option<u8>, String, String, u64);
+        (line.time, line.role, line.level, line.text) => (SystemTime, String, String, String);
+        [Status::Delayed, Status::Queued, Status::Running, Status::Waiting, Status::Paused] => [Status; 5];
+        [Status::Completed, Status::Failed, Status::Cancelled, Status::TimedOut, Status::Terminated] => [Status; 5];
+    }
+    implements! {
+        Status: [Copy + Debug + Eq + Hash];
+        (SessionInfo, StepInfo, Recovery, Question, StreamEvent<u8>, LogLine): [Clone + Debug + Eq];
+    }
+};

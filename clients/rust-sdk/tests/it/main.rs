@@ -1,0 +1,3 @@
+//! The public items of each release. These tests pass by compiling.
+
+mod baseline;
