@@ -68,6 +68,18 @@ def test_a_rejected_signal_can_be_sent_again_with_its_key(client, tmp_path):
     session.result()
 
 
+def test_an_answered_question_is_not_listed_before_an_agent_takes_the_answer(client, tmp_path):
+    session = Session(client, "late_question", tmp_path)
+    session.release()
+    until(lambda: session.handle.status().questions)
+    session.handle.pause()
+    assert session.reaches("paused").questions
+    session.handle.signal("user", "go", question=1)
+    assert not session.handle.status().questions
+    session.handle.resume()
+    session.result()
+
+
 def test_an_eviction_repeats_no_log_line(client, tmp_path):
     session = Session(client, "logs", tmp_path)
     session.reaches("waiting")
@@ -107,6 +119,26 @@ def test_a_step_that_outlives_its_round_is_compensated(client, tmp_path):
     until(lambda: session.notes()[1:] == ["undo"])
     # Only the role whose rounds the runtime may end is warned about a compensation that cannot be saved.
     assert [line.role for line in session.handle.logs() if "cannot be compensated" in line.text] == ["peer"]
+    assert any("the compensation of step `unsaved` is lost" in line for line in session.logs())
+
+
+def test_a_late_success_is_compensated_although_the_role_has_crashed(client, tmp_path):
+    session = Session(client, "late_success_and_crash", tmp_path)
+    until((tmp_path / "crashed").exists)
+    session.release()
+    session.result()
+    assert session.notes()[2:] == ["undo"]
+
+
+def test_a_step_whose_late_success_was_compensated_runs_again_under_a_new_key(client, tmp_path):
+    session = Session(client, "late_success", tmp_path)
+    until(lambda: any("failed in attempt 1" in line for line in session.logs()))
+    session.release()
+    session.reaches("paused")
+    session.handle.resume()
+    key = session.handle.result(TIMEOUT)
+    late, *rest = [line for line in session.notes() if not line.startswith("waiting")]
+    assert rest == ["undo", key] and key != late
 
 
 def test_a_blocked_event_loop_is_logged_with_its_stack(client, tmp_path):

@@ -52,6 +52,15 @@ fn read<T: DeserializeOwned>(cluster: &ClusterService, key: &[u8]) -> Result<Opt
     value.map(|value| history::decode(&value).map_err(unreadable)).transpose()
 }
 
+/// The state keeps a question until the agent has taken its answer, but a client can no longer answer it.
+fn shown_details(session: &AppSession, revision: &Revision) -> Details {
+    let mut details = Details::of(session, revision);
+    for (role, shown) in (0..).map(RoleId).zip(&mut details.roles) {
+        shown.question.take_if(|question| question.answers.iter().any(|label| session.has_buffered(role, label)));
+    }
+    details
+}
+
 impl Found {
     pub(super) fn unfinished(&self) -> Option<&AppSession> {
         if let Found::Unfinished(session, _) = self { Some(session) } else { None }
@@ -73,14 +82,14 @@ impl Found {
 
     pub(super) fn details(&self) -> Details {
         match self {
-            Found::Unfinished(session, revision) => Details::of(session, revision),
+            Found::Unfinished(session, revision) => shown_details(session, revision),
             Found::Finished(record) => record.1.clone(),
         }
     }
 
     pub(super) fn into_details(self) -> Details {
         match self {
-            Found::Unfinished(session, revision) => Details::of(&session, &revision),
+            Found::Unfinished(session, revision) => shown_details(&session, &revision),
             Found::Finished(record) => record.1,
         }
     }
