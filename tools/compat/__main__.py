@@ -6,7 +6,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from . import data_directories, record
+from . import app_log, data_directories, record
 from .cluster import CheckError
 
 
@@ -39,9 +39,14 @@ def main() -> int:
     recording = commands.add_parser("record", help="add the interfaces of a release to the record")
     recording.add_argument("binary", type=Path)
     recording.add_argument("only", nargs="*", help="record only these surfaces")
-    writing = commands.add_parser("write-data", help="have a release write the data directories that `check` opens")
-    writing.add_argument("binary", type=Path)
-    writing.add_argument("commit")
+    writers = {
+        "write-data": "have a release write the data directories that `check` opens",
+        "write-log": "have a release write the log of app commands that the state machine's tests replay",
+    }
+    for name, description in writers.items():
+        writing = commands.add_parser(name, help=description)
+        writing.add_argument("binary", type=Path)
+        writing.add_argument("commit")
     arguments = parser.parse_args()
     if not arguments.binary.is_file():
         parser.error(f"no binary at {arguments.binary}; build it with `make build`")
@@ -50,6 +55,8 @@ def main() -> int:
     if arguments.command == "record":
         for surface in arguments.only or record.SURFACES:
             record.extend(surface, arguments.binary)
+    elif arguments.command == "write-log":
+        app_log.write(arguments.commit, arguments.binary)
     else:
         data_directories.write(arguments.commit, arguments.binary)
     return 0

@@ -1,5 +1,5 @@
 //! Flow control of application sessions and their steps. `REKINDLE_SEEDS=N` runs more seeds; a failure names its seed.
 
-mod cluster;
+pub(crate) mod cluster;
 mod limits;
 mod sessions;

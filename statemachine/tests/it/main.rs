@@ -1,5 +1,6 @@
 //! Tests of the replicated state machine.
 
+mod app_scripts;
 mod fixture;
 mod flow;
 mod formats;
@@ -9,6 +10,7 @@ mod layering;
 mod layers;
 mod levels;
 mod limits;
+mod releases;
 mod scale;
 mod scripts;
 mod secrets;

@@ -4,7 +4,7 @@
 //! A script about behaviour after the launch starts with `preamble`, so that it only shows what it tests. `launch.txt`
 //! has the same steps in full.
 
-mod arguments;
+pub(crate) mod arguments;
 mod commands;
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -36,7 +36,7 @@ impl Random {
     }
 }
 
-pub(super) fn spec(max_concurrent: Option<u64>, extension: RevisionExtension) -> RevisionSpec {
+pub(crate) fn spec(max_concurrent: Option<u64>, extension: RevisionExtension) -> RevisionSpec {
     let (main, text) = ("a.scr".to_owned(), "global protocol A(role a, role b) { m() from a to b; }".to_owned());
     let source = ProtocolSource { files: [(main.clone(), text)].into(), main, ..<_>::default() };
     let network = source.load().and_then(|it| it.compile_network(None, &<_>::default())).expect("a protocol");
@@ -65,7 +65,7 @@ pub(super) fn spec(max_concurrent: Option<u64>, extension: RevisionExtension) ->
     }
 }
 
-pub(super) fn start(id: &str, key: &str, priority: i32) -> Start {
+pub(crate) fn start(id: &str, key: &str, priority: i32) -> Start {
     Start {
         app: "shop".to_owned(),
         id: SessionId(id.to_owned()),
@@ -126,8 +126,20 @@ impl Cluster {
         self.apply(AppCommand::Start(Box::new(start)))
     }
 
+    /// The agent stops a terminated session at once.
     pub(super) fn control(&mut self, id: &str, action: Action) {
+        self.request(id, action);
+        self.vacate();
+    }
+
+    pub(super) fn request(&mut self, id: &str, action: Action) {
         drop(self.apply(AppCommand::Control { id: SessionId(id.to_owned()), action, reason: String::new() }));
+    }
+
+    pub(super) fn vacate(&mut self) {
+        for session in self.machine.apps().remnants().map(|(session, _)| session).collect::<Vec<_>>() {
+            self.apply(AppCommand::Vacated(session)).expect("a remnant");
+        }
     }
 
     pub(super) fn wake(&mut self, session: Generation) {

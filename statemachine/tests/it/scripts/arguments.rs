@@ -12,26 +12,26 @@ use rekindle_statemachine::spec::{
 };
 
 /// Arguments of one directive.
-pub(super) struct Arguments<'a>(pub(super) &'a mut TestCase);
+pub(crate) struct Arguments<'a>(pub(crate) &'a mut TestCase);
 
 impl Arguments<'_> {
-    pub(super) fn word(&mut self, name: &str) -> Option<String> {
+    pub(crate) fn word(&mut self, name: &str) -> Option<String> {
         self.0.try_take_arg::<String>(name).expect("one value")
     }
 
-    pub(super) fn number(&mut self, name: &str) -> Option<u64> {
+    pub(crate) fn number(&mut self, name: &str) -> Option<u64> {
         self.0.try_take_arg::<u64>(name).expect("a number")
     }
 
-    pub(super) fn words(&mut self, name: &str) -> Vec<String> {
+    pub(crate) fn words(&mut self, name: &str) -> Vec<String> {
         self.0.try_take_args::<String>(name).expect("values").unwrap_or_default()
     }
 
-    pub(super) fn flag(&mut self, name: &str) -> bool {
+    pub(crate) fn flag(&mut self, name: &str) -> bool {
         self.0.take_flag(name).expect("a flag")
     }
 
-    pub(super) fn session(&mut self) -> SessionId {
+    pub(crate) fn session(&mut self) -> SessionId {
         SessionId(self.word("session").unwrap_or_else(|| "s1".to_owned()))
     }
 
@@ -39,7 +39,7 @@ impl Arguments<'_> {
         self.number("generation").map_or(Generation::UNNAMED, Generation)
     }
 
-    pub(super) fn agent(&mut self) -> AgentId {
+    pub(crate) fn agent(&mut self) -> AgentId {
         AgentId(self.word("agent").expect("agent="))
     }
 

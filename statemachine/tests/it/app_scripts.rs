@@ -1,0 +1,79 @@
+//! Scripts with expected traces for the commands of applications, in `testdata/apps/`. `make bless` regenerates the traces.
+//!
+//! Each directive is one entry, 10 ms after the previous one unless it has `time=`. The app is `shop` and the session is `s1`, unless
+//! `app=` or `session=` says otherwise. The agents `east` and `west` hold leases from the start.
+
+mod commands;
+mod records;
+mod traces;
+
+use std::collections::BTreeMap;
+
+use datadriven::TestCase;
+use rekindle_statemachine::apps::command::Host;
+use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::ids::{AgentId, AgentInstance, Generation, SessionId, StoreId};
+
+use crate::fixture::Fixture;
+use crate::scripts::arguments::Arguments;
+
+#[test]
+fn every_script_has_its_trace() {
+    let mut scripts = 0;
+    datadriven::walk("testdata/apps", |file| {
+        let mut script = Script::default();
+        for agent in ["east", "west"] {
+            let register = script.register(AgentId(agent.to_owned()));
+            script.fixture.apply(register);
+        }
+        file.run(|case| script.run(case));
+        scripts += 1;
+    });
+    assert!(scripts > 0, "the scripts are missing");
+}
+
+#[derive(Default)]
+struct Script {
+    fixture: Fixture,
+    /// The last instance of each agent.
+    instances: BTreeMap<AgentId, AgentInstance>,
+    /// Of every session so far.
+    names: BTreeMap<Generation, SessionId>,
+}
+
+impl Script {
+    fn run(&mut self, case: &mut TestCase) -> String {
+        let (directive, input) = (case.directive.clone(), case.input.clone());
+        let mut arguments = Arguments(case);
+        let text = if directive == "show" {
+            self.show(&arguments.session())
+        } else {
+            self.fixture.time = arguments.number("time").unwrap_or(self.fixture.time + 10);
+            let command = match directive.as_str() {
+                "restart-agent" => self.register(arguments.agent()),
+                _ => Command::App(self.command(&directive, &input, &mut arguments)),
+            };
+            self.apply(command)
+        };
+        case.expect_empty().expect("known arguments");
+        text
+    }
+
+    /// A new instance ends the lease of the one before.
+    fn register(&mut self, agent: AgentId) -> Command {
+        let instance = AgentInstance(self.instances.get(&agent).map_or(1, |last| last.0 + 1));
+        self.instances.insert(agent.clone(), instance);
+        let address = format!("{agent}:1");
+        Command::RegisterAgent { agent, instance, address, store: StoreId::NONE, traits: <_>::default() }
+    }
+
+    fn host(&self, agent: String) -> Host {
+        let agent = AgentId(agent);
+        Host { instance: self.instances[&agent], agent }
+    }
+
+    fn session(&self, id: &SessionId) -> &AppSession {
+        self.fixture.machine.apps().find(id).expect("an unfinished session")
+    }
+}

@@ -1,0 +1,199 @@
+//! The directive of each app command.
+
+use std::sync::Arc;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::command::{Action, AppCommand, SignalRequest, Start, StartChild, Tick};
+use rekindle_statemachine::apps::directive::Assignment;
+use rekindle_statemachine::apps::inbox::{Delivery, callback_name};
+use rekindle_statemachine::apps::journal::Report;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec, Schedule};
+use rekindle_statemachine::apps::roles::{Hosting, ProtocolSource, RoleSettings};
+use rekindle_statemachine::apps::rollback::rewind::{Rewind, RewindRequest, Target};
+use rekindle_statemachine::apps::saved::{Restore, Saved};
+use rekindle_statemachine::apps::schedules::{ScheduleAction, ScheduleControl};
+use rekindle_statemachine::apps::spread::{Place, Seat, Share, Stage};
+use rekindle_statemachine::ids::{EntryTime, Epoch, SessionId, SessionSecret};
+use rekindle_statemachine::shared::Shared;
+
+use super::Script;
+use crate::flow::cluster::{spec, start};
+use crate::scripts::arguments::Arguments;
+
+/// Of a `deploy` without a protocol of its own. A role `manager` is external.
+const PROTOCOL: &str = "global protocol Order(role shop, role bank, role manager) {
+  charge() from shop to bank;
+  ask() from shop to manager;
+  approve() from manager to shop;
+}";
+const SCHEDULE: &str = "nightly";
+
+fn app(arguments: &mut Arguments<'_>) -> String {
+    arguments.word("app").unwrap_or_else(|| "shop".to_owned())
+}
+
+fn required(arguments: &mut Arguments<'_>, name: &str) -> String {
+    arguments.word(name).unwrap_or_else(|| panic!("{name}="))
+}
+
+/// `size` is that of the family `worker`.
+fn compile(source: &ProtocolSource, size: Option<u64>) -> Shared<Network> {
+    let sizes = size.map(|size| ("worker".to_owned(), u16::try_from(size).expect("small"))).into_iter().collect();
+    Shared::new(source.load().and_then(|it| it.compile_network(None, &sizes)).unwrap_or_else(|it| panic!("{it}")))
+}
+
+fn revision(input: &str, arguments: &mut Arguments<'_>) -> RevisionSpec {
+    let (main, text) = ("app.scr".to_owned(), if input.is_empty() { PROTOCOL } else { input }.to_owned());
+    let source = ProtocolSource { files: [(main.clone(), text)].into(), main, ..<_>::default() };
+    let network = compile(&source, arguments.number("size"));
+    let settings = |name: &str| {
+        let hosting = if name == "manager" { Hosting::External } else { Hosting::default() };
+        RoleSettings { name: name.to_owned(), hosting, ..<_>::default() }
+    };
+    let (name, cron, timezone) = (SCHEDULE.to_owned(), "0 0 * * *".to_owned(), "UTC".to_owned());
+    let schedule = Schedule { name, cron, timezone, input: Payload::default(), overlap: false };
+    let mut base = spec(arguments.number("max-concurrent"), <_>::default());
+    base.extension.max_concurrent_per_key = arguments.number("max-per-key");
+    RevisionSpec {
+        app: app(arguments),
+        roles: network.declared().into_iter().map(settings).collect(),
+        result_role: network.declared()[0].to_owned(),
+        command: vec![format!("worker-{}", arguments.number("version").unwrap_or(1))],
+        keep_ms: arguments.number("keep").unwrap_or(base.keep_ms),
+        max_queued: arguments.number("max-queued").unwrap_or(base.max_queued),
+        spread: arguments.flag("spread").then(|| "host".to_owned()),
+        schedules: Vec::from_iter(arguments.flag("schedule").then_some(schedule)),
+        network,
+        source,
+        ..base
+    }
+}
+
+impl Script {
+    pub(super) fn command(&self, directive: &str, input: &str, arguments: &mut Arguments<'_>) -> AppCommand {
+        let (id, payload) = (arguments.session(), Payload::json("1"));
+        let control = |action| AppCommand::Control { id: id.clone(), action, reason: String::new() };
+        match directive {
+            "deploy" => AppCommand::Deploy(Arc::new(revision(input, arguments))),
+            "delete-app" => AppCommand::DeleteApp { app: app(arguments) },
+            "start" => AppCommand::Start(Box::new(Start {
+                app: app(arguments),
+                delay_ms: arguments.number("delay").unwrap_or(0),
+                timeout_ms: arguments.number("timeout"),
+                host: arguments.word("on").map(|agent| self.host(agent)),
+                ..start(&id.0, &arguments.word("key").unwrap_or_default(), 0)
+            })),
+            "signal" => {
+                let (role, label) = (required(arguments, "role"), required(arguments, "label"));
+                let question = arguments.number("question");
+                AppCommand::Signal(Box::new(SignalRequest { id, role, label, payload, question }))
+            }
+            "send" => {
+                let (name, question) = (required(arguments, "name"), arguments.number("question"));
+                AppCommand::Send { id, delivery: Box::new(Delivery { name, payload, question, ..<_>::default() }) }
+            }
+            "callback" => AppCommand::Callback { id, name: callback_name(&required(arguments, "token")), payload },
+            "cancel" => control(Action::Cancel),
+            "terminate" => control(Action::Terminate),
+            "pause" => control(Action::Pause),
+            "resume" => control(Action::Resume),
+            "upgrade" => control(Action::Upgrade),
+            "delete" => control(Action::Delete),
+            "expire" => AppCommand::Expire,
+            "tick" => {
+                let at = EntryTime(arguments.number("at").expect("at="));
+                let (app, schedule) = (app(arguments), SCHEDULE.to_owned());
+                AppCommand::Tick(Box::new(Tick { app, schedule, at, id, seed: [0; 16] }))
+            }
+            "schedule" => {
+                let action = match required(arguments, "action").as_str() {
+                    "pause" => ScheduleAction::Pause,
+                    "resume" => ScheduleAction::Resume,
+                    _ => ScheduleAction::Start { id, seed: [0; 16], apps: String::new() },
+                };
+                AppCommand::Schedule(Box::new(ScheduleControl { app: app(arguments), schedule: String::new(), action }))
+            }
+            "vacated" => AppCommand::Vacated(*self.names.iter().rfind(|(_, name)| **name == id).expect("a session").0),
+            _ => self.about_unfinished(directive, input, &id, arguments),
+        }
+    }
+
+    /// The commands that the leader or an agent makes from the state of a session.
+    fn about_unfinished(
+        &self,
+        directive: &str,
+        input: &str,
+        id: &SessionId,
+        arguments: &mut Arguments<'_>,
+    ) -> AppCommand {
+        let session = self.session(id);
+        let (generation, spec) = (session.generation, self.fixture.machine.apps().spec_of(session));
+        match directive {
+            "wake" => AppCommand::Wake { session: generation, host: arguments.word("on").map(|it| self.host(it)) },
+            "report" => AppCommand::Report(Report {
+                session: generation,
+                epoch: arguments.number("epoch").map_or(session.epoch, Epoch),
+                sequence: arguments.number("sequence").unwrap_or(Assignment::from(session).sequence + 1),
+                records: input.lines().map(|line| self.record(id, line)).collect(),
+            }),
+            "resize" => {
+                let (revision, network) = self.compile_latest(&spec.app, arguments);
+                AppCommand::Reshape { id: id.clone(), revision, network }
+            }
+            "start-child" => {
+                let child = session.sized_children().next().expect("a requested child");
+                let network = Ok(self.compile_latest(&child.app, arguments));
+                AppCommand::StartChild(Box::new(StartChild { parent: generation, id: child.id.clone(), network }))
+            }
+            "place" => {
+                // `roles=(bank,west)`
+                let share = |pair: &[String]| Share {
+                    host: self.host(pair[1].clone()),
+                    address: format!("{}:1", pair[1]),
+                    token: SessionSecret::new([7; 32]),
+                    seats: [Seat { role: self.role(id, &pair[0]), copy: 0 }].into(),
+                };
+                let shares = arguments.words("roles").chunks(2).map(share).collect();
+                let (planned_for, home) = ((session.epoch, session.revision), self.host(required(arguments, "home")));
+                AppCommand::Place(Box::new(Place { session: generation, planned_for, home, shares }))
+            }
+            "delegation" => {
+                let stage = match required(arguments, "stage").as_str() {
+                    "leaving" => Stage::Leaving,
+                    "closing" => Stage::Closing,
+                    _ => Stage::Ended,
+                };
+                AppCommand::Delegation(session.delegations()[0].id(generation), stage)
+            }
+            "restore" => AppCommand::Restore(Box::new(Restore {
+                id: SessionId(required(arguments, "as")),
+                revision: session.revision,
+                timeout_ms: None,
+                labels: <_>::default(),
+                saved: Saved::of(session, spec).expect("a session that can be copied"),
+            })),
+            "rewind" => {
+                let target = Target { role: self.role(id, &required(arguments, "role")), step: arguments.word("step") };
+                let rewind = Rewind { target: Some(target), ..Rewind::default() };
+                AppCommand::Rewind(Box::new(RewindRequest { id: id.clone(), rewind }))
+            }
+            other => panic!("unknown directive `{other}`"),
+        }
+    }
+
+    fn compile_latest(&self, app: &str, arguments: &mut Arguments<'_>) -> (RevisionId, Shared<Network>) {
+        let (id, latest) = self.fixture.machine.apps().latest(app).expect("a deployed app");
+        (id, compile(&latest.spec.source, arguments.number("size")))
+    }
+
+    pub(super) fn network(&self, id: &SessionId) -> &Network {
+        let session = self.session(id);
+        session.network(self.fixture.machine.apps().spec_of(session))
+    }
+
+    pub(super) fn role(&self, id: &SessionId, name: &str) -> RoleId {
+        self.network(id).role(name).unwrap_or_else(|| panic!("no role `{name}`"))
+    }
+}

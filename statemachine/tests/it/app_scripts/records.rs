@@ -1,0 +1,94 @@
+//! The records of a `report` directive, one on each line.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::directive::Notices;
+use rekindle_statemachine::apps::inbox::{Listener, Note, callback_name};
+use rekindle_statemachine::apps::journal::{
+    Attempt, ChildRequest, Event, Question, Record, Release, StepOutcome, Verdict,
+};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::ids::{EntryTime, SessionId};
+
+use super::Script;
+
+fn number(word: &str) -> u64 {
+    word.parse().expect("a number")
+}
+
+fn attempt(name: &str) -> Attempt {
+    Attempt { key: format!("{name}/1"), name: name.to_owned(), number: 1 }
+}
+
+impl Script {
+    pub(super) fn record(&self, id: &SessionId, line: &str) -> Record {
+        let notices = Notices::from(self.session(id));
+        match *line.split_whitespace().collect::<Vec<_>>() {
+            ["evicted"] => Record::Release(Release::Evicted { seen: notices.version }),
+            ["evicted", "before", "the", "last", "notice"] => {
+                Record::Release(Release::Evicted { seen: notices.version - 1 })
+            }
+            ["released"] => Record::Release(Release::Moved),
+            ["paused", reason] => Record::Release(Release::Paused { reason: reason.to_owned(), retry: None }),
+            ["reshaped", "at", border] => {
+                let number = notices.reshape.expect("a pending change").number;
+                Record::Release(Release::Reshaped { number, border: border.to_owned(), leaving: Vec::new() })
+            }
+            ["failed", reason] => Record::Fail { reason: reason.to_owned() },
+            ["stopped"] => Record::Finish { result: None },
+            ["returned", result] => Record::Finish { result: Some(Payload::json(result)) },
+            [role, ref words @ ..] => self.record_of_role(self.role(id, role), words, notices),
+            [] => panic!("an empty line"),
+        }
+    }
+
+    fn record_of_role(&self, role: RoleId, words: &[&str], notices: Notices) -> Record {
+        let note = |note| Record::Note { role, note: Box::new(note) };
+        match *words {
+            ["begins", step] => Record::Begin { role, attempt: attempt(step) },
+            ["completes", step, "as", order] => {
+                let (value, error, time) = (Payload::json("1"), String::new(), EntryTime(self.fixture.time));
+                let (attempt, order) = (attempt(step), number(order));
+                let outcome = StepOutcome { attempt, verdict: Verdict::Ok, value, error, order, time };
+                Record::Event { role, event: Event::Step(Box::new(outcome)) }
+            }
+            ["outputs", value] => Record::Output { role, payload: Payload::json(value) },
+            ["sleeps", ms, "as", key] => Record::SetTimer { role, key: key.to_owned(), duration_ms: number(ms) },
+            ["takes", "timer"] => {
+                let (_, timer) = notices.fired.into_iter().find(|(its, _)| *its == role).expect("a fired timer");
+                Record::Event { role, event: Event::Fired(Box::new(timer)) }
+            }
+            ["takes", "signal"] => {
+                let signal = notices.signals.into_iter().find(|it| it.role == role).expect("a buffered signal");
+                Record::Event { role, event: Event::Signal(Box::new(signal)) }
+            }
+            ["is", "asked", question] => {
+                let (label, payload, answers) = ("ask".to_owned(), Payload::default(), vec!["approve".to_owned()]);
+                let question = Question { number: number(question), from: RoleId(0), label, payload, answers };
+                Record::Question { role, question: Box::new(question) }
+            }
+            ["listens", "for", name] => {
+                let (key, name) = (format!("signal/{name}"), name.to_owned());
+                let listener = Listener { key, name, type_name: String::new(), about: None };
+                note(Note::Listen { listener, timeout_ms: None })
+            }
+            ["opens", "callback", token] => {
+                note(Note::OpenCallback { name: callback_name(token), public_url: String::new() })
+            }
+            ["calls", app, "as", child, ref size @ ..] => {
+                let request = ChildRequest {
+                    app: app.to_owned(),
+                    id: SessionId(child.to_owned()),
+                    input: Payload::default(),
+                    timeout_ms: None,
+                    on_start: None,
+                    on_finish: Some(format!("call/{child}")),
+                    detached: false,
+                    sizes: size.iter().map(|size| ("worker".to_owned(), size.parse().expect("a size"))).collect(),
+                    extension: <_>::default(),
+                };
+                Record::Child { role, request: Box::new(request) }
+            }
+            _ => panic!("unknown record {words:?}"),
+        }
+    }
+}

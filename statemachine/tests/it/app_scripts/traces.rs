@@ -1,0 +1,105 @@
+//! Renders what an entry has done: its reply, the directives that it causes, and the changes that clients can see.
+
+use std::collections::BTreeMap;
+
+use rekindle_statemachine::Applied;
+use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
+use rekindle_statemachine::apps::directive::Assignment;
+use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::summary::{Details, Summary};
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::ids::{Generation, SessionId};
+
+use super::Script;
+use crate::trace;
+
+fn status(summary: &Summary) -> String {
+    let agent = summary.agent.as_ref().map(|agent| format!(" on {agent}")).unwrap_or_default();
+    let reason = if summary.reason.is_empty() { String::new() } else { format!(" ({})", summary.reason) };
+    format!("{}{agent}{reason}", summary.status.name())
+}
+
+fn text(payload: &Payload) -> String {
+    String::from_utf8_lossy(&payload.data).into_owned()
+}
+
+impl Script {
+    pub(super) fn apply(&mut self, command: Command) -> String {
+        let (statuses, revisions) = (self.statuses(), self.revisions());
+        let Applied { reply, app_effects, .. } = self.fixture.apply(command);
+        let sessions = self.fixture.machine.apps().sessions_from(Generation(u64::MAX));
+        self.names.extend(sessions.map(|session| (session.generation, session.id.clone())));
+        let mut lines: Vec<String> = app_effects.iter().filter_map(|effect| self.effect(effect)).collect();
+        lines.dedup();
+        let changed = self.statuses().into_iter().filter(|(id, status)| statuses.get(id) != Some(status));
+        lines.extend(changed.map(|(id, status)| format!("{id}: {status}\n")));
+        lines.extend(Some(self.revisions()).filter(|now| *now != revisions).map(|now| format!("revisions: {now:?}\n")));
+        trace::reply(&reply) + &lines.concat()
+    }
+
+    fn statuses(&self) -> BTreeMap<SessionId, String> {
+        let unfinished = self.names.values().filter_map(|id| self.fixture.machine.apps().share(id));
+        unfinished.map(|(session, revision)| (session.id.clone(), status(&Summary::of(&session, &revision)))).collect()
+    }
+
+    fn revisions(&self) -> Vec<String> {
+        self.fixture.machine.apps().revisions().map(|(_, it)| format!("{} {}", it.spec.app, it.number)).collect()
+    }
+
+    fn effect(&self, effect: &AppEffect) -> Option<String> {
+        match effect {
+            AppEffect::Direct { host, session } => {
+                Some(format!("{} <- {} {}\n", host.agent, self.names[session], self.directive(host, *session)))
+            }
+            AppEffect::History(HistoryWrite::Put { key, value }) => {
+                let summary: Summary = history::summary_generation(key).and_then(|_| history::decode(value).ok())?;
+                Some(format!("history: {} is {}\n", summary.id, status(&summary)))
+            }
+            AppEffect::History(HistoryWrite::Delete { key }) => {
+                Some(format!("history: {} is deleted\n", self.names[&history::summary_generation(key)?]))
+            }
+            _ => None,
+        }
+    }
+
+    fn directive(&self, host: &Host, generation: Generation) -> String {
+        let apps = self.fixture.machine.apps();
+        let Some(session) = apps.session(generation).filter(|session| session.host() == Some(host)) else {
+            return match apps.session(generation).and_then(|session| session.delegation_to(host)) {
+                Some(delegation) => format!("delegation {:?}", delegation.stage),
+                None if apps.has_remnant(generation, host) => "vacate".to_owned(),
+                None => "revoke".to_owned(),
+            };
+        };
+        let Assignment { epoch, loss, notices, extension, .. } = session.into();
+        let mut words = vec![format!("epoch={}", epoch.0)];
+        words.extend(loss.map(|_| "after-loss".to_owned()));
+        words.extend(notices.stop.map(|_| "stop".to_owned()));
+        words.extend(notices.pause.then(|| "pause".to_owned()));
+        words.extend(notices.reshape.map(|reshape| format!("reshape(roles={})", reshape.network.roles.len())));
+        words.extend(extension.rollbacks.and_then(|it| it.request).map(|_| "rewind".to_owned()));
+        words.extend(notices.signals.iter().map(|signal| format!("signal({})", signal.name())));
+        words.extend(notices.fired.iter().map(|(_, timer)| match &timer.outcome {
+            Some(child) => format!("child({} {})", child.id, child.status.name()),
+            None => format!("fired({})", timer.key),
+        }));
+        words.join(" ")
+    }
+
+    /// An unfinished session with its roles.
+    pub(super) fn show(&self, id: &SessionId) -> String {
+        let (session, revision) = self.fixture.machine.apps().share(id).expect("an unfinished session");
+        let (details, journals) = (Details::of(&session, &revision), Assignment::from(&*session).journals);
+        let mut lines = format!("{id}: {}, revision {}\n", status(&Summary::of(&session, &revision)), revision.number);
+        for (role, journal) in details.roles.iter().zip(journals) {
+            let mut words = vec![format!("{} events", journal.end())];
+            words.extend(role.agents.iter().map(|agent| format!("on {agent}")));
+            words.extend(journal.begun.iter().map(|attempt| format!("has begun {}", attempt.name)));
+            words.extend(role.outputs.after(0).map(|(number, output)| format!("output {number} is {}", text(output))));
+            words.extend(role.question.iter().map(|question| format!("question {}", question.number)));
+            lines += &format!("  {}: {}\n", role.name, words.join(", "));
+        }
+        lines
+    }
+}

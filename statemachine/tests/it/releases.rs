@@ -1,0 +1,141 @@
+//! What a released binary stored for its apps: this build reads the same bytes, and derives the same bytes from the same log.
+//!
+//! `python -m tools.compat write-log` records `formats/releases/COMMIT` from a node that ran every app command. Each file is a list of
+//! key-value pairs, each part with its length in 4 big-endian bytes. `entries` has the log by index. `INDEX.snapshot` is the state after
+//! that entry, as it is, and `INDEX.history` has the history records at that time. Never change the files of a release.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite};
+use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::session::Outputs;
+use rekindle_statemachine::apps::summary::{Details, Summary};
+use rekindle_statemachine::codec::{decode_entry, encode_entry};
+use rekindle_statemachine::command::{Command, Entry};
+use rekindle_statemachine::ids::NodeId;
+
+/// Each release, with the app commands that it has.
+const RELEASES: [(&str, &str); 1] = [(
+    "9339f13e",
+    "Control Delegation DeleteApp Deploy Expire Place Report Reshape Restore Signal Start StartChild Tick Wake",
+)];
+
+type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
+
+fn directory(release: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/formats/releases").join(release)
+}
+
+fn pairs(file: &Path) -> Pairs {
+    let bytes = fs::read(file).expect("recorded bytes");
+    let mut rest = &bytes[..];
+    let mut part = || {
+        let (length, after) = rest.split_first_chunk::<4>()?;
+        let (part, after) = after.split_at(u32::from_be_bytes(*length) as usize);
+        rest = after;
+        Some(part.to_vec())
+    };
+    std::iter::from_fn(|| part().zip(part())).collect()
+}
+
+/// The entries by their indexes. Each is written again as it was read.
+fn log(release: &str) -> Vec<(u64, Entry)> {
+    let read = |(index, bytes): (Vec<u8>, Vec<u8>)| {
+        let entry = decode_entry(&bytes).expect("a recorded entry");
+        assert!(encode_entry(&entry) == bytes, "{release}: other bytes are written for {entry:?}");
+        (u64::from_be_bytes(index.try_into().expect("an index")), entry)
+    };
+    pairs(&directory(release).join("entries")).into_iter().map(read).collect()
+}
+
+/// The indexes at which a snapshot was taken.
+fn snapshots(release: &str) -> BTreeSet<u64> {
+    let files = fs::read_dir(directory(release)).expect("recorded bytes").map(|file| file.expect("a file").file_name());
+    files.filter_map(|name| name.to_str()?.strip_suffix(".snapshot")?.parse().ok()).collect()
+}
+
+/// The history records of a replay.
+#[derive(Default)]
+struct Store {
+    kept: Pairs,
+    deleted: Pairs,
+}
+
+impl Store {
+    fn apply(&mut self, effect: AppEffect) {
+        match effect {
+            AppEffect::History(HistoryWrite::Put { key, value }) => drop(self.kept.insert(key, value)),
+            AppEffect::History(HistoryWrite::Delete { key }) => self.deleted.extend(self.kept.remove_entry(&key)),
+            AppEffect::History(HistoryWrite::DeleteRange { from, to }) => {
+                self.deleted.extend(self.kept.extract_if(from..to, |_, _| true));
+            }
+            _ => {}
+        }
+    }
+
+    /// A node deletes records in batches, so it may still have some that are deleted here.
+    fn matches(&self, mut recorded: Pairs) -> bool {
+        recorded.retain(|key, value| self.deleted.get(key) != Some(&*value));
+        recorded == self.kept
+    }
+}
+
+#[test]
+fn the_log_of_a_release_has_each_of_its_app_commands() {
+    for (release, expected) in RELEASES {
+        let name = |(_, entry): &(u64, Entry)| match &entry.command {
+            Command::App(command) => format!("{command:?}").split(['(', ' ']).next().map(str::to_owned),
+            _ => None,
+        };
+        let names: BTreeSet<String> = log(release).iter().filter_map(name).collect();
+        assert_eq!(Vec::from_iter(names).join(" "), expected, "{release}");
+    }
+}
+
+#[test]
+fn the_log_of_a_release_yields_its_snapshots_and_history_records() {
+    for (release, _) in RELEASES {
+        let (mut machine, mut store, mut remaining) = (StateMachine::default(), Store::default(), snapshots(release));
+        assert!(remaining.len() >= 2, "the snapshots of {release} are missing");
+        machine.note_nodes([NodeId(1)]);
+        for (index, entry) in log(release) {
+            machine.apply(index, &entry).app_effects.into_iter().for_each(|effect| store.apply(effect));
+            if remaining.remove(&index) {
+                let file = |extension: &str| directory(release).join(format!("{index}.{extension}"));
+                let snapshot = fs::read(file("snapshot")).expect("recorded bytes");
+                assert_eq!(StateMachine::restore(&snapshot).as_ref(), Ok(&machine), "{release}, entry {index}");
+                assert!(machine.snapshot() == snapshot, "{release}: another snapshot is written after entry {index}");
+                assert!(
+                    store.matches(pairs(&file("history"))),
+                    "{release}: other records are written up to entry {index}"
+                );
+            }
+        }
+        assert!(remaining.is_empty(), "{release}: the log lacks the entries {remaining:?}");
+    }
+}
+
+#[test]
+fn the_history_records_of_a_release_are_read() {
+    for (release, _) in RELEASES {
+        let last = snapshots(release).pop_last().expect("a snapshot");
+        let store = pairs(&directory(release).join(format!("{last}.history")));
+        let (mut statuses, mut chunks) = (BTreeSet::new(), 0);
+        for (key, value) in &store {
+            let Some(generation) = history::summary_generation(key) else { continue };
+            let summary: Summary = history::decode(value).expect("a summary");
+            let details_key = history::details_key(generation);
+            let details: Details = history::decode(&store[&details_key]).expect("details");
+            assert_eq!((summary.generation, details.roles.is_empty()), (generation, false));
+            statuses.insert(summary.status.name());
+            for (_, chunk) in store.iter().filter(|(key, _)| key.starts_with(&details_key) && **key != details_key) {
+                chunks += history::decode::<Outputs>(chunk).expect("outputs").recent.len().min(1);
+            }
+        }
+        assert_eq!(Vec::from_iter(statuses), ["cancelled", "completed", "failed", "terminated", "timed_out"]);
+        assert!(chunks > 0, "{release} has no outputs outside the details");
+    }
+}

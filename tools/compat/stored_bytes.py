@@ -1,0 +1,89 @@
+"""Extracts the state machine's own bytes from what a node has written: entries from its log, and the parts of a backup."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+from .cluster import CheckError
+
+_BLOCK_BYTES = 32 << 10
+_FRAGMENT_HEADER_BYTES = 7
+_BATCH_HEADER_BYTES = 12
+# The kinds of fragments with which a record ends.
+_FULL, _LAST = 1, 4
+# The operations of a write batch: a put, a delete and a range delete in a column family, each with its number of byte strings.
+_PUT = 5
+_STRINGS = {_PUT: 2, 4: 1, 14: 2}
+_LOG_FAMILY = 2
+# The kind of Raft entry that holds a command.
+_NORMAL = 1
+_BACKUP_MAGIC = b"rekindle cluster snapshot\n"
+_HISTORY_MAGIC = b"rekindle history 1\n"
+_CHECKSUM_BYTES = 32
+
+
+class _Reader:
+    def __init__(self, data: bytes) -> None:
+        self.rest = data
+
+    def take(self, count: int) -> bytes:
+        if count > len(self.rest):
+            raise CheckError("the stored data has an unknown format")
+        taken, self.rest = self.rest[:count], self.rest[count:]
+        return taken
+
+    def varint(self) -> int:
+        """RocksDB and postcard encode these alike."""
+        (byte,) = self.take(1)
+        return byte if byte < 0x80 else byte & 0x7F | self.varint() << 7
+
+    def string(self) -> bytes:
+        return self.take(self.varint())
+
+    def section(self) -> bytes:
+        return self.take(int.from_bytes(self.take(4), "little"))
+
+
+def log(data_directory: Path) -> dict[int, bytes]:
+    """The commands by their index. The node must have written so little that all are still in RocksDB's write-ahead log."""
+    entries: dict[int, bytes] = {}
+    for path in sorted(data_directory.rglob("[0-9]*.log")):
+        for batch in _records(path.read_bytes()):
+            entries.update(_commands(batch))
+    return entries
+
+
+def backup(content: bytes) -> tuple[dict[bytes, bytes], bytes]:
+    """The history records and the snapshot in a small file of `cluster snapshot save`."""
+    file = _Reader(content[:-_CHECKSUM_BYTES].removeprefix(_BACKUP_MAGIC))
+    file.section()
+    records: dict[bytes, bytes] = {}
+    if file.rest.startswith(_HISTORY_MAGIC):
+        file.take(len(_HISTORY_MAGIC))
+        while section := file.section():
+            page = _Reader(section[1:])
+            records.update((page.string(), page.string()) for _ in range(page.varint()))
+    return records, file.rest
+
+
+def _records(content: bytes) -> Iterator[bytes]:
+    record = b""
+    for start in range(0, len(content), _BLOCK_BYTES):
+        block = _Reader(content[start : start + _BLOCK_BYTES])
+        while len(block.rest) >= _FRAGMENT_HEADER_BYTES:
+            header = block.take(_FRAGMENT_HEADER_BYTES)
+            record += block.take(int.from_bytes(header[4:6], "little"))
+            if header[6] in (_FULL, _LAST):
+                yield record
+                record = b""
+
+
+def _commands(batch: bytes) -> Iterator[tuple[int, bytes]]:
+    operations = _Reader(batch[_BATCH_HEADER_BYTES:])
+    while operations.rest:
+        operation, family = operations.varint(), operations.varint()
+        strings = [operations.string() for _ in range(_STRINGS[operation])]
+        if (operation, family) == (_PUT, _LOG_FAMILY):
+            entry = _Reader(strings[1])
+            _version, _term, _leader, index, kind = (entry.varint() for _ in range(5))
+            if kind == _NORMAL:
+                yield index, entry.string()
