@@ -1,4 +1,8 @@
-"""The external system on which steps act: one file of events for each program."""
+"""The external system on which steps act: one file of events for each program. `../generator/history.py` lists them.
+
+A *receipt* is `ID/TOKEN/KEY`: the step, its argument and its idempotency key. Each call notes its effect, and the model
+decides which of them an external system would have taken for a duplicate.
+"""
 
 from __future__ import annotations
 
@@ -17,8 +21,18 @@ import rekindle
 Op = dict[str, Any]
 
 TIMEOUT = 0.1
-KILL_DELAY = 0.4
-"""Starting a process is slow, so one kill serves all steps that ask for it within this time."""
+_LIMITED_DURATION = 0.005
+_KILL_POLL_INTERVAL = 0.02
+_PROCESS = f"{os.getpid()}-{os.urandom(4).hex()}"
+_encode = json.JSONEncoder(separators=(",", ":")).encode
+
+
+def _append(path: str, line: list[Any]) -> None:
+    file = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+    try:
+        os.write(file, f"{_encode(line)}\n".encode())
+    finally:
+        os.close(file)
 
 
 @dataclass(frozen=True)
@@ -31,15 +45,13 @@ class World:
 
     def note(self, event: str, id: int, value: Any = None) -> None:
         """Appends an event."""
-        record = {"event": event, "id": id, "value": value, "session": self.session, "role": self.role}
-        with open(self.path, "a") as file:
-            file.write(json.dumps({**record, "pid": os.getpid()}) + "\n")
+        _append(self.path, [event, id, self.session, self.role, value, _PROCESS, time.time()])
 
     def values(self, event: str, id: int) -> list[Any]:
-        """Returns the values of an operation's earlier events."""
-        with open(self.path) as file:
-            records = [json.loads(line) for line in file if line.endswith("\n")]
-        return [record["value"] for record in records if (record["event"], record["id"]) == (event, id)]
+        """Returns the values of an operation's earlier events in this session."""
+        prefix = f'["{event}",{id},"{self.session}",'.encode()
+        with open(self.path, "rb") as file:
+            return [json.loads(line)[4] for line in file if line.startswith(prefix) and line.endswith(b"\n")]
 
     def is_among_first(self, count: int, event: str, id: int) -> bool:
         """Notes the event unless it has happened `count` times."""
@@ -48,62 +60,90 @@ class World:
         self.note(event, id)
         return True
 
+    def noise(self, id: int) -> int:
+        """Returns a token that differs the first three times, as a nondeterministic computation would."""
+        self.is_among_first(3, "noise", id)
+        return len(self.values("noise", id))
+
+    def request_kill(self) -> None:
+        """Starting a process is slow, so the driver collects the requests, and one kill serves many."""
+        directory = os.path.dirname(self.path)
+        _die_when_ordered(f"{directory}/kill-{_PROCESS}")
+        _append(f"{directory}/kills", [_PROCESS, self.role])
+
 
 @functools.cache
-def _schedule_kill(directory: str) -> None:
-    def kill() -> None:
-        open(f"{directory}/killed-{os.getpid()}", "w").close()
+def _die_when_ordered(order: str) -> None:
+    def watch() -> None:
+        while not os.path.exists(order):
+            time.sleep(_KILL_POLL_INTERVAL)
         os.kill(os.getpid(), signal.SIGKILL)
 
-    threading.Timer(KILL_DELAY, kill).start()
+    threading.Thread(target=watch, daemon=True).start()
 
 
-def _act(world: World, op: Op) -> bool:
-    """Makes one call of a step. Returns False if the call must never return."""
-    id, key = op["id"], rekindle.idempotency_key()
-    world.note("call", id, key)
-    if world.is_among_first(op["errors"], "error", id):
-        raise ConnectionError(id)
-    if op["timeout"] == "hang" and world.is_among_first(1, "hang", id):
-        return False
-    if op["timeout"] == "late":
-        time.sleep(2 * TIMEOUT)
-    crashes = op["crash"] and world.is_among_first(1, "crash", id)
-    is_duplicate = op["recovery"] == "idempotent" and key in world.values("effect", id)
-    if not is_duplicate and not (crashes and op["crash"] == "before"):
-        world.note("effect", id, key)
+def _receipt(op: Op, token: int) -> str:
+    return f"{op['id']}/{token}/{rekindle.idempotency_key()}"
+
+
+def _begin(world: World, op: Op, receipt: str) -> bool:
+    """Begins one call of a step. Returns whether it outlasts its timeout."""
+    world.note("call", op["id"], receipt)
+    if world.is_among_first(op["errors"], "refusal", op["id"]):
+        raise ConnectionError(op["id"])
+    return bool(op["timeout"]) and world.is_among_first(1, op["timeout"], op["id"])
+
+
+def _end(world: World, op: Op, receipt: str) -> bool:
+    """Has the call's effect. Returns False if the call must wait for the end of its process."""
+    crashes = op["crash"] and world.is_among_first(1, "crash", op["id"])
+    if not (crashes and op["crash"] == "before"):
+        world.note("effect", op["id"], receipt)
     if crashes:
-        _schedule_kill(os.path.dirname(world.path))
+        world.request_kill()
     return not crashes
 
 
-def act_in_thread(world: World, op: Op) -> str:
+def act_in_thread(world: World, op: Op, token: int) -> str:
     """A synchronous step."""
-    if not _act(world, op):
+    receipt = _receipt(op, token)
+    if _begin(world, op, receipt):
+        time.sleep(2 * TIMEOUT)
+    elif op["limited"]:
+        time.sleep(_LIMITED_DURATION)
+    if not _end(world, op, receipt):
         threading.Event().wait()
-    return f"receipt {op['id']}"
+    return receipt
 
 
-async def act(world: World, op: Op) -> str:
+async def act(world: World, op: Op, token: int) -> str:
     """An asynchronous step."""
-    if not _act(world, op):
+    receipt = _receipt(op, token)
+    if _begin(world, op, receipt):
         await asyncio.Event().wait()
-    return f"receipt {op['id']}"
+    elif op["limited"]:
+        await asyncio.sleep(_LIMITED_DURATION)
+    if not _end(world, op, receipt):
+        await asyncio.Event().wait()
+    return receipt
 
 
-async def look_up(world: World, op: Op) -> str:
-    """Finds the outcome of an interrupted step."""
-    world.note("lookup", op["id"], rekindle.idempotency_key())
-    if world.is_among_first(op["lookup_errors"], "lookup error", op["id"]):
-        raise ConnectionError(op["id"])
-    if world.values("effect", op["id"]):
-        return f"receipt {op['id']}"
+async def look_up(world: World, op: Op, token: int) -> str:
+    """Finds the effect of an interrupted step by its arguments, as a search for an order's payment would."""
+    id = op["id"]
+    world.note("lookup", id, _receipt(op, token))
+    if world.is_among_first(op["lookup_errors"], "lookup error", id):
+        raise ConnectionError(id)
+    undone = {receipt for receipt, _ in world.values("undo", id)}
+    for receipt in map(str, world.values("effect", id)):
+        if receipt.startswith(f"{id}/{token}/") and receipt not in undone:
+            return receipt
     if not_executed := getattr(rekindle, "NotExecuted", None):
         raise not_executed
-    # Commit 9339f13e has no way to report this, so its lookups perform the step themselves.
-    return await act(world, {**op, "timeout": None})
+    # Release 0.2.0 has no way to report this, so its lookups perform the step themselves.
+    return await act(world, {**op, "timeout": None}, token)
 
 
-async def undo(receipt: str, world: World, op: Op) -> None:
+async def undo(receipt: str, world: World, op: Op, token: int) -> None:
     """A compensation."""
-    world.note("undo", op["id"], receipt)
+    world.note("undo", op["id"], [receipt, rekindle.idempotency_key()])

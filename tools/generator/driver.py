@@ -1,104 +1,145 @@
-"""Starts a private cluster, and plays the client of each program."""
+"""Plays the client of one program, and checks what it leaves behind."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 import json
-import os
-import subprocess
-import sys
 import time
-from collections.abc import Iterator
 from dataclasses import asdict
 from pathlib import Path
 
 import rekindle
 
-from .model import Event, History
-from .programs import Program
+from . import model
+from .history import Event, History, Violation
+from .kills import Killer
+from .programs import Child, Op, Program, walk
+from .steps import PENDING
 
-INTERPRETERS = {"python": "interpreter.py"}
-_MAX_RESUMES = 5
+_MAX_RESUMES = 30
 _SIGNAL_INTERVAL = 0.3
+_CHILD_POLL_INTERVAL = 15
+_PENDING_POLL_INTERVAL = 0.1
+_PENDING_TIMEOUT = 30
 
 
-@contextlib.contextmanager
-def cluster(binary: str, language: str, directory: Path) -> Iterator[list[str]]:
-    """Runs a cluster on loopback with one interpreter deployed, and yields its endpoints."""
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("REKINDLE_")}
-    file = Path(__file__).parents[1] / "generator-app" / INTERPRETERS[language]
-    command = [binary, "dev", str(file), "--endpoints", "127.0.0.1:0", "--web", "127.0.0.1:0", "-o", "json"]
-    output, log = directory / "cluster.jsonl", directory / "cluster.log"
-    with output.open("w") as stdout, log.open("w") as stderr:
-        environment["REKINDLE_PYTHON"] = sys.executable
-        process = subprocess.Popen(command, env=environment, stdin=subprocess.DEVNULL, stdout=stdout, stderr=stderr)
-    try:
-        while "\n" not in (text := output.read_text()):
-            if process.poll() is not None:
-                raise RuntimeError(f"the cluster did not start:\n{log.read_text()}")
-            time.sleep(0.05)
-        yield json.loads(text.partition("\n")[0])["endpoints"]
-    finally:
-        process.terminate()
-        process.wait()
+class Run:
+    """A program's sessions. The name of the file with their events is the id of the first."""
 
+    def __init__(self, client: rekindle.AsyncClient, killer: Killer, program: Program, path: Path) -> None:
+        self._client, self._killer, self._program, self._path = client, killer, program, path
+        self.history = History(path.stem, [], {})
+        self._resumes = 0
+        self._first_kill = killer.recent
 
-async def play(client: rekindle.AsyncClient, app: str, program: Program, path: Path, timeout: float) -> History:
-    """Runs a program until its sessions have finished, or for `timeout` seconds. The file's name is the session's id."""
-    path.touch()
-    handle = await client.start(app, {"program": asdict(program), "path": str(path)}, id=path.stem)
-    history = History(handle.id, [], {})
-    inputs = asyncio.gather(_answer(handle, program), _cancel(handle, program))
-    deadline = time.monotonic() + timeout
-    history.statuses[handle.id] = await _finish(handle, history, deadline)
-    inputs.cancel()
-    with contextlib.suppress(asyncio.CancelledError):
-        await inputs
-    if any(op.kind == "output" for op in program.ops):
-        history.outputs = await handle.outputs("main", follow=False)
-    # A child may still be compensating after its parent has finished.
-    while True:
-        history.events = [Event(**json.loads(line)) for line in path.read_text().split("\n")[:-1]]
-        children = {event.session for event in history.events} - history.statuses.keys()
-        if not children:
-            break
-        for child in children:
-            history.statuses[child] = await _finish(client.session(child), history, deadline)
-    history.killed = {it for it in {event.pid for event in history.events} if (path.parent / f"killed-{it}").exists()}
-    return history
+    async def play(self, app: str, timeout: float) -> list[Violation]:
+        """Runs the program until its sessions have finished, or for `timeout` seconds. Returns the broken rules."""
+        program, history, deadline = self._program, self.history, time.monotonic() + timeout
+        self._path.touch()
+        job = {"program": asdict(program), "path": str(self._path), "origin": [0, 0]}
+        handle = await self._client.start(f"{app}.{program.rollback}" if program.rollback else app, job, id=history.session)
+        inputs = [asyncio.create_task(it) for it in (self._signal(handle), self._cancel(handle))]
+        answers = [asyncio.create_task(self._request(handle, op)) for op in program.ops if op.kind == "request"]
+        if any(op.kind == "output" for op in program.ops):
+            answers.append(asyncio.create_task(self._follow(handle)))
+        if any(isinstance(op, Child) for op in walk(program.ops)):
+            inputs.append(asyncio.create_task(self._resume_children()))
+        history.statuses[handle.id] = await self._finish(handle, deadline)
+        if answers and history.statuses[handle.id] in ("completed", "failed", "cancelled"):
+            await asyncio.wait(answers, timeout=max(0, deadline - time.monotonic()))
+        for task in inputs + answers:
+            task.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await task
+        return await self._check(deadline)
 
+    async def _check(self, deadline: float) -> list[Violation]:
+        violations = await self._check_now(deadline)
+        self._killer.holds += 1
+        patience = time.monotonic() + _PENDING_TIMEOUT
+        while violations and all(it.rule == PENDING for it in violations) and time.monotonic() < patience:
+            await asyncio.sleep(_PENDING_POLL_INTERVAL)
+            violations = await self._check_now(deadline)
+        self._killer.holds -= 1
+        return violations
 
-async def _finish(handle: rekindle.AsyncHandle, history: History, deadline: float) -> str:
-    """Waits for a session, and resumes it when it pauses. Returns its last status."""
-    while True:
-        try:
-            result = await handle.result(deadline - time.monotonic(), or_paused=True)
-        except rekindle.SessionPaused as paused:
-            history.pauses.append(paused.reason)
-            if len(history.pauses) > _MAX_RESUMES:
-                return "paused"
-            with contextlib.suppress(rekindle.NotPaused, rekindle.SessionEnded):
-                await handle.resume()
-        except (rekindle.SessionError, rekindle.Timeout):
-            return str((await handle.status()).status)
-        else:
-            if handle.id == history.session:
-                history.result = result
-            return "completed"
+    async def _check_now(self, deadline: float) -> list[Violation]:
+        history = self.history
+        # A child may still be compensating after its parent has finished.
+        while children := self._read() - history.statuses.keys():
+            for child in children:
+                history.statuses[child] = await self._finish(self._client.session(child), deadline)
+        processes = {event.process for event in history.events if event.process}
+        history.killed = processes & self._killer.killed
+        history.gone = set(filter(self._killer.is_gone, processes))
+        history.struck = set(self._killer.roles[self._first_kill :])
+        return model.check(self._program, history)
 
+    def _read(self) -> set[str]:
+        """Reads the events, and returns their sessions."""
+        lines = self._path.read_text().split("\n")[:-1]
+        self.history.events = [Event(at, *fields) for at, fields in enumerate(json.loads(f"[{','.join(lines)}]"))]
+        return {event.session for event in self.history.events}
 
-async def _answer(handle: rekindle.AsyncHandle, program: Program) -> None:
-    """Sends the signals, some before and some after their questions."""
-    with contextlib.suppress(rekindle.SessionEnded):
-        for op in program.ops:
-            if op.kind == "ask":
-                await asyncio.sleep(op.id % 3 * _SIGNAL_INTERVAL)
-                await handle.signal("user", "answer", op.id)
+    async def _finish(self, handle: rekindle.AsyncHandle, deadline: float) -> str:
+        """Waits for a session, and resumes it when it pauses. Returns its last status."""
+        while True:
+            try:
+                result = await handle.result(deadline - time.monotonic(), or_paused=True)
+            except rekindle.SessionPaused as paused:
+                if not await self._resume(handle, paused.reason):
+                    return "paused"
+            except rekindle.SessionFailed:
+                return "failed"
+            except rekindle.SessionCancelled:
+                return "cancelled"
+            except (rekindle.SessionError, rekindle.Timeout):
+                return str((await handle.status()).status)
+            else:
+                if handle.id == self.history.session:
+                    self.history.result = result
+                return "completed"
 
+    async def _resume(self, handle: rekindle.AsyncHandle, reason: str) -> bool:
+        self._resumes += 1
+        if self._resumes > _MAX_RESUMES:
+            return False
+        with self._path.open("a") as file:
+            file.write(json.dumps(["resume", 0, handle.id, "", reason, "", time.time()]) + "\n")
+        with contextlib.suppress(rekindle.NotPaused, rekindle.SessionEnded):
+            await handle.resume()
+        return True
 
-async def _cancel(handle: rekindle.AsyncHandle, program: Program) -> None:
-    if program.ending == "cancel":
-        await asyncio.sleep(program.cancel_ms / 1000)
+    async def _resume_children(self) -> None:
+        while True:
+            await asyncio.sleep(_CHILD_POLL_INTERVAL)
+            for child in map(self._client.session, self._read() - {self.history.session}):
+                if (info := await child.status()).status == "paused":
+                    await self._resume(child, info.reason or "")
+
+    async def _signal(self, handle: rekindle.AsyncHandle) -> None:
+        """Sends the signals, some before and some after their questions."""
         with contextlib.suppress(rekindle.SessionEnded):
-            await handle.cancel()
+            for op in self._program.ops:
+                if op.kind in ("ask", "signal"):
+                    await asyncio.sleep(op.id % 3 * _SIGNAL_INTERVAL)
+                    if op.kind == "ask":
+                        await handle.signal("user", "answer", op.id)
+                    else:
+                        await handle.send("tick", op.id, role="main")
+
+    async def _request(self, handle: rekindle.AsyncHandle, op: Op) -> None:
+        await asyncio.sleep(op.id % 3 * _SIGNAL_INTERVAL)
+        with contextlib.suppress(rekindle.SessionEnded, rekindle.SessionError):
+            self.history.replies[op.id] = await handle.request(f"request {op.id}", op.id, role="main")
+
+    async def _follow(self, handle: rekindle.AsyncHandle) -> None:
+        async for output in handle.outputs("main"):
+            self.history.outputs.append(output)
+
+    async def _cancel(self, handle: rekindle.AsyncHandle) -> None:
+        if self._program.ending == "cancel":
+            await asyncio.sleep(self._program.cancel_ms / 1000)
+            with contextlib.suppress(rekindle.SessionEnded):
+                await handle.cancel()

@@ -1,256 +1,243 @@
 """Decides whether the manual allows what a program did. It shares no code with an SDK or the engine.
 
-Timing is not controlled, and a kill also hits the other sessions of a process. The model therefore computes the set of
-allowed outcomes, and widens it only for roles whose process was in fact killed.
+Timing is not controlled, and a kill also hits the other sessions of a process. So the model predicts no outcome. It
+requires a cause among the events for each one: a kill for an unknown outcome, enough time for a timeout, and so on.
 """
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-from dataclasses import dataclass, field, replace
+import re
 from itertools import permutations
-from typing import Any, NamedTuple
+from typing import Any
 
+from .history import History, Session, Violation
 from .programs import Checkpoint, Child, Op, Program, Round, Step, Tasks, walk
+from .retractions import Retractions
+from .steps import Executions
 
 _STATUS = {"return": "completed", "fail": "failed", "cancel": "cancelled"}
 _RUNTIME_LABEL = {"helper": "failed", "timed": "late", "fragile": "crash"}
-
-
-class Event(NamedTuple):
-    """A line of a program's file."""
-
-    event: str
-    id: int
-    value: Any
-    session: str
-    role: str
-    pid: int
-
-
-@dataclass
-class History:
-    """What a run left behind.
-
-    Attributes:
-        statuses: Of the session and its children, by id.
-        killed: The processes that killed themselves.
-        pauses: The reason for each time that the session paused.
-    """
-
-    session: str
-    events: list[Event]
-    statuses: dict[str, str]
-    result: Any = None
-    outputs: list[int] = field(default_factory=list)
-    killed: set[int] = field(default_factory=set)
-    pauses: list[str] = field(default_factory=list)
-
-
-class Violation(NamedTuple):
-    """A broken rule."""
-
-    rule: str
-    detail: str
+_MAX_RESTARTS = 5
+_FAILURES_PER_ROUND = 2
 
 
 def check(program: Program, history: History) -> list[Violation]:
     """Returns the rules that the history breaks."""
-    events, reruns = _without_retracted(program, history.events)
-    return _Checker(replace(history, events=events), reruns).check(program)
+    session = Session(history, history.session, [])
+    session.require(session.status == _STATUS[program.ending], "status", f"the session is {session.status}")
+    (_Rollbacks if program.rollback else _Replays)(session, program, {}).check(history.result)
+    _check_client(session, program)
+    _check_limit(session, program)
+    return list(dict.fromkeys(session.violations))
 
 
-def _all_ops(program: Program) -> list[Op]:
-    ops = list(walk(program.setup + program.ops))
-    return ops + [nested for op in ops if isinstance(op, Child) for nested in _all_ops(op.program)]
+def _check_client(session: Session, program: Program) -> None:
+    history = session.history
+    values = history.result if session.status == "completed" else [session.value(op.id) for op in program.ops]
+    outputs = [[op.id, value] for op, value in zip(program.ops, values) if op.kind == "output"]
+    # A session that stops releases only the outputs before its stable line.
+    is_whole = session.status == "completed" or (session.status == "failed" and not program.rollback)
+    if not is_whole:
+        outputs = outputs[: len(history.outputs)]
+    session.require(history.outputs == outputs, "outputs", f"the outputs are {history.outputs}, not {outputs}")
+    for id in (op.id for op in program.ops if op.kind == "request"):
+        reply = history.replies.get(id)
+        session.require(reply == -id or (reply is None and not is_whole), "reply", f"request {id} got {reply}")
 
 
-def _without_retracted(program: Program, events: list[Event]) -> tuple[list[Event], Counter[int]]:
-    """Leaves out the failures that a restart has replaced, and counts them by step.
-
-    If a role raises an exception and has made no call since an idempotent step without a compensation failed, its
-    restart tries that step once more.
-    """
-    ops = _all_ops(program)
-    repeatable = {op.id for op in ops if isinstance(op, Step) and op.recovery == "idempotent" and not op.compensate}
-    nested = {op.id: {it.id for it in walk([op])} for op in ops if isinstance(op, Tasks)}
-    since_call: dict[tuple[str, str], list[Event]] = defaultdict(list)
-    reruns: Counter[int] = Counter()
-    dropped: set[int] = set()
-    for position, event in enumerate(events):
-        values = since_call[event.session, event.role]
-        if event.event == "value":
-            values.append(event)
-        elif event.event == "raise":
-            failed = {it.id for it in values if it.id in repeatable and it.value in ("error", "timeout")}
-            failed &= {it.id for it in events[position:] if it.event == "call"}
-            reruns.update(failed)
-            void = failed | {id for id, members in nested.items() if members & failed}
-            dropped.update(at for at, it in enumerate(events[:position]) if it.event == "value" and it.id in void)
-        if event.event in ("start", "call", "lookup", "raise"):
-            values.clear()
-    return [event for position, event in enumerate(events) if position not in dropped], reruns
+def _check_limit(session: Session, program: Program) -> None:
+    limited = {op.id for op in walk(program.ops) if isinstance(op, Step) and op.limited}
+    events = [event for event in session.events if event.id in limited and event.event in ("call", "effect")]
+    for before, effect in zip(events, events[1:]):
+        if effect.event == "effect" and any(it.value == effect.value for it in session.of("value", effect.id)):
+            session.require(before.id == effect.id, "limit", f"steps {before.id} and {effect.id} ran at once")
 
 
 class _Checker:
-    def __init__(self, history: History, reruns: Counter[int]) -> None:
-        self._history = history
-        self._reruns = reruns
-        self._violations: list[Violation] = []
-        self._positions: dict[tuple[str, int], list[int]] = defaultdict(list)
-        for position, event in enumerate(history.events):
-            self._positions[event.event, event.id].append(position)
-        self._killed = {(event.session, event.role) for event in history.events if event.pid in history.killed}
-        self._owners: dict[Any, int] = {}
-        self._in_lost_round: set[int] = set()
-        """The operations of rounds that the role did not finish."""
+    """The rules that hold with and without rollbacks. `owners` has the operation that uses each key or UUID."""
 
-    def check(self, program: Program) -> list[Violation]:
-        history = self._history
-        status = history.statuses[history.session]
-        for reason in history.pauses:
-            is_planned = any(isinstance(op, Step) and not op.catch for op in program.ops) or self._killed
-            self._require("replay" not in reason, "replay", f"the session paused: {reason}")
-            self._require(is_planned or self._count_raises(program) > 3, "status", f"the session paused: {reason}")
-        self._require(status == _STATUS[program.ending], "status", f"the session is {status}")
-        for session, other in history.statuses.items():
-            self._require(other in _STATUS.values(), "status", f"session {session} is {other}")
-        self._session(program, has_finished=status in ("completed", "failed"))
-        if status == "completed":
-            expected = [self._value(op.id) for op in program.ops]
-            self._require(history.result == expected, "result", f"the result is {history.result}, not {expected}")
-        outputs = [op.id for op in program.ops if op.kind == "output"]
-        if status == "cancelled":
-            outputs = outputs[: len(history.outputs)]
-        self._require(history.outputs == outputs, "outputs", f"the outputs are {history.outputs}, not {outputs}")
-        return self._violations
+    def __init__(self, session: Session, program: Program, owners: dict[str, tuple[str, int]]) -> None:
+        self._session, self._program, self._owners = session, program, owners
+        self._require = session.require
+        self._retractions = Retractions(session, program.setup + program.ops)
+        self._rounds = {it.id: op for op in program.ops if isinstance(op, Round) for it in op.ops}
 
-    def _session(self, program: Program, has_finished: bool) -> None:
-        if program.first_draw is not None:
-            self._op(Op("draw", program.first_draw), has_finished)
-        self._sequence(program.setup, has_finished and program.ending == "return")
-        self._sequence(program.ops, has_finished)
-        steps = [op for op in walk(program.setup + program.ops) if isinstance(op, Step)]
-        for first, second in permutations(steps, 2):
-            seen, called = self._positions["value", first.id], self._positions["call", second.id]
-            undone = self._positions["undo", first.id], self._positions["undo", second.id]
-            if seen and called and seen[0] < called[0] and all(undone) and not (first.timeout or second.timeout):
-                self._require(undone[1][0] < undone[0][0], "order", f"step {first.id} is undone before {second.id}")
+    def _check_session(self) -> None:
+        session, program = self._session, self._program
+        for resume in session.resumes:
+            self._require(self._explains(resume.value), "status", f"the session paused: {resume.value}")
+        first = [] if program.first_draw is None else [Op("draw", program.first_draw)]
+        self._check_replays(first, session.status in ("completed", "failed"))
+        # No message precedes the setup, so no rollback reaches it.
+        self._check_replays(program.setup, session.status == "completed")
+        for op in walk(program.ops):
+            if isinstance(op, Child):
+                self._check_children(op)
 
-    def _sequence(self, ops: list[Op], has_finished: bool) -> None:
+    def _explains(self, pause: str) -> bool:
+        has_failed = any(self._session.failures(role) > _MAX_RESTARTS for role in ("main", "helper"))
+        return has_failed and "replay" not in pause and "rolled back" not in pause
+
+    def _check_replays(self, ops: list[Op], has_finished: bool) -> None:
+        """Checks operations that every incarnation has to repeat with the same values."""
         for op in ops:
-            if not isinstance(op, Checkpoint):
-                self._op(op, has_finished)
+            if isinstance(op, Checkpoint):
+                continue
+            values, value = self._session.of("value", op.id), self._session.value(op.id)
+            self._require(values or not has_finished, "skipped", f"{op.kind} {op.id} never finished")
+            for first, second in zip(values, values[1:]):
+                is_alike = first.value == second.value or self._retractions.separates(first, second)
+                self._require(is_alike, "replay", f"{op.kind} {op.id} gave {first.value}, and then {second.value}")
+            if isinstance(op, Step):
+                self._executions(op, is_exposed=False).check_single(self._retractions.reruns[op.id])
+            elif isinstance(op, Tasks):
+                for index, branch in enumerate(op.branches):
+                    self._check_replays(branch, bool(values) and (op.kind == "gather" or value[0] == index))
+            elif isinstance(op, Round):
+                self._check_replays(op.ops, bool(values) and value[0] == "done")
+            if values:
+                self._check_value(op, value)
 
-    def _op(self, op: Op, has_finished: bool) -> None:
-        values = [event.value for event in self._events("value", op.id)]
-        self._require(values or not has_finished, "skipped", f"{op.kind} {op.id} never finished")
-        self._require(all(it == values[0] for it in values), "replay", f"{op.kind} {op.id} had the values {values}")
-        value = self._value(op.id)
-        allowed: list[Any] = [None]
-        if isinstance(op, Step):
-            allowed = self._step(op, value)
-        elif isinstance(op, Tasks):
-            for index, branch in enumerate(op.branches):
-                self._sequence(branch, bool(values) and (op.kind == "gather" or value == index))
-            gathered = [[self._value(it.id) for it in branch] for branch in op.branches]
-            allowed = [gathered] if op.kind == "gather" else list(range(len(op.branches)))
-        elif isinstance(op, Round):
-            self._in_lost_round.update(it.id for it in op.ops if value != "done")
-            self._sequence(op.ops, value == "done")
-            allowed = self._round(op)
+    def _check_value(self, op: Op, value: Any) -> None:
+        """Checks what does not depend on the other operations."""
+        allowed = [value]
+        if isinstance(op, Round):
+            value, allowed = value[0], self._labels(op)
         elif isinstance(op, Child):
-            self._session(op.program, bool(values))
-            allowed = ["failed" if op.program.ending == "fail" else [self._value(it.id) for it in op.program.ops]]
-        elif op.kind == "ask":
+            child = self._children(op).get(value[0])
+            self._require(child, "child", f"child {op.id} returned without running")
+            if child is not None:
+                self._require(child.status == _STATUS[op.program.ending], "status", f"child {op.id} is {child.status}")
+                result = [child.value(it.id) for it in op.program.ops]
+                allowed = [[value[0], "failed" if op.program.ending == "fail" else result]]
+        elif op.kind in ("ask", "signal", "request"):
             allowed = [op.id]
-        elif op.kind == "draw" and values:
+        elif op.kind == "draw":
             self._claim(value[0], op.id, "uuid")
-            allowed = [value]
-        self._require(not values or value in allowed, "result", f"{op.kind} {op.id} gave {value}, not one of {allowed}")
+        self._require(value in allowed, "result", f"{op.kind} {op.id} gave {value}, not one of {allowed}")
 
-    def _round(self, op: Round) -> list[Any]:
+    def _labels(self, op: Round) -> list[str]:
         """Returns the labels that may end a round."""
-        role = "fragile" if op.kind == "fragile" else "helper"
-        events = [
-            event for event in self._history.events if (event.session, event.role) == (self._history.session, role)
-        ]
-        has_failed = any(event.event == "raise" or event.pid in self._history.killed for event in events)
-        # A busy machine may miss any deadline, and a role that has crashed stays down.
-        was_down = role == "fragile" and self._has_crash_before(op)
-        may_be_taken = op.abandon or op.kind == "timed" or has_failed or was_down or bool(self._history.killed)
-        return ([] if op.abandon or was_down else ["done"]) + ([_RUNTIME_LABEL[op.kind]] if may_be_taken else [])
+        # A busy machine may miss any deadline.
+        may_be_taken = op.kind == "timed" or self._may_fail(op)
+        return ([] if op.abandon else ["done"]) + ([_RUNTIME_LABEL[op.kind]] if may_be_taken else [])
 
-    def _has_crash_before(self, op: Round) -> bool:
-        return any(it.event == "value" and it.value == "crash" and it.id < op.id for it in self._history.events)
+    def _may_fail(self, op: Round) -> bool:
+        role, least = ("fragile", 1) if op.kind == "fragile" else ("helper", _FAILURES_PER_ROUND)
+        return self._session.failures(role) + (role in self._session.history.struck) >= least
 
-    def _step(self, step: Step, value: Any) -> list[Any]:
-        """Checks a step's keys, effects and compensation. Returns its allowed values."""
-        name, receipt = f"step {step.id}", f"receipt {step.id}"
-        calls, lookups = self._events("call", step.id), self._events("lookup", step.id)
-        effects, undos = self._positions["effect", step.id], self._events("undo", step.id)
-        seen = calls + lookups + self._events("value", step.id)
-        was_killed = any((event.session, event.role) in self._killed for event in seen)
+    def _check_result(self, ops: list[Op], values: Any) -> dict[int, Any]:
+        """Checks the values of one execution against each other. Returns all that they contain, by operation."""
+        found: dict[int, Any] = {}
+        served: dict[str, list[list[int]]] = {"helper": [], "fragile": []}
+        is_down = False
+        for op, value in zip(ops, values):
+            found[op.id] = value
+            if isinstance(op, Tasks):
+                for index, inner in enumerate(value) if op.kind == "gather" else [value]:
+                    found |= self._check_result(op.branches[index], inner)
+            elif isinstance(op, Round) and value[0] == "done":
+                role = "fragile" if op.kind == "fragile" else "helper"
+                served[role].append([op.id, value[1]])
+                expected = served[role] if role == "fragile" or self._program.rollback else []
+                self._require(value[2][0] == expected, "orphan", f"{role} has served {value[2][0]}, not {expected}")
+                self._require(role == "helper" or not is_down, "result", f"round {op.id} ran after a crash")
+                found |= self._check_result(op.ops, value[2][1])
+            is_down |= op.kind == "fragile" and value[0] == "crash"
+        return found
 
-        keys = {event.value for event in calls + lookups}
-        self._require(len(keys) <= 1, "key", f"{name} had {len(keys)} idempotency keys")
-        for key in keys:
+    def _children(self, op: Child) -> dict[int, Session]:
+        """The sessions that ran for an operation, by token."""
+        history = self._session.history
+        ids: dict[int, str] = {}
+        for start in history.events:
+            if start.event == "start" and start.id == op.id:
+                known = ids.setdefault(start.value[1], start.session)
+                self._require(known == start.session, "child", f"child {op.id} ran as {known} and {start.session}")
+        return {token: Session(history, id, self._session.violations) for token, id in ids.items()}
+
+    def _check_children(self, op: Child) -> None:
+        for child in self._children(op).values():
+            is_final = child.status in (_STATUS[op.program.ending], "cancelled")
+            self._require(is_final, "status", f"child {op.id} is {child.status}")
+            _Replays(child, op.program, self._owners).check([child.value(it.id) for it in op.program.ops])
+
+    def _executions(self, step: Step, is_exposed: bool) -> Executions:
+        round = self._rounds.get(step.id)
+        if round is None:
+            is_lost = False
+        elif is_exposed:
+            is_lost = self._may_fail(round)
+        else:
+            # A session can stop before `main` has received the branch.
+            label = (self._session.value(round.id) or [None])[0]
+            is_lost = label != "done"
+        executions = Executions(self._session, step, is_lost, is_exposed)
+        for key in executions.keys():
             self._claim(key, step.id, "key")
-        self._require(len(effects) <= 1, "effect", f"{name} had its effect {len(effects)} times")
-        self._require(effects or value != receipt, "effect", f"{name} succeeded without its effect")
-        self._require(not effects or value != "error", "effect", f"{name} had its effect, but reported an error")
-        attempts = step.attempts + self._reruns[step.id]
-        if not was_killed:
-            is_counted = len(calls) == attempts if value == "error" else len(calls) <= attempts
-            self._require(is_counted, "attempts", f"{name} ran {len(calls)} times, with {attempts} attempts")
+        return executions
 
-        lookup_failed = bool(self._positions["lookup error", step.id])
-        is_stopped = bool(seen) and self._history.statuses[seen[0].session] in ("failed", "cancelled")
-        if undos:
-            is_late = (step.timeout == "late" or step.id in self._in_lost_round) and value != receipt
-            self._require(step.compensate and effects, "undo", f"{name} was undone, but had nothing to undo")
-            self._require(is_stopped or is_late, "undo", f"{name} was undone, but its session did not fail")
-            self._require(all(it.value == receipt for it in undos), "undo", f"{name} was undone with another result")
-            self._require(len(undos) == 1 or undos[0].pid in self._history.killed, "undo", f"{name} was undone twice")
-        elif step.compensate and effects and (is_stopped or value == "timeout"):
-            self._require(self._may_stay_unknown(step, value), "undo", f"{name} was not undone")
+    def _claim(self, identifier: str, id: int, rule: str) -> None:
+        owner = self._owners.setdefault(identifier, (self._session.id, id))
+        self._require(owner == (self._session.id, id), rule, f"operations {owner[1]} and {id} share a {rule}")
 
-        failures = step.errors + (step.timeout == "hang")
-        allowed = [receipt] if failures < attempts or (was_killed and step.errors < 100) else []
-        if step.errors >= step.attempts:
-            allowed.append("error")
-        if step.timeout == "late" or (step.timeout and step.attempts == 1):
-            allowed.append("timeout")
-        if (was_killed and step.recovery == "none") or (lookup_failed and step.lookup_errors >= step.attempts):
-            allowed.append("unknown")
-        return allowed
 
-    def _may_stay_unknown(self, step: Step, value: Any) -> bool:
-        """Whether a kill lost the result of a step that had its effect, and the manual promises no way to recover it."""
-        if self._events("effect", step.id)[0].pid not in self._history.killed or value == f"receipt {step.id}":
-            return False
-        lookups = self._events("lookup", step.id)
-        return (
-            step.recovery == "none"
-            or (bool(lookups) and len(lookups) == len(self._positions["lookup error", step.id]))
-            # The attempt was recorded as failed, and only its own process could see its late success.
-            or (step.timeout == "late" and value in ("timeout", None))
-            or (step.id in self._in_lost_round and value is None)
-        )
+class _Replays(_Checker):
+    """A session whose roles are all deterministic."""
 
-    def _count_raises(self, program: Program) -> int:
-        return sum(op.kind == "raise" for op in walk(program.ops))
+    def check(self, result: Any) -> None:
+        session, ops = self._session, self._program.ops
+        self._check_session()
+        has_finished = session.status in ("completed", "failed")
+        self._check_replays(ops, has_finished)
+        values = [session.value(op.id) for op in ops]
+        if session.status == "completed":
+            self._require(result == values, "result", f"the result is {result}, not {values}")
+        if has_finished and not session.violations:
+            for id, value in self._check_result(ops, values).items():
+                self._require(value == session.value(id), "result", f"operation {id} is passed on as {value}")
+        self._check_order()
 
-    def _claim(self, identifier: Any, id: int, rule: str) -> None:
-        owner = self._owners.setdefault(identifier, id)
-        self._require(owner == id, rule, f"operations {owner} and {id} share the {rule} {identifier}")
+    def _check_order(self) -> None:
+        steps = [op for op in walk(self._program.setup + self._program.ops) if isinstance(op, Step)]
+        undos = {op.id: at for op in steps if (at := self._executions(op, is_exposed=False).first_undo()) is not None}
+        for first, second in permutations(undos, 2):
+            seen = [it for it in self._session.of("value", first) if "/" in it.value]
+            called = self._session.of("call", second)
+            if seen and called and seen[0] < called[0]:
+                self._require(undos[second] < undos[first], "order", f"step {first} is undone before {second}")
 
-    def _events(self, event: str, id: int) -> list[Event]:
-        return [self._history.events[position] for position in self._positions[event, id]]
 
-    def _value(self, id: int) -> Any:
-        return next((event.value for event in self._events("value", id)), None)
+class _Rollbacks(_Checker):
+    """A session in which `main` can take the other roles back. Its result tells which execution has survived."""
 
-    def _require(self, condition: object, rule: str, detail: str) -> None:
-        if not condition:
-            self._violations.append(Violation(rule, detail))
+    def check(self, result: Any) -> None:
+        session, ops = self._session, self._program.ops
+        self._check_session()
+        surviving = self._check_result(ops, result) if session.status == "completed" else {}
+        for op in walk(ops):
+            values = [event.value for event in session.of("value", op.id)]
+            if op.id in surviving and not isinstance(op, Checkpoint):
+                self._require(surviving[op.id] in values, "result", f"{op.kind} {op.id} never gave its result")
+                self._check_value(op, surviving[op.id])
+            if isinstance(op, Step):
+                round = self._rounds.get(op.id)
+                may_change_key = round is not None and round.kind == "helper" and self._may_fail(round)
+                self._executions(op, is_exposed=True).check_repeated(surviving.get(op.id), may_change_key)
+        self._check_bounds()
+
+    def _explains(self, pause: str) -> bool:
+        for step in (op for op in walk(self._program.ops) if isinstance(op, Step)):
+            if re.search(rf"rolled back across step `{step.name}\b", pause):
+                tokens = {begin.value for begin in self._session.of("begin", step.id)}
+                return len(tokens) > 1 and (step.recovery != "idempotent" or step.compensate)
+        return super()._explains(pause)
+
+    def _check_bounds(self) -> None:
+        """Nothing is undone unless `main` has restarted, a role has gone down, or the session stops."""
+        session = self._session
+        if session.is_stopped or "fragile" in session.history.struck or session.failures("fragile"):
+            return
+        if session.failures("main") == 0 and sum(start.role == "main" for start in session.of("start", 0)) == 1:
+            for step in (op for op in walk(self._program.ops) if isinstance(op, Step) and not op.timeout):
+                self._require(not session.of("undo", step.id), "undo", f"step {step.id} was undone without a rollback")

@@ -8,18 +8,25 @@ from random import Random
 from typing import Any, Literal
 
 Ending = Literal["return", "fail", "cancel"]
+Rollback = Literal["nondeterministic", "divergent"]
 
 
 @dataclass
 class Op:
     """An operation, with an id that is unique in its program and the program's children.
 
-    Kinds without further fields: `draw` reads a UUID, a random number and the time; `output` emits the id; `ask`
-    waits for a signal; `raise` raises an exception the first time.
+    Kinds without further fields: `draw` reads a UUID, a random number and the time; `output` emits the id and the
+    token; `ask` waits for an external role, `signal` for a signal, and `request` replies to a request; `raise` raises an
+    exception the first time.
+
+    Attributes:
+        noisy: Its token is 1 the first time that `main` reaches it, then 2, and from then on 3. In a round it is the
+            round's token. Any other operation has the token 0.
     """
 
     kind: str
     id: int
+    noisy: bool = field(default=False, kw_only=True)
 
 
 @dataclass
@@ -33,8 +40,9 @@ class Step(Op):
         errors: So many calls raise an exception before the effect.
         crash: The first call that gets so far kills its process, before or after the effect.
         lookup_errors: So many lookups raise an exception.
-        timeout: "hang": the first call never returns. "late": each call has its effect after the timeout.
-        catch: The role catches `OutcomeUnknown`. Otherwise the session pauses, and is resumed.
+        timeout: "hang": the first call never returns. "late": it has its effect after the timeout.
+        catch: The role catches a timeout and a failed lookup. Otherwise the session pauses, and is resumed.
+        limited: It waits for a limit of one step at a time in its program.
     """
 
     name: str
@@ -48,6 +56,7 @@ class Step(Op):
     lookup_errors: int = 0
     timeout: Literal["hang", "late"] | None = None
     catch: bool = True
+    limited: bool = False
 
 
 @dataclass
@@ -93,6 +102,7 @@ class Program:
         helper_checkpoint: Where in its loop `helper` calls `checkpoint`, without state.
         first_draw: The id of a UUID that `main` draws in its first line, also when it is restored.
         cancel_ms: When the client cancels the session, if that is its `ending`.
+        rollback: The workflow in which `main` has `deterministic=False`, or `on_divergence="rollback"`.
     """
 
     ops: list[Op]
@@ -101,18 +111,20 @@ class Program:
     helper_checkpoint: Literal["head", "tail"] | None = None
     first_draw: int | None = None
     cancel_ms: int = 0
+    rollback: Rollback | None = None
 
 
 @dataclass
 class Child(Op):
-    """A child session."""
+    """A child session, with `name` as its key."""
 
+    name: str
     program: Program
 
 
-def generate(seed: int) -> Program:
-    """Returns the same program for the same seed."""
-    return _Generator(seed).program(is_child=False)
+def generate(seed: int, basic: bool = False) -> Program:
+    """Returns the same program for the same seed. A `basic` one uses only what release 0.2.0 has."""
+    return _Generator(seed, basic).program()
 
 
 def walk(ops: list[Op]) -> Iterator[Op]:
@@ -124,31 +136,63 @@ def walk(ops: list[Op]) -> Iterator[Op]:
 
 
 class _Generator:
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, basic: bool) -> None:
         self._random = Random(seed)
+        self._basic = basic
         self._ids = 0
         # Each program omits some kinds, so that the others meet more often (swarm testing).
-        self._omitted = set(self._random.sample(sorted(_MAIN.keys() - {"step"}), self._random.randrange(8)))
+        self._omitted = set(self._random.sample(sorted(_MAIN.keys() - {"step"}), self._random.randrange(9)))
         self._kills = self._random.choice([0, 0, 1, 2])
+        self._rollback: Rollback | None = None if basic else self._pick(*[None] * 7, *_ROLLBACKS)
+        if basic:
+            self._omitted |= {"signal", "request"}
+        if self._rollback:
+            # A rollback drops an external role's answers. A deadline can change the keys of all later steps at any time.
+            self._omitted = self._omitted - {"helper", "raise"} | {"ask", "timed"}
 
-    def program(self, is_child: bool) -> Program:
-        if is_child:
-            return Program(self._ops(_CHILD, 1, 3), self._pick("return", "return", "fail"))
+    def program(self) -> Program:
         program = Program(self._ops(_MAIN, 3, 10), self._pick("return", "return", "fail", "cancel"))
         if any(op.kind in ("helper", "timed") for op in program.ops):
             program.setup = self._ops({"step": 3, "draw": 1}, 0, 2)
             program.helper_checkpoint = self._pick(None, "head", "head", "tail")
         program.first_draw = self._id() if self._chance(0.3) else None
         program.cancel_ms = self._pick(0, 30, 100, 300, 1000, 2000) if program.ending == "cancel" else 0
+        program.rollback = self._rollback
+        self._add_limits(program)
+        if self._rollback:
+            self._add_noise(program)
+            return program
         for op in program.ops:
-            if isinstance(op, Step) and op.lookup_errors >= op.attempts:
-                op.catch = self._chance(0.5)
+            if isinstance(op, Step):
+                is_undone_late = op.timeout == "late" and op.compensate and op.attempts == 1
+                op.catch = not ((op.lookup_errors >= op.attempts or is_undone_late) and self._chance(0.5))
         return program
+
+    def _add_limits(self, program: Program) -> None:
+        """The end of a round or of an attempt frees a permit while the step's code may still run."""
+        if not self._basic and self._chance(0.2):
+            for op in walk([op for op in program.ops if not isinstance(op, Round)]):
+                if isinstance(op, Step) and not op.timeout:
+                    op.limited = True
+
+    def _add_noise(self, program: Program) -> None:
+        for op in walk(program.setup + program.ops):
+            if isinstance(op, Step | Child):
+                # Concurrent calls with one name may swap their occurrences when they run again.
+                op.name = f"{op.kind}-{op.id}"
+        for top in program.ops:
+            # A replay compares only messages, so only those can diverge.
+            if isinstance(top, Round) or self._rollback == "nondeterministic":
+                for op in walk([top]):
+                    op.noisy = isinstance(op, Step | Round | Child) or op.kind == "output"
+                    op.noisy &= self._chance(0.8 if isinstance(op, Round) else 0.5)
 
     def _ops(self, weights: dict[str, int], least: int, most: int) -> list[Op]:
         kinds = [kind for kind in weights if kind not in self._omitted]
-        count = self._random.randint(least, most)
-        return [self._op(kind) for kind in self._random.choices(kinds, [weights[kind] for kind in kinds], k=count)]
+        chosen = self._random.choices(kinds, [weights[kind] for kind in kinds], k=self._random.randint(least, most))
+        while chosen.count("raise") > _MAX_RAISES:
+            chosen.remove("raise")
+        return [self._op(kind) for kind in chosen]
 
     def _op(self, kind: str) -> Op:
         id = self._id()
@@ -162,9 +206,9 @@ class _Generator:
             weights = _BRANCH if kind == "gather" else {"step": 2, "sleep": 1}
             return Tasks(kind, id, [self._ops(weights, 1, 2) for _ in range(self._pick(2, 2, 3))])
         if kind in ("helper", "timed", "fragile"):
-            return Round(kind, id, self._ops(_ROUND, 0, 3), self._chance(0.3))
+            return Round(kind, id, self._ops(_ROUND, 0, 3), self._chance(0.1 if self._rollback else 0.3))
         if kind == "child":
-            return Child(kind, id, self.program(is_child=True))
+            return Child(kind, id, "child", Program(self._ops(_CHILD, 1, 3), self._pick("return", "return", "fail")))
         return Op(kind, id)
 
     def _step(self, id: int) -> Step:
@@ -192,6 +236,8 @@ class _Generator:
         return self._random.choice(choices)
 
 
+_ROLLBACKS = ("nondeterministic", "nondeterministic", "divergent")
+_MAX_RAISES = 3
 _BRANCH = {"step": 6, "sleep": 2, "draw": 1, "child": 1}
 _ROUND = {"step": 8, "sleep": 1, "draw": 2, "raise": 1}
 _CHILD = {"step": 6, "sleep": 1, "draw": 1, "checkpoint": 2, "raise": 1}
@@ -202,7 +248,9 @@ _MAIN = {
     "sleep": 3,
     "raise": 3,
     "output": 2,
-    "ask": 2,
+    "ask": 1,
+    "signal": 2,
+    "request": 1,
     "gather": 2,
     "race": 2,
     "child": 1,

@@ -1,0 +1,102 @@
+"""What a run of a program leaves behind.
+
+| event | noted when | value |
+|---|---|---|
+| `start` | a role starts; the id is that of its session's `child` operation, or 0 | whether it is restored, and the child's token |
+| `value` | an operation has returned, also on replay | its value |
+| `raise` | the role is about to raise an exception | the kind of failure, if it is a step's |
+| `noise` | an operation gets a new token | |
+| `begin` | the role is about to call a step, also on replay | the token |
+| `call`, `effect` | a step's function begins, and has its effect | the receipt: `ID/TOKEN/KEY` |
+| `lookup` | a step's lookup begins | the receipt that the step would return |
+| `refusal`, `hang`, `late`, `crash`, `lookup error` | a planned fault happens | |
+| `undo` | a compensation runs | the receipt, and the compensation's idempotency key |
+| `resume` | the client is about to resume a paused session | the reason for the pause |
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+from typing import Any, NamedTuple
+
+
+class Event(NamedTuple):
+    """A line of a program's file, with its position."""
+
+    at: int
+    event: str
+    id: int
+    session: str
+    role: str
+    value: Any
+    process: str
+    time: float
+
+
+@dataclass
+class History:
+    """The events of a program, and what its client saw.
+
+    Attributes:
+        statuses: Of the session and its children, by id.
+        outputs: As the client got them while the session ran.
+        replies: By the id of the request.
+        killed: The processes that were told to kill themselves.
+        gone: The processes that have ended for any reason.
+        struck: The roles of which any process was killed during the run. A kill can precede a role's first event.
+    """
+
+    session: str
+    events: list[Event]
+    statuses: dict[str, str]
+    result: Any = None
+    outputs: list[Any] = field(default_factory=list)
+    replies: dict[int, Any] = field(default_factory=dict)
+    killed: set[str] = field(default_factory=set)
+    gone: set[str] = field(default_factory=set)
+    struck: set[str] = field(default_factory=set)
+
+
+class Violation(NamedTuple):
+    """A broken rule."""
+
+    rule: str
+    detail: str
+
+
+class Session:
+    """The events of one session, and the rules that they are found to break."""
+
+    def __init__(self, history: History, id: str, violations: list[Violation]) -> None:
+        self.history, self.id, self.violations = history, id, violations
+        self.status = history.statuses[id]
+        self.is_stopped = self.status in ("failed", "cancelled")
+        self.events = [event for event in history.events if event.session == id]
+        self._index: dict[tuple[str, int], list[Event]] = defaultdict(list)
+        for event in self.events:
+            self._index[event.event, event.id].append(event)
+        self.resumes = self.of("resume", 0)
+
+    def of(self, event: str, id: int) -> list[Event]:
+        """The events of one kind of an operation."""
+        return self._index.get((event, id), [])
+
+    def value(self, id: int) -> Any:
+        """The last value of an operation."""
+        values = self.of("value", id)
+        return values[-1].value if values else None
+
+    def was_killed(self, event: Event) -> bool:
+        """Whether the event's process was killed at any later time."""
+        return event.process in self.history.killed
+
+    def failures(self, role: str) -> int:
+        """The most failures for which the runtime may have charged a role, apart from kills before its first event."""
+        own = [event for event in self.events if event.role == role]
+        return sum(event.event == "raise" for event in own) + len({it.process for it in own if self.was_killed(it)})
+
+    def require(self, condition: object, rule: str, detail: str) -> None:
+        """Reports a violation unless the condition holds."""
+        if not condition:
+            self.violations.append(Violation(rule, detail))

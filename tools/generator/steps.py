@@ -1,0 +1,199 @@
+"""The rules for one step: its keys, attempts, effects, values and compensations."""
+
+from __future__ import annotations
+
+from .history import Event, Session
+from .programs import Step
+
+FAILURES = ("error", "timeout", "unknown")
+PENDING = "late"
+"""A rule that the history may yet satisfy, because the code of a step can outlive its session."""
+_TIMEOUT = 0.09
+"""That of the interpreters in seconds, less the error of their timers."""
+
+
+def token(receipt: str) -> int:
+    """The argument with which the step ran."""
+    return int(receipt.split("/")[1])
+
+
+class Executions:
+    """All that one step did in one session.
+
+    Args:
+        in_lost_round: The runtime may have ended a round of the step's role while the step ran.
+        is_exposed: A rollback can reach the step.
+    """
+
+    def __init__(self, session: Session, step: Step, in_lost_round: bool, is_exposed: bool = False) -> None:
+        self._session, self._step, self._in_lost_round, self._is_exposed = session, step, in_lost_round, is_exposed
+        self._calls, self._lookups, self._effects, self._undos, self._begins = (
+            session.of(event, step.id) for event in ("call", "lookup", "effect", "undo", "begin")
+        )
+        self._values = session.of("value", step.id)
+        self._receipts = list(dict.fromkeys(event.value for event in sorted(self._calls + self._lookups)))
+        self._effective = list(dict.fromkeys(event.value for event in self._effects))
+        self._interruptions = self._count_interruptions()
+
+    def keys(self) -> list[str]:
+        """The idempotency keys of the step and of its compensations."""
+        return [it.split("/")[2] for it in self._receipts] + [undo.value[1] for undo in self._undos]
+
+    def check_single(self, reruns: int) -> None:
+        """Checks a step that no rollback can reach. Restarts and resumptions may have added `reruns` attempts."""
+        step = self._step
+        self._check_values()
+        self._check_undos()
+        for earlier in self._receipts[:-1]:
+            self._require(self._undone(earlier), "key", "changed its idempotency key")
+        if step.recovery != "idempotent":
+            for first, second in zip(self._effects, self._effects[1:]):
+                # An operator who resumes after a timeout accepts a second effect.
+                self._require(step.timeout and self._is_resumed(first, second), "effect", "had its effect twice")
+        most = step.attempts + reruns + self._interruptions
+        self._require(len(self._calls) <= most, "attempts", f"ran {len(self._calls)} times, of at most {most}")
+        for receipt in self._effective if step.compensate else ():
+            is_failed = bool(self._values) and self._values[-1].value != receipt
+            if self._session.is_stopped or is_failed or (self._in_lost_round and not self._values):
+                self._require_undone(receipt)
+            elif self._undone(receipt):
+                is_late = bool(step.timeout) and not self._was_seen(receipt)
+                self._require(is_late or self._lost_its_new_key(receipt), "undo", "was undone, but nothing failed")
+
+    def check_repeated(self, surviving: str | None, may_change_key: bool) -> None:
+        """Checks a step that rollbacks may have displaced.
+
+        Args:
+            surviving: Its value in the session's result, if it is there.
+            may_change_key: A lost round before it may have been rolled back, after which it counts as another step.
+        """
+        step = self._step
+        self._check_values()
+        self._check_undos()
+        for value in self._values:
+            asked = self._token_at(value)
+            is_own = value.value in FAILURES or token(value.value) == asked
+            self._require(is_own, "arguments", f"was called with {asked}, and returned {value.value}")
+        if step.recovery != "idempotent":
+            self._require(len(self._effects) == len(self._effective), "effect", "had its effect twice under one key")
+        if not may_change_key:
+            for first, second in zip(self._effective, self._effective[1:]):
+                self._check_succession(first, next(call for call in self._calls if call.value == second))
+        if not step.compensate:
+            return
+        live = [it for it in self._effective if not self._undone(it) and not self._may_stay(it)]
+        if self._session.is_stopped or surviving is not None:
+            for receipt in set(live) - {surviving}:
+                self._require_undone(receipt)
+        else:
+            self._require(len(live) <= 1 or may_change_key, "undo", f"has the effects {live} in the end")
+        if surviving is not None and self._undone(surviving):
+            self._require(self._lost_its_new_key(surviving), "undo", "is in the result, but was undone")
+
+    def first_undo(self) -> int | None:
+        """The position of its compensation, unless that may be one of a late success, which follows no order."""
+        return self._undos[0].at if self._undos and not self._step.timeout else None
+
+    def _check_succession(self, first: str, second: Event) -> None:
+        """The step had an effect, and then ran again under another key."""
+        step, effect = self._step, next(effect for effect in self._effects if effect.value == first)
+        if step.compensate:
+            is_undone = any(undo.at < second.at for undo in self._undone(first))
+            self._require(is_undone or self._may_stay(first), "undo", "ran again before it was undone")
+            return
+        self._require(token(first) != token(second.value), "effect", "had its effect twice with the same arguments")
+        # A timeout counts as an error, which has no effect to protect.
+        if step.recovery != "idempotent" and not step.timeout:
+            self._require(self._is_resumed(effect, second), "effect", "ran with other arguments without a pause")
+
+    def _check_values(self) -> None:
+        """Each value needs its cause among the earlier events."""
+        step = self._step
+        for event in self._values:
+            is_overdue = bool(step.timeout) and event.time - self._begins[0].time >= step.attempts * _TIMEOUT
+            if event.value == "error":
+                has_cause = self._count("refusal", event) >= step.attempts
+                has_cause &= not any(token(it.value) == self._token_at(event) for it in self._effects if it < event)
+            elif event.value == "timeout":
+                has_cause = is_overdue
+            elif event.value == "unknown" and step.recovery == "lookup":
+                has_cause = is_overdue or self._count("lookup error", event) >= step.attempts
+            elif event.value == "unknown":
+                has_cause = step.recovery == "none" and self._interruptions > 0
+            else:
+                has_cause = any(effect.value == event.value and effect < event for effect in self._effects)
+            self._require(has_cause, "result", f"gave {event.value} without a cause")
+
+    def _check_undos(self) -> None:
+        for receipt in {undo.value[0] for undo in self._undos}:
+            undos = self._undone(receipt)
+            self._require(self._step.compensate and receipt in self._effective, "undo", "had nothing to undo")
+            # The outcome of a lost round may be recorded although the role does not get it.
+            may_repeat = self._step.timeout or (self._in_lost_round and not self._was_seen(receipt))
+            repeats = sum(not self._session.was_killed(undo) for undo in undos[:-1])
+            self._require(repeats <= bool(may_repeat), "undo", "was undone twice")
+            is_same = len({undo.value[1] for undo in undos}) == 1
+            self._require(is_same or self._step.timeout, "key", "was undone under two idempotency keys")
+        if self._step.compensate:
+            for late in self._session.of("late", self._step.id):
+                has_ended = any(effect > late for effect in self._effects) or late.process in self._session.history.gone
+                self._require(has_ended, PENDING, "still runs")
+
+    def _require_undone(self, receipt: str) -> None:
+        is_late = not self._was_seen(receipt) and (self._step.timeout or self._in_lost_round)
+        self._require(self._undone(receipt) or self._may_stay(receipt), PENDING if is_late else "undo", "was not undone")
+
+    def _may_stay(self, receipt: str) -> bool:
+        """Whether the end of a process lost a success, and the manual promises no way to recover it."""
+        session, step = self._session, self._step
+        effects = [effect for effect in self._effects if effect.value == receipt]
+        if self._was_seen(receipt):
+            return False
+        if step.timeout or self._in_lost_round:
+            # Only the process that runs it can compensate a late success.
+            never_returned = len(effects) == 1 and step.crash == "after"
+            if never_returned or effects[-1].process in session.history.gone:
+                return True
+        if not session.was_killed(effects[-1]):
+            return False
+        lookups = [lookup for lookup in self._lookups if lookup.value == receipt]
+        is_unanswered = bool(lookups) and len(session.of("lookup error", step.id)) >= len(lookups)
+        return step.recovery == "none" or is_unanswered or self._is_orphaned(effects[-1], receipt)
+
+    def _is_orphaned(self, effect: Event, receipt: str) -> bool:
+        """Whether a rollback displaced an interrupted step, and no role came back to it with the same arguments."""
+        if not self._is_exposed:
+            return False
+        last = self._begins[-1]
+        returns = last.at > effect.at and last.process != effect.process and last.value == token(receipt)
+        return not returns or self._session.is_stopped or not self._values or self._values[-1] < last
+
+    def _lost_its_new_key(self, receipt: str) -> bool:
+        """Whether a kill came between the compensation of a late success and the report of it."""
+        undo = self._undone(receipt)[0]
+        is_last = not any(it.process == undo.process and it.event == "start" for it in self._session.events if it > undo)
+        return bool(self._step.timeout) and self._session.was_killed(undo) and is_last
+
+    def _count_interruptions(self) -> int:
+        """The incarnations that had called the step and had not got its value when they were killed."""
+        ends = self._values + self._session.of("raise", self._step.id)
+        last = {begin.process: begin for begin in self._begins if self._session.was_killed(begin)}
+        return sum(not any(end.process == it.process and end > it for end in ends) for it in last.values())
+
+    def _token_at(self, event: Event) -> int:
+        return int(max(begin for begin in self._begins if begin < event).value)
+
+    def _count(self, event: str, before: Event) -> int:
+        return sum(it < before for it in self._session.of(event, self._step.id))
+
+    def _was_seen(self, receipt: str) -> bool:
+        return any(event.value == receipt for event in self._values)
+
+    def _undone(self, receipt: str) -> list[Event]:
+        return [undo for undo in self._undos if undo.value[0] == receipt]
+
+    def _is_resumed(self, first: Event, second: Event) -> bool:
+        return any(first < resume < second for resume in self._session.resumes)
+
+    def _require(self, condition: object, rule: str, detail: str) -> None:
+        self._session.require(condition, rule, f"step {self._step.id} {detail}")
