@@ -280,7 +280,15 @@ pub enum FromWorker {
     Reply {
         signal: u64,
         error: Option<String>,
+        /// The request has the wrong type. Every run of the role rejects it, so no rollback can change the reply.
+        #[serde(default, skip_serializing_if = "is_default")]
+        mistyped: bool,
         content_type: Option<String>,
+    },
+    /// The items that the role has given up since its start.
+    #[serde(rename = "dead_letters")]
+    DeadLetters {
+        total: u64,
     },
     Callback {
         token: String,
@@ -307,6 +315,9 @@ pub enum FromWorker {
     Log {
         level: String,
         text: String,
+        /// The key of a step whose late success the worker has compensated.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        undone: Option<String>,
     },
     Idle {
         seen: u64,

@@ -2,7 +2,7 @@
 
 import { setTimeout } from "node:timers/promises";
 
-import { App, type Context, NotExecuted, TerminalError } from "rekindle";
+import { App, type Attempt, type Context, NotExecuted, TerminalError } from "rekindle";
 
 import { Job } from "./job.js";
 
@@ -16,13 +16,17 @@ async function main(ctx: Context, job: Job): Promise<unknown> {
 
 const undo = app.compensation("undo", ([line, input]: [string, unknown]) => Job.parse(input).record(`undo ${line}`));
 
+/** The item whose step has a compensation without a name. */
+const UNNAMED = 7;
+
 async function book(ctx: Context, job: Job): Promise<void> {
   for (;;) {
     await ctx.checkpoint();
     const { label, payload } = await ctx.receive<number>("main");
     if (label === "bye") return;
-    await ctx.step("book", (): [string, unknown] => [job.record(String(payload)), job.child("")], { compensate: undo });
-    if (payload === 1) throw new Error("bad item");
+    const compensate = payload === UNNAMED ? () => undefined : undo;
+    await ctx.step("book", (): [string, unknown] => [job.record(String(payload)), job.child("")], { compensate });
+    if (payload === 1 || payload === UNNAMED) throw new Error("bad item");
     await ctx.send("main", "ok");
   }
 }
@@ -41,6 +45,31 @@ app.role("main", main, options).role("hidden", book, options).role("down", book,
 const scenarios: Record<string, (ctx: Context, job: Job) => Promise<unknown>> = {
   hidden: (ctx) => rollBack(ctx, "hidden"),
   down: (ctx) => rollBack(ctx, "down"),
+
+  async unnamed(ctx) {
+    await ctx.send("hidden", "item", UNNAMED);
+    return (await ctx.receive("hidden")).label;
+  },
+
+  async late(ctx, job) {
+    const book = async ({ idempotencyKey }: Attempt): Promise<[string, unknown]> => {
+      job.record("began");
+      while (!job.exists("finish")) await setTimeout(10);
+      return [job.record(idempotencyKey), job.child("")];
+    };
+    const timeout = job.exists("finish") ? "1h" : 500;
+    return (await ctx.step("book", book, { idempotent: true, timeout, compensate: undo }))[0];
+  },
+
+  async prologue(ctx, job) {
+    const began = ctx.now().getTime();
+    for (let number = Number(ctx.restored ?? 0); number < 4; number++) {
+      if (number % 3 === 0) job.record(`${number} ${began} ${ctx.uuid()}`);
+      await ctx.sleep(5);
+      if (number === 3) job.crashPoint("main");
+      await ctx.checkpoint(number + 1);
+    }
+  },
 
   blocks(ctx) {
     const block = (): string => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);

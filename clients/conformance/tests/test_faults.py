@@ -52,6 +52,34 @@ def test_steps_are_compensated_after_the_runtime_took_a_branch(session, role, bo
     assert session.effects() == booked + [f"undo {number}" for number in reversed(booked)]
 
 
+def test_a_compensation_that_a_branch_loses_is_logged(session):
+    handle = session.start("unnamed")
+    assert result(handle) == "failed"
+    assert any("the compensation of step `book` is lost" in line.text for line in handle.logs())
+
+
+def test_a_restore_repeats_the_time_before_the_loop_and_no_uuid_of_an_earlier_round(session):
+    result(session.start("prologue", "exception"))
+    numbers, times, uuids = zip(*map(str.split, session.effects()))
+    assert session.crashes() == ["main"] and numbers.count("3") > 1
+    assert len(set(times)) == 1
+    assert len(set(zip(numbers, uuids))) == len(set(uuids)) == 2
+
+
+def test_a_step_whose_late_success_was_compensated_runs_again_under_a_new_key(session):
+    handle = session.start("late")
+    logged(handle, "failed in attempt 1")
+    (session.directory / "finish").touch()
+    reaches(handle, "paused")
+    late = [line for line in session.effects() if line != "began"]
+    handle.resume()
+    key = handle.result(TIMEOUT)
+    # A machine that is busy enough lets the timeout pass before the function begins.
+    if session.effects().count("began") == 2:
+        assert late == [late[0], f"undo {late[0]}"] and key != late[0]
+    assert session.effects()[-1] == key
+
+
 def test_a_step_that_blocks_still_times_out(session):
     assert result(session.start("blocks")) == "STEP_TIMEOUT"
     if session.app == "faults-rust":

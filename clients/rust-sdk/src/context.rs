@@ -23,11 +23,11 @@ pub use self::signals::{Callback, Request, Signal};
 use crate::child::ChildCall;
 use crate::error::{Error, ErrorKind, Result};
 use crate::frames::{Restart, Take, ToAgent};
-use crate::instance::compensations::UNDO;
+use crate::instance::checkpoint::Unsent;
 use crate::instance::mailbox::{Message, family_of, index_of};
 use crate::instance::progress::Dispatching;
 use crate::instance::prologue::Site;
-use crate::instance::{Instance, attempt, checkpoint, progress};
+use crate::instance::{Instance, attempt, progress};
 use crate::payload::{Decode, Encode, Payload, STREAM_BYTES, VALUE_BYTES, milliseconds};
 use crate::step::Step;
 
@@ -195,7 +195,8 @@ impl Context {
 
     /// Waits until a time, measured from [`now`](Self::now).
     pub fn sleep_until(&self, time: SystemTime) -> impl Future<Output = Result<(), Error>> + Send + '_ {
-        self.sleep(time.duration_since(self.now()).unwrap_or_default())
+        let now = SystemTime::UNIX_EPOCH + Duration::from_millis(self.instance.state().now_ms);
+        self.sleep(time.duration_since(now).unwrap_or_default())
     }
 
     /// Limits a call with a durable timer, as in `ctx.timeout(day, ctx.receive("manager"))`.
@@ -218,8 +219,15 @@ impl Context {
     }
 
     /// The role's logical time. It advances with steps, timers and signals, and is the same on replay.
+    ///
+    /// After a restore, a line before the role's loop gets the time that it got at first, as with [`uuid`](Self::uuid).
+    #[track_caller]
     pub fn now(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + Duration::from_millis(self.instance.state().now_ms)
+        let mut now_ms = self.instance.state().now_ms;
+        if let Ok(mut state) = self.instance.state_for("now") {
+            now_ms = state.requests.progress.read_clock(Location::caller(), now_ms);
+        }
+        SystemTime::UNIX_EPOCH + Duration::from_millis(now_ms)
     }
 
     /// A number in `0.0..1.0`, which is the same on replay. Not for secrets.
@@ -312,7 +320,7 @@ impl Context {
 
     async fn save<T: Encode + ?Sized>(&self, state: &T, dispatching: Option<&Dispatching>) -> Result<(), Error> {
         // The requests of dropped waits would prevent the checkpoint. The driver polls after every frame.
-        drop(self.instance.state_for("checkpoint")?);
+        self.instance.send_checkpoint(&mut *self.instance.state_for("checkpoint")?);
         poll_fn(|_| if self.instance.state().inbox.is_withdrawing() { Poll::Pending } else { Poll::Ready(()) }).await;
         let is_catching_up = self.instance.state_for("checkpoint")?.requests.progress.is_catching_up();
         let has_saved_state =
@@ -334,16 +342,17 @@ impl Context {
         {
             let (state, mut own) = (state.encode()?, self.instance.state());
             let position = own.requests.progress.save(dispatching);
-            let mut payload = checkpoint::encode(position, &state, &own.compensations, &self.instance.registry)?;
-            if self.instance.start.undo.is_some() && !own.compensations.is_empty() {
-                payload.content_type += UNDO;
-            }
-            (own.checkpoint_due, own.saved_bytes) = (false, payload.data.len());
+            let unsent = Unsent::new(&self.instance, &own, position, state)?;
+            (own.checkpoint_due, own.saved_bytes) = (false, unsent.payload.data.len());
             own.forget_requests();
-            self.instance.port.write_with(ToAgent::Checkpoint { stopped: own.stops_at_checkpoint }, payload);
             if !own.stops_at_checkpoint {
+                own.unsent_checkpoint = Some(unsent);
+                if !own.requests.progress.has_prologue() {
+                    self.instance.send_checkpoint(&mut own);
+                }
                 return Ok(());
             }
+            self.instance.port.write_with(ToAgent::Checkpoint { stopped: true }, unsent.payload);
             own.stopped = Some(stopped);
         }
         self.instance.answer(hold).await

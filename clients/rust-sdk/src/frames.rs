@@ -197,7 +197,10 @@ pub(crate) enum FromAgent {
     Cancel {
         reason: String,
     },
-    Abort,
+    Abort {
+        #[serde(default)]
+        abandoned: bool,
+    },
     #[serde(other)]
     Unknown,
 }
@@ -268,6 +271,7 @@ pub(crate) enum ToAgent {
     Reply {
         signal: u64,
         error: Option<String>,
+        mistyped: bool,
     },
     Callback {
         token: String,
@@ -289,6 +293,9 @@ pub(crate) enum ToAgent {
     Log {
         level: String,
         text: String,
+        /// The key of a step whose late success is compensated.
+        #[serde(skip_serializing_if = "Option::is_none")]
+        undone: Option<String>,
     },
     Idle {
         seen: u64,

@@ -113,7 +113,14 @@ impl Host {
         // Only a destructor of the role can panic here, when `abort` drops it.
         let drive = async { Ok(driver::drive(&instance, life, &mut inbox, seen, &mut attempts).await) };
         let ending = panics::catch(drive).await.unwrap_or(Ending::Aborted);
+        if matches!(ending, Ending::Abandoned) {
+            instance.state().steps.abandon();
+            attempts.detach_all();
+        }
         attempts.shutdown().await;
+        if matches!(ending, Ending::Failed(_) | Ending::Aborted) {
+            drop(instance.stragglers.write().await);
+        }
         {
             // The functions of steps may hold a context, and so the instance itself.
             let mut state = instance.state();
@@ -125,7 +132,7 @@ impl Host {
         routes.inboxes.remove(&id);
         match ending {
             Ending::Done => {}
-            Ending::Aborted => instance.port.write(ToAgent::Aborted),
+            Ending::Aborted | Ending::Abandoned => instance.port.write(ToAgent::Aborted),
             Ending::Failed(error) => {
                 instance.port.write(ToAgent::Failed { error: error.clone() });
                 if routes.failures.len() == REMEMBERED_FAILURES {
@@ -143,7 +150,7 @@ impl Host {
     fn answer_absent(&self, routes: &mut Routes, id: u64, kind: &FromAgent) {
         let port = self.outbox.to(id);
         match kind {
-            FromAgent::Abort => {
+            FromAgent::Abort { .. } => {
                 routes.pasts.remove(&id);
                 port.write(ToAgent::Aborted);
             }

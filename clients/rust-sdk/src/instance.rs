@@ -17,8 +17,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::channel::oneshot;
+use tokio::sync::RwLock;
 
 use self::attempt::Attempt;
+use self::checkpoint::Unsent;
 use self::compensations::{Compensation, Registry};
 use self::credit::Credit;
 use self::inbox::Inbox;
@@ -40,6 +42,8 @@ pub(crate) struct Instance {
     pub(crate) start: Start,
     pub(crate) port: Port,
     pub(crate) registry: Arc<Registry>,
+    /// Shared by the attempts that have timed out and may yet have to be compensated. A restart waits for them.
+    pub(crate) stragglers: Arc<RwLock<()>>,
     state: Mutex<State>,
 }
 
@@ -57,6 +61,7 @@ pub(crate) struct State {
     pub(crate) compensations: Vec<Compensation>,
     pub(crate) now_ms: u64,
     pub(crate) checkpoint_due: bool,
+    pub(crate) unsent_checkpoint: Option<Unsent>,
     /// Of its last checkpoint.
     pub(crate) saved_bytes: usize,
     /// While positive, the role is at a place to which it could not return from a checkpoint.
@@ -85,6 +90,7 @@ impl Instance {
             compensations: Vec::new(),
             now_ms,
             checkpoint_due: false,
+            unsent_checkpoint: None,
             saved_bytes: 0,
             checkpoint_holds: 0,
             stops_at_checkpoint: false,
@@ -92,7 +98,7 @@ impl Instance {
             cancelled: None,
             cancel_unreported: false,
         };
-        Instance { start, port, registry, state: Mutex::new(state) }
+        Instance { start, port, registry, stragglers: Arc::default(), state: Mutex::new(state) }
     }
 
     pub(crate) fn state(&self) -> MutexGuard<'_, State> {
@@ -115,6 +121,7 @@ impl Instance {
     /// The state for a call that the agent records.
     pub(crate) fn enter(&self, call: &str) -> Result<MutexGuard<'_, State>, Error> {
         let mut state = self.state_for(call)?;
+        self.send_checkpoint(&mut state);
         if std::mem::take(&mut state.cancel_unreported) { Err(state.cancellation()) } else { Ok(state) }
     }
 
@@ -133,7 +140,14 @@ impl Instance {
 
     pub(crate) fn log(&self, level: &str, text: &str) {
         let (level, text) = (shortened(level, 16).to_owned(), shortened(text, LOG_LINE_BYTES).to_owned());
-        self.port.write(ToAgent::Log { level, text });
+        self.port.write(ToAgent::Log { level, text, undone: None });
+    }
+
+    /// Sends the checkpoint that the role has saved last, unless that is done.
+    pub(crate) fn send_checkpoint(&self, state: &mut State) {
+        if let Some(unsent) = state.unsent_checkpoint.take() {
+            self.port.write_with(ToAgent::Checkpoint { stopped: false }, unsent.finish(self, state));
+        }
     }
 
     pub(crate) fn close_callbacks(&self) {
@@ -186,7 +200,11 @@ impl Instance {
                     state.forget_requests();
                 }
             }
-            FromAgent::Restore | FromAgent::Adopt(_) | FromAgent::Start(_) | FromAgent::Abort | FromAgent::Unknown => {}
+            FromAgent::Restore
+            | FromAgent::Adopt(_)
+            | FromAgent::Start(_)
+            | FromAgent::Abort { .. }
+            | FromAgent::Unknown => {}
         }
         None
     }

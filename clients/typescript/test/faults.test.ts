@@ -75,7 +75,19 @@ test("a success after the step has timed out is compensated", async () => {
   const output = only(await confirm(agent, await until(agent, "complete", frames)), "output");
   assert.equal(decode(output.payload), "StepTimeout");
   finish("booked");
-  assert.match(only(await agent.send(), "log").text, /has succeeded; it is compensated/);
+  const [warning, report] = (await agent.send()).filter((frame) => frame.type === "log") as (Frame & { type: "log" })[];
+  assert.match(warning?.text ?? "", /has succeeded; it is compensated/);
+  assert.equal(report?.undone, "0/step/book/1");
+  assert.deepEqual(calls, ["undo booked"]);
+});
+
+test("a success whose report crosses the end of its round is compensated", async () => {
+  calls.length = 0;
+  const compensate = (booking: string): number => calls.push(`undo ${booking}`);
+  const agent = new Agent(appOf((ctx) => ctx.step("book", () => "booked", { compensate })));
+  await agent.start();
+  assert.equal(only(await agent.send({ type: "run", request: 1 }), "complete").outcome, "ok");
+  only(await agent.send({ type: "abort", abandoned: true }), "aborted");
   assert.deepEqual(calls, ["undo booked"]);
 });
 

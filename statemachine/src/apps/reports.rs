@@ -42,7 +42,7 @@ pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
             if session.extension.level.has(Feature::Extensions) {
                 session.note_record(record, now, !spec.extension.omits_arguments);
             }
-            measurements::of_record(record, &spec.app, effects);
+            measurements::of_record(record, session, &spec.app, effects);
             apply_record(session, spec, record, (now, entry), effects);
         }
         session.prune_waits();
@@ -175,6 +175,9 @@ fn apply_record(
 /// Lets clients read an output.
 pub(super) fn release_output(session: &mut AppSession, role: RoleId, output: Payload, effects: &mut Vec<AppEffect>) {
     let outputs = &mut session.roles[role.index()].outputs;
+    if session.extension.rollbacks.as_mut().is_some_and(|it| it.repeats_output(role, &output, &outputs.recent)) {
+        return;
+    }
     outputs.count = outputs.count.saturating_add(1);
     outputs.recent.push(output);
     let bytes: usize = outputs.recent.iter().map(|output| output.data.len()).sum();

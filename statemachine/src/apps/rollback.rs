@@ -7,7 +7,7 @@
 //! Invariants
 //! * the checkpoints in the journals are on or before the *stable line*, the line that would result if every role failed;
 //! * checkpoints that rely on each other are staged, and replace the earlier ones together;
-//! * an output is held until the stable line has passed it.
+//! * an output or a reply is held until the stable line has passed it.
 
 mod changes;
 pub mod effects;
@@ -64,11 +64,27 @@ pub struct Rollbacks {
     pub unrecorded: u64,
     /// Outputs that the stable line has not passed, with their roles and positions.
     held: Vec<(RoleId, u64, Payload)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    replies: Vec<HeldReply>,
+    /// The number of a role's last outputs that a divergence has taken out of its journal, and that it has not emitted again.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    displaced_outputs: BTreeMap<RoleId, usize>,
     staged: Vec<(RoleId, Checkpoint)>,
     /// The next checkpoint is staged.
     is_staging: bool,
     /// The most recent ones, oldest first.
     pub history: Vec<Rollback>,
+}
+
+/// A reply that a failure could still take back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct HeldReply {
+    pub(super) role: RoleId,
+    /// Of the role's last event before it.
+    pub(super) position: u64,
+    /// The number of its request.
+    pub(super) signal: u64,
+    pub(super) reply: Result<Payload, String>,
 }
 
 /// One decision.
@@ -267,10 +283,16 @@ impl Rollbacks {
         self.count += 1;
         if rollback.origin.is_manual() {
             self.request = None;
+            self.displaced_outputs.clear();
         }
         for cut in &rollback.cuts {
             let ((removed, open), orders) = (cut_journal(cut), (self.inherited, self.unrecorded));
-            self.held.retain(|(role, position, _)| *role != cut.role || *position < cut.to);
+            let held = self.held.extract_if(.., |(role, position, _)| *role == cut.role && *position >= cut.to).count();
+            let released = removed.iter().filter(|event| matches!(event, Event::Output)).count().saturating_sub(held);
+            if released > 0 && !rollback.origin.is_manual() {
+                *self.displaced_outputs.entry(cut.role).or_default() += released;
+            }
+            self.replies.retain(|held| held.role != cut.role || held.position < cut.to);
             let effects = self.of(cut.role);
             let steps = effects.cut((cut, rollback.origin), (&removed, &open), orders);
             execution.clone_into(&mut effects.execution);
@@ -292,9 +314,10 @@ impl Rollbacks {
         })
     }
 
-    /// The roles of the outputs that are held, with their positions.
+    /// The roles of the outputs and replies that are held, with their positions.
     pub fn held_outputs(&self) -> impl Iterator<Item = (RoleId, u64)> {
-        self.held.iter().map(|(role, position, _)| (*role, *position))
+        let replies = self.replies.iter().map(|held| (held.role, held.position));
+        self.held.iter().map(|(role, position, _)| (*role, *position)).chain(replies)
     }
 
     fn of(&mut self, role: RoleId) -> &mut Effects {
@@ -318,6 +341,25 @@ impl Rollbacks {
         self.held.push((role, position, output.clone()));
     }
 
+    /// Whether an output repeats the next of those that were released before a divergence. `recent` are the role's last outputs.
+    ///
+    /// A deterministic role's outputs do not wait for its checkpoints, so such a rollback can pass them.
+    pub(super) fn repeats_output(&mut self, role: RoleId, output: &Payload, recent: &[Payload]) -> bool {
+        let Some(count) = self.displaced_outputs.remove(&role) else { return false };
+        let is_repeated = recent.len().checked_sub(count).and_then(|at| recent.get(at)) == Some(output);
+        if is_repeated && count > 1 {
+            self.displaced_outputs.insert(role, count - 1);
+        }
+        is_repeated
+    }
+
+    /// A replay may repeat the reply.
+    pub(super) fn hold_reply(&mut self, held: HeldReply) {
+        if self.replies.iter().all(|other| other.signal != held.signal) {
+            self.replies.push(held);
+        }
+    }
+
     /// The values that may be in the blob store.
     pub(super) fn values(&self) -> impl Iterator<Item = &Payload> {
         let staged = self.staged.iter().map(|(_, checkpoint)| &checkpoint.state);
@@ -331,7 +373,8 @@ impl Rollbacks {
     /// An estimate of its memory.
     pub(super) fn bytes(&self) -> usize {
         let calls = self.effects.values().flat_map(|effects| effects.calls.values()).map(Call::bytes);
-        calls.chain(self.values().map(Payload::size)).sum()
+        let replies = self.replies.iter().filter_map(|held| held.reply.as_ref().ok());
+        calls.chain(self.values().chain(replies).map(Payload::size)).sum()
     }
 }
 

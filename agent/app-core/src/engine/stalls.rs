@@ -73,7 +73,7 @@ impl Stalls {
                 let watch = self.watches.get_mut(&process).filter(|watch| watch.probe == Some(instance));
                 watch.map(std::mem::take).is_some()
             }
-            FromWorker::Log { level, text } if level == STALL_LEVEL => {
+            FromWorker::Log { level, text, .. } if level == STALL_LEVEL => {
                 if let Some(watch) = self.watches.get_mut(&process) {
                     (watch.culprit, watch.stack) = ((instance.0 > 0).then_some(instance), Some(text.clone()));
                 }

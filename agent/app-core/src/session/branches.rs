@@ -14,7 +14,7 @@ use base64::engine::general_purpose::STANDARD;
 use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{Fallback, Network, Trigger};
 use rekindle_statemachine::apps::blobs::REFERENCE;
-use rekindle_statemachine::apps::journal::{DEADLINE_KEY, Event, Record, Taken};
+use rekindle_statemachine::apps::journal::{DEADLINE_KEY, Event, Record, StepOutcome, Taken, Verdict};
 use rekindle_statemachine::apps::payload::{JSON, Payload};
 use rekindle_statemachine::ids::EntryTime;
 
@@ -151,6 +151,7 @@ fn take(
             context.store_sent(track.role, &track.progress);
         }
         role.abandon_round(track, context);
+        report_lost_compensations(track, from, context);
     }
     track.advance_clock(time);
     let taken = Taken { branch, trigger, progress: track.progress.clone(), hides_from, payload, signal };
@@ -159,6 +160,24 @@ fn take(
     perform(track, network, context, &taken);
     track.pass(Some(Event::Taken(Box::new(taken))));
     true
+}
+
+/// Logs the steps since a position whose compensations only a replay could register, which will no longer reach them.
+fn report_lost_compensations(track: &Track, from: u64, context: &mut Context) {
+    let Some(effects) = context.rollback.state.effects_of(track.role) else { return };
+    let is_lost = |outcome: &&StepOutcome| {
+        let has_compensation = effects.calls.get(outcome.attempt.step()).is_some_and(|call| call.has_compensation);
+        has_compensation && outcome.verdict == Verdict::Ok && !outcome.value.describes_undo()
+    };
+    let events = (track.base().position..).zip(track.events()).filter(|(at, _)| *at >= from);
+    let lost = events.filter_map(|(_, event)| event.outcome()).filter(is_lost);
+    for name in lost.map(|outcome| outcome.attempt.name.clone()).collect::<Vec<_>>() {
+        let text = format!(
+            "the compensation of step `{name}` is lost: the role does not return to the step, and the compensation \
+             could not be saved\nhint: if the session fails or is cancelled, undo the step yourself"
+        );
+        context.log(track.role, "error", text);
+    }
 }
 
 /// Makes the sends of a branch. The caller passes the event.
@@ -185,6 +204,7 @@ pub(super) fn stop_permanently(slot: &mut Slot, context: &mut Context) {
     if let Some(role) = role {
         role.give_up_steps(track, context);
     }
+    report_lost_compensations(track, 0, context);
     if track.describes_undo() {
         let checkpoint = track.final_checkpoint();
         checkpoints::commit_now(track, checkpoint, context);

@@ -14,6 +14,7 @@ use super::digests::digest;
 use super::instance::Step;
 use super::requests::shortened;
 use super::track::Track;
+use crate::frames::FromWorker;
 
 /// Of the arguments of a call, in the reason for a pause.
 const SHOWN_BYTES: usize = 256;
@@ -75,6 +76,23 @@ pub(super) fn admit(track: &Track, step: &Step, context: &mut Context) -> Admiss
     let execution = call.execution.clone();
     context.change(note(call, &step.attempt.key));
     Admission::Run { execution, was_open }
+}
+
+/// Gives a step a new idempotency key once its late success is compensated. If it ran again under the old one, after `resume` or a
+/// rollback, the external system would answer with the effect that no longer exists.
+pub(super) fn note_undone(role: RoleId, header: &FromWorker, context: &mut Context) {
+    let FromWorker::Log { undone: Some(key), .. } = header else { return };
+    let Some(effects) = context.rollback.state.effects_of(role) else { return };
+    let change = match effects.calls.get(key) {
+        Some(call) => {
+            let call = Call { execution: format!("{}+", call.execution), ..call.clone() };
+            Change::Call { role, key: key.clone(), attempt: String::new(), call }
+        }
+        None if effects.displaced.contains_key(key) => Change::Forget { role, key: key.clone() },
+        None => return,
+    };
+    context.change(change);
+    context.reporter.flush();
 }
 
 fn describe(track: &Track, step: &Step, execution: String) -> Call {

@@ -101,7 +101,7 @@ pub(super) fn accept(role: &mut Role, track: &Track, context: &mut Context, head
         FromWorker::Done { .. } if role.lifecycle == Lifecycle::Running => {
             return Some(Failure::Violation("its worker did not adopt the step".to_owned()));
         }
-        FromWorker::Log { level, text } if role.lifecycle == Lifecycle::Running => {
+        FromWorker::Log { level, text, .. } if role.lifecycle == Lifecycle::Running => {
             context.log_for_worker(track.role, &level, text);
         }
         _ => {}

@@ -4,12 +4,15 @@
 mod job;
 
 use std::process::ExitCode;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use rekindle_sdk::{App, Context, Error, Result, Retry, RoleSettings};
+use rekindle_sdk::{App, Context, Error, Result, Retry, RoleSettings, idempotency_key};
 use serde_json::{Value, json};
 
 use self::job::Job;
+
+/// The item whose step has a compensation without a name.
+const UNNAMED: u32 = 7;
 
 async fn lead(ctx: Context, job: Job) -> Result<Value> {
     let result = match job.scenario.as_str() {
@@ -17,6 +20,12 @@ async fn lead(ctx: Context, job: Job) -> Result<Value> {
         "stateless" => stateless(&ctx, &job).await?.into(),
         "rounds" => rounds(&ctx, &job).await.map(|()| Value::Null)?,
         "blocks" => blocks(&ctx, &job).await.into(),
+        "late" => late(&ctx, &job).await?.into(),
+        "prologue" => prologue(&ctx, &job).await.map(|()| Value::Null)?,
+        "unnamed" => {
+            ctx.send("hidden", "item", &UNNAMED).await?;
+            ctx.receive("hidden").await?.label.into()
+        }
         helper => {
             for number in 0..3 {
                 ctx.send(helper, "item", &number).await?;
@@ -91,6 +100,37 @@ async fn blocks(ctx: &Context, job: &Job) -> String {
     outcome.map_or_else(|error| error.code().to_owned(), |(line, _)| line)
 }
 
+async fn late(ctx: &Context, job: &Job) -> Result<String> {
+    let book = job.with(async |job| {
+        let key = idempotency_key()?;
+        job.record("began")?;
+        tokio::task::block_in_place(|| {
+            while !job.directory.join("finish").exists() {
+                std::thread::sleep(Duration::from_millis(10));
+            }
+        });
+        Ok((job.record(&key)?, job))
+    });
+    let timeout =
+        if job.directory.join("finish").exists() { Duration::from_secs(3600) } else { Duration::from_millis(500) };
+    Ok(ctx.step("book", book).idempotent().timeout(timeout).compensate(undo).await?.0)
+}
+
+async fn prologue(ctx: &Context, job: &Job) -> Result {
+    let began = ctx.now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis();
+    for number in ctx.restored::<u32>()?.unwrap_or(0)..4 {
+        if number % 3 == 0 {
+            job.record(&format!("{number} {began} {}", ctx.uuid()))?;
+        }
+        ctx.sleep(Duration::from_millis(5)).await?;
+        if number == 3 {
+            job.crash_point("main")?;
+        }
+        ctx.checkpoint(&(number + 1)).await?;
+    }
+    Ok(())
+}
+
 async fn undo((line, job): (String, Job)) -> Result {
     job.record(&format!("undo {line}")).map(drop)
 }
@@ -100,8 +140,9 @@ async fn book(ctx: Context, job: Job) -> Result {
         ctx.checkpoint(&()).await?;
         let Some(number) = ctx.receive("main").await?.decode::<Option<u32>>()? else { return Ok(()) };
         let book = job.with(move |job| std::future::ready(job.record(&number.to_string()).map(|line| (line, job))));
-        ctx.step("book", book).compensate(undo).await?;
-        if number == 1 {
+        let step = ctx.step("book", book);
+        if number == UNNAMED { step.compensate(async |_| Ok(())) } else { step.compensate(undo) }.await?;
+        if number == 1 || number == UNNAMED {
             return Err("bad item".into());
         }
         ctx.send("main", "ok", &()).await?;

@@ -25,12 +25,14 @@ class Draws:
         """Where each line began to draw, in the last round in which it did."""
         self._this_round: set[Site] = set()
         self._stop: Stop | None = None
+        self._from_start = False
         self._continuation: list[Any] = []
         """Holds the position for new draws while the generator repeats old ones."""
 
     def restore(self, saved: Any, positions: dict[Site, Any], stop: Stop | None, from_start: bool) -> None:
         """With `from_start`, draws whose place is unknown are taken to precede the loop."""
         self.positions, self._stop, self._continuation = positions, stop, [saved]
+        self._from_start = from_start
         if not from_start:
             self.catch_up()
 
@@ -48,8 +50,14 @@ class Draws:
             elif is_first:
                 self._continuation = self._continuation or [self.read()]
                 self._write(self.positions[key])
+        elif self._stop is not None and is_first and not (self._from_start and self._is_next(key)):
+            self.catch_up()
         if is_first and (key in self.positions or len(self.positions) < _MAX_SITES):
             self.positions[key] = self.read()
+
+    def _is_next(self, key: Site) -> bool:
+        """Whether the line drew at the generator's position, as one does that the role repeats in order."""
+        return key in self.positions and self.positions[key] == self.read()
 
     def prepare_held(self, site: Site) -> None:
         """Like `prepare`, for a generator that the role keeps in a variable."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import inspect
+import json
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
@@ -21,8 +22,9 @@ _COMPENSATION_DELAYS = (0, 0.1, 0.5, 2)
 class Straggler:
     """Reports and compensates a late success. It is not in the journal, because a crash ends it too."""
 
-    def __init__(self, step: Step, limit: float) -> None:
-        self.step = step
+    def __init__(self, step: Step, limit: float, has_failed: bool) -> None:
+        """`has_failed` is false if the runtime has ended the step's round instead."""
+        self.step, self._has_failed = step, has_failed
         self._instance = instance = step.instance
         self.settled: asyncio.Future[None] = instance.loop.create_future()
         """Nothing waits for it any longer, because it has ended or `limit` seconds have passed."""
@@ -35,10 +37,9 @@ class Straggler:
         if error is not None:
             self._settle()
             return
-        text = f"step `{step.name}` still succeeded after it was {'abandoned' if instance.aborted else 'reported as failed'}"
-        # The role has crashed, and its next attempt would take the compensated effect for its own.
-        is_found_again = instance.has_crashed and (step.idempotent or step.unknown is not None)
-        if step.undo is None or is_found_again:
+        fate = "reported as failed" if self._has_failed else "abandoned"
+        text = f"step `{step.name}` still succeeded after it was {fate}"
+        if step.undo is None:
             instance.warn(f"{text}: its effect has happened, and its result is discarded")
             self._settle()
             return
@@ -47,7 +48,7 @@ class Straggler:
 
     async def _compensate(self, call: Callable[[], Any]) -> None:
         instance, step = self._instance, self.step
-        current_step.set((step.for_undo(), 0))
+        current_step.set((step.for_undo(self._has_failed), 0))
         failure: Exception | None = None
         for delay in _COMPENSATION_DELAYS:
             await asyncio.sleep(delay)
@@ -58,6 +59,11 @@ class Straggler:
             except Exception as error:
                 failure = error
             else:
+                # The step gets a new idempotency key, in case it runs again. Even an aborted instance reports that.
+                text = f"step `{step.name}` was compensated"
+                instance.host.write(
+                    instance.id, json.dumps({"type": "log", "level": "info", "text": text, "undone": step.key}), ()
+                )
                 break
         else:
             assert failure is not None

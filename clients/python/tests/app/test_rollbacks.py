@@ -188,3 +188,36 @@ def test_a_rewind_compensates_and_repeats_the_steps_past_the_line(cluster, clien
     assert handle.status().revision == 1 + upgrade
     with pytest.raises(rekindle.InvalidRequest, match="session fork"):
         handle.rewind("shop", step="charge")
+
+
+DIVERGING = """
+import os
+from pathlib import Path
+import rekindle
+
+app = rekindle.App("diverging", protocol=rekindle.Protocol("global protocol P(role a, role b) {{ m(N) from a to b; }}"))
+
+@app.role("a", on_divergence="rollback")
+async def a(ctx):
+    is_first = not os.path.exists("{marker}")
+    await ctx.send("b", "m", is_first)
+    for value in ("same", "same", "first" if is_first else "second"):
+        await ctx.output(value)
+    await ctx.sleep(0.001)
+    if is_first:
+        Path("{marker}").touch()
+        raise RuntimeError("crash")
+
+@app.role("b")
+async def b(ctx):
+    await ctx.receive("a")
+"""
+
+
+def test_a_divergence_does_not_repeat_the_outputs_that_were_released(cluster, client, tmp_path):
+    (code := tmp_path / "code").mkdir()
+    (code / "diverging.py").write_text(DIVERGING.format(marker=tmp_path / "crashed"))
+    cluster.deploy(code / "diverging.py")
+    handle = client.start("diverging")
+    handle.result(TIMEOUT)
+    assert list(handle.outputs("a")) == ["same", "same", "first", "second"]

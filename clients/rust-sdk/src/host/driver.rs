@@ -23,6 +23,8 @@ pub(super) enum Ending {
     Done,
     Failed(String),
     Aborted,
+    /// Aborted, and no instance returns to its running steps.
+    Abandoned,
 }
 
 #[derive(Default)]
@@ -60,13 +62,15 @@ pub(super) async fn drive(
                 break;
             }
         }
+        instance.send_checkpoint(&mut instance.state());
         instance.close_callbacks();
         let mut may_report_idle = attempts.is_empty() && instance.state().waits_for_agent();
         let frame = loop {
             tokio::select! {
                 biased;
                 frame = inbox.recv() => match frame {
-                    None | Some(Frame { kind: FromAgent::Abort, .. }) => return Ending::Aborted,
+                    Some(Frame { kind: FromAgent::Abort { abandoned: true }, .. }) => return Ending::Abandoned,
+                    None | Some(Frame { kind: FromAgent::Abort { .. }, .. }) => return Ending::Aborted,
                     frame => break frame,
                 },
                 Some(_) = attempts.join_next() => break None,

@@ -34,6 +34,7 @@ pub(super) async fn live(
 ) -> Result<(), String> {
     let role = role.ok_or_else(|| format!("the app has no code for the role `{}`", instance.start.role))?;
     let returned = panics::catch(play(&instance, &role, input, past)).await;
+    instance.send_checkpoint(&mut instance.state());
     if returned.as_ref().is_err_and(|error| is_terminal(&**error)) {
         // The agent cannot apply the grace period, because it learns of the error only after the steps.
         instance.state().steps.start_grace();

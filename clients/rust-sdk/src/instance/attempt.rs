@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::channel::oneshot;
+use futures::future::{BoxFuture, Shared};
 use serde::{Deserialize, Serialize};
-use tokio::sync::Notify;
+use tokio::sync::{Notify, RwLock};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
@@ -82,6 +83,7 @@ tokio::task_local! {
     pub(crate) static CURRENT: Arc<Attempt>;
 }
 
+#[derive(Clone)]
 pub(crate) struct Attempt {
     pub(crate) plan: Arc<Plan>,
     pub(crate) port: Port,
@@ -93,6 +95,18 @@ pub(crate) struct Attempt {
     pub(crate) undo_description: String,
     /// Notified when the role has failed terminally.
     pub(crate) role_failed: Arc<Notify>,
+    /// Succeeds if the role will never get the outcome, and fails once it has.
+    pub(crate) abandoned: Shared<oneshot::Receiver<()>>,
+    pub(crate) stragglers: Arc<RwLock<()>>,
+    pub(crate) undo_keys: UndoKeys,
+}
+
+/// The idempotency keys for the compensation of a success that the role does not get.
+#[derive(Clone, Default)]
+pub(crate) struct UndoKeys {
+    /// That of an ordinary compensation, which follows if the agent has recorded the outcome.
+    pub(crate) after_round: String,
+    pub(crate) after_timeout: String,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -128,6 +142,7 @@ impl Drop for Owned {
 impl Attempt {
     pub(crate) async fn run(self) {
         let this = Arc::new(self);
+        let mut success = None;
         let (outcome, error, payload) = if this.beginning == Beginning::InDoubt && this.plan.options.unknown.is_none() {
             (Outcome::Unknown, Some(this.plan.unknown_outcome().to_string()), Payload::default())
         } else {
@@ -135,6 +150,7 @@ impl Attempt {
                 biased;
                 returned = CURRENT.scope(Arc::clone(&this), this.perform()) => match returned {
                     Ok(result) => {
+                        success = Some(result.clone());
                         (Outcome::Ok, None, Payload { content_type: result.content_type + &this.undo_description, ..result })
                     }
                     Err((outcome, failure)) => {
@@ -142,9 +158,25 @@ impl Attempt {
                     }
                 },
                 reason = this.interruption() => (Outcome::Unknown, Some(reason), Payload::default()),
+                () = this.abandonment() => return,
             }
         };
         this.port.write_with(ToAgent::Complete { request: this.request, outcome, error }, payload);
+        if let Some(result) = success.filter(|_| this.plan.options.undo.is_some())
+            && this.abandoned.clone().await.is_ok()
+        {
+            this.undo(result, "round", &this.undo_keys.after_round).await;
+        }
+    }
+
+    /// Returns once nothing depends on the attempt of an abandoned round.
+    async fn abandonment(&self) {
+        if self.abandoned.clone().await.is_err() {
+            return std::future::pending().await;
+        }
+        if self.plan.options.undo.is_some() {
+            tokio::time::sleep(OVERRUN).await;
+        }
     }
 
     /// Returns the text of the error once the role has failed terminally and the grace period has passed.
@@ -208,24 +240,38 @@ impl Attempt {
             return Ok(result);
         }
         // The task outlives the instance, because the effect does too.
-        tokio::spawn(CURRENT.scope(Arc::clone(self), Arc::clone(self).undo_late_success(task)));
+        let late = tokio::spawn(Arc::clone(self).undo_late_success(task));
+        if let Some(hold) = options.undo.as_ref().and_then(|_| Arc::clone(&self.stragglers).try_read_owned().ok()) {
+            tokio::spawn(async move { drop((timeout(overrun, late).await, hold)) });
+        }
         Err(Miss::Timeout { may_retry: may_overlap })
     }
 
     async fn undo_late_success(self: Arc<Self>, mut task: Owned) {
         let Ok(Ok(Ok(result))) = (&mut task.0).await else { return };
+        self.undo(result, "timeout", &self.undo_keys.after_timeout).await;
+    }
+
+    /// Compensates a success that came after the end of its `limit`.
+    async fn undo(&self, result: Payload, limit: &str, idempotency_key: &str) {
         let Some(undo) = &self.plan.options.undo else {
-            return self.warn("still ran after its timeout, and has succeeded; its effect stays");
+            return self.warn(&format!("still ran after its {limit}, and has succeeded; its effect stays"));
         };
-        self.warn("still ran after its timeout, and has succeeded; it is compensated now");
-        if let Err(error) = panics::catch((undo.function)(result)).await {
-            self.warn(&format!("could not be compensated after its timeout: {}", summary(&*error)));
+        self.warn(&format!("still ran after its {limit}, and has succeeded; it is compensated now"));
+        let identity = Arc::new(Attempt { idempotency_key: idempotency_key.to_owned(), ..self.clone() });
+        match CURRENT.scope(identity, panics::catch(async move { (undo.function)(result).await })).await {
+            Ok(()) => self.port.write(ToAgent::Log {
+                level: "info".to_owned(),
+                text: format!("step `{}` was compensated", self.plan.name),
+                undone: Some(self.plan.key.clone()),
+            }),
+            Err(error) => self.warn(&format!("could not be compensated after its {limit}: {}", summary(&*error))),
         }
     }
 
     fn warn(&self, what: &str) {
-        self.port
-            .write(ToAgent::Log { level: "warning".to_owned(), text: format!("step `{}` {what}", self.plan.name) });
+        let text = format!("step `{}` {what}", self.plan.name);
+        self.port.write(ToAgent::Log { level: "warning".to_owned(), text, undone: None });
     }
 
     async fn failure(&self, miss: Miss, is_lookup: bool) -> Failure {

@@ -3,8 +3,9 @@
 use bytes::{Buf, BufMut, Bytes};
 use serde::{Deserialize, Serialize};
 
-use super::compensations::{Compensation, Completed, Registry, take_undo};
+use super::compensations::{Compensation, Completed, Registry, UNDO, take_undo};
 use super::progress::Position;
+use super::{Instance, State};
 use crate::error::{Error, ErrorKind};
 use crate::payload::{Encode, Payload, VALUE_BYTES};
 
@@ -27,7 +28,33 @@ struct Index {
     compensations: Vec<(Completed, String, Entry)>,
 }
 
-pub(crate) fn encode(
+/// A checkpoint that waits until the role makes a call or blocks.
+///
+/// A role that resumes from it takes what it draws until then for its prologue, if that line has drawn only before the first
+/// checkpoint. So the checkpoint has to know which of those lines turn out to be in the loop.
+pub(crate) struct Unsent {
+    position: Position,
+    state: Payload,
+    pub(crate) payload: Payload,
+}
+
+impl Unsent {
+    pub(crate) fn new(instance: &Instance, own: &State, position: Position, state: Payload) -> Result<Self, Error> {
+        let mut payload = encode(position.clone(), &state, &own.compensations, &instance.registry)?;
+        if instance.start.undo.is_some() && !own.compensations.is_empty() {
+            payload.content_type += UNDO;
+        }
+        Ok(Unsent { position, state, payload })
+    }
+
+    pub(super) fn finish(self, instance: &Instance, own: &State) -> Payload {
+        let Unsent { position, state, payload } = self;
+        let corrected = own.requests.progress.correct(position);
+        corrected.and_then(|it| Unsent::new(instance, own, it, state).ok()).map_or(payload, |it| it.payload)
+    }
+}
+
+fn encode(
     position: Position,
     state: &Payload,
     compensations: &[Compensation],

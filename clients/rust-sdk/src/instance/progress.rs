@@ -8,6 +8,7 @@
 //! but those at the role's own last checkpoint and those on entry to `dispatch`.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
+use std::panic::Location;
 
 use serde::{Deserialize, Serialize};
 
@@ -104,6 +105,22 @@ impl Progress {
         Position { draws: self.loop_draws, dispatching: dispatching.cloned(), ..self.position.clone() }
     }
 
+    /// Whether some line counts as preceding the loop.
+    pub(crate) fn has_prologue(&self) -> bool {
+        self.prologue().is_some_and(|prologue| !prologue.is_empty() || prologue.has_times())
+    }
+
+    /// Brings a saved position's prologue up to date. Returns `None` if it is.
+    pub(crate) fn correct(&self, mut saved: Position) -> Option<Position> {
+        let stable = saved.stable.as_mut().filter(|stable| stable.prologue.as_ref() != self.prologue())?;
+        stable.prologue = self.prologue().cloned();
+        Some(saved)
+    }
+
+    fn prologue(&self) -> Option<&Prologue> {
+        self.position.stable.as_ref()?.prologue.as_ref()
+    }
+
     pub(crate) fn calls(&self) -> u64 {
         self.calls
     }
@@ -115,6 +132,10 @@ impl Progress {
 
     pub(crate) fn note_taken(&mut self, taken: u64) {
         self.position.taken = self.position.taken.max(taken);
+        if self.position.stable.is_some() {
+            // The steps of a hidden round stay done, and may have used UUIDs.
+            self.position.draws = self.position.draws.max(taken << 32);
+        }
     }
 
     /// The position of the `dispatch` that saved the restored checkpoint, once. Otherwise a new one, of size 0.
@@ -183,6 +204,17 @@ impl Progress {
         }
         self.position.draws = number;
         number
+    }
+
+    /// Returns `now_ms`, or the earlier time if a restored role repeats a line before its loop.
+    pub(crate) fn read_clock(&mut self, location: &Location, now_ms: u64) -> u64 {
+        match self.position.stable.as_mut().map(|stable| &mut stable.prologue) {
+            Some(Some(prologue)) if self.saved_draws.is_some() => return prologue.time(location).unwrap_or(now_ms),
+            Some(Some(prologue)) => prologue.exclude_time(location),
+            Some(None) => self.first_draws.record_time(location, now_ms),
+            None => {}
+        }
+        now_ms
     }
 
     /// Whether a role that is catching up has drawn values that its first run did not draw before the checkpoint.

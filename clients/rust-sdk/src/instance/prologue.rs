@@ -1,4 +1,4 @@
-//! The values of `uuid` and `random` that a role draws before its loop.
+//! The values of `uuid`, `random` and `now` that a role draws before its loop.
 //!
 //! A restored role runs that code again, and must get the same values. The loop's first round also precedes the first checkpoint if
 //! that is at the end of the loop. So those draws are remembered by call site, and a site that draws again later is in the loop.
@@ -16,10 +16,13 @@ pub(crate) struct Site {
     pub(crate) is_held: bool,
 }
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Prologue {
     /// The ranges of numbers that each site drew. Those of a site in the loop are removed.
     sites: BTreeMap<String, Vec<(u64, u64)>>,
+    /// The last time that each site read, in milliseconds. That of a site in the loop is removed.
+    #[serde(default)]
+    times: BTreeMap<String, u64>,
     /// How many numbers of each site a restored role has drawn again.
     #[serde(skip)]
     repeated: HashMap<String, u64>,
@@ -28,6 +31,24 @@ pub(super) struct Prologue {
 impl Prologue {
     pub(super) fn is_empty(&self) -> bool {
         self.sites.is_empty()
+    }
+
+    pub(super) fn has_times(&self) -> bool {
+        !self.times.is_empty()
+    }
+
+    pub(super) fn record_time(&mut self, location: &Location, now_ms: u64) {
+        self.times.insert(location.to_string(), now_ms);
+    }
+
+    pub(super) fn exclude_time(&mut self, location: &Location) {
+        if self.has_times() {
+            self.times.remove(&location.to_string());
+        }
+    }
+
+    pub(super) fn time(&self, location: &Location) -> Option<u64> {
+        self.times.get(&location.to_string()).copied()
     }
 
     /// Notes a draw before the first checkpoint.

@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use futures::FutureExt;
 use futures::channel::oneshot;
 use tokio::sync::Notify;
 
-use super::attempt::{Attempt, Beginning, Failure, Plan};
+use super::attempt::{Attempt, Beginning, Failure, Plan, UndoKeys};
 use super::compensations::{Compensation, Completed, take_undo};
 use super::requests::Requests;
 use super::{Instance, progress};
@@ -28,6 +29,8 @@ struct Pending {
     /// The last outcome was unknown, so the next attempt asks the lookup.
     is_in_doubt: bool,
     role_failed: Arc<Notify>,
+    /// Tells the current attempt that the role will never get its outcome.
+    abandon: Option<oneshot::Sender<()>>,
     answer: oneshot::Sender<Answer>,
 }
 
@@ -47,6 +50,7 @@ impl Steps {
                 has_run: false,
                 is_in_doubt: false,
                 role_failed: Arc::default(),
+                abandon: None,
                 answer,
             },
         );
@@ -64,8 +68,20 @@ impl Steps {
     ) -> Option<Attempt> {
         let step = self.0.get_mut(&request)?;
         step.has_run = true;
-        let purpose = format!("step/{}{}{execution}", step.plan.key, if execution.is_empty() { "" } else { "@" });
-        let idempotency_key = progress::uuid(progress::derive(&instance.start, &purpose));
+        let derive = |prefix: &str, suffix: &str| {
+            let at = if execution.is_empty() { "" } else { "@" };
+            let purpose = format!("step/{prefix}{}{suffix}{at}{execution}", step.plan.key);
+            progress::uuid(progress::derive(&instance.start, &purpose))
+        };
+        let idempotency_key = derive("", "");
+        let undo_keys = step
+            .plan
+            .options
+            .undo
+            .as_ref()
+            .map(|_| UndoKeys { after_round: derive("undo/", ""), after_timeout: derive("undo/", "/late") });
+        let (abandon, abandoned) = oneshot::channel();
+        step.abandon = Some(abandon);
         let (plan, port) = (Arc::clone(&step.plan), instance.port.clone());
         let role_failed = Arc::clone(&step.role_failed);
         let beginning = match (timed_out, (interrupted || step.is_in_doubt) && !plan.options.idempotent) {
@@ -90,7 +106,10 @@ impl Steps {
             idempotency_key,
             beginning,
             undo_description,
+            undo_keys: undo_keys.unwrap_or_default(),
             role_failed,
+            abandoned: abandoned.shared(),
+            stragglers: Arc::clone(&instance.stragglers),
         })
     }
 
@@ -142,6 +161,13 @@ impl Steps {
     pub(crate) fn start_grace(&self) {
         for step in self.0.values() {
             step.role_failed.notify_one();
+        }
+    }
+
+    /// The runtime has ended the role's round. An attempt with a compensation runs on, and is undone if it succeeds.
+    pub(crate) fn abandon(&mut self) {
+        for abandon in self.0.values_mut().filter_map(|step| step.abandon.take()) {
+            let _ = abandon.send(());
         }
     }
 

@@ -30,7 +30,9 @@ export class RunningAttempt {
   #isLookingUp = false;
   #timeout: StepTimeout | undefined;
   /** The runtime has ended the role's round, so no outcome is recorded. */
-  isAbandoned = false;
+  #isAbandoned = false;
+  /** Holds the value of a success that was reported. */
+  #success: [unknown] | undefined;
   #span: AttemptSpan | undefined;
   /** Lets the instance end, which waits for the compensation of a late success. */
   #release: (() => void) | undefined;
@@ -67,7 +69,7 @@ export class RunningAttempt {
         (value) => this.#succeeded(value),
         (error: unknown) => this.#finish(() => this.#threw(this.#timeout ?? error)),
       )
-      .catch((error: unknown) => this.#warn(`could not be compensated after its timeout: ${summary(error)}`))
+      .catch((error: unknown) => instance.interrupt(error))
       .finally(() => this.#release?.());
   }
 
@@ -87,6 +89,12 @@ export class RunningAttempt {
       this.controller.abort(error);
     };
     this.#timers.push(after(ms, interrupt));
+  }
+
+  /** The role will never get the outcome. One that was reported may have crossed `abort`, so it counts as late too. */
+  abandon(): void {
+    this.#isAbandoned = true;
+    if (this.#success !== undefined && this.plan.compensate !== undefined) void this.#undo(this.#success[0]);
   }
 
   async #run(): Promise<unknown> {
@@ -111,12 +119,12 @@ export class RunningAttempt {
     return this.#span ? this.#span.run(call) : call();
   }
 
-  #argument(): Attempt {
-    const { instance, plan, controller, execution } = this;
+  #argument(key = this.plan.key, controller = this.controller): Attempt {
+    const { instance, execution } = this;
     return {
       attempt: this.number,
       get idempotencyKey() {
-        return instance.progress.deriveUuid(`step/${plan.key}${execution ? `@${execution}` : ""}`);
+        return instance.progress.deriveUuid(`step/${key}${execution ? `@${execution}` : ""}`);
       },
       get signal() {
         return controller.signal;
@@ -134,6 +142,7 @@ export class RunningAttempt {
     const giveUp = (): void => {
       const consequence = mayOverlap ? "" : "; it is not retried, because its effect could happen twice";
       this.#warn(`timed out and still runs${consequence}; pass its \`signal\` to what it waits for`);
+      if (plan.compensate !== undefined) this.#release = instance.hold(overrunMs);
       this.#finish(() => this.#threw(error, mayOverlap));
     };
     let isRetried: boolean;
@@ -153,17 +162,29 @@ export class RunningAttempt {
   }
 
   async #succeeded(value: unknown): Promise<void> {
-    const { instance, plan } = this;
-    if (instance.running.has(this)) {
+    if (this.instance.running.has(this)) {
       if (this.#timeout !== undefined) this.#warn("succeeded after its timeout, so it is not retried");
       return this.#finish(() => this.#returned(value));
     }
-    if (!this.isAbandoned && (this.#timeout === undefined || this.#isLookingUp)) return;
+    if (this.#isAbandoned || (this.#timeout !== undefined && !this.#isLookingUp)) await this.#undo(value);
+  }
+
+  /** Compensates a success that the role does not get. */
+  async #undo(value: unknown): Promise<void> {
+    const { instance, plan } = this;
     const undo = plan.compensate;
-    const limit = this.isAbandoned ? "round" : "timeout";
+    const limit = this.#isAbandoned ? "round" : "timeout";
     this.#warn(`still ran after its ${limit}, and has succeeded; ${undo ? "it is compensated now" : "its effect stays"}`);
-    const argument = { ...this.#argument(), signal: new AbortController().signal };
-    await scope.run({ instance, attempt: this }, () => undo?.(value as never, argument));
+    if (undo === undefined) return;
+    // A step that has failed may run again and need another compensation. Any other may be recorded after all, and then
+    // its ordinary compensation repeats this one.
+    const argument = this.#argument(`undo/${plan.key}${this.#isAbandoned ? "" : "/late"}`, new AbortController());
+    try {
+      await scope.run({ instance, attempt: this }, () => undo(value as never, argument));
+      instance.reportUndone(plan);
+    } catch (error) {
+      this.#warn(`could not be compensated after its ${limit}: ${summary(error)}`);
+    }
   }
 
   #finish(conclude: () => void): void {
@@ -176,6 +197,7 @@ export class RunningAttempt {
   #returned(value: unknown): void {
     try {
       this.#complete("ok", checkSize(exact.encode(value), "it"), undefined, value);
+      this.#success = [value];
     } catch (error) {
       const type = error instanceof PayloadTooLarge ? PayloadTooLarge : PayloadError;
       const problem = `the result of step \`${this.plan.name}\` cannot be saved: ${(error as Error).message}`;

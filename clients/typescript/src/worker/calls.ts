@@ -215,7 +215,8 @@ export class RoleContext extends RoleSignals implements Context {
   }
 
   now(): Date {
-    return new Date(this.#instance.nowMs);
+    const { nowMs, progress } = this.#instance;
+    return new Date(scope.getStore()?.attempt === undefined ? progress.draws.readClock(nowMs) : nowMs);
   }
 
   random(): number {
@@ -267,11 +268,23 @@ export class RoleContext extends RoleSignals implements Context {
       const compensations = instance.compensations.map((it) => saveCompensation(it, app));
       const saved: Checkpoint = { state, position: progress.save(dispatching), compensations };
       const stopped = instance.stopsAtCheckpoint || undefined;
-      const { contentType, body } = checkSize(exact.encode(saved), "the checkpoint");
+      const encoded = checkSize(exact.encode(saved), "the checkpoint");
       const mark = compensations.length > 0 && instance.start.undo !== undefined ? UNDO : "";
-      instance.write({ type: "checkpoint", stopped }, { contentType: contentType + mark, body });
+      const marked = ({ contentType, body }: Payload): Payload => ({ contentType: contentType + mark, body });
+      const { draws } = progress;
+      if (stopped || !draws.hasPrologue) {
+        instance.write({ type: "checkpoint", stopped }, marked(encoded));
+      } else {
+        // A role that resumes here must know which of the lines that it passes before its next call are in the loop.
+        const { exclusions } = draws;
+        instance.writeCheckpointLater(() => {
+          if (draws.exclusions === exclusions) return marked(encoded);
+          const copy = exact.decode(encoded) as Checkpoint;
+          return marked(exact.encode({ ...copy, position: { ...copy.position, prologue: draws.prologue } }));
+        });
+      }
       instance.checkpointDue = false;
-      this.#savesEveryRound &&= body.length <= SMALL_CHECKPOINT_BYTES;
+      this.#savesEveryRound &&= encoded.body.length <= SMALL_CHECKPOINT_BYTES;
       instance.timers.clear();
       instance.children.clear();
       if (stopped) await instance.stop();

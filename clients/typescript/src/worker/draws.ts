@@ -1,5 +1,5 @@
 /**
- * Numbers the values of `ctx.random` and `ctx.uuid`.
+ * Numbers the values of `ctx.random` and `ctx.uuid`, and remembers those of `ctx.now` in the same way.
  *
  * A restored role runs the code before its loop again, which must get the values that it got the first time, and then
  * continues with new ones. The loop's first round also precedes the first checkpoint if that is at the end of the loop.
@@ -11,17 +11,23 @@ import { callSite } from "./sites.js";
 const REMEMBERED_DRAWS = 1024;
 /** Finding a call site takes microseconds, so only so many draws of each round are looked at. */
 const EXAMINED_DRAWS = 64;
+const REMEMBERED_SITES = 256;
 
 /** What a checkpoint keeps of the draws before the first checkpoint. */
 export interface Prologue {
   draws: number;
   /** The numbers that each call site drew. Those of a site in the loop are removed. */
   sites: Map<string, number[]>;
+  /** The last time that each call site read. That of a site in the loop is removed. */
+  times?: Map<string, number>;
 }
 
 export class Draws {
   /** The number of the last value. */
   last = 0;
+  /** Counts the changes of the prologue after the first round. */
+  exclusions = 0;
+  #readings = 0;
   #prologue: Prologue = { draws: 0, sites: new Map() };
   #isFirstRound = true;
   #examined = 0;
@@ -31,6 +37,12 @@ export class Draws {
   /** Undefined before the role's own first checkpoint. */
   get prologue(): Prologue | undefined {
     return this.#isFirstRound ? undefined : this.#prologue;
+  }
+
+  /** Whether a restored role may repeat some values. */
+  get hasPrologue(): boolean {
+    const { prologue } = this;
+    return prologue !== undefined && (prologue.draws > 0 || Boolean(prologue.times?.size));
   }
 
   /** @param loopComesFirst Unknown call sites, as after an upgrade, then repeat the prologue's numbers in order. */
@@ -52,7 +64,7 @@ export class Draws {
     const isUndecided = this.#isFirstRound && this.last > 0;
     if (this.#isFirstRound) this.#prologue.draws = this.last;
     this.#isFirstRound = false;
-    this.#examined = 0;
+    this.#examined = this.#readings = 0;
     return !isUndecided;
   }
 
@@ -67,21 +79,38 @@ export class Draws {
       const site = callSite();
       sites.set(site, [...(sites.get(site) ?? []), this.last]);
     } else if (this.#prologue.draws > 0 && this.#examined++ < EXAMINED_DRAWS) {
-      for (const site of this.#matches(callSite())) sites.set(site, []);
+      const here = callSite();
+      for (const site of [...matches(sites, here), ...(sites.size < REMEMBERED_SITES ? [here] : [])]) {
+        if (sites.get(site)?.length !== 0) this.exclusions += 1;
+        sites.set(site, []);
+      }
     }
     return this.last;
   }
 
-  /** The callers of a function are missing from its sites once it has waited, so one site may be the start of another. */
-  #matches(site: string): string[] {
-    return [...this.#prologue.sites.keys()].filter((known) => known.startsWith(site) || site.startsWith(known));
+  /** Returns `nowMs`, or the earlier time if a restored role repeats a line before its loop. */
+  readClock(nowMs: number): number {
+    if (this.#isFirstRound) {
+      if (this.#readings++ < REMEMBERED_SITES) (this.#prologue.times ??= new Map()).set(callSite(), nowMs);
+      return nowMs;
+    }
+    const { times } = this.#prologue;
+    if (!times?.size) return nowMs;
+    if (this.#repeating !== undefined) {
+      const here = callSite();
+      return times.get(here) ?? times.get(matches(times, here)[0] ?? here) ?? nowMs;
+    }
+    if (this.#readings++ < EXAMINED_DRAWS) {
+      for (const site of matches(times, callSite())) this.exclusions += Number(times.delete(site));
+    }
+    return nowMs;
   }
 
   #repeat(): number | undefined {
     const repeating = this.#repeating;
     if (repeating === undefined || this.#prologue.draws === 0) return undefined;
     const here = callSite();
-    const site = this.#prologue.sites.has(here) ? here : (this.#matches(here)[0] ?? here);
+    const site = this.#prologue.sites.has(here) ? here : (matches(this.#prologue.sites, here)[0] ?? here);
     const numbers = this.#prologue.sites.get(site);
     if (numbers?.length === 0) return undefined;
     const used = repeating.used.get(site) ?? 0;
@@ -90,4 +119,9 @@ export class Draws {
     repeating.last = number ?? repeating.last;
     return number;
   }
+}
+
+/** The callers of a function are missing from its sites once it has waited, so one site may be the start of another. */
+function matches(known: ReadonlyMap<string, unknown>, site: string): string[] {
+  return [...known.keys()].filter((other) => other.startsWith(site) || site.startsWith(other));
 }

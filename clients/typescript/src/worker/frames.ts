@@ -27,6 +27,8 @@ export interface Start {
   replica?: number;
   stable_keys?: boolean;
   undo?: "describe" | "try" | "only";
+  /** The failure of some role can roll it back. */
+  exposed?: boolean;
   workflow?: string;
   /** Whether the agent accepts the frames of `Signals`. */
   signals?: boolean;
@@ -130,11 +132,12 @@ export type FromWorker =
   | { type: "stream"; step: number | undefined }
   | (Listen & { type: "listen"; request: number; key: string; exclusive: boolean })
   | { type: "withdraw"; key: string }
-  | { type: "reply"; signal: number; error: string | undefined }
+  | { type: "reply"; signal: number; error: string | undefined; mistyped?: boolean }
+  | { type: "dead_letters"; total: number }
   | { type: "callback"; token: string; closed?: boolean; public_url?: string }
   | { type: "label"; key: string; value: string }
   | { type: "publish" }
-  | { type: "log"; level: string; text: string }
+  | { type: "log"; level: string; text: string; undone?: string }
   | { type: "idle"; seen: number }
   | { type: "done"; compensations: boolean; error?: string }
   | { type: "failed"; error: string; traceback: string; diverged?: boolean }

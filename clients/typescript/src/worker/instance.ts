@@ -62,6 +62,9 @@ export class Instance {
   #adopted: readonly Adopted[] = [];
   #holds = 0;
   #aborted = false;
+  #isAbandoned = false;
+  /** Sends the checkpoint that the role has saved last. */
+  #unsentCheckpoint: (() => void) | undefined;
   #gone = false;
   #seen = 0;
   #requests = 0;
@@ -90,7 +93,26 @@ export class Instance {
 
   /** Sends a frame, unless the agent has given up on the instance. */
   write(header: FromWorker, payload?: Payload): void {
+    if (header.type !== "log") this.#sendCheckpoint();
     if (!this.#aborted && !this.#gone) this.host.write(this.id, header, payload);
+  }
+
+  /** Sends a checkpoint once the role makes a call or blocks. */
+  writeCheckpointLater(encode: () => Payload): void {
+    this.#sendCheckpoint();
+    this.#unsentCheckpoint = () => this.write({ type: "checkpoint" }, encode());
+    whenBlocked(() => this.#sendCheckpoint());
+  }
+
+  #sendCheckpoint(): void {
+    const send = this.#unsentCheckpoint;
+    this.#unsentCheckpoint = undefined;
+    send?.();
+  }
+
+  /** Gives a step a new idempotency key, in case it runs again. Even an aborted instance reports that. */
+  reportUndone({ key, name }: StepPlan): void {
+    this.host.write(this.id, { type: "log", level: "info", text: `step \`${name}\` was compensated`, undone: key });
   }
 
   /** Sends a request and returns its number. */
@@ -220,7 +242,7 @@ export class Instance {
     if ("now" in header) this.nowMs = Math.max(this.nowMs, header.now);
     switch (header.type) {
       case "message":
-        this.progress.position.taken = header.taken ?? this.progress.position.taken;
+        if (header.taken !== undefined) this.progress.noteTaken(header.taken);
         this.mailbox.deliver(header, payload);
         break;
       case "child":
@@ -256,7 +278,7 @@ export class Instance {
   /** Reacts to the end of a step attempt, or to a frame. */
   notify(): void {
     if (!this.#aborted) return this.#wake?.();
-    if (this.running.size === 0 && !this.#gone) {
+    if (this.running.size === 0 && (this.#holds === 0 || this.#isAbandoned) && !this.#gone) {
       this.host.write(this.id, { type: "aborted" });
       this.#leave();
     }
@@ -384,10 +406,11 @@ export class Instance {
    */
   #abort(isAbandoned: boolean): void {
     this.closed = this.#aborted = true;
+    this.#isAbandoned = isAbandoned;
     this.#inbox.length = 0;
+    if (isAbandoned) for (const step of this.steps.values()) step.outliveRound();
     for (const answer of this.#forgetRequests()) answer.abandon();
     for (const { controller } of this.running) controller.abort(new CancelledError("the role was stopped"));
-    for (const attempt of this.running) attempt.isAbandoned = isAbandoned;
     if (isAbandoned) this.running.clear();
     this.notify();
   }

@@ -85,6 +85,12 @@ export class Progress {
     return dispatching;
   }
 
+  /** Notes the count of the runtime's branches. The steps of a hidden round stay done, and may have used UUIDs. */
+  noteTaken(taken: number): void {
+    this.position.taken = taken;
+    if (this.start.stable_keys === true) this.draws.last = Math.max(this.draws.last, taken * 2 ** 32);
+  }
+
   /** Notes a call that the agent records. */
   noteCall(): void {
     this.#catchUp();

@@ -85,6 +85,11 @@ export class Step {
     if (this.#backingOff) this.instance.steps.delete(this.#request);
   }
 
+  /** The runtime has ended the role's round. An attempt with a compensation is undone if it succeeds. */
+  outliveRound(): void {
+    this.#running?.abandon();
+  }
+
   /** Lets the current attempt run for `graceMs` more at most, unless it has a compensation. */
   interruptAfter(graceMs: number): void {
     if (this.plan.compensate !== undefined) return;

@@ -89,6 +89,25 @@ async def failing_step(ctx, directory):
     await ctx.step("fail", fail, idempotent=True, retry=rekindle.Retry(attempts=2, initial=0))
 
 
+def book_late(directory):
+    wait_for_release(directory)
+    note(directory, key := rekindle.idempotency_key())
+    return key
+
+
+async def late_success(ctx, directory):
+    timeout = "1h" if Path(directory, "release").exists() else 0.01
+    return await ctx.step("book", book_late, directory, idempotent=True, timeout=timeout, compensate=undo)
+
+
+async def late_success_and_crash(ctx, directory):
+    try:
+        await late_success(ctx, directory)
+    except rekindle.StepTimeout:
+        if first(directory, "crashed"):
+            raise RuntimeError("unrelated") from None
+
+
 async def renamed_step(ctx, directory):
     def charge():
         note(directory, "charge")
