@@ -1,5 +1,5 @@
 # Start with `make run` and `make test`. Both install what is missing. CONTRIBUTING.md describes the other targets.
-# One cargo profile (dev) serves both, so that RocksDB is compiled once.
+# `run` uses the dev profile and the tests use the test profile. They share the compiled dependencies, RocksDB included.
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 REKINDLE := $(TARGET)/debug/rekindle
@@ -16,19 +16,19 @@ RUNS ?= 1000000
 .PHONY: test-typescript test-conformance lint-javascript setup-node site docs
 
 # The demo: an app whose nondeterministic role is killed together with the leader of the cluster.
-# `--workspace` selects the same features as `make test`, which can then reuse the compiled dependencies.
+# `--workspace` and an example select the same features as `make test`, which can then reuse the compiled dependencies.
 run: setup
-	$(CARGO) build --locked --workspace --bin rekindle
+	$(CARGO) build --locked --workspace --bin rekindle --example checkout
 	$(REKINDLE) demo
 
 # A deployment file: a crawl whose worker F1 is killed together with the leader.
 crawler: setup
-	$(CARGO) build --locked --workspace --bin rekindle --bin rekindle-crawler
+	$(CARGO) build --locked --workspace --bin rekindle --bin rekindle-crawler --example checkout
 	$(REKINDLE) run examples/crawler/crawler.toml --crash F1@20 --kill-leader
 
 # `--examples` selects the features of the tests, so that `make test` compiles the workspace once instead of twice.
 build: setup
-	$(CARGO) build --locked --workspace --bins --examples
+	$(CARGO) build --locked --profile test --workspace --bins --examples
 
 # The inner loop: lints and tests the pure crates, which need no RocksDB. `make quick CRATES=session` narrows it.
 # Randomized tests use fewer seeds than in `make test`, and a test binary that passed is skipped until its inputs change.
