@@ -50,6 +50,8 @@ pub enum Mutant {
     StoredNeverDeleted,
     /// A rollback leaves a message that is no longer sent in its channel.
     OrphanSurvives,
+    /// A new home agent continues with an instance that has had another answer.
+    SurvivorKeepsOrphan,
     /// An output is released before the stable line has passed it.
     OutputReleasedEarly,
     /// A rollback does not compensate a step that was running when it began.

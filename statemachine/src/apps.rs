@@ -12,6 +12,7 @@
 pub mod blobs;
 mod children;
 pub mod command;
+mod confinement;
 mod control;
 mod cursors;
 pub mod directive;
@@ -20,6 +21,7 @@ pub mod flow;
 pub mod history;
 pub mod inbox;
 mod index;
+mod invariants;
 pub mod journal;
 pub mod limits;
 pub mod measurements;
@@ -228,6 +230,7 @@ impl ApplyContext<'_> {
             AppCommand::Report(report) => reports::apply(self, report),
             AppCommand::Place(place) => spread::place(self, place),
             AppCommand::Delegation(id, stage) => spread::advance(self, id, *stage),
+            AppCommand::Vacated(session) => flow::remnants::clear(self, *session),
             AppCommand::Expire => {
                 self.state.history.expire(self.now, self.effects);
                 Ok(AppReply::Done)
@@ -247,6 +250,7 @@ impl ApplyContext<'_> {
         let spec = spec.workflow(&session.extension.workflow).ok_or(Refusal::Stale)?;
         self.index.remove(session, &spec.app);
         let before = measurements::Before::of(session);
+        let facts = invariants::Facts::before_change(session);
         let reservations = Reservations::of(session, &spec.app);
         let result = rule(session, spec, self.effects);
         session.drop_idle_permits();
@@ -254,6 +258,11 @@ impl ApplyContext<'_> {
         self.index.add(session, &spec.app);
         reservations.ended_in(session).spend(self);
         self.effects.push(AppEffect::Changed(generation));
+        if let Some(facts) = facts
+            && let Some(session) = self.state.session(generation)
+        {
+            facts.check_change(session, self.state);
+        }
         Ok(result)
     }
 }

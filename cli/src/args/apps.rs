@@ -234,6 +234,9 @@ pub(crate) enum AppSession {
         point: RewindPoint,
         #[command(flatten)]
         bulk: Box<Bulk>,
+        /// Upgrade without first replaying what remains of the session against the new code
+        #[arg(long, requires = "upgrade")]
+        force: bool,
     },
     /// Start a new session from the journals of an app session, which may have finished, taken back to before a step
     ///

@@ -56,6 +56,7 @@ macro_rules! long_calls {
 long_calls! {
     check_deploy(v1::DeployCheckRequest) -> v1::DeployCheckReply;
     control(v1::AppControlRequest) -> v1::AppControlReply;
+    rewind(v1::AppRewindRequest) -> v1::AppRewindReply;
     control_schedule(v1::AppScheduleRequest) -> v1::AppScheduleReply;
     wait(v1::AppWaitRequest) -> v1::AppSession;
     ask(v1::AppSendRequest) -> v1::Payload;
@@ -177,13 +178,16 @@ impl Client {
         self.upload(limit, id, request, |mut it, request| async move { it.callback(request).await }).await.map(drop)
     }
 
-    pub async fn control_app_session(&self, mut request: v1::AppControlRequest) -> Result<(), ClientError> {
+    pub async fn control_app_session(
+        &self,
+        mut request: v1::AppControlRequest,
+    ) -> Result<v1::AppControlReply, ClientError> {
         let id = Some(fill(&mut request.request_id));
         // Its replay may have to wait for the installation of dependencies.
         if request.action() == v1::AppAction::Upgrade && !request.force {
-            return self.persist(request).await.map(drop);
+            return Ok(self.persist(request).await?.1);
         }
-        self.call_apps(id, request, |mut it, request| async move { it.control(request).await }).await.map(drop)
+        self.call_apps(id, request, |mut it, request| async move { it.control(request).await }).await
     }
 
     /// Rewinds or forks a session, once however often the call is retried.
@@ -192,6 +196,9 @@ impl Client {
         mut request: v1::AppRewindRequest,
     ) -> Result<v1::AppRewindReply, ClientError> {
         let id = Some(fill(&mut request.request_id));
+        if request.upgrade && !request.force && request.fork_as.is_empty() {
+            return Ok(self.persist(request).await?.1);
+        }
         self.call_apps(id, request, |mut it, request| async move { it.rewind(request).await }).await
     }
 

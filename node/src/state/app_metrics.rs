@@ -59,7 +59,7 @@ impl AppMetrics {
             "Recoveries of app sessions; counted by the leader",
             metrics.recoveries.clone(),
         );
-        let help = "Messages that a role gave up by its `on failure` branch; counted by the leader";
+        let help = "Messages that a role gave up by its `on failure` branch, and items that a map gave up; counted by the leader";
         registry.register("app_dead_letters", help, metrics.dead_letters.clone());
         metrics
     }
@@ -75,7 +75,7 @@ impl AppMetrics {
                 self.step_failures.get_or_create(&labels).inc_by(u64::from(*verdict != Verdict::Ok));
             }
             Measurement::Recoveries(count) => _ = self.recoveries.get_or_create(&labels).inc_by(*count),
-            Measurement::DeadLetter => _ = self.dead_letters.get_or_create(&labels).inc(),
+            Measurement::DeadLetters(count) => _ = self.dead_letters.get_or_create(&labels).inc_by(*count),
         }
     }
 

@@ -142,7 +142,8 @@ impl Replica {
         // Still under the lock: an agent that attaches sees either the effect or the state after it.
         self.hub.deliver(applied.effects);
         // Entries about agents concern application sessions too.
-        if !applied.app_effects.is_empty() || state.apps().unfinished() > 0 {
+        let has_work = state.apps().unfinished() > 0 || state.apps().remnants().next().is_some();
+        if !applied.app_effects.is_empty() || has_work {
             self.metrics.measured(&applied.app_effects);
             self.apps.deliver(applied.app_effects, |summary| self.metrics.app_finished(summary));
             self.apps.work.notify_one();

@@ -74,18 +74,24 @@ pub enum AppCommand {
     },
     /// From clients.
     Schedule(#[serde(with = "crate::tagged::whole")] Box<ScheduleControl>),
+    /// From agents, or from the leader once the agent's lease has ended: no code of this terminated session runs any more.
+    Vacated(Generation),
 }
 
 impl AppCommand {
     /// The feature without which it cannot be applied.
     pub fn needs(&self) -> Feature {
         let is_extended = match self {
-            AppCommand::Deploy(spec) => spec.extension != RevisionExtension::default(),
+            AppCommand::Deploy(spec) => {
+                spec.extension != RevisionExtension::default()
+                    || spec.roles.iter().any(|role| !role.extension.is_empty())
+            }
             AppCommand::Start(start) => start.extension != StartExtension::default(),
             AppCommand::Restore(restore) => restore.saved.extension != SavedExtension::default(),
             AppCommand::Send { .. }
             | AppCommand::Callback { .. }
             | AppCommand::Schedule(_)
+            | AppCommand::Vacated(_)
             | AppCommand::Rewind(_)
             | AppCommand::Control { action: Action::ResumeWithRollback, .. } => true,
             AppCommand::Report(report) => report.records.iter().any(Record::is_extended),

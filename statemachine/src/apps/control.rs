@@ -138,12 +138,16 @@ pub(super) fn control(
     let generation = session.generation;
     match action {
         Action::Delete => return Err(Refusal::Unfinished(id.clone())),
-        Action::Terminate => finish(context, generation, Status::Terminated, reason("terminated by a client"), None),
+        Action::Terminate => {
+            super::flow::remnants::leave(context, generation);
+            finish(context, generation, Status::Terminated, reason("terminated by a client"), None);
+        }
         Action::Cancel => cancel(context, generation, reason("cancelled by a client")),
         Action::Pause => context.change(generation, |session, _, effects| {
             session.pause.get_or_insert(Box::new(Pause { reason: reason("paused by a client"), retry: None }));
             if session.host().is_none() {
                 session.phase = Phase::Paused;
+                session.dismiss_survivors(effects);
             }
             session.notify(effects);
         })?,

@@ -51,6 +51,8 @@ pub enum ToAgent {
     TrialCode(RevisionId, #[serde(with = "shared_spec")] Arc<RevisionSpec>),
     /// From level 6. Replays a copy of a session against the revision that it names, without any effect.
     Trial(Box<Assignment>),
+    /// From level 6. The session was terminated, and keeps its key and permits until the agent sends [`ToLeader::Vacated`].
+    Vacate(Generation),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,6 +72,8 @@ pub enum ToLeader {
         session: Generation,
         finding: Option<Finding>,
     },
+    /// Answers [`ToAgent::Vacate`] once no code of the session runs.
+    Vacated(Generation),
 }
 
 pub const TRIAL_CODE_KEPT: Duration = Duration::from_secs(5);

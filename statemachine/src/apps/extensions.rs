@@ -13,12 +13,14 @@ use super::command::Start;
 use super::directive::Assignment;
 use super::flow::buckets::{BucketId, Deficit};
 use super::flow::permits::Limit;
+use super::flow::remnants::Remnant;
 use super::flow::{Debounce, Flow, SessionFlow};
 use super::inbox::{Delivery, Exchange, Inbox, Wait};
 use super::journal::ChildRequest;
 use super::payload::Payload;
 use super::reruns::Reruns;
 use super::revision::RevisionSpec;
+use super::roles::RoleSettings;
 use super::rollback::{AffectedStep, Policy, Rollback, Rollbacks};
 use super::saved::Saved;
 use super::session::AppSession;
@@ -29,9 +31,11 @@ use super::workflows::Workflow;
 use crate::features::Level;
 use crate::ids::{Epoch, Generation, SessionId};
 use crate::shared::SharedMap;
+use crate::spec::{ProcessLimits, Secret};
 use crate::tagged::extensible;
 
 extensible!(RevisionSpec, app: String);
+extensible!(RoleSettings, name: String);
 extensible!(Start, app: String);
 extensible!(AppSession, id: SessionId);
 extensible!(Assignment, id: SessionId);
@@ -45,6 +49,7 @@ extensible!(ChildRequest, app: String);
 #[serde(default)]
 pub(crate) struct AppsExtension {
     pub(super) deficits: SharedMap<BucketId, Deficit>,
+    pub(super) remnants: SharedMap<Generation, Remnant>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -78,10 +83,31 @@ pub struct RevisionExtension {
     /// The timeline has no step arguments, message payloads or inputs of children.
     pub omits_arguments: bool,
     pub max_concurrent_per_key: Option<u64>,
+    /// `.env` files on the agents' hosts, for secrets whose variable an agent lacks.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub env_files: Vec<String>,
+    /// Distinguishes revisions whose code is not in a bundle, so that each gets new worker processes.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub build: String,
     /// The limits that steps may name.
     pub limits: BTreeMap<String, Limit>,
     /// The `--apps` prefix of the token that deployed it. Its sessions can start children only of apps with this prefix.
     pub apps: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RoleExtension {
+    /// Of each of its processes, with their descendants.
+    pub limits: ProcessLimits,
+    /// By variable, where an agent finds the value.
+    pub secrets: BTreeMap<String, Secret>,
+}
+
+impl RoleExtension {
+    pub fn is_empty(&self) -> bool {
+        *self == RoleExtension::default()
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,12 +4,13 @@
 //! sessions therefore costs nothing.
 //!
 //! Invariants
-//! * at most `max_concurrent_per_key` sessions of a key are admitted;
+//! * at most `max_concurrent_per_key` sessions of a key are admitted, or are [`remnants`];
 //! * queued sessions of one key and priority are admitted in the order of their starts.
 
 pub(super) mod buckets;
 mod fair_queue;
 pub mod permits;
+pub(super) mod remnants;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -35,7 +36,7 @@ pub struct Flow {
     pub priority: i32,
 }
 
-/// Delays a start, and lets a later start with the same id or key replace its input.
+/// Delays a start, and lets a later start with the same id or key replace its input and options.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Debounce {
     pub quiet_ms: u64,
@@ -174,6 +175,16 @@ impl Admissions {
         }
     }
 
+    /// Counts a terminated session in or out, for its key alone.
+    fn count_remnant(&mut self, (app, workflow): (&str, &str), key: &str, is_added: bool) {
+        let queues = self.queues.entry(app.to_owned()).or_default();
+        let queue = queues.entry(workflow.to_owned()).or_default();
+        queue.sessions.set_active(key.to_owned(), is_added);
+        if queue.sessions.is_empty() && queues.remove(workflow).is_some() && queues.is_empty() {
+            self.queues.remove(app);
+        }
+    }
+
     /// The sessions that an app with so many active ones can admit, in their order.
     pub(super) fn next(&self, apps: &Apps, app: &str, active: u64, max: usize) -> Vec<Generation> {
         let at_most = |free: u64| usize::try_from(free).unwrap_or(usize::MAX).min(max);
@@ -237,7 +248,7 @@ pub(super) fn pass_turn(context: &mut ApplyContext<'_>, generation: Generation) 
     next.map_or(Ok(()), |next| context.change(next, |next, _, _| next.flow_mut().turn = entry))
 }
 
-/// Gives the input of a debounced start to the session of its burst, if there is one.
+/// Gives the input, labels, priority, timeout and trace of a debounced start to the session of its burst, if there is one.
 pub(super) fn debounce(context: &mut ApplyContext<'_>, start: &Start) -> Option<AppReply> {
     let (Debounce { quiet_ms, scope }, now) = (start.extension.debounce.as_ref()?, context.now);
     let ((_, spec), key) = (context.state.resolve(&start.app).ok()?, &start.extension.flow.key);
@@ -257,9 +268,17 @@ pub(super) fn debounce(context: &mut ApplyContext<'_>, start: &Start) -> Option<
             bursts.filter_map(|(.., generation)| context.state.session(*generation)).find(is_open)
         }
     }?;
-    let replace = |session: &mut AppSession, _: &RevisionSpec, _: &mut Vec<_>| {
-        session.input = start.input.clone();
-        session.postpone(EntryTime(now.0.saturating_add(start.delay_ms.max(*quiet_ms))));
+    let replace = |session: &mut AppSession, spec: &RevisionSpec, _: &mut Vec<_>| {
+        (session.input, session.labels) = (start.input.clone(), start.labels.clone());
+        session.flow_mut().flow.priority = start.extension.flow.priority;
+        session.join_trace(start.extension.trace.as_ref());
+        // The app's name has both prefixes, so the longer one implies the other.
+        if start.extension.apps.len() > session.extension.apps.len() {
+            session.extension.apps.clone_from(&start.extension.apps);
+        }
+        session.not_before = EntryTime(now.0.saturating_add(start.delay_ms.max(*quiet_ms)));
+        let timeout_ms = start.timeout_ms.or(spec.timeout_ms);
+        session.deadline = timeout_ms.map(|ms| EntryTime(session.not_before.0.saturating_add(ms)));
         session.measure();
         AppReply::Debounced { id: session.id.clone() }
     };

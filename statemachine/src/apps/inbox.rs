@@ -5,6 +5,7 @@
 //!
 //! Invariants
 //! * a signal that names a question is accepted only while that question is open and unanswered, and reaches no other wait;
+//! * a request has at most one reply, and a client gets it only when no failure can take back the events before it;
 //! * a callback is open until it is used or closed, and only its hash is stored.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -17,6 +18,7 @@ use super::command::{AppEffect, AppReply, Refusal, SignalRequest};
 use super::journal::{LogLine, Signal};
 use super::payload::Payload;
 use super::revision::{RevisionSpec, unknown_role};
+use super::rollback::HeldReply;
 use super::session::{AppSession, Timer};
 use super::summary::Details;
 use super::timeline::Kind;
@@ -50,6 +52,9 @@ pub struct Inbox {
     /// Oldest first.
     exchanges: VecDeque<Exchange>,
     pub(super) published: BTreeMap<RoleId, Payload>,
+    /// The highest count that each role has reported.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    dead_letters: BTreeMap<RoleId, u64>,
 }
 
 /// A role waits for a signal.
@@ -82,12 +87,30 @@ pub struct Exchange {
 /// What an agent reports for a role. A replay may repeat it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Note {
-    Listen { listener: Listener, timeout_ms: Option<u64> },
+    Listen {
+        listener: Listener,
+        timeout_ms: Option<u64>,
+    },
     Publish(Payload),
-    Label { key: String, value: String },
-    Reply { signal: u64, reply: Result<Payload, String> },
-    OpenCallback { name: String, public_url: String },
-    CloseCallback { name: String },
+    Label {
+        key: String,
+        value: String,
+    },
+    /// With `held_for`, it waits until the stable line has passed the role's event at that position.
+    Reply {
+        signal: u64,
+        reply: Result<Payload, String>,
+        held_for: Option<u64>,
+    },
+    OpenCallback {
+        name: String,
+        public_url: String,
+    },
+    CloseCallback {
+        name: String,
+    },
+    /// The items that the role has given up so far.
+    DeadLetters(u64),
 }
 
 /// A client's signal for a role with code.
@@ -251,6 +274,13 @@ impl AppSession {
         waits
     }
 
+    /// Whether the role has a question or a wait with this number, answered or not.
+    pub(super) fn has_question(&self, role: RoleId, number: u64) -> bool {
+        let mut waits = self.inbox().into_iter().flat_map(|inbox| &inbox.waits);
+        let question = self.roles.get(role.index()).and_then(|role| role.question.as_ref());
+        question.is_some_and(|it| it.number == number) || waits.any(|wait| wait.role == role && wait.number == number)
+    }
+
     /// The role that receives the callback, if that is open.
     pub fn callback_role(&self, name: &str) -> Option<RoleId> {
         self.inbox()?.callbacks.get(name).copied()
@@ -295,12 +325,18 @@ impl AppSession {
                 self.warn(role, format!("label `{key}` is not set: a session has at most {}", limits::LABELS), now);
             }
             Note::Label { key, value } => drop(self.labels.insert(key.clone(), value.clone())),
-            Note::Reply { signal, reply } => self.change_inbox(|inbox| {
-                if let Some(exchange) = inbox.exchanges.iter_mut().find(|it| it.signal == *signal) {
-                    exchange.reply.get_or_insert_with(|| reply.clone());
-                    inbox.trim_exchanges();
+            Note::Reply { signal, reply, held_for: None } => self.release_reply(*signal, reply.clone()),
+            Note::Reply { signal, reply, held_for: Some(position) } => {
+                let mut exchanges = self.inbox().into_iter().flat_map(|inbox| &inbox.exchanges);
+                if exchanges.any(|it| it.signal == *signal && it.reply.is_none()) {
+                    let held = HeldReply { role, position: *position, signal: *signal, reply: reply.clone() };
+                    self.rollbacks_mut().hold_reply(held);
                 }
-            }),
+            }
+            Note::DeadLetters(total) => {
+                let count = self.inbox_mut().dead_letters.entry(role).or_default();
+                *count = (*count).max(*total);
+            }
             Note::OpenCallback { name, public_url } => {
                 if self.inbox_mut().public_url.is_empty() {
                     self.inbox_mut().public_url.clone_from(public_url);
@@ -312,6 +348,21 @@ impl AppSession {
                 self.signals.retain(|signal| signal.label != *name);
             }
         }
+    }
+
+    /// Lets the client read the reply to a request, unless that has one.
+    pub(super) fn release_reply(&mut self, signal: u64, reply: Result<Payload, String>) {
+        self.change_inbox(|inbox| {
+            if let Some(exchange) = inbox.exchanges.iter_mut().find(|it| it.signal == signal) {
+                exchange.reply.get_or_insert(reply);
+                inbox.trim_exchanges();
+            }
+        });
+    }
+
+    /// The dead letters that a role has reported.
+    pub(super) fn dead_letters(&self, role: RoleId) -> u64 {
+        self.inbox().and_then(|inbox| inbox.dead_letters.get(&role)).copied().unwrap_or(0)
     }
 
     fn listen(&mut self, role: RoleId, listener: &Listener, timeout_ms: Option<u64>, now: EntryTime) {

@@ -38,6 +38,7 @@ impl AppIndex {
         for session in apps.sessions.values() {
             index.add(session, &apps.spec_of(session).app);
         }
+        apps.extension.remnants.values().for_each(|remnant| remnant.count(&mut index, true));
         index.buckets.refresh(apps, false);
         index
     }
@@ -142,7 +143,8 @@ impl AppIndex {
 
     /// The sessions that are assigned to an agent, and those that have a delegation to it.
     pub fn involving(&self, host: &Host) -> impl Iterator<Item = Generation> {
-        self.hosted(host).chain(self.delegated.get(host).into_iter().flatten().copied())
+        let (hosted, delegated) = (self.hosted.get(host), self.delegated.get(host).into_iter().flatten());
+        self.hosted(host).chain(delegated.filter(move |it| hosted.is_none_or(|hosted| !hosted.contains(it))).copied())
     }
 
     pub fn delegations(&self, host: &Host) -> usize {

@@ -52,6 +52,8 @@ pub const JOURNAL_EVENTS: usize = 500_000;
 pub const JOURNAL_BYTES: usize = 128 << 20;
 /// Messages that an agent retains for one session.
 pub const RETAINED_BYTES: usize = 1 << 30;
+/// What an agent keeps of one instance's frames for a new home agent. An instance that exceeds it does not outlive its home agent.
+pub const TRANSCRIPT_BYTES: usize = 512 << 20;
 /// Steps and recoveries in a session's summary.
 pub const SUMMARY_ENTRIES: usize = 64;
 /// The tail of a session's log.

@@ -3,6 +3,7 @@
 use rekindle_protocol::network::Trigger;
 
 use super::command::AppEffect;
+use super::inbox::Note;
 use super::journal::{Event, Record, Verdict};
 use super::session::AppSession;
 use super::timeline::Kind;
@@ -20,15 +21,16 @@ pub enum Measurement {
         duration_ms: u64,
     },
     Recoveries(u64),
-    /// A role gave up a message by its `on failure` branch.
-    DeadLetter,
+    /// A role gave up a message by its `on failure` branch, or items of a map.
+    DeadLetters(u64),
 }
 
 fn emit(effects: &mut Vec<AppEffect>, app: &str, measurement: Measurement) {
     effects.push(AppEffect::Measured { app: app.to_owned(), measurement });
 }
 
-pub(super) fn of_record(record: &Record, app: &str, effects: &mut Vec<AppEffect>) {
+/// Precedes the record's effect on the session.
+pub(super) fn of_record(record: &Record, session: &AppSession, app: &str, effects: &mut Vec<AppEffect>) {
     match record {
         Record::Timeline { entries, .. } => {
             for entry in entries {
@@ -38,7 +40,12 @@ pub(super) fn of_record(record: &Record, app: &str, effects: &mut Vec<AppEffect>
             }
         }
         Record::Event { event: Event::Taken(taken), .. } if matches!(taken.trigger, Trigger::Failure { .. }) => {
-            emit(effects, app, Measurement::DeadLetter);
+            emit(effects, app, Measurement::DeadLetters(1));
+        }
+        Record::Note { role, note } => {
+            if let Note::DeadLetters(total) = **note {
+                emit(effects, app, Measurement::DeadLetters(total.saturating_sub(session.dead_letters(*role))));
+            }
         }
         _ => {}
     }

@@ -36,6 +36,7 @@ pub(super) fn request(
         if at_once {
             session.roles.resize_with(network.roles.len(), RoleState::default);
             (session.revision, session.network) = (revision, own);
+            session.dismiss_survivors(effects);
         } else {
             session.reshape = Some(Box::new(Reshape { number: session.version + 1, revision, network }));
         }

@@ -13,7 +13,7 @@ use super::command::{AppEffect, AppReply, Refusal};
 use super::extensions::RevisionExtension;
 use super::payload::{Payload, read_bytes, write_bytes};
 use super::roles::{self, Hosting, ProtocolSource, RoleSettings};
-use super::{ApplyContext, flow, limits, replication, resources};
+use super::{ApplyContext, confinement, flow, limits, replication, resources};
 use crate::ids::{EntryTime, Generation};
 use crate::labels;
 use crate::printable::excerpt;
@@ -179,6 +179,7 @@ impl RevisionSpec {
         } else {
             roles::check(&self.roles, &self.network)?;
             self.roles.iter().try_for_each(resources::check)?;
+            confinement::check(self)?;
             replication::check(&self.roles)?;
             self.check_policies()?;
         }

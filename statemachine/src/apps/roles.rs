@@ -8,12 +8,15 @@ use rekindle_protocol::program::{Program, load};
 use serde::{Deserialize, Serialize};
 
 use super::command::Refusal;
+use super::extensions::RoleExtension;
 use super::limits;
 use crate::bytes;
 
 /// Of a role, or of all members of a family. The keys are those of the manifest in `docs/reference/worker-protocol-2.md`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(remote = "Self")]
 pub struct RoleSettings {
+    #[serde(skip)]
     pub name: String,
     pub hosting: Hosting,
     /// The time between checkpoints, if not the default.
@@ -35,6 +38,8 @@ pub struct RoleSettings {
     pub resources: BTreeMap<String, u32>,
     /// Labels that its agent must have.
     pub labels: BTreeSet<String>,
+    #[serde(skip)]
+    pub extension: RoleExtension,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -206,7 +206,7 @@ pub(super) fn wake(
         context.cluster.accepts(host, &session.id) && context.index.load(host) < limits::SESSIONS_PER_AGENT
     });
     let (cluster, level) = (context.cluster, context.level);
-    let is_admitted = context.change(generation, |session, _, effects| {
+    let is_admitted = context.change(generation, |session, spec, effects| {
         if let Some(agent) = lost {
             session.revoke_permits();
             session.note_recovery(Recovery {
@@ -218,7 +218,7 @@ pub(super) fn wake(
             session.epoch_after_loss.0 = session.epoch.0 + 1;
             session.phase = if session.pause.is_some() { Phase::Paused } else { Phase::Ready };
         }
-        session.follow_leases(cluster, effects);
+        session.follow_leases(spec, cluster, effects);
         if timed_out {
             session.stop(Status::TimedOut, "the session timed out".to_owned(), level, effects);
         }

@@ -7,7 +7,8 @@
 //! * a delegation ends only when its agent has confirmed that its processes exited or has lost its lease, or when the home agent has
 //!   released or finished the session;
 //! * its seats are placed again only after it has ended;
-//! * a session gets a new home agent only when it has no delegation.
+//! * a session gets a new home agent only when each of its delegations has ended or is open. The new home takes over the workers of
+//!   the open ones.
 
 use std::collections::BTreeSet;
 
@@ -20,6 +21,7 @@ use super::revision::{RevisionId, RevisionSpec};
 use super::roles::{Hosting, RoleSettings};
 use super::session::{AppSession, Phase};
 use super::{ApplyContext, Cluster, limits};
+use crate::features::Feature;
 use crate::ids::{AgentId, Epoch, Generation, SessionSecret};
 
 /// The value of `spread` that stands for the agents themselves, and not for a label.
@@ -106,6 +108,14 @@ impl Delegation {
         Permit { entry: self.entry, token: self.share.token, revision, stage: self.stage }
     }
 
+    /// For a session without a home agent.
+    fn close(&mut self, session: Generation) -> AppEffect {
+        self.stage = Stage::Closing;
+        // An upgrade may change the roles before the agent confirms.
+        self.share.seats.clear();
+        self.direct(session)
+    }
+
     fn direct(&self, session: Generation) -> AppEffect {
         AppEffect::Direct { host: self.share.host.clone(), session }
     }
@@ -121,9 +131,21 @@ pub fn seats<'a>(spec: &'a RevisionSpec, network: &'a Network) -> impl Iterator<
     })
 }
 
+impl RevisionSpec {
+    /// Whether the workers of its sessions on other agents can outlive the home agent. Voting copies are restarted instead.
+    pub fn survives_its_home(&self) -> bool {
+        self.spread.is_some() && self.roles.iter().all(|role| role.replicas.is_none_or(|copies| copies < 2))
+    }
+}
+
 impl AppSession {
     pub fn delegations(&self) -> &[Delegation] {
         self.layout.as_ref().map_or(&[], |layout| &layout.delegations)
+    }
+
+    /// Whether it may still have workers that no new home agent could take over.
+    pub fn awaits_delegates(&self) -> bool {
+        self.delegations().iter().any(|delegation| delegation.stage != Stage::Open)
     }
 
     pub fn delegation_to(&self, host: &Host) -> Option<&Delegation> {
@@ -165,23 +187,29 @@ impl AppSession {
         effects.extend(self.delegations().iter().map(|delegation| delegation.direct(self.generation)));
     }
 
-    /// Ends the delegations whose agents have lost their leases, and closes the others if the home agent was lost.
-    pub(super) fn follow_leases(&mut self, cluster: &dyn Cluster, effects: &mut Vec<AppEffect>) {
+    /// Ends the delegations whose agents have lost their leases. If the home agent was lost, closes those that cannot outlive it.
+    pub(super) fn follow_leases(&mut self, spec: &RevisionSpec, cluster: &dyn Cluster, effects: &mut Vec<AppEffect>) {
         let has_no_home = self.host().is_none();
+        let survives =
+            self.phase == Phase::Ready && self.extension.level.has(Feature::Extensions) && spec.survives_its_home();
         let Some(layout) = &mut self.layout else { return };
         for delegation in &mut layout.delegations {
             if !cluster.holds_lease(&delegation.share.host) {
                 delegation.stage = Stage::Ended;
-            } else if has_no_home {
-                delegation.stage = Stage::Closing;
-                // An upgrade may change the roles before the agent confirms.
-                delegation.share.seats.clear();
-                effects.push(delegation.direct(self.generation));
+            } else if has_no_home && !(survives && delegation.stage == Stage::Open) {
+                effects.push(delegation.close(self.generation));
             }
         }
         if self.remove_ended() {
             self.notify(effects);
         }
+    }
+
+    /// Stops the workers that wait for a new home agent, because the session does not continue as it was.
+    pub(super) fn dismiss_survivors(&mut self, effects: &mut Vec<AppEffect>) {
+        let has_no_home = self.host().is_none();
+        let delegations = self.layout.iter_mut().filter(|_| has_no_home).flat_map(|layout| &mut layout.delegations);
+        effects.extend(delegations.filter(|it| it.stage == Stage::Open).map(|it| it.close(self.generation)));
     }
 
     /// Returns whether there were any.
@@ -203,10 +231,11 @@ pub(super) fn place(context: &mut ApplyContext<'_>, place: &Place) -> Result<App
     let session = context.state.session(place.session).ok_or(Refusal::Stale)?;
     let spec = context.state.spec_of(session);
     let accepts = |host| context.cluster.accepts(host, &session.id);
-    let is_new = session.phase == Phase::Ready && session.layout.is_none();
+    let is_new = session.phase == Phase::Ready && !session.awaits_delegates();
     let (mut unplaced, is_home): (BTreeSet<Seat>, _) = if is_new {
         let has_capacity = context.index.load(&place.home) < limits::SESSIONS_PER_AGENT;
-        (seats(spec, session.network(spec)).map(|(seat, _)| seat).collect(), accepts(&place.home) && has_capacity)
+        let all = seats(spec, session.network(spec)).map(|(seat, _)| seat);
+        (all.filter(|seat| session.host_of(*seat).is_none()).collect(), accepts(&place.home) && has_capacity)
     } else {
         (session.unplaced().collect(), session.host() == Some(&place.home))
     };
@@ -240,9 +269,12 @@ pub(super) fn advance(context: &mut ApplyContext<'_>, id: &DelegationId, stage: 
     let is_behind = |delegation: &Delegation| delegation.id(id.session) == *id && delegation.stage < stage;
     let at = session.delegations().iter().position(is_behind).ok_or(Refusal::Stale)?;
     context.change(id.session, |session, _, effects| {
+        let has_no_home = session.host().is_none();
         if let Some(delegation) = session.layout.as_mut().and_then(|layout| layout.delegations.get_mut(at)) {
             delegation.stage = stage;
-            effects.push(delegation.direct(id.session));
+            // No agent would move the roles away.
+            let closes = has_no_home && stage < Stage::Ended;
+            effects.push(if closes { delegation.close(id.session) } else { delegation.direct(id.session) });
         }
         session.remove_ended();
         session.notify(effects);

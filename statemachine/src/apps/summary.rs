@@ -181,7 +181,7 @@ impl Summary {
             (Some(pause), None, _) => pause.reason.clone(),
             (_, Some(stop), _) => format!("stopping: {}", stop.reason),
             (_, _, Phase::Queued) => session.queued_reason(&revision.spec),
-            (_, _, Phase::Ready) if !session.delegations().is_empty() => {
+            (_, _, Phase::Ready) if session.awaits_delegates() => {
                 "its agent was lost: waiting for its other agents to stop its workers".to_owned()
             }
             (_, _, Phase::Ready) => resources::waiting_reason(&revision.spec, session.network(&revision.spec)),

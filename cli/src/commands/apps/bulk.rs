@@ -62,6 +62,15 @@ struct Report<'a> {
     sessions: Vec<&'a Selected>,
     skipped: Vec<&'a str>,
     failed: Vec<Failed<'a>>,
+    /// Those among `sessions` that moved to other code without a replay.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unchecked: Vec<Unchecked<'a>>,
+}
+
+#[derive(Serialize)]
+struct Unchecked<'a> {
+    session: &'a str,
+    reason: String,
 }
 
 #[derive(Serialize)]
@@ -84,10 +93,11 @@ pub(in crate::commands) fn control(command: &Session, global: &Global, output: &
             request.rollback = *rollback;
             (bulk, AppAction::Resume, "resumed", &[AppStatus::Paused])
         }
-        Session::App(AppSession::Rewind { session: None, point, bulk }) => {
+        Session::App(AppSession::Rewind { session: None, point, bulk, force }) => {
             let scope = Scope { done: "rewound", statuses: &UNFINISHED, deployments: false, only_outdated: false };
             return Some(run(bulk, &scope, global, output, &async |client, target| {
-                client.rewind_app_session(rewind::request(&target.session, point, false)).await.map(drop)
+                let request = v1::AppRewindRequest { force: *force, ..rewind::request(&target.session, point, false) };
+                Ok(client.rewind_app_session(request).await?.unchecked)
             }));
         }
         Session::App(AppSession::Pause(Stop { session: None, bulk, reason })) => {
@@ -113,27 +123,32 @@ pub(in crate::commands) fn control(command: &Session, global: &Global, output: &
             (AppAction::Cancel, None) => client
                 .cancel_session(v1::CancelSessionRequest { session, generation, ..Default::default() })
                 .await
-                .map(drop),
+                .map(|_| String::new()),
             (AppAction::Delete, None) => client
                 .delete_session(v1::DeleteSessionRequest { session, generation, ..Default::default() })
                 .await
-                .map(drop),
+                .map(|_| String::new()),
             (AppAction::Resume, None) => client
                 .resume_session(v1::ResumeSessionRequest { session, generation, ..Default::default() })
                 .await
-                .map(drop),
-            _ => client.control_app_session(v1::AppControlRequest { id: session, ..request.clone() }).await,
+                .map(|_| String::new()),
+            _ => client
+                .control_app_session(v1::AppControlRequest { id: session, ..request.clone() })
+                .await
+                .map(|reply| reply.unchecked),
         }
     }))
 }
 
 /// Calls `act` for each selected session. A refusal of one does not stop the others, and makes the exit status 1.
+///
+/// `act` returns why the session has moved to other code without a replay, or an empty string.
 fn run(
     bulk: &Bulk,
     scope: &Scope<'_>,
     global: &Global,
     output: &Output,
-    act: &impl AsyncFn(&Client, &Selected) -> Result<(), ClientError>,
+    act: &impl AsyncFn(&Client, &Selected) -> Result<String, ClientError>,
 ) -> Result<ExitCode> {
     block_on(async {
         let client = client(global)?;
@@ -213,10 +228,13 @@ async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> R
 
 impl<'a> Report<'a> {
     /// Fails if the remaining sessions would fare no better.
-    fn add(&mut self, target: &'a Selected, answer: Result<(), ClientError>) -> Result<()> {
+    fn add(&mut self, target: &'a Selected, answer: Result<String, ClientError>) -> Result<()> {
         let session = target.session.as_str();
         match answer {
-            Ok(()) => self.sessions.push(target),
+            Ok(reason) => {
+                self.sessions.push(target);
+                self.unchecked.extend((!reason.is_empty()).then_some(Unchecked { session, reason }));
+            }
             Err(ClientError::Refused { reason, .. }) if OVERTAKEN.contains(&reason.as_str()) => {
                 self.skipped.push(session);
             }
@@ -251,6 +269,11 @@ impl<'a> Report<'a> {
             lines.push(format!("{}: {}", shown(session), shown(problem)));
             hints.extend(hint.map(|hint| format!("hint: {}", shown(hint))).filter(|hint| !hints.contains(hint)));
         }
+        let mut reasons: BTreeMap<&str, u64> = BTreeMap::new();
+        self.unchecked.iter().for_each(|it| *reasons.entry(&it.reason).or_default() += 1);
+        lines.extend(reasons.into_iter().map(|(reason, count)| {
+            format!("warning: {} not replayed against the new code: {}", text::sessions(count), shown(reason))
+        }));
         let unanswered = self.matched - self.sessions.len() - self.skipped.len() - self.failed.len();
         let others =
             [(self.skipped.len(), "had changed meanwhile"), (self.failed.len(), "failed"), (unanswered, "left")];

@@ -123,7 +123,7 @@ impl Server<'_> {
                 say(&format!("{warning} workers run in place, without a copy of the code: {problem}"));
                 // A changed manifest gives a new revision, and so new worker processes.
                 let stamp = humantime::format_rfc3339_nanos(SystemTime::now()).to_string();
-                app.add_environment(&[("REKINDLE_DEV_SAVED".to_owned(), stamp)])?;
+                app.set("build", &stamp)?;
                 app.in_place()?
             }
             request => request?,

@@ -3,6 +3,7 @@
 use anyhow::Result;
 use rekindle_client::apps::rollbacks;
 use rekindle_client::terminal::output::{Output, shown};
+use rekindle_client::terminal::stderr_log::say;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use serde_json::json;
@@ -14,9 +15,16 @@ pub(super) fn request(id: &str, point: &RewindPoint, dry_run: bool) -> v1::AppRe
     v1::AppRewindRequest { id: id.to_owned(), role, step, upgrade: point.upgrade, dry_run, ..Default::default() }
 }
 
+pub(super) fn warn_if_unchecked(id: &str, reason: &str) {
+    if !reason.is_empty() {
+        say(&format!("warning: session {} was not replayed against the new code: {}", shown(id), shown(reason)));
+    }
+}
+
 pub(super) async fn run(client: &Client, request: v1::AppRewindRequest, output: &Output) -> Result<()> {
     let (id, fork, dry_run) = (request.id.clone(), request.fork_as.clone(), request.dry_run);
     let reply = client.rewind_app_session(request).await?;
+    warn_if_unchecked(&id, &reply.unchecked);
     let plan = reply.plan.unwrap_or_default();
     let (outcome, summary) = match (dry_run, fork.is_empty(), reply.created) {
         (true, ..) => ("planned", "dry run: nothing was changed".to_owned()),

@@ -112,19 +112,13 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
             }
             AppSession::Upgrade { session, force, .. } => {
                 let (id, action) = (session.clone().unwrap_or_default(), AppAction::Upgrade.into());
-                client
-                    .control_app_session(v1::AppControlRequest {
-                        id: id.clone(),
-                        action,
-                        force: *force,
-                        ..Default::default()
-                    })
-                    .await?;
+                let request = v1::AppControlRequest { id: id.clone(), action, force: *force, ..Default::default() };
+                rewind::warn_if_unchecked(&id, &client.control_app_session(request).await?.unchecked);
                 confirm(&id, AppAction::Upgrade, output)?;
             }
-            AppSession::Rewind { session, point, bulk } => {
-                let id = session.as_deref().unwrap_or_default();
-                rewind::run(&client, rewind::request(id, point, bulk.dry_run), output).await?;
+            AppSession::Rewind { session, point, bulk, force } => {
+                let request = rewind::request(session.as_deref().unwrap_or_default(), point, bulk.dry_run);
+                rewind::run(&client, v1::AppRewindRequest { force: *force, ..request }, output).await?;
             }
             AppSession::Fork { session, fork_as, point, dry_run } => {
                 let request = rewind::request(session, point, *dry_run);

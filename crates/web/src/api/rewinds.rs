@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::error::{ApiError, Reply};
 use super::extract::{Body, Caller, Segments};
-use super::sessions::request_id;
+use super::sessions::{request_id, with_unchecked};
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -23,13 +23,15 @@ pub(super) struct Rewind {
     upgrade: bool,
     #[serde(default)]
     dry_run: bool,
+    #[serde(default)]
+    force: bool,
 }
 
 impl Rewind {
     fn request(self, id: String) -> v1::AppRewindRequest {
-        let Rewind { role, step, upgrade, dry_run, .. } = self;
+        let Rewind { role, step, upgrade, dry_run, force, .. } = self;
         let (role, step) = (role.unwrap_or_default(), step.unwrap_or_default());
-        v1::AppRewindRequest { id, role, step, upgrade, dry_run, ..Default::default() }
+        v1::AppRewindRequest { id, role, step, upgrade, dry_run, force, ..Default::default() }
     }
 }
 
@@ -44,8 +46,9 @@ pub(super) async fn rewind(
     }
     let request =
         v1::AppRewindRequest { request_id: request_id(&headers, "rewind", &id), ..rewind.request(id.clone()) };
-    let plan = client.rewind_app_session(request).await?.plan.unwrap_or_default();
-    Ok(Json(json!({"id": id, "plan": rollbacks::json(&plan)})).into_response())
+    let reply = client.rewind_app_session(request).await?;
+    let body = json!({"id": id, "plan": rollbacks::json(&reply.plan.unwrap_or_default())});
+    Ok(with_unchecked(Json(body).into_response(), &reply.unchecked))
 }
 
 pub(super) async fn fork(Caller(client): Caller, Segments(id): Segments<String>, Body(fork): Body<Rewind>) -> Reply {

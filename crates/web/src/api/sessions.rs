@@ -251,10 +251,17 @@ pub(super) async fn control(
     let (request_id, reason) = (request_id(&headers, &name, &id), control.reason.unwrap_or_default());
     let sizes = control.sizes.into_iter().flatten().collect();
     let (action, rollback, force) = (action.into(), control.rollback, control.force == Some(true));
-    client
-        .control_app_session(v1::AppControlRequest { request_id, id, action, reason, sizes, rollback, force })
-        .await?;
-    Ok(no_content())
+    let request = v1::AppControlRequest { request_id, id, action, reason, sizes, rollback, force };
+    Ok(with_unchecked(no_content(), &client.control_app_session(request).await?.unchecked))
+}
+
+/// Adds the reason, if any, why a session has moved to other code without a replay.
+pub(super) fn with_unchecked(mut response: Response, reason: &str) -> Response {
+    let printable = reason.replace(|it: char| !it.is_ascii_graphic(), " ");
+    if let Some(value) = header::HeaderValue::from_str(&printable).ok().filter(|value| !value.is_empty()) {
+        response.headers_mut().insert("rekindle-unchecked", value);
+    }
+    response
 }
 
 pub(super) async fn delete(Caller(client): Caller, Segments(id): Segments<String>, headers: HeaderMap) -> Reply {

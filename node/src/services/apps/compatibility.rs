@@ -13,7 +13,7 @@ use rekindle_statemachine::apps::command::AppCommand;
 use rekindle_statemachine::apps::directive::{Assignment, Finding};
 use rekindle_statemachine::apps::reshaping::{self, Plan};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
-use rekindle_statemachine::apps::rollback::Policy;
+use rekindle_statemachine::apps::rollback::{Cut, Policy};
 use rekindle_statemachine::apps::session::{AppSession, Phase};
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::Generation;
@@ -79,7 +79,7 @@ async fn check(
         Ok::<_, RequestError>(plan(session.host().is_none()).or_else(|_| plan(true))?)
     };
     let finding = match plan.await {
-        Ok(Plan { at_once: true, network }) => replay(cluster, session, (*revision, target), network).await?,
+        Ok(Plan { at_once: true, network }) => replay(cluster, (session, &[]), (*revision, target), network).await?,
         Ok(Plan { at_once: false, .. }) => Finding::Compatible,
         Err(error @ (RequestError::Invalid { .. } | RequestError::Rejected(_))) => Finding::Differs(error.to_string()),
         Err(error) => return Err(error),
@@ -88,24 +88,39 @@ async fn check(
 }
 
 /// Refuses an upgrade after which the session's replay would differ. The state machine refuses what else is wrong with it.
-pub(super) async fn check_upgrade(cluster: &ClusterService, command: &AppCommand) -> Result<(), RequestError> {
-    let AppCommand::Reshape { id, revision, network } = command else { return Ok(()) };
+///
+/// Returns why the session cannot be replayed, or an empty string.
+pub(super) async fn check_upgrade(cluster: &ClusterService, command: &AppCommand) -> Result<String, RequestError> {
+    let AppCommand::Reshape { id, revision, network } = command else { return Ok(String::new()) };
     let apps = cluster.replica.state().apps().clone();
     // A session that is paused because its own code differs has nothing to lose.
     let is_broken = |session: &AppSession| {
         session.phase == Phase::Paused && Assignment::from(session).journals.iter().any(|it| it.failures.is_violation)
     };
     let session = apps.find(id).filter(|session| session.revision != *revision && !is_broken(session));
-    let Some((session, target)) = session.zip(apps.revision(*revision)) else { return Ok(()) };
+    let Some((session, target)) = session.zip(apps.revision(*revision)) else { return Ok(String::new()) };
     let plan = reshaping::plan(
         session,
         (apps.spec_of(session), target.spec.successor(session)?),
         network,
         session.host().is_none(),
     );
-    let Ok(Plan { at_once: true, network }) = plan else { return Ok(()) };
-    match replay(cluster, session, (*revision, &target.spec), network).await? {
-        Finding::Compatible | Finding::Unchecked(_) => Ok(()),
+    let Ok(Plan { at_once: true, network }) = plan else { return Ok(String::new()) };
+    check_move(cluster, (session, &[]), *revision, network).await
+}
+
+/// Refuses to move a session to a revision that cannot replay what the cuts leave of its journals. Returns as [`check_upgrade`].
+pub(super) async fn check_move(
+    cluster: &ClusterService,
+    (session, cuts): (&AppSession, &[Cut]),
+    revision: RevisionId,
+    network: Shared<Network>,
+) -> Result<String, RequestError> {
+    let Some(target) = cluster.replica.state().apps().revision(revision).cloned() else { return Ok(String::new()) };
+    let id = &session.id;
+    match replay(cluster, (session, cuts), (revision, &target.spec), network).await? {
+        Finding::Compatible => Ok(String::new()),
+        Finding::Unchecked(reason) => Ok(reason),
         Finding::Differs(reason) => Err(RequestError::Unfit {
             reason: INCOMPATIBLE,
             message: format!(
@@ -119,7 +134,7 @@ pub(super) async fn check_upgrade(cluster: &ClusterService, command: &AppCommand
 
 async fn replay(
     cluster: &ClusterService,
-    session: &AppSession,
+    (session, cuts): (&AppSession, &[Cut]),
     (revision, target): (RevisionId, &Arc<RevisionSpec>),
     network: Shared<Network>,
 ) -> Result<Finding, RequestError> {
@@ -145,7 +160,8 @@ async fn replay(
         }
         Placement::new(&state, hosts).choose(&session.id)
     };
-    let assignment = Assignment { revision, network: Some(network), ..session.into() };
+    let mut assignment = Assignment { revision, network: Some(network), ..session.into() };
+    assignment.cut(cuts);
     let finding = host.and_then(|host| cluster.replica.apps().try_session(&host, target, assignment));
     let finding = finding
         .ok_or_else(|| retry("no agent is available to replay the session; --force upgrades it without that"))?;

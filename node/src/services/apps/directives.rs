@@ -46,6 +46,7 @@ impl Directives {
             let Some(session) = apps.session(generation).filter(|session| session.host() == Some(&self.host)) else {
                 self.assigned.remove(&generation);
                 directives.push(ToAgent::Revoke { session: generation, epoch: None });
+                directives.extend(apps.has_remnant(generation, &self.host).then_some(ToAgent::Vacate(generation)));
                 continue;
             };
             directives.extend(self.revision_of(apps, session));

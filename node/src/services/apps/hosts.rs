@@ -109,6 +109,10 @@ impl AgentStream {
         let sessions: BTreeSet<Generation> = self.service.replica.state().app_index().involving(&self.host).collect();
         self.direct(Changes { sessions: sessions.clone(), revisions: true, trials: Vec::new() }).await?;
         self.send(&[ToAgent::Synchronized(sessions)]).await?;
+        let apps = self.service.replica.state().apps().clone();
+        let sessions = apps.remnants().filter(|(_, host)| **host == self.host).map(|(session, _)| session).collect();
+        drop(apps);
+        self.direct(Changes { sessions, revisions: false, trials: Vec::new() }).await?;
         let (mut assembler, mut proposals, mailbox) =
             (Assembler::default(), FuturesUnordered::new(), Arc::clone(&self.mailbox));
         loop {
@@ -141,6 +145,7 @@ impl AgentStream {
                     replica.apps().streams.push(session, event, replica.now());
                     replica.apps().touch(session);
                 }
+                ToLeader::Vacated(session) => commands.push(AppCommand::Vacated(session)),
                 ToLeader::Resources(resources) => self.mailbox.declare(resources),
                 ToLeader::Draining(draining) => replica.apps().set_draining(&self.mailbox, draining),
                 ToLeader::Finding { revision, session, finding } => {

@@ -6,7 +6,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::network::Network;
 use rekindle_protocol::program::load;
-use rekindle_statemachine::apps::extensions::RevisionExtension;
+use rekindle_statemachine::apps::extensions::{RevisionExtension, RoleExtension};
 use rekindle_statemachine::apps::flow::permits::Limit;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec, Schedule, unknown_role};
@@ -14,6 +14,7 @@ use rekindle_statemachine::apps::roles::{self, ProtocolSource, RoleSettings};
 use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::limits::KEEP_MS;
 use rekindle_statemachine::shared::Shared;
+use rekindle_statemachine::spec::{ProcessLimits, Secret};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
@@ -25,7 +26,7 @@ use crate::services::cluster::ClusterService;
 /// The keys that describe one protocol. Workflows do not inherit them.
 const PROTOCOL_KEYS: [&str; 5] = ["protocol", "protocol_text", "global_protocol", "roles", "result_role"];
 /// The keys that apply to the app as a whole.
-const APP_KEYS: [&str; 2] = ["schedules", "max_concurrent"];
+const APP_KEYS: [&str; 4] = ["schedules", "max_concurrent", "env_files", "build"];
 
 /// See `docs/reference/worker-protocol-2.md`.
 #[derive(Deserialize)]
@@ -58,6 +59,10 @@ struct Manifest {
     spread: Option<String>,
     record_arguments: Option<bool>,
     #[serde(default)]
+    env_files: Vec<String>,
+    #[serde(default)]
+    build: String,
+    #[serde(default)]
     schedules: Vec<ScheduleManifest>,
 }
 
@@ -82,6 +87,28 @@ struct RoleManifest {
     labels: BTreeSet<String>,
     deterministic: Option<bool>,
     on_divergence: OnDivergence,
+    memory_bytes: Option<u64>,
+    cpu_thousandths: Option<u64>,
+    max_processes: Option<u64>,
+    open_files: Option<u64>,
+    secrets: BTreeMap<String, SecretManifest>,
+}
+
+/// Untagged, so that an error does not quote a value that was written in place of its source.
+#[derive(Deserialize)]
+#[serde(untagged, deny_unknown_fields, expecting = "a secret must name its source, as `env` or `file`")]
+enum SecretManifest {
+    File { file: String },
+    Variable { env: String },
+}
+
+impl From<SecretManifest> for Secret {
+    fn from(secret: SecretManifest) -> Self {
+        match secret {
+            SecretManifest::File { file } => Secret::File(file),
+            SecretManifest::Variable { env } => Secret::Variable(env),
+        }
+    }
 }
 
 #[derive(Clone, Copy, Default, Deserialize)]
@@ -244,6 +271,15 @@ impl RoleManifest {
             image: self.image,
             resources: self.resources,
             labels: self.labels,
+            extension: RoleExtension {
+                limits: ProcessLimits {
+                    memory_bytes: self.memory_bytes,
+                    open_files: self.open_files,
+                    cpu_thousandths: self.cpu_thousandths,
+                    processes: self.max_processes,
+                },
+                secrets: self.secrets.into_iter().map(|(name, secret)| (name, secret.into())).collect(),
+            },
         }
     }
 }
@@ -330,6 +366,8 @@ impl Manifest {
             extension: RevisionExtension {
                 max_concurrent_per_key: self.max_concurrent_per_key,
                 limits: self.limits,
+                env_files: self.env_files,
+                build: self.build,
                 policies,
                 stall_timeout_ms: self.stall_timeout_ms.filter(|ms| *ms > 0),
                 omits_arguments: self.record_arguments == Some(false),

@@ -261,7 +261,7 @@ impl v1::applications_server::Applications for AppsService {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         let (request_id, action) = (request::request_id(&request.request_id)?, request.action());
         if action == v1::AppAction::Pause && self.pause_deployment(&caller, request_id, &request).await? {
-            return Ok(Response::new(v1::AppControlReply {}));
+            return Ok(Response::new(v1::AppControlReply::default()));
         }
         let (id, upgrades) = (SessionId(request.id), action == v1::AppAction::Upgrade);
         let command = if upgrades || (action == v1::AppAction::Resize && !request.sizes.is_empty()) {
@@ -271,11 +271,12 @@ impl v1::applications_server::Applications for AppsService {
         } else {
             AppCommand::Control { id, action: convert::action(request.action)?, reason: request.reason }
         };
+        let mut reply = v1::AppControlReply::default();
         if upgrades && !request.force {
-            compatibility::check_upgrade(&self.cluster, &command).await?;
+            reply.unchecked = compatibility::check_upgrade(&self.cluster, &command).await?;
         }
         self.commit(&caller, Some(request_id), command).await?;
-        Ok(Response::new(v1::AppControlReply {}))
+        Ok(Response::new(reply))
     }
 
     async fn rewind(&self, request: Request<v1::AppRewindRequest>) -> Answer<v1::AppRewindReply> {

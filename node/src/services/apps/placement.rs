@@ -126,12 +126,13 @@ impl<'a> Placement<'a> {
         Some(agent.offer.host.clone())
     }
 
-    /// Places all seats of a ready session or none, or as many unplaced seats of a running one as fit.
+    /// Places all seats of a session or none, or as many as fit if it has workers already.
     pub(super) fn spread(&mut self, session: &AppSession) -> Option<AppCommand> {
-        let (state, is_new) = (self.state, session.host().is_none());
+        let (state, has_home) = (self.state, session.host().is_some());
+        let is_new = !has_home && session.delegations().is_empty();
         let spec = state.apps().spec_of(session);
         let (label, demand) = (spec.spread.as_ref()?, demand_of(state, session));
-        if is_new && !(session.delegations().is_empty() && self.has_in_total(&demand)) {
+        if (!has_home && session.awaits_delegates()) || (is_new && !self.has_in_total(&demand)) {
             return None;
         }
         let (mut agents, mut targets) = (Vec::new(), Vec::new());
@@ -153,7 +154,7 @@ impl<'a> Placement<'a> {
         }
         let chosen = distribute(&targets, label, &placed, &open);
         let missing = chosen.iter().filter(|(_, _, target)| target.is_none()).count();
-        if (is_new && missing > 0) || (!is_new && missing == chosen.len()) {
+        if (is_new && missing > 0) || (has_home && missing == chosen.len()) {
             return None;
         }
         // Every message passes through the home agent, and the first role usually takes part in most of them.

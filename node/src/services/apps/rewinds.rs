@@ -17,7 +17,7 @@ use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::shared::Shared;
 
 use super::lookup::{self, Found};
-use super::{AppsService, sizes, snapshots};
+use super::{AppsService, compatibility, sizes, snapshots};
 use crate::runtime::threads::run_blocking;
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
@@ -58,7 +58,11 @@ pub(super) async fn rewind(
     let rewind = Rewind { number: 1, target, is_fork, upgrade };
     let plan = run_blocking(|| saved.plan(&spec, &rewind, is_running, cluster.replica.state().time()))?;
     let roles: Vec<_> = saved.network.roles.iter().map(|it| (it.name.as_str(), spec.is_external(&it.name))).collect();
-    let mut reply = v1::AppRewindReply { plan: Some(convert::rollback(&plan, &roles)), created: false };
+    let mut reply = v1::AppRewindReply { plan: Some(convert::rollback(&plan, &roles)), ..Default::default() };
+    if let Some(session) = found.unfinished().filter(|_| rewind.upgrade.is_some() && !request.force) {
+        let network = saved.network.clone();
+        reply.unchecked = compatibility::check_move(cluster, (session, &plan.cuts), revision, network).await?;
+    }
     if is_fork {
         caller.check_session_access(&request.fork_as)?;
     }

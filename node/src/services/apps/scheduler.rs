@@ -97,6 +97,8 @@ impl Scheduler {
         now: EntryTime,
     ) -> (Vec<AppCommand>, Option<EntryTime>) {
         let mut commands = wakes_on(state, hosts, now);
+        let lost = state.apps().remnants().filter(|(_, host)| !state.holds_lease(host));
+        commands.extend(lost.map(|(session, _)| AppCommand::Vacated(session)).take(BATCH));
         let next_expiry = state.apps().history().next_expiry();
         commands.extend(next_expiry.filter(|at| *at <= now).map(|_| AppCommand::Expire));
         let is_full = state.apps().history().bytes() >= self.cluster.history_budget;

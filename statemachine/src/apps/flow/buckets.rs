@@ -118,6 +118,14 @@ impl Buckets {
         }
     }
 
+    /// Counts an attempt of a terminated session in or out.
+    pub(super) fn count_remnant(&mut self, app: &str, limit: &StepLimit, is_added: bool) {
+        let id = BucketId { app: app.to_owned(), limit: limit.clone() };
+        let bucket = self.in_use.entry(id.clone()).or_default();
+        bucket.held = if is_added { bucket.held + 1 } else { bucket.held - 1 };
+        self.stale.insert(id);
+    }
+
     /// Brings `due` up to date, after an entry. Every limit may have changed with the revisions.
     pub(in crate::apps) fn refresh(&mut self, apps: &Apps, revisions_changed: bool) {
         if revisions_changed {

@@ -1,7 +1,7 @@
 //! Limits of steps, and the permits that a session waits for or holds.
 //!
 //! An agent requests a permit for a step's attempt, runs the attempt once a notice grants it, and then releases it. Permits are part of
-//! their session, so they end with it. They also end when the session leaves its agent, which is why no crash can leak one.
+//! their session, so they end with it or with its remnant. They also end when the session leaves its agent, which is why no crash can leak one.
 
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};

@@ -51,6 +51,10 @@ impl AppSession {
         let Some(rollbacks) = &mut self.extension.rollbacks else { return };
         let released: Vec<_> =
             rollbacks.held.extract_if(.., |(role, position, _)| is_final(*role, *position)).collect();
+        let replies: Vec<_> = rollbacks.replies.extract_if(.., |held| is_final(held.role, held.position)).collect();
+        for held in replies {
+            self.release_reply(held.signal, held.reply);
+        }
         for (role, _, output) in released {
             reports::release_output(self, role, output, effects);
         }

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::plan::Bound;
 use super::{Cut, Origin, Reason, Rollback, Rollbacks, Timeline, Trace};
 use crate::apps::command::{AppReply, Refusal};
+use crate::apps::directive::Assignment;
 use crate::apps::journal::{Attempt, Event, Journal, Verdict};
 use crate::apps::revision::{RevisionId, RevisionSpec, unknown_role};
 use crate::apps::saved::Saved;
@@ -171,12 +172,28 @@ impl Saved {
     /// Makes it the beginning of a fork.
     pub fn fork(&mut self, rewind: Rewind) {
         let (request, inherited, history, held) = (Some(rewind), self.steps(), Vec::new(), Vec::new());
-        self.extension.rollbacks = Some(Box::new(Rollbacks { request, inherited, held, history, ..self.rollbacks() }));
+        let rollbacks = Rollbacks { request, inherited, held, replies: Vec::new(), history, ..self.rollbacks() };
+        self.extension.rollbacks = Some(Box::new(rollbacks));
     }
 
     fn rollbacks(&self) -> Rollbacks {
         let unrecorded = || Rollbacks { unrecorded: self.steps(), ..Rollbacks::default() };
         self.extension.rollbacks.as_deref().cloned().unwrap_or_else(unrecorded)
+    }
+}
+
+impl Assignment {
+    /// Makes a copy for a trial look as the session would after these cuts and their compensations.
+    pub fn cut(&mut self, cuts: &[Cut]) {
+        for cut in cuts {
+            for (role, journal) in (0..).map(RoleId).zip(&mut self.journals) {
+                journal.stored.retain(|stored| stored.from != cut.role || stored.index <= cut.sent.get(role));
+                if role == cut.role {
+                    journal.events.truncate(journal.index_of(cut.to));
+                    (journal.begun, journal.failures) = Default::default();
+                }
+            }
+        }
     }
 }
 

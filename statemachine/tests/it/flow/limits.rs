@@ -159,3 +159,16 @@ fn each_limit_key_has_its_own_rate_and_an_idle_one_leaves_no_record() {
     }
     assert_eq!(stored_keys(&cluster), 1);
 }
+
+#[test]
+fn a_terminated_session_keeps_its_permit_until_its_agent_has_stopped_it() {
+    let mut cluster = Cluster::new(limited(None, Some(1)));
+    for id in ["first", "second"] {
+        enter(&mut cluster, (id, "", 0), "");
+    }
+    cluster.request("first", Action::Terminate);
+    cluster.restore();
+    assert_eq!(granted(&mut cluster).len(), 0);
+    cluster.vacate();
+    assert_eq!(granted(&mut cluster), ["second"]);
+}

@@ -195,3 +195,37 @@ fn debounce_keeps_the_last_input_of_a_burst() {
     let inputs = ["one", "plain"].map(|id| Assignment::from(cluster.session(id)).input);
     assert_eq!(inputs, [Payload::json("5"), Payload::json("4")]);
 }
+
+#[test]
+fn the_last_start_of_a_burst_sets_the_labels_the_priority_and_the_timeout() {
+    let mut cluster = Cluster::new(keyed(None, None));
+    for (id, priority, timeout_ms) in [("first", 1, Some(5)), ("last", 7, Some(900))] {
+        let labels = BTreeMap::from([(id.to_owned(), String::new())]);
+        let mut start = Start { labels, timeout_ms, ..start(id, "k", priority) };
+        start.extension.debounce = Some(Debounce { quiet_ms: 100, scope: String::new() });
+        cluster.start(start).expect("accepted");
+    }
+    cluster.now.0 += 100;
+    cluster.schedule();
+    cluster.restore();
+    let session = cluster.session("first");
+    assert_eq!((session.labels.keys().map(String::as_str).collect(), session.flow().priority), (vec!["last"], 7));
+    assert_eq!(cluster.machine.app_index().next_due().map(|at| at.0 - cluster.now.0), Some(900));
+}
+
+#[test]
+fn a_terminated_session_keeps_its_key_until_its_agent_has_stopped_it() {
+    let mut cluster = Cluster::new(keyed(None, Some(1)));
+    for id in ["first", "second"] {
+        cluster.start(start(id, "a", 0)).expect("started");
+    }
+    cluster.schedule();
+    cluster.request("first", Action::Terminate);
+    cluster.restore();
+    cluster.start(start("other", "b", 0)).expect("started");
+    cluster.schedule();
+    assert_eq!(cluster.running(), ["other"]);
+    cluster.vacate();
+    cluster.schedule();
+    assert_eq!(cluster.running(), ["second", "other"]);
+}
