@@ -1,6 +1,8 @@
 //! All application sessions of one agent, and the instances that connect their roles to worker processes.
 
 mod copies;
+mod inheritance;
+mod remnants;
 mod remote;
 mod stalls;
 mod trials;
@@ -16,13 +18,16 @@ use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader};
 use rekindle_statemachine::apps::journal::{Release, Report};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::roles::Hosting;
-use rekindle_statemachine::apps::spread::Delegation;
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
 use self::copies::Copies;
+use self::remnants::Remnants;
+pub use self::remote::Remote;
 use self::remote::{Location, NO_PROCESS, Spread};
 use self::stalls::Stalls;
 use crate::frames::{Frame, FromWorker, InstanceId, Restart, RestartKind, ToWorker};
+use crate::handover::{Mark, WorkerId};
 use crate::pools::{Change, Group, Pools, ProcessId};
 use crate::session::{Failure, Output, Session};
 
@@ -44,8 +49,20 @@ pub enum Effect {
         /// Indexes the spec's roles. A general spare has none.
         role: Option<usize>,
         /// Set if it runs on another agent. Call [`Engine::unreachable`] if the stream to it breaks.
-        remote: Option<Box<(Generation, Delegation)>>,
+        remote: Option<Box<Remote>>,
     },
+    /// Ask another agent for the instances that it ran for the session's earlier home, and call [`Engine::inherit`].
+    Inherit(Box<Remote>),
+    /// Connect to one of the workers in that agent's answer, and then treat it like a spawned one.
+    Attach {
+        process: ProcessId,
+        remote: Box<Remote>,
+        worker: WorkerId,
+        /// The engine's id for each of the worker's.
+        aliases: BTreeMap<InstanceId, InstanceId>,
+    },
+    /// Pass this to the agent of a remote process, ahead of the later frames.
+    Mark(ProcessId, InstanceId, Mark),
     Kill(ProcessId),
     /// Call [`Engine::measured`] for the process, which has this id on its host.
     Measure(ProcessId, u32),
@@ -65,6 +82,7 @@ pub struct Engine {
     last_instance: u64,
     pools: Pools,
     stalls: Stalls,
+    remnants: Remnants,
     /// Sessions that may be able to advance.
     dirty: BTreeSet<Generation>,
     deadlines: BTreeSet<(EntryTime, Generation)>,
@@ -142,6 +160,7 @@ impl Engine {
             ToAgent::Revisions(live) => self.pools.retain_revisions(&live),
             ToAgent::Assign(assignment) => self.assign(*assignment, now),
             ToAgent::Revision(id, spec) | ToAgent::TrialCode(id, spec) => self.pools.add_revision(id, spec),
+            ToAgent::Vacate(session) => self.remnants.await_end(session),
             ToAgent::Trial(assignment) => self.begin_trial(*assignment, now),
             ToAgent::Notify { session, epoch, notices } => self.notify((session, epoch), notices, now),
             // Workers for the sessions of other agents do not pass through the engine.
@@ -182,6 +201,8 @@ impl Engine {
             return;
         };
         let (version, layout) = (assignment.notices.version, assignment.notices.layout.clone());
+        let keeps_transcripts = assignment.extension.level.has(Feature::Extensions) && spec.survives_its_home();
+        let inherits = keeps_transcripts && assignment.loss.is_some();
         let mut session = Session::new(assignment, Arc::clone(&spec), now);
         if self.has_blob_store {
             session.use_blob_store();
@@ -190,12 +211,15 @@ impl Engine {
             session.release(Release::Moved);
         }
         let roles = vec![Placement::default(); session.network().roles.len()];
-        let (copies, spread) = (BTreeMap::new(), Spread::default());
+        let (copies, spread) = (BTreeMap::new(), Spread::new(keeps_transcripts));
         self.sessions.insert(
             generation,
             HostedSession { session, epoch, revision, spec, roles, copies, spread, deadline: None },
         );
         self.follow_layout((generation, epoch), version, layout, now);
+        if inherits {
+            self.ask_sites(generation);
+        }
         self.dirty.insert(generation);
     }
 
@@ -261,7 +285,10 @@ impl Engine {
 
     fn write(&mut self, instance: InstanceId, header: ToWorker, body: Bytes) {
         let Some(placed) = self.instances.get(&instance) else { return };
-        if placed.process != NO_PROCESS {
+        let hosted = self.sessions.get_mut(&placed.session).filter(|_| placed.abort_deadline.is_none());
+        if let Some(survivor) = hosted.and_then(|hosted| hosted.spread.survivors.get_mut(&instance)) {
+            survivor.write(header, body);
+        } else if placed.process != NO_PROCESS {
             self.stalls.watch(placed.process);
             self.effects.push(Effect::Write(placed.process, Frame { instance, header, body }));
         } else if let Some(hosted) = self.sessions.get_mut(&placed.session) {
@@ -301,11 +328,17 @@ impl Engine {
             FromWorker::Failed { error, traceback, .. } if placed.seat.is_none() => {
                 self.lose(instance, Some(Failure::Exception { error, traceback: traceback.unwrap_or_default() }), now);
             }
-            _ if is_aborted && !Mutant::AbortedInstanceHeard.is_injected() => {}
+            // An instance confirms `abort` only after it has compensated its late successes.
+            _ if is_aborted
+                && !matches!(header, FromWorker::Log { undone: Some(_), .. })
+                && !Mutant::AbortedInstanceHeard.is_injected() => {}
             header => {
                 let Some(hosted) = self.sessions.get_mut(&placed.session) else { return };
                 match (placed.seat, hosted.copies.get_mut(&placed.role)) {
-                    (None, _) => hosted.session.accept(placed.role, header, body, now),
+                    (None, _) => match hosted.spread.survivors.get_mut(&instance) {
+                        Some(survivor) => survivor.accept(header, body),
+                        None => hosted.session.accept(placed.role, header, body, now),
+                    },
                     (Some(seat), Some(copies)) => copies.voter.accept(seat, header, body),
                     (Some(_), None) => {}
                 }
@@ -343,6 +376,7 @@ impl Engine {
 
     /// A process is gone. `cause` completes the sentence "the worker …".
     pub fn exited(&mut self, id: ProcessId, cause: &str, now: EntryTime) {
+        self.remnants.note_exit(id);
         let Some((instances, was_ready)) = self.pools.mark_dead(id, now) else { return };
         let verdict = self.stalls.forget_process(id);
         let cause = verdict.as_ref().map_or(cause, |verdict| &verdict.cause);
@@ -411,6 +445,8 @@ impl Engine {
                 break maintenance;
             }
         };
+        let vacated = self.remnants.answers(self.instances.values().map(|placed| placed.session));
+        self.effects.extend(vacated.into_iter().map(Effect::SendToLeader));
         let firsts = [self.deadlines.first().map(|it| it.0), self.abort_deadlines.first().map(|it| it.0), maintenance];
         let next = firsts.into_iter().flatten().chain(self.next_stall_check(now)).min();
         (std::mem::take(&mut self.effects), next)
@@ -426,10 +462,15 @@ impl Engine {
             return self.pools.kill(process);
         }
         self.forget(id);
+        self.remnants.note_overdue(process, session);
         self.pools.vacate(process, "a role of an ended session still runs in its process".to_owned(), now);
     }
 
     fn advance(&mut self, generation: Generation, outputs: &mut Vec<Output>, now: EntryTime) {
+        if self.sessions.get(&generation).is_some_and(|hosted| !hosted.spread.awaited.is_empty()) {
+            return;
+        }
+        self.serve_survivors(generation, now);
         let (spreading, voting) = (self.maintain_sites(generation, now), self.vote(generation, now));
         let Some(hosted) = self.sessions.get_mut(&generation) else { return };
         let deadline = hosted.session.advance(now, outputs).into_iter().chain(voting).chain(spreading).min();
@@ -443,6 +484,8 @@ impl Engine {
         }
         if is_over {
             self.remove(generation, now);
+        } else if self.serve_survivors(generation, now) {
+            self.dirty.insert(generation);
         }
     }
 
@@ -487,6 +530,10 @@ impl Engine {
             Output::Ended(role) => {
                 let id = hosted.roles[role.index()].instance?;
                 self.forget(id);
+            }
+            Output::Mark(role, mark) => {
+                let id = hosted.roles[role.index()].instance?;
+                self.mark(id, mark);
             }
             Output::Report(report) => self.effects.push(Effect::SendToLeader(ToLeader::Report(report))),
             Output::Stream(event) => self.effects.push(Effect::SendToLeader(ToLeader::Stream(generation, event))),
@@ -551,7 +598,7 @@ impl Engine {
             match change {
                 Change::Spawn(process, revision, role) => {
                     let spec = self.pools.spec(revision).cloned();
-                    let remote = self.delegation_of(process).map(|(session, it)| Box::new((session, it.clone())));
+                    let remote = self.remote_of(process).map(Box::new);
                     self.effects.extend(spec.map(|spec| Effect::Spawn { process, revision, spec, role, remote }));
                 }
                 Change::Kill(process) => self.effects.push(Effect::Kill(process)),

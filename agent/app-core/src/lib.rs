@@ -3,8 +3,8 @@
 //! Directives, frames from workers and the time go into an [`Engine`], and [`Effect`]s come out. `rekindle-agent` puts processes and
 //! a stream to the leader around it; the simulation in `tests/` puts models there.
 //!
-//! Every role is in mode `replay` and its messages are retained, so the recovery line of a crashed role contains only that role. After
-//! the loss of an agent it is the roles' stored checkpoints, from which the journals lead back to the last durable event.
+//! A deterministic role replays its journal, so its failure moves no other role. Any other role resumes at a checkpoint, and takes the
+//! roles that depend on its later work back to a recovery line.
 //!
 //! Invariants
 //! * no message is delivered before the monitor has checked it;
@@ -13,10 +13,11 @@
 
 mod engine;
 pub mod frames;
+pub mod handover;
 pub mod machine;
 mod pools;
 mod session;
 mod voting;
 
-pub use engine::{Effect, Engine};
+pub use engine::{Effect, Engine, Remote};
 pub use pools::ProcessId;

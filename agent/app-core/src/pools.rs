@@ -161,6 +161,16 @@ impl Pools {
         id
     }
 
+    /// Adds a process that already runs these instances on another agent.
+    pub(crate) fn inherit(&mut self, group: Group, instances: BTreeSet<InstanceId>, ready: bool) -> ProcessId {
+        self.numbers += 1;
+        let (id, Group { revision, site, .. }) = (ProcessId(self.numbers), group);
+        let (state, session, wear) = (ProcessState::Killed, site.map(|(session, _)| session), Usage::default());
+        self.processes.insert(id, Process { revision, state, instances, site, ready, pid: None, session, wear });
+        self.set_state(id, ProcessState::Serving(group));
+        id
+    }
+
     /// Adds a process to a group: a spare if there is one.
     fn add(&mut self, group: Group) -> ProcessId {
         let is_ready = |id: ProcessId| self.processes.get(&id).is_some_and(|process| process.ready);

@@ -15,7 +15,9 @@ mod digests;
 mod draining;
 mod external;
 mod failures;
+mod inheritance;
 mod instance;
+mod launch;
 mod permits;
 mod prompts;
 mod receives;
@@ -39,7 +41,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
-use rekindle_protocol::network::{Family, Network};
+use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::directive::{Assignment, Finding, Notices, StreamEvent};
 use rekindle_statemachine::apps::journal::{Checkpoint, Event, Record, Release, Report};
 use rekindle_statemachine::apps::limits;
@@ -47,9 +49,9 @@ use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::reshaping::borders;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
-use rekindle_statemachine::apps::trace::TraceContext;
+
 use rekindle_statemachine::features::Feature;
-use rekindle_statemachine::ids::{EntryTime, Generation};
+use rekindle_statemachine::ids::EntryTime;
 
 use self::channels::Channels;
 use self::checkpoints::Candidate;
@@ -57,6 +59,7 @@ use self::compensation::Gate;
 use self::context::{Context, Drain};
 use self::departure::Departure;
 pub(crate) use self::failures::Failure;
+use self::launch::Identity;
 use self::relocation::Relocation;
 use self::reporter::Reporter;
 use self::role::{Lifecycle, NEVER, Role};
@@ -65,8 +68,8 @@ use self::slot::Slot;
 use self::timeline::Recorder;
 use self::track::Track;
 use self::trial::Trial;
-use crate::frames::{FamilyInfo, FromWorker, Restart, RestartKind, ToWorker, Trace, Undo};
-use crate::machine::Machine;
+use crate::frames::{FromWorker, Restart, RestartKind, ToWorker};
+use crate::handover::{Expected, Mark, Stamp};
 
 /// An external role checkpoints after so many events.
 const EXTERNAL_CHECKPOINT_EVENTS: usize = 128;
@@ -85,6 +88,8 @@ pub(crate) enum Output {
     Ended(RoleId),
     Report(Report),
     Stream(StreamEvent),
+    /// For the agent that runs the role's instance, if that is another one.
+    Mark(RoleId, Mark),
 }
 
 #[derive(Debug)]
@@ -103,18 +108,6 @@ pub(crate) struct Session {
     is_draining: bool,
     /// Set if it is only a copy, which is replayed against other code.
     trial: Option<Box<Trial>>,
-}
-
-/// What each instance is told at its start.
-#[derive(Debug)]
-struct Identity {
-    generation: Generation,
-    seed: String,
-    input: Payload,
-    stable_keys: bool,
-    public_url: String,
-    started: EntryTime,
-    trace: Option<TraceContext>,
 }
 
 #[derive(Debug)]
@@ -273,6 +266,40 @@ impl Session {
         })
     }
 
+    /// Whether an instance that was at this stamp under an earlier home agent can continue.
+    pub(crate) fn continues_from(&self, role: RoleId, stamp: Stamp) -> bool {
+        matches!(self.stage, Stage::Running)
+            && inheritance::continues_from(&self.slots[role.index()], &self.context, stamp)
+    }
+
+    /// Continues with such an instance, whose stamp is that of its checkpoint with this number.
+    pub(crate) fn inherit(&mut self, role: RoleId, checkpoint: u64, now: EntryTime) {
+        self.context.now = now;
+        inheritance::inherit(&mut self.slots[role.index()], &mut self.context, checkpoint);
+    }
+
+    /// Replaces an inherited instance. Returns whether it was running.
+    pub(crate) fn disinherit(&mut self, role: RoleId, now: EntryTime) -> bool {
+        self.slots[role.index()].role.as_mut().is_some_and(|role| inheritance::disinherit(role, now))
+    }
+
+    /// The role has an instance that cannot continue, and the engine has aborted it.
+    pub(crate) fn await_abort(&mut self, role: RoleId, now: EntryTime) {
+        if let Some(role) = &mut self.slots[role.index()].role {
+            role.lifecycle = Lifecycle::Aborting(role.start_time().map_or(NEVER, |_| now));
+        }
+    }
+
+    /// Until an inherited instance has caught up, it gets only the answer that it got before. Returns whether that has changed.
+    pub(crate) fn expect(&mut self, role: RoleId, answer: Option<Expected>) -> bool {
+        let Some(role) = &mut self.slots[role.index()].role else { return false };
+        std::mem::replace(&mut role.instance.expects, answer) != role.instance.expects
+    }
+
+    pub(crate) fn is_running(&self, role: RoleId) -> bool {
+        self.slots[role.index()].role.as_ref().is_some_and(|role| role.lifecycle == Lifecycle::Running)
+    }
+
     pub(crate) fn use_blob_store(&mut self) {
         self.context.channels.has_blob_store = true;
     }
@@ -376,7 +403,9 @@ impl Session {
 
     /// A running instance has broken the protocol or differs from its journal.
     fn reject(&mut self, id: RoleId, violation: String) {
-        if !failures::cut_replay(&mut self.slots[id.index()], &mut self.context, &violation) {
+        if self.slots[id.index()].role.as_ref().is_some_and(|role| role.instance.expects.is_some()) {
+            self.disinherit(id, self.context.now);
+        } else if !failures::cut_replay(&mut self.slots[id.index()], &mut self.context, &violation) {
             self.fail(id, Failure::Violation(violation));
         }
     }
@@ -475,6 +504,7 @@ impl Session {
             else {
                 continue;
             };
+            inheritance::send_marks(role, track, &self.context, out);
             while let Some((header, body)) = role.instance.next_frame(&self.context.reporter) {
                 if let ToWorker::Run { request, .. } = header {
                     role.instance.note_start(request, now);
@@ -506,81 +536,6 @@ impl Session {
         self.slots.iter().filter_map(|slot| slot.role.as_ref())
     }
 
-    fn launch(&mut self, out: &mut Vec<Output>) {
-        let (identity, context, gate) = (&self.identity, &self.context, compensation::gate(&self.slots, &self.context));
-        let network = &*context.network;
-        for Slot { track, role, incarnation, candidate, .. } in &mut self.slots {
-            let Some(role) = role else { continue };
-            let (machine, has_run) = (track.machine(network), track.len() > 0 || track.saved().is_some());
-            if role.is_dormant() && context.stop.is_some() {
-                // A role that has run may have compensations.
-                let may_compensate = if track.progress.down { track.describes_undo() } else { has_run };
-                role.lifecycle = if may_compensate { Lifecycle::Absent(context.now) } else { Lifecycle::Finished };
-            } else if role.is_dormant() && !track.progress.down && context.has_message_for(track) {
-                role.lifecycle = Lifecycle::Absent(context.now);
-            }
-            let is_due = role.start_time().is_some_and(|at| at <= context.now);
-            let has_ended = role.is_dormant() || role.lifecycle == Lifecycle::Finished;
-            let compensation = match &gate {
-                // The role's next instance must not start before its journal is cut.
-                Gate::Open if is_due && !(track.is_nondeterministic() && role.has_run && !track.base().down) => None,
-                Gate::Only(its, step) if *its == track.role && (is_due || has_ended) => Some(step.clone()),
-                _ => continue,
-            };
-            if compensation.is_none() {
-                // A checkpoint must not be committed ahead of the instance that replays towards it.
-                *candidate = None;
-                *incarnation += 1;
-                track.rewind();
-            }
-            let only_compensates = compensation.is_some() || track.progress.down;
-            let info = |family: &Family| FamilyInfo::new(family.members.len(), machine.pools(family));
-            let joined = track.base().joined;
-            let start = ToWorker::Start {
-                session: context.id.0.clone(),
-                generation: identity.generation.0,
-                role: machine.name.clone(),
-                incarnation: *incarnation,
-                // A member that joins again must not repeat the idempotency keys of its earlier life.
-                seed: if joined == 0 { identity.seed.clone() } else { format!("{}{joined:016x}", identity.seed) },
-                now: track.progress.now.0,
-                stopping: context.stop.is_some() || compensation.is_some(),
-                content_type: identity.input.content_type.clone(),
-                families: network.families.iter().map(|family| (family.name.clone(), info(family))).collect(),
-                joined: joined > 0,
-                recovery: role
-                    .restart
-                    .take_if(|_| compensation.is_none())
-                    .map(|restart| Box::new(Restart { replay: track.remaining(), ..restart })),
-                replica: None,
-                stable_keys: identity.stable_keys,
-                undo: context.has_extensions.then_some(if only_compensates {
-                    Undo::Only
-                } else if track.may_lose_steps(machine) {
-                    Undo::Describe
-                } else {
-                    Undo::Try
-                }),
-                exposed: track.is_exposed,
-                workflow: context.spec.extension.workflow.clone(),
-                signals: context.has_extensions,
-                public_url: identity.public_url.clone(),
-                machine: Machine::of(network, machine),
-                state: track.progress.cursor.node(),
-                trace: Some(Box::new(Trace {
-                    parent: identity.trace.clone(),
-                    started: identity.started.0,
-                    replayed: track.recorded_answers(),
-                })),
-            };
-            match compensation {
-                Some(step) => role.start_compensation(step, start, identity.input.data.clone()),
-                None => role.start(track, start, identity.input.data.clone()),
-            }
-            out.push(Output::Launch(track.role));
-        }
-    }
-
     /// Advances the roles until none of them moves.
     fn run(&mut self, out: &mut Vec<Output>) {
         let network = &self.context.network.clone();
@@ -593,7 +548,7 @@ impl Session {
             rollback::advance(&mut self.slots, &mut self.context);
             compensation::check(&self.slots, &mut self.context);
             reshaping::hold_instead_of_restarts(&mut self.slots, network, &self.context);
-            self.launch(out);
+            launch::launch(&mut self.slots, &self.identity, &self.context, out);
             for at in 0..self.slots.len() {
                 let slot = &mut self.slots[at];
                 if slot.role.is_none() {
@@ -605,7 +560,11 @@ impl Session {
                 if role.lifecycle == Lifecycle::Running && role.instance.compensation.is_none() {
                     let id = track.role;
                     match role.advance((track, candidate), &mut self.context, before.2) {
-                        Ok(()) => out.extend((role.lifecycle == Lifecycle::Finished).then_some(Output::Ended(id))),
+                        Ok(()) if role.lifecycle == Lifecycle::Finished => {
+                            inheritance::send_marks(role, track, &self.context, out);
+                            out.push(Output::Ended(id));
+                        }
+                        Ok(()) => {}
                         Err(violation) => self.reject(id, violation),
                     }
                 }
@@ -692,6 +651,11 @@ impl Session {
     }
 
     fn all_blocked(&mut self) {
+        let is_throttled = self.roles().any(|role| role.instance.is_out_of_credit() && !role.has_returned());
+        if !is_throttled && inheritance::end_vain_wait(&mut self.slots, &self.context) {
+            self.waiting_since = None;
+            return;
+        }
         let (network, is_stopping) = (&self.context.network, self.context.stop.is_some());
         let can_wake = self.slots.iter().any(|Slot { track, role, .. }| {
             branches::can_wake(track, network, &self.context)

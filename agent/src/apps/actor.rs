@@ -7,23 +7,25 @@ use std::time::{Duration, SystemTime};
 
 use rekindle_apps::frames::{Frame, FromWorker, ToWorker};
 use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_proto::v1::WorkerLaunch;
 use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::ids::EntryTime;
 use tokio::sync::{mpsc, watch};
-use tokio::task::JoinSet;
+
 use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 
 use super::code::CodeDir;
 use super::delegated::Delegations;
 use super::process::{self, Event, Process};
+use super::remote::{Handover, RemoteWorkers};
 use super::shared::{BufferId, SharedBodies};
 use super::socket::{Outgoing, ToProcess};
 use super::store::Store;
 use super::values::{Ready, Values};
-use super::{Environment, memory, remote};
+use super::{Environment, memory};
 
 const INPUT_QUEUE_CAPACITY: usize = 256;
 /// Deadlines further away are reached in several sleeps.
@@ -43,8 +45,7 @@ pub(super) struct Actor {
     inputs: mpsc::Receiver<Input>,
     events: (mpsc::Sender<Event>, mpsc::Receiver<Event>),
     processes: HashMap<ProcessId, Process>,
-    /// The streams to this agent's workers on other agents.
-    streams: JoinSet<()>,
+    remote: RemoteWorkers,
     delegations: Delegations,
     is_draining: bool,
     code: BTreeMap<RevisionId, Arc<CodeDir>>,
@@ -66,15 +67,16 @@ impl Actor {
     ) -> (Self, mpsc::Sender<Input>) {
         let (sender, inputs) = mpsc::channel(INPUT_QUEUE_CAPACITY);
         let engine = if store.is_some() { Engine::with_blob_store() } else { Engine::default() };
+        let events = mpsc::channel(INPUT_QUEUE_CAPACITY);
         let actor = Actor {
             engine: engine.on_agent(&host.agent.0).with_probes(),
             delegations: Delegations::new(host.agent.clone(), environment.grants.clone(), tasks.clone()),
-            streams: JoinSet::new(),
+            remote: RemoteWorkers::new(environment.dialer.clone(), events.0.clone()),
             is_draining: false,
             environment,
             tasks,
             inputs,
-            events: mpsc::channel(INPUT_QUEUE_CAPACITY),
+            events,
             processes: HashMap::new(),
             code: BTreeMap::new(),
             values: Values::new(store),
@@ -101,6 +103,7 @@ impl Actor {
                 Some(event) = self.events.1.recv() => self.event(event),
                 Some(ready) = self.values.next() => self.resume(ready),
                 Some(buffer) = self.shared.1.recv() => self.release(buffer),
+                Some(handover) = self.remote.next_handover() => self.inherit(handover),
                 Some(confirmation) = self.delegations.next() => self.send_to_leader(confirmation),
                 Ok(()) = draining.changed() => self.set_draining(*draining.borrow()),
                 () = &mut timer, if armed.is_some() => armed = None,
@@ -144,7 +147,7 @@ impl Actor {
         match directive {
             ToAgent::Revisions(live) => self.code.retain(|revision, _| live.contains(revision)),
             ToAgent::Synchronized(sessions) => self.delegations.retain(sessions),
-            ToAgent::Assign(assignment) => self.delegations.revoke(assignment.generation),
+            ToAgent::Assign(assignment) => self.delegations.follow_assignment(assignment),
             ToAgent::Delegation(session, None) => self.delegations.revoke(*session),
             ToAgent::Delegation(session, Some(permit)) => {
                 if let Some(spec) = self.engine.spec(permit.revision).cloned() {
@@ -153,6 +156,12 @@ impl Actor {
                 }
             }
             _ => {}
+        }
+    }
+
+    fn inherit(&mut self, (remote, frames): Handover) {
+        if let Some(epoch) = remote.epoch {
+            self.engine.inherit((&remote.delegation.id(remote.session), epoch), frames, self.now());
         }
     }
 
@@ -181,7 +190,7 @@ impl Actor {
             Event::Frames(process, frames) => self.accept(process, frames, now),
             Event::Unreachable(process, error) => self.engine.unreachable(process, &error),
             Event::Exited(process, cause) => {
-                self.processes.remove(&process);
+                self.kill(process);
                 self.engine.exited(process, &cause, now);
             }
         }
@@ -230,8 +239,16 @@ impl Actor {
     }
 
     fn write(&self, process: ProcessId, outgoing: Outgoing) {
-        if let Some(process) = self.processes.get(&process) {
-            process.write(outgoing);
+        match (self.processes.get(&process), outgoing) {
+            (Some(local), outgoing) => local.write(outgoing),
+            (None, Outgoing::Frames(frames)) if self.remote.contains(process) => self.remote.write(process, frames),
+            (None, _) => {}
+        }
+    }
+
+    fn kill(&mut self, process: ProcessId) {
+        if self.processes.remove(&process).is_none() {
+            self.remote.kill(process);
         }
     }
 
@@ -243,12 +260,22 @@ impl Actor {
                     writes.entry(process).or_default().extend(self.values.frame(process, frame));
                 }
                 Effect::Spawn { process, role: Some(role), remote: Some(remote), .. } => {
-                    let (dialer, events) = (self.environment.dialer.clone(), self.events.0.clone());
-                    let (handle, stream) = remote::spawn(process, (remote.0, remote.1, role), dialer, events);
-                    self.processes.insert(process, handle);
-                    while self.streams.try_join_next().is_some() {}
-                    self.streams.spawn(stream);
+                    self.remote.connect(
+                        process,
+                        *remote,
+                        WorkerLaunch { role: role as u64, ..WorkerLaunch::default() },
+                    );
                 }
+                Effect::Attach { process, remote, worker, aliases } => {
+                    let aliases = aliases.into_iter().map(|(own, alias)| (own.0, alias.0)).collect();
+                    self.remote.connect(
+                        process,
+                        *remote,
+                        WorkerLaunch { worker: worker.0, aliases, ..WorkerLaunch::default() },
+                    );
+                }
+                Effect::Inherit(remote) => self.remote.inherit(remote),
+                Effect::Mark(process, instance, mark) => self.remote.mark(process, instance, mark),
                 Effect::Spawn { process, revision, spec, role, .. } => {
                     let code = self.code(revision, spec);
                     let environment = Arc::clone(&self.environment);
@@ -256,7 +283,7 @@ impl Actor {
                     self.processes
                         .insert(process, process::spawn(process, (code, role), environment, events, &self.tasks));
                 }
-                Effect::Kill(process) => drop(self.processes.remove(&process)),
+                Effect::Kill(process) => self.kill(process),
                 // If the queue is full, the next measurement takes the place of this one.
                 Effect::Measure(process, pid) => {
                     drop(self.events.0.try_send(Event::Measured(process, memory::resident_bytes(pid))));

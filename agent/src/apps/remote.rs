@@ -1,24 +1,26 @@
-//! A worker on another agent, as the session's home agent sees it. Each has a connection of its own.
+//! The workers on other agents, as the session's home agent sees them. Each has a connection of its own.
 
+use std::collections::HashMap;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, stream};
-use rekindle_apps::ProcessId;
-use rekindle_apps::frames::Frame;
+use rekindle_apps::frames::{Frame, InstanceId, ToWorker};
+use rekindle_apps::handover::{Item, Mark};
+use rekindle_apps::{ProcessId, Remote};
+use rekindle_net::secret::Credential;
 use rekindle_net::transport::Dialer;
 use rekindle_proto::v1::remote_workers_client::RemoteWorkersClient;
-use rekindle_proto::v1::{WorkerInput, WorkerLaunch, WorkerOutput, worker_input, worker_output};
-use rekindle_statemachine::apps::spread::Delegation;
-use rekindle_statemachine::ids::Generation;
+use rekindle_proto::v1::{InstanceMark, WorkerInput, WorkerLaunch, WorkerOutput, worker_input, worker_output};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;
+use tokio::task::JoinSet;
 use tokio_stream::wrappers::UnboundedReceiverStream;
-use tonic::transport::Endpoint;
+use tonic::service::interceptor::InterceptedService;
+use tonic::transport::{Channel, Endpoint};
 
-use super::process::{Event, Process};
-use super::socket::Outgoing;
+use super::process::Event;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PING_INTERVAL: Duration = Duration::from_secs(1);
@@ -27,51 +29,99 @@ const PING_TIMEOUT: Duration = Duration::from_secs(10);
 /// Of frames in one message.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// Returns the process, and the future that runs it until its last event.
-pub(super) fn spawn(
-    id: ProcessId,
-    (session, delegation, role): (Generation, Delegation, usize),
+/// An agent's answer to [`RemoteWorkers::inherit`].
+pub(super) type Handover = (Box<Remote>, Result<Vec<Frame<Item>>, String>);
+
+/// Dropping it ends the streams, which the other agents take for the loss of this one.
+pub(super) struct RemoteWorkers {
     dialer: Dialer,
     events: mpsc::Sender<Event>,
-) -> (Process, impl Future<Output = ()> + use<>) {
-    let (process, outgoing, kill) = Process::new();
-    let launch = WorkerLaunch {
-        session: session.0,
-        entry: delegation.entry,
-        token: delegation.share.token.key().to_vec(),
-        role: role as u64,
-        process: id.0,
-    };
-    let frames = UnboundedReceiverStream::new(outgoing).flat_map(|outgoing| match outgoing {
-        Outgoing::Frames(frames) => stream::iter(chunks(frames)),
-        Outgoing::Process(_) => stream::iter(Vec::new()),
-    });
-    let frames = frames.map(worker_input::Kind::Frames).take_until(kill.clone().cancelled_owned());
-    let inputs = stream::iter([worker_input::Kind::Launch(launch)]).chain(frames);
-    let inputs = inputs.map(|kind| WorkerInput { kind: Some(kind) });
-    let run = async move {
-        let (agent, address) = (&delegation.share.host.agent, &delegation.share.address);
-        let last = match run_stream(id, (address, dialer), inputs, &events).await {
-            Ok(cause) => Event::Exited(id, format!("on agent `{agent}` {cause}")),
-            Err(error) => {
-                if !kill.is_cancelled() {
-                    tracing::warn!(%agent, address, error, "the stream to a worker on another agent has broken");
-                }
-                Event::Unreachable(id, error)
-            }
-        };
-        drop(events.send(last).await);
-    };
-    (process, run)
+    /// Each holds only answers to the worker's own requests, starts and marks.
+    inputs: HashMap<ProcessId, mpsc::UnboundedSender<WorkerInput>>,
+    streams: JoinSet<()>,
+    handovers: JoinSet<Handover>,
 }
 
-/// Returns how the process ended, or why that is unknown.
-async fn run_stream(
-    id: ProcessId,
-    (address, Dialer { transport, credential }): (&str, Dialer),
-    inputs: impl Stream<Item = WorkerInput> + Send + 'static,
-    events: &mpsc::Sender<Event>,
-) -> Result<String, String> {
+impl RemoteWorkers {
+    pub(super) fn new(dialer: Dialer, events: mpsc::Sender<Event>) -> Self {
+        RemoteWorkers { dialer, events, inputs: HashMap::new(), streams: JoinSet::new(), handovers: JoinSet::new() }
+    }
+
+    /// Starts a worker, or connects to an inherited one. `launch` says which.
+    pub(super) fn connect(&mut self, id: ProcessId, remote: Remote, launch: WorkerLaunch) {
+        let launch = worker_input::Kind::Launch(WorkerLaunch { process: id.0, ..credentials(&remote, launch) });
+        let (sender, inputs) = mpsc::unbounded_channel();
+        let inputs = stream::iter([input(launch)]).chain(UnboundedReceiverStream::new(inputs));
+        let (dialer, events, is_wanted) = (self.dialer.clone(), self.events.clone(), sender.downgrade());
+        self.inputs.insert(id, sender);
+        while self.streams.try_join_next().is_some() {}
+        self.streams.spawn(async move {
+            let (agent, address) = (&remote.delegation.share.host.agent, &remote.delegation.share.address);
+            let last = match run_stream(id, (address, dialer), inputs, &events).await {
+                Ok(cause) => Event::Exited(id, format!("on agent `{agent}` {cause}")),
+                Err(error) => {
+                    if is_wanted.upgrade().is_some() {
+                        tracing::warn!(%agent, address, error, "the stream to a worker on another agent has broken");
+                    }
+                    Event::Unreachable(id, error)
+                }
+            };
+            drop(events.send(last).await);
+        });
+    }
+
+    pub(super) fn contains(&self, id: ProcessId) -> bool {
+        self.inputs.contains_key(&id)
+    }
+
+    pub(super) fn write(&self, id: ProcessId, frames: Vec<Frame<ToWorker>>) {
+        chunks(frames).into_iter().for_each(|chunk| self.send(id, input(worker_input::Kind::Frames(chunk))));
+    }
+
+    pub(super) fn mark(&self, id: ProcessId, instance: InstanceId, mark: Mark) {
+        let mark = serde_json::to_vec(&mark).ok().map(|mark| InstanceMark { instance: instance.0, mark });
+        self.send(id, WorkerInput { mark, ..input(worker_input::Kind::Frames(Bytes::new())) });
+    }
+
+    /// Kills the worker if it still runs, and ends its inputs.
+    pub(super) fn kill(&mut self, id: ProcessId) {
+        self.send(id, input(worker_input::Kind::Kill(true)));
+        self.inputs.remove(&id);
+    }
+
+    fn send(&self, id: ProcessId, input: WorkerInput) {
+        // A stream that has ended reports that by itself.
+        drop(self.inputs.get(&id).map(|inputs| inputs.send(input)));
+    }
+
+    /// Asks an agent for the transcripts of its instances. The answer comes from [`RemoteWorkers::next_handover`].
+    pub(super) fn inherit(&mut self, remote: Box<Remote>) {
+        let dialer = self.dialer.clone();
+        self.handovers.spawn(async move {
+            let frames = fetch_transcripts(&remote, dialer).await;
+            (remote, frames)
+        });
+    }
+
+    /// Returns `None` at once if none is outstanding. Cancel-safe.
+    pub(super) async fn next_handover(&mut self) -> Option<Handover> {
+        self.handovers.join_next().await?.ok()
+    }
+}
+
+fn input(kind: worker_input::Kind) -> WorkerInput {
+    WorkerInput { kind: Some(kind), mark: None }
+}
+
+fn credentials(Remote { session, epoch, delegation }: &Remote, launch: WorkerLaunch) -> WorkerLaunch {
+    let (token, epoch) = (delegation.share.token.key().to_vec(), epoch.map_or(0, |epoch| epoch.0));
+    WorkerLaunch { session: session.0, entry: delegation.entry, token, epoch, ..launch }
+}
+
+async fn dial(
+    address: &str,
+    Dialer { transport, credential }: Dialer,
+) -> Result<RemoteWorkersClient<InterceptedService<Channel, Credential>>, String> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))
         .map_err(|error| error.to_string())?
         .connect_timeout(CONNECT_TIMEOUT)
@@ -79,7 +129,30 @@ async fn run_stream(
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT);
     let channel = transport.connect(&endpoint).await.map_err(|error| error.to_string())?;
-    let mut client = RemoteWorkersClient::with_interceptor(channel, credential);
+    Ok(RemoteWorkersClient::with_interceptor(channel, credential))
+}
+
+async fn fetch_transcripts(remote: &Remote, dialer: Dialer) -> Result<Vec<Frame<Item>>, String> {
+    let mut client = dial(&remote.delegation.share.address, dialer).await?;
+    let broken = |status: tonic::Status| status.message().to_owned();
+    let mut outputs = client.inherit(credentials(remote, WorkerLaunch::default())).await.map_err(broken)?.into_inner();
+    let (mut frames, mut buffer) = (Vec::new(), BytesMut::new());
+    while let Some(WorkerOutput { kind }) = outputs.message().await.map_err(broken)? {
+        if let Some(worker_output::Kind::Frames(chunk)) = kind {
+            frames.extend(assemble(&mut buffer, &chunk)?);
+        }
+    }
+    Ok(frames)
+}
+
+/// Returns how the process ended, or why that is unknown.
+async fn run_stream(
+    id: ProcessId,
+    (address, dialer): (&str, Dialer),
+    inputs: impl Stream<Item = WorkerInput> + Send + 'static,
+    events: &mpsc::Sender<Event>,
+) -> Result<String, String> {
+    let mut client = dial(address, dialer).await?;
     let broken = |status: tonic::Status| status.message().to_owned();
     let (mut outputs, mut buffer) = (client.run(inputs).await.map_err(broken)?.into_inner(), BytesMut::new());
     while let Some(WorkerOutput { kind }) = outputs.message().await.map_err(broken)? {

@@ -11,13 +11,23 @@ use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 
 use super::{Effect, Engine, PlacedInstance};
 use crate::frames::{InstanceId, Restart, RestartKind, ToWorker};
-use crate::pools::ProcessId;
+use crate::handover::{Mark, Survivor};
+use crate::pools::{ProcessId, SiteId};
 
 /// The process of an instance that waits for an agent. Real ones count from 1.
 pub(super) const NO_PROCESS: ProcessId = ProcessId(0);
 /// A session whose instance has waited this long for an agent returns to the queue. Otherwise two sessions could each hold the
 /// resources that the other is waiting for.
 const PLACEMENT_TIMEOUT_MS: u64 = 30_000;
+
+/// Another agent, with the permission to run workers there.
+#[derive(Clone, Debug)]
+pub struct Remote {
+    pub session: Generation,
+    /// Set if its workers outlive this agent.
+    pub epoch: Option<Epoch>,
+    pub delegation: Delegation,
+}
 
 /// The engine's view of one session's layout.
 #[derive(Debug, Default)]
@@ -28,6 +38,10 @@ pub(super) struct Spread {
     sites: BTreeMap<u64, Site>,
     unplaced: BTreeSet<Seat>,
     parked: BTreeMap<InstanceId, ParkedInstance>,
+    keeps_transcripts: bool,
+    /// The sites that may still run instances of an earlier home agent, and have not handed them over.
+    pub(super) awaited: BTreeSet<u64>,
+    pub(super) survivors: BTreeMap<InstanceId, Survivor>,
 }
 
 #[derive(Debug)]
@@ -42,6 +56,7 @@ struct Site {
 #[derive(Debug)]
 struct ParkedInstance {
     since: EntryTime,
+    marks: Vec<Mark>,
     frames: Vec<(ToWorker, Bytes)>,
 }
 
@@ -52,6 +67,15 @@ pub(super) enum Location {
 }
 
 impl Spread {
+    pub(super) fn new(keeps_transcripts: bool) -> Self {
+        Spread { keeps_transcripts, ..Spread::default() }
+    }
+
+    pub(super) fn awaited_site(&self, id: &DelegationId) -> Option<u64> {
+        let is_its = |number: &u64| self.sites.get(number).is_some_and(|site| site.delegation.id(id.session) == *id);
+        self.awaited.iter().copied().find(is_its)
+    }
+
     pub(super) fn locate(&self, seat: Seat) -> Location {
         match self.sites.iter().find(|(_, site)| site.delegation.share.seats.contains(&seat)) {
             Some((number, site)) if site.delegation.stage == Stage::Open => Location::Site(*number),
@@ -61,7 +85,7 @@ impl Spread {
     }
 
     pub(super) fn park(&mut self, id: InstanceId, now: EntryTime) {
-        self.parked.insert(id, ParkedInstance { since: now, frames: Vec::new() });
+        self.parked.insert(id, ParkedInstance { since: now, marks: Vec::new(), frames: Vec::new() });
     }
 
     pub(super) fn hold(&mut self, id: InstanceId, header: ToWorker, body: Bytes) {
@@ -72,6 +96,7 @@ impl Spread {
 
     pub(super) fn forget(&mut self, id: InstanceId) {
         self.parked.remove(&id);
+        self.survivors.remove(&id);
     }
 
     /// What the leader may not have received on an earlier stream.
@@ -94,7 +119,12 @@ impl PlacedInstance {
 impl Engine {
     /// The stream to a remote process has broken, so the process may still be running. The leader has its agent kill it.
     pub fn unreachable(&mut self, process: ProcessId, error: &str) {
-        let Some((session, number)) = self.pools.get(process).and_then(|process| process.site) else { return };
+        if let Some(site) = self.pools.get(process).and_then(|process| process.site) {
+            self.close_site(site, error);
+        }
+    }
+
+    pub(super) fn close_site(&mut self, (session, number): SiteId, error: &str) {
         let site = self.sessions.get_mut(&session).and_then(|hosted| hosted.spread.sites.get_mut(&number));
         let Some(site) = site else { return };
         site.failure.get_or_insert_with(|| error.to_owned());
@@ -107,6 +137,33 @@ impl Engine {
     pub(super) fn delegation_of(&self, process: ProcessId) -> Option<(Generation, &Delegation)> {
         let (session, number) = self.pools.get(process)?.site?;
         Some((session, &self.sessions.get(&session)?.spread.sites.get(&number)?.delegation))
+    }
+
+    pub(super) fn remote_of(&self, process: ProcessId) -> Option<Remote> {
+        let (session, delegation) = self.delegation_of(process)?;
+        let hosted = self.sessions.get(&session)?;
+        let epoch = hosted.spread.keeps_transcripts.then_some(hosted.epoch);
+        Some(Remote { session, epoch, delegation: delegation.clone() })
+    }
+
+    /// Asks each agent of a newly assigned session for the instances that it still runs.
+    pub(super) fn ask_sites(&mut self, session: Generation) {
+        let Some(hosted) = self.sessions.get_mut(&session) else { return };
+        for (number, site) in &hosted.spread.sites {
+            hosted.spread.awaited.insert(*number);
+            let remote = Remote { session, epoch: Some(hosted.epoch), delegation: site.delegation.clone() };
+            self.effects.push(Effect::Inherit(Box::new(remote)));
+        }
+    }
+
+    pub(super) fn mark(&mut self, id: InstanceId, mark: Mark) -> Option<()> {
+        let placed = self.instances.get(&id)?;
+        if placed.process == NO_PROCESS {
+            self.sessions.get_mut(&placed.session)?.spread.parked.get_mut(&id)?.marks.push(mark);
+        } else if self.pools.get(placed.process)?.site.is_some() {
+            self.effects.push(Effect::Mark(placed.process, id, mark));
+        }
+        Some(())
     }
 
     /// Passes notices to a session, and moves its instances as their layout says.
@@ -134,6 +191,7 @@ impl Engine {
             delegation.stage = known.as_ref().map_or(Stage::Open, |it| it.1.delegation.stage).max(delegation.stage);
             spread.sites.insert(number, Site { delegation, failure: known.and_then(|(_, site)| site.failure) });
         }
+        spread.awaited.retain(|number| !ended.contains_key(number));
         let parked: Vec<InstanceId> = spread.parked.keys().copied().collect();
         self.end_sites(session, ended, now);
         for id in parked {
@@ -162,7 +220,11 @@ impl Engine {
 
     fn unpark(&mut self, session: Generation, id: InstanceId, now: EntryTime) -> Option<()> {
         self.find_process(id, now)?;
-        for (header, body) in self.sessions.get_mut(&session)?.spread.parked.remove(&id)?.frames {
+        let ParkedInstance { marks, frames, .. } = self.sessions.get_mut(&session)?.spread.parked.remove(&id)?;
+        for mark in marks {
+            self.mark(id, mark);
+        }
+        for (header, body) in frames {
             self.write(id, header, body);
         }
         Some(())

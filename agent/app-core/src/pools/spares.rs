@@ -34,6 +34,7 @@ pub(super) fn uses_general(role: &RoleSettings) -> bool {
         && role.command.is_empty()
         && role.image.is_none()
         && role.resources.is_empty()
+        && role.extension.is_empty()
 }
 
 /// The number of spare processes to keep for a role on this agent.

@@ -11,11 +11,13 @@ use rekindle_statemachine::ids::EntryTime;
 
 use super::compensation::Compensation;
 use super::dependencies::OutageState;
+use super::inheritance::Marks;
 use super::permits::Limited;
 use super::receives::Receive;
 use super::relocation::Relocation;
 use super::reporter::{Reporter, Ticket};
 use crate::frames::{CREDIT_BYTES, CallInfo, ToWorker};
+use crate::handover::Expected;
 
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
@@ -56,6 +58,10 @@ pub(super) struct Instance {
     pub(super) retracts_stream: bool,
     /// Set if it only compensates a step.
     pub(super) compensation: Option<Box<Compensation>>,
+    /// Set if it may outlive the session's agent.
+    pub(super) marks: Option<Box<Marks>>,
+    /// Set while an inherited instance catches up.
+    pub(super) expects: Option<Expected>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

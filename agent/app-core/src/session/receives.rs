@@ -141,6 +141,15 @@ impl Receiver<'_> {
         true
     }
 
+    /// Delivers the next message of one sender to a live instance, if it is there and asked for.
+    pub(super) fn deliver_from(&mut self, from: RoleId, more: bool) -> bool {
+        let request = request_for(self.instance, self.network, from);
+        let Some((more, _)) = request.and_then(|at| self.hand_over(at, from, |_| more)) else { return false };
+        self.context.record(self.track, Event::Received { from, more });
+        self.context.reporter.mark_choice();
+        true
+    }
+
     /// Delivers a recorded message, if it is there and asked for.
     pub(super) fn repeat(&mut self, from: RoleId, more: bool) -> bool {
         request_for(self.instance, self.network, from).and_then(|at| self.hand_over(at, from, |_| more)).is_some()

@@ -106,6 +106,11 @@ impl Reporter {
         self.choice
     }
 
+    /// Stands for all records so far.
+    pub(super) fn last(&self) -> Ticket {
+        self.pushed
+    }
+
     pub(super) fn is_durable(&self, ticket: Ticket) -> bool {
         ticket <= self.durable
     }

@@ -16,7 +16,7 @@ use super::rollback::Setback;
 use super::runner::{RunOutcome, Runner, Violation};
 use super::steps::StepLog;
 use super::track::Track;
-use super::{receives, requests, signals};
+use super::{calls, receives, requests, signals};
 use crate::frames::{CREDIT_BYTES, FromWorker, Restart, ToWorker, credit_cost};
 
 /// A checkpoint is requested after so many events, bytes of messages, or milliseconds.
@@ -168,7 +168,16 @@ impl Role {
     }
 
     pub(super) fn is_blocked(&self) -> bool {
-        self.has_returned() || self.is_dormant() || (self.lifecycle == Lifecycle::Running && self.instance.is_idle())
+        self.has_returned()
+            || self.is_dormant()
+            || self.awaits_repetition()
+            || (self.lifecycle == Lifecycle::Running && self.instance.is_idle())
+    }
+
+    /// Whether its instance is an inherited one that waits for an answer which it has had before.
+    pub(super) fn awaits_repetition(&self) -> bool {
+        let instance = &self.instance;
+        self.lifecycle == Lifecycle::Running && instance.expects.is_some() && instance.queued() == 0 && !instance.held
     }
 
     /// The `order` of the compensation that the role asks for or runs.
@@ -187,6 +196,7 @@ impl Role {
         let instance = &mut self.instance;
         instance.set_idle(if let FromWorker::Idle { seen } = header { Some(seen) } else { None });
         instance.spent += credit_cost(&header, &data);
+        calls::note_undone(track.role, &header, context);
         if !matches!(
             header,
             FromWorker::Idle { .. } | FromWorker::Log { .. } | FromWorker::Stream { .. } | FromWorker::Complete { .. }
@@ -221,7 +231,7 @@ impl Role {
             {
                 Action::Done { result: payload(content_type), compensations, error }
             }
-            FromWorker::Log { level, text } => Action::Log { level, text },
+            FromWorker::Log { level, text, .. } => Action::Log { level, text },
             _ if instance.cancel == Cancel::Sent => return Ok(()),
             FromWorker::Send { .. } | FromWorker::Checkpoint { .. } if instance.cancel == Cancel::Confirmed => {
                 return Ok(());
@@ -253,7 +263,10 @@ impl Role {
                 let value = payload(content_type.clone());
                 return signals::accept(instance, context, header, value);
             }
-            FromWorker::Withdraw { .. } | FromWorker::Label { .. } | FromWorker::Callback { .. } => {
+            FromWorker::Withdraw { .. }
+            | FromWorker::Label { .. }
+            | FromWorker::DeadLetters { .. }
+            | FromWorker::Callback { .. } => {
                 return signals::accept(instance, context, header, Payload::default());
             }
             request => return requests::accept((track, instance), context, request, Payload::default()),

@@ -15,6 +15,7 @@ use super::steps::StepLog;
 use super::track::{Track, describe};
 use super::{branches, calls, digests, prompts, signals};
 use crate::frames::ToWorker;
+use crate::handover::Expected;
 
 const NONDETERMINISM_HINT: &str = "use ctx.now(), ctx.random and ctx.uuid(), and put other inputs in steps";
 
@@ -173,6 +174,11 @@ impl Runner<'_> {
         let is_live = self.track.recorded().is_none();
         let action = self.instance.actions.pop_front();
         *self.repeats_logs &= action.as_ref().is_none_or(Action::is_unrecorded);
+        if let (Some(Action::Checkpoint { .. } | Action::LocalCheckpoint(_)), Some(marks)) =
+            (&action, &mut self.instance.marks)
+        {
+            marks.note_checkpoint(self.track, self.context);
+        }
         match action {
             Some(Action::Send { to, label, payload, digest, copies }) => {
                 let (edge, transition) = self.transition(network, &to, &label)?;
@@ -222,7 +228,7 @@ impl Runner<'_> {
                     self.context.log_for_worker(role, &level, text);
                 }
             }
-            Some(Action::Note(note)) => signals::report(self.context, role, note, is_live),
+            Some(Action::Note(note)) => signals::report(self.context, self.track, note, is_live),
             Some(Action::Done { .. }) | None => return Ok(false),
         }
         Ok(true)
@@ -238,6 +244,10 @@ impl Runner<'_> {
             self.track.keep_local(state.clone());
         }
         if self.track.recorded().is_some() {
+            // An inherited instance passes its checkpoints again, and a role that cannot replay needs them.
+            if self.track.is_nondeterministic() && self.instance.marks.is_some() {
+                self.context.keep_tentative(self.track, Checkpoint { progress: self.track.progress.clone(), state });
+            }
             return;
         }
         let node = self.track.progress.cursor.head(machine);
@@ -389,17 +399,26 @@ impl Runner<'_> {
         if (self.context.stop.is_some() || self.track.was_ended()) && self.instance.cancel != Cancel::Confirmed {
             return false;
         }
+        let only = match self.instance.expects.clone() {
+            None => None,
+            // The engine names the next answer once this one has left.
+            Some(_) if self.instance.queued() > 0 => return false,
+            Some(Expected::Request(request)) => Some(request),
+            Some(Expected::Message { from, more }) => {
+                return network.role(&from).is_some_and(|from| self.receiver(network).deliver_from(from, more));
+            }
+        };
         if signals::deliver(self.track, self.instance, self.context) {
             *self.repeats_logs = false;
             return true;
         }
         let (role, is_race) = (self.track.role, self.instance.pending() > 1);
         let is_asked = |timer: &FiredTimer| {
-            self.instance.sleeps.iter().any(|sleep| sleep.key == timer.key)
+            self.instance.sleeps.iter().any(|it| it.key == timer.key && only.is_none_or(|only| only == it.request))
                 && !calls::is_of_dropped_child(timer, self.context)
         };
         let Some(at) = self.context.fired.iter().position(|(its, timer)| *its == role && is_asked(timer)) else {
-            let is_delivered = self.receiver(network).deliver();
+            let is_delivered = only.is_none() && self.receiver(network).deliver();
             *self.repeats_logs &= !is_delivered;
             return is_delivered;
         };

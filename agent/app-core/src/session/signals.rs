@@ -2,7 +2,6 @@
 //!
 //! A wait for a signal is a timer that a signal can end first. The times in the log settle that race.
 
-use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::inbox::{Listener, Note, callback_name, check_name};
 use rekindle_statemachine::apps::journal::{Event, FiredTimer, Record, Signal};
 use rekindle_statemachine::apps::limits;
@@ -52,9 +51,12 @@ pub(super) fn accept(
         }
         FromWorker::Label { key, value } => Note::Label { key, value },
         FromWorker::Publish { .. } => Note::Publish(body),
-        FromWorker::Reply { signal, error, .. } => {
-            Note::Reply { signal, reply: error.map(truncated).map_or(Ok(body), Err) }
+        FromWorker::Reply { signal, error, mistyped, .. } => {
+            // `report` knows the position.
+            let held_for = (context.spec.has_nondeterministic_role() && !mistyped).then_some(0);
+            Note::Reply { signal, reply: error.map(truncated).map_or(Ok(body), Err), held_for }
         }
+        FromWorker::DeadLetters { total } => Note::DeadLetters(total),
         FromWorker::Callback { token, closed: true, .. } => Note::CloseCallback { name: callback_name(&token) },
         FromWorker::Callback { token, public_url, .. } => {
             Note::OpenCallback { name: callback_name(&token), public_url: truncated(public_url) }
@@ -66,7 +68,14 @@ pub(super) fn accept(
 }
 
 /// A replay repeats only the notes that cannot replace a newer one.
-pub(super) fn report(context: &mut Context, role: RoleId, note: Box<Note>, is_live: bool) {
+pub(super) fn report(context: &mut Context, track: &Track, mut note: Box<Note>, is_live: bool) {
+    let role = track.role;
+    if let Note::Reply { held_for, .. } = &mut *note {
+        *held_for = held_for.and(track.progress.position.checked_sub(1)).filter(|_| track.is_exposed);
+        if let Some(position) = *held_for {
+            context.rollback.schedule.note_output(role, position);
+        }
+    }
     let reporter = &mut context.reporter;
     match *note {
         Note::Reply { .. } if is_live => _ = reporter.push_now(Record::Note { role, note }),

@@ -130,6 +130,7 @@ pub(super) fn requests_of(header: &mut FromWorker) -> [Option<&mut u64>; 2] {
         | FromWorker::Publish { .. }
         | FromWorker::Label { .. }
         | FromWorker::Reply { .. }
+        | FromWorker::DeadLetters { .. }
         | FromWorker::Callback { .. }
         | FromWorker::Output { .. }
         | FromWorker::Stream { .. }

@@ -29,6 +29,8 @@ pub(crate) struct Agent<W> {
     pub(crate) remote: BTreeMap<ProcessId, DelegationId>,
     /// Its requests to close a delegation, on their way to the leader.
     pub(crate) requests: VecDeque<(DelegationId, Stage)>,
+    /// If set, it collects the effects for other agents, and those run the remote workers.
+    pub(crate) delegated: Option<Vec<Effect>>,
     to_leader: VecDeque<Report>,
     from_leader: VecDeque<ToAgent>,
 }
@@ -36,12 +38,13 @@ pub(crate) struct Agent<W> {
 impl<W: Workers> Agent<W> {
     pub(crate) fn new(host: Host) -> Self {
         let (engine, workers, remote, requests, to_leader, from_leader) = Default::default();
-        Agent { host, engine, workers, remote, requests, to_leader, from_leader }
+        Agent { host, engine, workers, remote, requests, delegated: None, to_leader, from_leader }
     }
 
     /// It loses its memory and its workers.
     pub(crate) fn restart(&mut self, cluster: &mut Cluster) {
-        *self = Agent::new(cluster.register(&self.host.agent.0, self.host.instance.0 + 1));
+        let delegated = self.delegated.as_ref().map(|_| Vec::new());
+        *self = Agent { delegated, ..Agent::new(cluster.register(&self.host.agent.0, self.host.instance.0 + 1)) };
     }
 
     /// The stream breaks, and a new one starts.
@@ -91,9 +94,29 @@ impl<W: Workers> Agent<W> {
     pub(crate) fn poll(&mut self, cluster: &Cluster) {
         let mut killed = Vec::new();
         for effect in self.engine.poll(cluster.now).0 {
+            if let Effect::Spawn { process, remote: Some(remote), .. } | Effect::Attach { process, remote, .. } =
+                &effect
+            {
+                self.remote.insert(*process, remote.delegation.id(remote.session));
+            }
+            let is_remote = match &effect {
+                Effect::Spawn { process, .. }
+                | Effect::Attach { process, .. }
+                | Effect::Kill(process)
+                | Effect::Write(process, _)
+                | Effect::Mark(process, ..) => self.remote.contains_key(process),
+                effect => matches!(effect, Effect::Inherit(_)),
+            };
+            if let Some(delegated) = self.delegated.as_mut().filter(|_| is_remote) {
+                delegated.push(effect);
+                continue;
+            }
             match effect {
-                Effect::Spawn { process, remote, .. } => {
-                    self.remote.extend(remote.map(|remote| (process, remote.1.id(remote.0))));
+                Effect::Inherit(remote) => {
+                    let (id, epoch) = (remote.delegation.id(remote.session), remote.epoch.expect("an assignment"));
+                    self.engine.inherit((&id, epoch), Err("connection refused".to_owned()), cluster.now);
+                }
+                Effect::Spawn { process, .. } => {
                     self.workers.spawn(process);
                     let header = FromWorker::Hello { protocol: VERSION };
                     self.engine.accept(
@@ -106,7 +129,11 @@ impl<W: Workers> Agent<W> {
                 Effect::Write(process, frame) => self.workers.write(process, frame),
                 Effect::SendToLeader(ToLeader::Report(report)) => self.to_leader.push_back(report),
                 Effect::SendToLeader(ToLeader::Delegation(id, stage)) => self.requests.push_back((id, stage)),
-                Effect::SendToLeader(_) | Effect::Measure(..) | Effect::Disagreement(_) => {}
+                Effect::SendToLeader(_)
+                | Effect::Measure(..)
+                | Effect::Mark(..)
+                | Effect::Attach { .. }
+                | Effect::Disagreement(_) => {}
             }
         }
         for process in killed {

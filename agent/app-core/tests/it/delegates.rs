@@ -108,17 +108,16 @@ fn sessions(cluster: &Cluster) -> impl Iterator<Item = &AppSession> {
     cluster.machine.apps().sessions_from(Generation(u64::MAX))
 }
 
-fn delegations(cluster: &Cluster, host: &Host) -> Vec<(DelegationId, Stage)> {
+pub(crate) fn delegations(cluster: &Cluster, host: &Host) -> Vec<(DelegationId, Stage)> {
     let of = |session: &AppSession| session.delegation_to(host).map(|it| (it.id(session.generation), it.stage));
     sessions(cluster).filter_map(of).collect()
 }
 
 /// Proposes a random agent for each seat that has none. The state machine has to reject the placements that are not safe.
-fn place(cluster: &mut Cluster, hosts: &[Host], random: &mut StdRng) {
+pub(crate) fn place(cluster: &mut Cluster, hosts: &[Host], random: &mut StdRng) {
     let Some(session) = sessions(cluster).choose(random) else { return };
     let spec = cluster.machine.apps().spec_of(session);
-    let open = spread::seats(spec, session.network(spec))
-        .filter(|(seat, _)| session.host_of(*seat).is_none() || session.host().is_none());
+    let open = spread::seats(spec, session.network(spec)).filter(|(seat, _)| session.host_of(*seat).is_none());
     let mut any = || hosts.choose(random).expect("some agents").clone();
     let share = |(seat, _)| Share {
         host: any(),
@@ -127,10 +126,10 @@ fn place(cluster: &mut Cluster, hosts: &[Host], random: &mut StdRng) {
         seats: BTreeSet::from([seat]),
     };
     let shares: Vec<_> = open.map(share).collect();
-    let Some(home) = session.host().or(shares.first().map(|share| &share.host)).cloned().filter(|_| !shares.is_empty())
-    else {
+    if shares.is_empty() && session.host().is_some() {
         return;
-    };
+    }
+    let home = session.host().or(shares.first().map(|share| &share.host)).unwrap_or(&hosts[0]).clone();
     let place = Place { session: session.generation, planned_for: (session.epoch, session.revision), home, shares };
     drop(cluster.apply(AppCommand::Place(Box::new(place))));
 }

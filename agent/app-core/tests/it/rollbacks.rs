@@ -3,6 +3,7 @@
 
 mod exhaustive;
 mod model;
+mod sites;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -10,7 +11,7 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 use rekindle_apps::ProcessId;
-use rekindle_apps::frames::{Frame, InstanceId, ToWorker};
+use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand};
@@ -21,6 +22,7 @@ use rekindle_statemachine::apps::rollback::{Policy, Rollback, Trace};
 use rekindle_statemachine::apps::summary::{Details, Status};
 
 use self::model::{Instance, Outside};
+use self::sites::Sites;
 use crate::agent::{Agent, Workers, send_directives};
 use crate::seeds::seeds;
 use crate::world::{self, Cluster, spec_of};
@@ -68,6 +70,32 @@ struct Process {
     instances: BTreeMap<InstanceId, Instance>,
 }
 
+impl Process {
+    fn is_busy(&self) -> bool {
+        !self.inbox.is_empty() || !self.instances.is_empty()
+    }
+
+    /// It reads a frame, or returns some of what one of its instances wrote.
+    fn work(&mut self, (spec, outside, random): (&RevisionSpec, &mut Outside, &mut StdRng)) -> Vec<Frame<FromWorker>> {
+        if random.random_bool(0.6)
+            && let Some(Frame { instance, header, body }) = self.inbox.pop_front()
+        {
+            let model = self.instances.entry(instance).or_default();
+            if !model.gone || matches!(header, ToWorker::Abort { .. }) {
+                model.take(header, &body, (spec, outside, random));
+            }
+            return Vec::new();
+        }
+        let live = self.instances.iter_mut().filter(|(_, it)| !it.gone || !it.out.is_empty());
+        let Some((&instance, model)) = live.choose(random) else { return Vec::new() };
+        if model.out.is_empty() {
+            model.idle();
+        }
+        let count = model.out.len().min(random.random_range(1..5));
+        model.out.drain(..count).map(|(header, body)| Frame { instance, header, body }).collect()
+    }
+}
+
 #[derive(Default)]
 struct Processes(BTreeMap<ProcessId, Process>);
 
@@ -93,6 +121,8 @@ enum Faults {
     Planned,
     /// Crashes of this role's worker.
     Of(&'static str),
+    /// Losses of the home agent, which runs only the first role.
+    Home,
 }
 
 struct World {
@@ -102,6 +132,8 @@ struct World {
     agents: Vec<Agent<Processes>>,
     outside: Outside,
     searches: usize,
+    /// Empty unless the session is spread.
+    sites: Sites,
 }
 
 fn specs() -> [RevisionSpec; 5] {
@@ -119,8 +151,15 @@ impl World {
     fn new(seed: u64, spec: RevisionSpec) -> Self {
         let mut cluster = Cluster::with(spec.clone());
         cluster.start(world::start(SESSION)).expect("started");
-        let agents = ["east", "west"].map(|name| Agent::new(cluster.register(name, 1))).into();
-        World { random: StdRng::seed_from_u64(seed), spec, cluster, agents, outside: Outside::default(), searches: 0 }
+        let is_spread = spec.spread.is_some();
+        let agent = |name: &&str| {
+            let mut agent = Agent::new(cluster.register(name, 1));
+            agent.delegated = is_spread.then(Vec::new);
+            agent
+        };
+        let agents = ["east", "west", "north"][..2 + usize::from(is_spread)].iter().map(agent).collect();
+        let (random, outside, sites) = (StdRng::seed_from_u64(seed), Outside::default(), Sites::default());
+        World { random, spec, cluster, agents, outside, searches: 0, sites }
     }
 
     /// One role at least is not deterministic.
@@ -131,6 +170,7 @@ impl World {
         let chosen = spec.roles.iter().enumerate().filter(|(at, _)| subset & (1 << at) != 0);
         spec.extension.policies = chosen.map(|(_, role)| (role.name.clone(), Policy::Checkpoint)).collect();
         spec.durable_messages = random.random_bool(0.1);
+        spec.spread = (seed % 3 == 2).then(|| "host".to_owned());
         World::new(seed, spec)
     }
 
@@ -138,19 +178,24 @@ impl World {
         let session = self.cluster.machine.apps().find(&world::id(SESSION));
         let (generation, host) = session.map(|it| (it.generation, it.host().cloned())).unzip();
         let host = self.agents.iter().position(|agent| Some(&agent.host) == host.as_ref().and_then(Option::as_ref));
-        let at = host.filter(|_| self.random.random_bool(0.8)).unwrap_or_else(|| self.random.random_range(0..2));
+        let at = host
+            .filter(|_| self.random.random_bool(0.8))
+            .unwrap_or_else(|| self.random.random_range(0..self.agents.len()));
         match (self.random.random_range(0..100), faults) {
             (0..64, _) => self.work(at),
             (64..74, _) => drop(self.agents[at].report(&mut self.cluster)),
             (74..90, _) => self.agents[at].handle_directive(&self.cluster),
             (90..95, _) => self.cluster.now.0 += self.random.random_range(1..120),
             (95..97, _) => {
-                let host = Some(self.agents[at].host.clone());
+                let host = self.spec.spread.is_none().then(|| self.agents[at].host.clone());
                 drop(generation.map(|session| self.cluster.apply(AppCommand::Wake { session, host })));
             }
             (97, _) => self.operate(at),
             (_, Some(faults)) => self.fault(at, faults),
             (_, None) => {}
+        }
+        if self.spec.spread.is_some() {
+            self.step_sites(at, faults);
         }
         send_directives(&mut self.cluster, &mut self.agents);
         self.agents[at].poll(&self.cluster);
@@ -158,24 +203,11 @@ impl World {
 
     fn work(&mut self, at: usize) {
         let Agent { engine, workers, .. } = &mut self.agents[at];
-        let busy = workers.0.iter_mut().filter(|(_, it)| !it.inbox.is_empty() || !it.instances.is_empty());
-        let Some((id, process)) = busy.choose(&mut self.random) else { return };
-        if self.random.random_bool(0.6)
-            && let Some(Frame { instance, header, body }) = process.inbox.pop_front()
-        {
-            let model = process.instances.entry(instance).or_default();
-            if !model.gone || matches!(header, ToWorker::Abort { .. }) {
-                model.take(header, &body, (&self.spec, &mut self.outside, &mut self.random));
-            }
+        let Some((id, process)) = workers.0.iter_mut().filter(|(_, it)| it.is_busy()).choose(&mut self.random) else {
             return;
-        }
-        let live = process.instances.iter_mut().filter(|(_, it)| !it.gone || !it.out.is_empty());
-        let Some((instance, model)) = live.choose(&mut self.random) else { return };
-        if model.out.is_empty() {
-            model.idle();
-        }
-        for (header, body) in model.out.drain(..model.out.len().min(self.random.random_range(1..5))) {
-            engine.accept(*id, Frame { instance: *instance, header, body }, self.cluster.now);
+        };
+        for frame in process.work((&self.spec, &mut self.outside, &mut self.random)) {
+            engine.accept(*id, frame, self.cluster.now);
         }
     }
 
@@ -209,8 +241,9 @@ impl World {
                     agent.kill(process, &self.cluster);
                 }
             }
-            (_, Faults::Of(_)) => {}
-            (8..10, Faults::All) => agent.restart(&mut self.cluster),
+            (0..4, Faults::Home) => self.restart(0, true),
+            (_, Faults::Of(_) | Faults::Home) => {}
+            (8..10, Faults::All) => self.restart(at, false),
             (10..13, _) => agent.reconnect(&self.cluster),
             (13, _) => drop(self.cluster.control(SESSION, Action::Pause)),
             (14, _) => agent.engine.set_draining(true),
@@ -320,4 +353,33 @@ fn a_crash_in_a_pipeline_never_restarts_the_role_before_it() {
         sink_restarts += world.outside.starts.values().last().expect("the sink") - 1;
     }
     assert!(sink_restarts > 0);
+}
+
+#[test]
+fn losing_the_home_agent_restarts_no_role_that_the_line_spares() {
+    let [pipeline, _, train, ..] = specs();
+    for (mut spec, others) in [(pipeline, &["filter", "sink"][..]), (train, &["trainer"])] {
+        spec.extension.policies = others.iter().map(|name| ((*name).to_owned(), Policy::Checkpoint)).collect();
+        (spec.spread, spec.evict_after_ms) = (Some("host".to_owned()), None);
+        let mut losses = 0;
+        for seed in seeds(15) {
+            let mut world = World::new(seed, spec.clone());
+            world.sites.is_pinned = true;
+            let rollbacks = world.run(Faults::Home).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+            let starts: Vec<u32> = world.outside.starts.into_values().collect();
+            losses += starts[0] - 1;
+            // The model's first role receives in any order, and a race that was not durable may end differently.
+            if others.len() > 1 || rollbacks.is_empty() {
+                assert_eq!(starts[1..], vec![1; starts.len() - 1], "seed {seed}");
+            }
+        }
+        assert!(losses > 0);
+    }
+}
+
+#[test]
+fn an_inherited_instance_that_has_had_a_lost_message_does_not_continue() {
+    let specs = specs();
+    let is_caught = || (2..1_500).step_by(3).any(|seed| World::mixed(seed, &specs).run(Faults::All).is_err());
+    assert!(mutants::with(Mutant::SurvivorKeepsOrphan, is_caught));
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use rekindle_apps::{Effect, Engine, ProcessId};
-use rekindle_statemachine::apps::command::{AppCommand, AppReply, Host, Refusal};
+use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, Host, Refusal};
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::session::{AppSession, Phase};
@@ -81,7 +81,8 @@ impl World {
             for effect in effects {
                 match effect {
                     Effect::Spawn { process, remote, role: Some(_), .. } => {
-                        spawned.push((process, remote.map_or(self.home.clone(), |it| it.1.share.host).agent.0));
+                        spawned
+                            .push((process, remote.map_or(self.home.clone(), |it| it.delegation.share.host).agent.0));
                     }
                     Effect::SendToLeader(ToLeader::Delegation(id, stage)) => {
                         self.cluster.apply(AppCommand::Delegation(id, stage)).expect("a later stage");
@@ -122,11 +123,26 @@ fn an_unreachable_role_restarts_only_after_its_agent_has_confirmed_the_exit() {
 }
 
 #[test]
-fn a_session_that_lost_its_home_waits_for_its_other_agents() {
+fn a_session_that_lost_its_home_keeps_its_other_agents() {
+    let mut world = World::new();
+    let delegation = world.delegation();
+    world.home = world.cluster.register("home", 2);
+    world.wake();
+    let all: Vec<_> = world.seats.iter().map(|seat| (world.home.clone(), *seat)).collect();
+    assert_eq!(world.place(&all), Err(Refusal::Stale));
+    world.place(&all[..1]).expect("placed");
+    assert_eq!((world.session().host(), world.delegation()), (Some(&world.home), delegation));
+}
+
+#[test]
+fn a_session_that_is_paused_without_a_home_waits_for_the_end_of_its_workers() {
     let mut world = World::new();
     world.home = world.cluster.register("home", 2);
-    world.cluster.directives.clear();
     world.wake();
+    world.cluster.directives.clear();
+    for action in [Action::Pause, Action::Resume] {
+        world.cluster.control("s", action).expect("accepted");
+    }
     assert!(world.cluster.directives.iter().any(|(host, _)| *host == world.other));
     assert_eq!((&world.session().phase, world.session().delegations()[0].stage), (&Phase::Ready, Stage::Closing));
     let all: Vec<_> = world.seats.iter().map(|seat| (world.home.clone(), *seat)).collect();

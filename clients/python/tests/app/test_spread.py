@@ -113,13 +113,37 @@ def test_a_remote_role_restarts_alone_after_the_loss_of_its_process_and_of_its_a
     assert killed.restarted == lost.restarted == [f"trainer[{remote}]"]
 
 
-def test_a_session_survives_the_loss_of_its_home_agent(running):
+def test_the_loss_of_the_home_agent_restarts_only_its_own_roles(running):
     hosts, job, local, remote = running
     hosts.add("c", "--resource", "gpu=1", "--label", "head")
     hosts.add("a")
-    assert {job.starts(trainer, 2)[1].agent for trainer in job.trainers} == {"b", "c"}
+    assert job.starts(local, 2)[1].agent == "c"
     assert job.session.status().agent == "c"
     job.finish()
+    assert len(job.starts(remote)) == 1
+
+
+def test_a_pipeline_loses_the_host_of_its_first_role_twice_and_no_other_role_restarts(tmp_path):
+    (job := tmp_path / "job").mkdir()
+
+    def lines(name):
+        return (job / name).read_text().splitlines() if (job / name).exists() else []
+
+    with Hosts(tmp_path) as hosts, hosts.client() as client:
+        for name, role in zip("abc", ["source", "filter", "sink"], strict=True):
+            hosts.add(name, "--label", role)
+        hosts.deploy(APP.with_name("pipeline.py"))
+        session = client.start("pipeline", job)
+        for allowed in (1, 2):
+            (job / f"go.{allowed}").touch()
+            until(lambda allowed=allowed: len(lines("sunk")) == 5 * allowed)
+            hosts.add("a", "--label", "source")
+            until(lambda allowed=allowed: len(lines("starts.source")) == allowed + 1)
+        (job / "go.3").touch()
+        session.result(TIMEOUT)
+        assert (len(lines("starts.filter")), len(lines("starts.sink"))) == (1, 1)
+        assert [line.split()[0] for line in lines("sunk")] == [str(item) for item in range(15)]
+        assert list(session.outputs("sink")) == [lines("sunk")]
 
 
 def test_a_draining_agent_gives_up_its_roles_after_their_steps(running):

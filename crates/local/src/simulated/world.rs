@@ -269,7 +269,12 @@ impl World {
                     out.value(&Notice::Stream { session, role, content_type }, &value);
                 }
             }
-            Effect::SendToLeader(_) | Effect::Measure(..) | Effect::Disagreement(_) => {}
+            Effect::SendToLeader(_)
+            | Effect::Measure(..)
+            | Effect::Disagreement(_)
+            | Effect::Inherit(_)
+            | Effect::Attach { .. }
+            | Effect::Mark(..) => {}
         }
     }
 

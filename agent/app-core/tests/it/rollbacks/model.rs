@@ -60,6 +60,7 @@ pub(super) struct Instance {
     pub(super) out: VecDeque<(FromWorker, Bytes)>,
     pub(super) gone: bool,
     role: u16,
+    has_started: bool,
     request: u64,
     life: Option<Life>,
     adopted: String,
@@ -84,7 +85,7 @@ fn decode<T: for<'de> Deserialize<'de>>(body: &Bytes) -> T {
 
 impl Instance {
     pub(super) fn role(&self) -> Option<RoleId> {
-        self.life.as_ref().filter(|_| !self.gone).map(|_| RoleId(self.role))
+        (self.has_started && !self.gone).then_some(RoleId(self.role))
     }
 
     fn life(&mut self) -> &mut Life {
@@ -123,7 +124,7 @@ impl Instance {
             ToWorker::Due { .. } => return self.is_due = true,
             ToWorker::Run { execution, unknown, .. } => return self.run(&execution, unknown, outside),
             ToWorker::Start { role, .. } => {
-                self.role = spec.network.role(&role).expect("a role").0;
+                (self.role, self.has_started) = (spec.network.role(&role).expect("a role").0, true);
                 self.is_nondeterministic = spec.policy(&role) == Policy::Checkpoint;
                 *outside.starts.entry(RoleId(self.role)).or_default() += 1;
                 let cursor = Cursor::at(spec.network.roles[usize::from(self.role)].initial);

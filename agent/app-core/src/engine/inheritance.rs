@@ -1,0 +1,127 @@
+//! Takes over the instances that have outlived an earlier home agent of their session.
+//!
+//! Invariant: the session does not advance until every agent of its layout has handed its instances over, or has confirmed their end.
+
+use std::collections::BTreeMap;
+
+use rekindle_statemachine::apps::spread::DelegationId;
+use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
+
+use super::remote::NO_PROCESS;
+use super::{Effect, Engine, PlacedInstance};
+use crate::frames::{Frame, InstanceId};
+use crate::handover::{self, Heir, Item, Survivor, WorkerInfo};
+use crate::pools::{Group, ProcessId};
+
+impl Engine {
+    /// Answers [`Effect::Inherit`].
+    pub fn inherit(
+        &mut self,
+        (id, epoch): (&DelegationId, Epoch),
+        handover: Result<Vec<Frame<Item>>, String>,
+        now: EntryTime,
+    ) {
+        let Some(hosted) = self.sessions.get_mut(&id.session).filter(|hosted| hosted.epoch == epoch) else { return };
+        let Some(site) = hosted.spread.awaited_site(id) else { return };
+        let (roles, pools) = (hosted.roles.len(), self.pools.spec(hosted.revision).map_or(0, |spec| spec.roles.len()));
+        let is_valid = |(info, heirs): &(Option<WorkerInfo>, Vec<Heir>)| {
+            info.is_none_or(|info| info.pool < pools) && heirs.iter().all(|heir| heir.ledger.role.index() < roles)
+        };
+        let parse = |frames| handover::parse(frames).filter(|workers| workers.iter().all(is_valid));
+        match handover.and_then(|frames| parse(frames).ok_or_else(|| "its handover is malformed".to_owned())) {
+            Err(error) => self.close_site((id.session, site), &error),
+            Ok(workers) => {
+                hosted.spread.awaited.remove(&site);
+                for (info, heirs) in workers {
+                    self.inherit_worker((id.session, site), info, heirs, now);
+                }
+                self.dirty.insert(id.session);
+            }
+        }
+    }
+
+    fn inherit_worker(
+        &mut self,
+        (session, site): (Generation, u64),
+        info: Option<WorkerInfo>,
+        heirs: Vec<Heir>,
+        now: EntryTime,
+    ) -> Option<()> {
+        // The worker must not take a new id, such as that of a probe, for one that it knows.
+        self.last_instance = self.last_instance.max(info.map_or(0, |info| info.last_instance));
+        let ids: Vec<_> = (self.last_instance + 1..).map(InstanceId).take(heirs.len()).collect();
+        self.last_instance += ids.len() as u64;
+        let mut process = NO_PROCESS;
+        if let Some(WorkerInfo { id: worker, pool, is_ready, .. }) = info {
+            let (revision, isolation) = (self.sessions.get(&session)?.revision, Some(self.pools.new_isolation()));
+            let group = Group { revision, role: pool, replica: 0, isolation, site: Some((session, site)) };
+            process = self.pools.inherit(group, ids.iter().copied().collect(), is_ready);
+            let aliases: BTreeMap<_, _> = heirs.iter().map(|heir| heir.id).zip(ids.iter().copied()).collect();
+            self.effects.push(Effect::Attach { process, remote: Box::new(self.remote_of(process)?), worker, aliases });
+        }
+        for (id, heir) in ids.into_iter().zip(heirs) {
+            self.inherit_instance(session, (id, process), heir, now);
+        }
+        Some(())
+    }
+
+    fn inherit_instance(
+        &mut self,
+        session: Generation,
+        (id, process): (InstanceId, ProcessId),
+        Heir { ledger, mut segments, .. }: Heir,
+        now: EntryTime,
+    ) -> Option<()> {
+        let (hosted, role) = (self.sessions.get_mut(&session)?, ledger.role);
+        let fits = |stamp| ledger.may_continue && hosted.session.continues_from(role, stamp);
+        let start = segments.iter().position(|segment| segment.stamp.is_some_and(fits));
+        let continued = start.and_then(|at| {
+            let number = segments[at].number;
+            Some((number, Survivor::new(ledger, segments.drain(at..).flat_map(|segment| segment.lines))?))
+        });
+        if continued.is_none() && process == NO_PROCESS {
+            return None;
+        }
+        self.instances.insert(id, PlacedInstance { process, session, role, seat: None, abort_deadline: None });
+        hosted.roles[role.index()].instance = Some(id);
+        if let Some((number, survivor)) = continued {
+            hosted.session.inherit(role, number, now);
+            hosted.spread.survivors.insert(id, survivor);
+        } else {
+            hosted.session.await_abort(role, now);
+            let timeout_ms = hosted.spec.abort_timeout_ms;
+            self.abort(id, timeout_ms, now);
+        }
+        Some(())
+    }
+
+    /// Exchanges frames between a session and its inherited instances. Returns whether the session has got any news.
+    pub(super) fn serve_survivors(&mut self, session: Generation, now: EntryTime) -> bool {
+        let Some(hosted) = self.sessions.get_mut(&session) else { return false };
+        let (mut has_news, mut gone) = (false, Vec::new());
+        for (&instance, survivor) in &mut hosted.spread.survivors {
+            let Some(placed) = self.instances.get(&instance).filter(|it| it.abort_deadline.is_none()) else { continue };
+            let (role, process) = (placed.role, placed.process);
+            if survivor.expected().is_some() && !hosted.session.is_running(role) {
+                survivor.drop_transcript();
+            }
+            if survivor.is_dropped() {
+                has_news |= hosted.session.disinherit(role, now);
+                gone.extend(survivor.has_returned().then_some(instance));
+            }
+            survivor.settle();
+            has_news |= hosted.session.expect(role, survivor.expected()) || !survivor.to_session.is_empty();
+            for (header, body) in survivor.to_session.drain(..) {
+                hosted.session.accept(role, header, body, now);
+            }
+            for (header, body) in survivor.to_worker.drain(..).filter(|_| process != NO_PROCESS) {
+                self.stalls.watch(process);
+                self.effects.push(Effect::Write(process, Frame { instance, header, body }));
+            }
+        }
+        for instance in gone {
+            self.lose(instance, None, now);
+        }
+        has_news
+    }
+}

@@ -1,0 +1,41 @@
+//! Tells the leader when no code of a terminated session runs any more, which frees the session's key and permits.
+
+use std::collections::BTreeSet;
+
+use rekindle_statemachine::apps::directive::ToLeader;
+use rekindle_statemachine::ids::Generation;
+
+use crate::pools::ProcessId;
+
+#[derive(Debug, Default)]
+pub(super) struct Remnants {
+    /// The sessions about which the leader has asked.
+    awaited: BTreeSet<Generation>,
+    /// The processes with an instance that never confirmed its `abort`, and its session.
+    overdue: BTreeSet<(ProcessId, Generation)>,
+}
+
+impl Remnants {
+    pub(super) fn await_end(&mut self, session: Generation) {
+        self.awaited.insert(session);
+    }
+
+    pub(super) fn note_overdue(&mut self, process: ProcessId, session: Generation) {
+        self.overdue.insert((process, session));
+    }
+
+    pub(super) fn note_exit(&mut self, process: ProcessId) {
+        self.overdue.retain(|(its, _)| *its != process);
+    }
+
+    /// The answers that are due. `running` has the session of each instance.
+    pub(super) fn answers(&mut self, running: impl Iterator<Item = Generation>) -> Vec<ToLeader> {
+        if self.awaited.is_empty() {
+            return Vec::new();
+        }
+        let running = running.chain(self.overdue.iter().map(|(_, session)| *session));
+        let mut ended = std::mem::take(&mut self.awaited);
+        self.awaited = running.filter(|session| ended.remove(session)).collect();
+        ended.into_iter().map(ToLeader::Vacated).collect()
+    }
+}

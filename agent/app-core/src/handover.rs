@@ -1,0 +1,144 @@
+//! Lets the instances of a spread session outlive the session's home agent.
+//!
+//! An agent that runs workers for another one keeps a transcript of each instance since its last durable checkpoint ([`Custody`]). A
+//! new home agent has only the durable journals. It replays each transcript in place of the instance, and then connects the instance,
+//! which has only waited meanwhile. An instance is replaced if the recovery line takes it back, or if the session now gives it another
+//! answer than its transcript has.
+//!
+//! Invariant: the session sees a frame of a transcript only after it has repeated every answer that the instance had before that frame.
+
+mod custody;
+mod survivor;
+
+use bytes::Bytes;
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+pub use self::custody::{Custody, WorkerId};
+pub(crate) use self::survivor::Survivor;
+use crate::frames::{Frame, FromWorker, InstanceId, ToWorker};
+
+/// What the home agent tells the agent of an instance about the instance's place in its journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Mark {
+    /// Precedes the instance's frames. An instance that only runs compensations has no stamp.
+    Started { role: RoleId, stamp: Option<Stamp> },
+    /// Of the instance's checkpoint with this number, counted from 1.
+    Saved { number: u64, stamp: Stamp },
+    /// The checkpoint with this number is durable.
+    Stable { number: u64 },
+}
+
+/// A place in one version of a role's journal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stamp {
+    pub(crate) position: u64,
+    /// The session's rollbacks so far.
+    pub(crate) rollbacks: u64,
+    /// The branches that the runtime has taken for the role.
+    pub(crate) branches: u64,
+}
+
+/// The header of one frame of a handover. Each belongs to the last item of the kind above it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Item {
+    /// `None` precedes the instances that have returned, and so need no worker.
+    Worker(Option<WorkerInfo>),
+    Instance(Ledger),
+    /// The instance's start, or its checkpoint with this number.
+    Segment {
+        number: u64,
+        stamp: Option<Stamp>,
+    },
+    Line(Line),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct WorkerInfo {
+    pub(crate) id: WorkerId,
+    /// Indexes the revision's role settings.
+    pub(crate) pool: usize,
+    pub(crate) is_ready: bool,
+    /// The highest instance id that it has seen.
+    pub(crate) last_instance: u64,
+}
+
+/// The totals of an instance's exchange with all its home agents.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Ledger {
+    pub(crate) role: RoleId,
+    pub(crate) written: u64,
+    /// Credit that it has not got back.
+    pub(crate) spent: u64,
+    pub(crate) is_idle: bool,
+    /// It has started, and was not told to stop.
+    pub(crate) may_continue: bool,
+}
+
+/// One frame in a transcript.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Line {
+    /// With the [`checksum`] of its body, which is not kept.
+    Answer(ToWorker, u64),
+    /// The instance was told to run the step of this request.
+    Run(u64),
+    Output(FromWorker),
+    /// Frames are missing, because the transcript had reached its limit.
+    Gap,
+}
+
+/// The answer that an instance got next, before its session had a new home.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Expected {
+    Message { from: String, more: bool },
+    Request(u64),
+}
+
+/// An instance in a handover.
+#[derive(Debug)]
+pub(crate) struct Heir {
+    /// As its worker knows it.
+    pub(crate) id: InstanceId,
+    pub(crate) ledger: Ledger,
+    pub(crate) segments: Vec<Segment>,
+}
+
+/// The frames from one checkpoint up to and including the next.
+#[derive(Debug)]
+pub(crate) struct Segment {
+    pub(crate) number: u64,
+    pub(crate) stamp: Option<Stamp>,
+    pub(crate) lines: Vec<(Line, Bytes)>,
+}
+
+/// Groups the frames of a handover by worker.
+pub(crate) fn parse(frames: Vec<Frame<Item>>) -> Option<Vec<(Option<WorkerInfo>, Vec<Heir>)>> {
+    let mut workers: Vec<(_, Vec<Heir>)> = Vec::new();
+    for Frame { instance, header, body } in frames {
+        match header {
+            Item::Worker(info) => workers.push((info, Vec::new())),
+            Item::Instance(ledger) => workers.last_mut()?.1.push(Heir { id: instance, ledger, segments: Vec::new() }),
+            Item::Segment { number, stamp } => {
+                workers.last_mut()?.1.last_mut()?.segments.push(Segment { number, stamp, lines: Vec::new() });
+            }
+            Item::Line(line) => workers.last_mut()?.1.last_mut()?.segments.last_mut()?.lines.push((line, body)),
+        }
+    }
+    Some(workers)
+}
+
+fn checksum(body: &[u8]) -> u64 {
+    (body.len() as u64) << 32 | u64::from(crc32fast::hash(body))
+}
+
+/// The request that a frame answers. `run` is no answer, because the role does not see it.
+fn answered_request(header: &ToWorker) -> Option<u64> {
+    match header {
+        ToWorker::Message { request, .. }
+        | ToWorker::Signal { request, .. }
+        | ToWorker::Result { request, .. }
+        | ToWorker::Fired { request, .. }
+        | ToWorker::Child { request, .. } => Some(*request),
+        _ => None,
+    }
+}

@@ -1,0 +1,105 @@
+//! Starts the instances of the roles whose time has come.
+
+use rekindle_protocol::network::Family;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::trace::TraceContext;
+use rekindle_statemachine::ids::{EntryTime, Generation};
+
+use super::Output;
+use super::compensation::{self, Gate};
+use super::context::Context;
+use super::inheritance::Marks;
+use super::role::Lifecycle;
+use super::slot::Slot;
+use crate::frames::{FamilyInfo, Restart, ToWorker, Trace, Undo};
+use crate::machine::Machine;
+
+/// What each instance is told at its start.
+#[derive(Debug)]
+pub(super) struct Identity {
+    pub(super) generation: Generation,
+    pub(super) seed: String,
+    pub(super) input: Payload,
+    pub(super) stable_keys: bool,
+    pub(super) public_url: String,
+    pub(super) started: EntryTime,
+    pub(super) trace: Option<TraceContext>,
+}
+
+pub(super) fn launch(slots: &mut [Slot], identity: &Identity, context: &Context, out: &mut Vec<Output>) {
+    let gate = compensation::gate(slots, context);
+    let network = &*context.network;
+    for Slot { track, role, incarnation, candidate, .. } in slots {
+        let Some(role) = role else { continue };
+        let (machine, has_run) = (track.machine(network), track.len() > 0 || track.saved().is_some());
+        if role.is_dormant() && context.stop.is_some() {
+            // A role that has run may have compensations.
+            let may_compensate = if track.progress.down { track.describes_undo() } else { has_run };
+            role.lifecycle = if may_compensate { Lifecycle::Absent(context.now) } else { Lifecycle::Finished };
+        } else if role.is_dormant() && !track.progress.down && context.has_message_for(track) {
+            role.lifecycle = Lifecycle::Absent(context.now);
+        }
+        let is_due = role.start_time().is_some_and(|at| at <= context.now);
+        let has_ended = role.is_dormant() || role.lifecycle == Lifecycle::Finished;
+        let compensation = match &gate {
+            // The role's next instance must not start before its journal is cut.
+            Gate::Open if is_due && !(track.is_nondeterministic() && role.has_run && !track.base().down) => None,
+            Gate::Only(its, step) if *its == track.role && (is_due || has_ended) => Some(step.clone()),
+            _ => continue,
+        };
+        if compensation.is_none() {
+            // A checkpoint must not be committed ahead of the instance that replays towards it.
+            *candidate = None;
+            *incarnation += 1;
+            track.rewind();
+        }
+        let only_compensates = compensation.is_some() || track.progress.down;
+        let info = |family: &Family| FamilyInfo::new(family.members.len(), machine.pools(family));
+        let joined = track.base().joined;
+        let start = ToWorker::Start {
+            session: context.id.0.clone(),
+            generation: identity.generation.0,
+            role: machine.name.clone(),
+            incarnation: *incarnation,
+            // A member that joins again must not repeat the idempotency keys of its earlier life.
+            seed: if joined == 0 { identity.seed.clone() } else { format!("{}{joined:016x}", identity.seed) },
+            now: track.progress.now.0,
+            stopping: context.stop.is_some() || compensation.is_some(),
+            content_type: identity.input.content_type.clone(),
+            families: network.families.iter().map(|family| (family.name.clone(), info(family))).collect(),
+            joined: joined > 0,
+            recovery: role
+                .restart
+                .take_if(|_| compensation.is_none())
+                .map(|restart| Box::new(Restart { replay: track.remaining(), ..restart })),
+            replica: None,
+            stable_keys: identity.stable_keys,
+            undo: context.has_extensions.then_some(if only_compensates {
+                Undo::Only
+            } else if track.may_lose_steps(machine) {
+                Undo::Describe
+            } else {
+                Undo::Try
+            }),
+            exposed: track.is_exposed,
+            workflow: context.spec.extension.workflow.clone(),
+            signals: context.has_extensions,
+            public_url: identity.public_url.clone(),
+            machine: Machine::of(network, machine),
+            state: track.progress.cursor.node(),
+            trace: Some(Box::new(Trace {
+                parent: identity.trace.clone(),
+                started: identity.started.0,
+                replayed: track.recorded_answers(),
+            })),
+        };
+        match compensation {
+            Some(step) => role.start_compensation(step, start, identity.input.data.clone()),
+            None => role.start(track, start, identity.input.data.clone()),
+        }
+        if context.has_extensions && context.spec.survives_its_home() {
+            role.instance.marks = Some(Marks::start(track, context, only_compensates));
+        }
+        out.push(Output::Launch(track.role));
+    }
+}
