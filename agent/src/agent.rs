@@ -44,9 +44,9 @@ use crate::deployment::store::writer::Store;
 use crate::deployment::worker::Versions;
 use crate::deployment::worker::signals;
 use crate::error::{AgentError, StartError};
-use crate::launcher::descriptors;
 use crate::launcher::keeper::{Keeper, KeeperGuard};
 use crate::launcher::orphans::WorkerRecords;
+use crate::launcher::{Launcher, descriptors};
 use crate::link::{ClusterIdentity, Link, LinkSetup};
 use crate::local_event::EventHook;
 use crate::log::archive::Archive;
@@ -184,9 +184,9 @@ impl Agent {
         let hook = config.hook;
         tasks.spawn(stop.clone().run_until_cancelled_owned(transport.clone().follow_files()));
         tasks.spawn(stop.clone().run_until_cancelled_owned(ClusterSecret::follow_file(config.secret.clone())));
-        let (log, limits) = (Arc::clone(&config.log), config.limits);
+        let (log, limits, launcher) = (Arc::clone(&config.log), config.limits, Launcher::new(keeper.clone(), records));
         let apps =
-            Apps::new(keeper.clone(), log, limits.clone(), config.data_dir.as_deref(), inventory, dialer.clone());
+            Apps::new(launcher.clone(), log, limits.clone(), config.data_dir.as_deref(), inventory, dialer.clone());
         let host = Arc::new(Host {
             apps: apps.with_blobs(blobs.clone()),
             setup: Setup { me: config.id.clone(), limits, faults: config.faults, blobs: blobs.is_some() },
@@ -195,9 +195,8 @@ impl Agent {
             archive,
             hook: Arc::clone(&hook),
             fenced: 0.into(),
-            records,
             carriers: Carriers::new(dialer.clone(), tasks.clone(), stop.clone()),
-            keeper: keeper.clone(),
+            launcher,
             versions: Versions::default(),
             reports,
             leader: led.clone(),

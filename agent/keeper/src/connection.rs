@@ -13,6 +13,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 use crate::messages::{Event, Order, Program};
+use crate::stage::Stage;
 use crate::{frames, process_tree};
 
 /// A running keeper. Dropping it ends the keeper and every process that it started.
@@ -33,15 +34,14 @@ impl Connection {
     pub fn start(command: &[OsString], held: Option<&File>, without: &[&str]) -> io::Result<Self> {
         let (program, arguments) =
             command.split_first().ok_or_else(|| io::Error::other("the keeper's command is empty"))?;
-        let (ours, theirs) = UnixStream::pair()?;
         let output = held.map(File::try_clone).transpose()?.map_or_else(Stdio::null, Stdio::from);
         let mut guard = Command::new(program);
         for variable in without {
             guard.env_remove(variable);
         }
+        let ours = Stage::Guard.send_to(&mut guard, &[])?;
         let guard = guard
             .args(arguments)
-            .stdin(Stdio::from(OwnedFd::from(theirs)))
             .stdout(output)
             // A separate process group, so that terminal signals reach only the agent.
             .process_group(0)

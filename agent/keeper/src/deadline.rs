@@ -4,13 +4,12 @@
 
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
 use nix::sys::memfd::{MFdFlags, memfd_create};
 
-use crate::inherited;
 use crate::messages::since_boot;
 
 /// Holds milliseconds on the clock of [`since_boot`].
@@ -18,21 +17,21 @@ use crate::messages::since_boot;
 pub(crate) struct Deadline(File);
 
 impl Deadline {
-    /// Creates the deadline in the guard. The keeper, its only child, inherits the descriptor.
+    /// Creates the deadline in the guard.
     pub(crate) fn make() -> io::Result<Self> {
-        let deadline = Deadline(memfd_create("rekindle-deadline", MFdFlags::empty())?.into());
+        let deadline = Deadline(memfd_create("rekindle-deadline", MFdFlags::MFD_CLOEXEC)?.into());
         deadline.set(None)?;
         Ok(deadline)
     }
 
-    /// The name by which the keeper finds the descriptor.
-    pub(crate) fn name(&self) -> String {
-        self.0.as_raw_fd().to_string()
+    /// The descriptor that the guard passes to the keeper.
+    pub(crate) fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
     }
 
-    /// Opens the deadline in the keeper. Workers do not inherit the descriptor.
-    pub(crate) fn join(name: &str) -> io::Result<Self> {
-        inherited::take(name, File::options().read(true).write(true)).map(Deadline)
+    /// The deadline in the keeper.
+    pub(crate) fn join(file: OwnedFd) -> Self {
+        Deadline(file.into())
     }
 
     /// Sets the deadline; `None` while nothing runs, and before there is a lease.

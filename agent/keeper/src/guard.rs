@@ -4,10 +4,11 @@
 //! misses it, the guard freezes the workers, and thaws them once the keeper has a valid lease again. It kills only a keeper that cannot
 //! be resumed, that hangs for minutes, or that outlives its agent.
 
-use std::fs::File;
 use std::io::{self, Write};
-use std::os::fd::AsFd;
-use std::process::{Child, Command, Stdio};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::process::Child;
 use std::time::Duration;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
@@ -21,9 +22,9 @@ use crate::deadline::Deadline;
 use crate::groups::Cgroups;
 use crate::process_tree::Process;
 use crate::sentinel::Sentinel;
+use crate::stage::{self, Stage};
 use crate::stopped::Stopped;
-use crate::variables::{DEADLINE, GROUPS, GUARDED_BY, LAUNCHER_CGROUP, SENTINEL, WORKER_NICE};
-use crate::{inherited, keeper, launcher, process_tree};
+use crate::{frames, keeper, launcher, process_tree};
 
 /// How long to wait for killed processes to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -45,38 +46,49 @@ const HANG_AFTER_CHECKS: u32 = 2_400;
 ///
 /// The keeper is started as this program was, with the same arguments, which have to lead here again.
 pub fn run() -> io::Result<()> {
-    let socket = io::stdin().as_fd().try_clone_to_owned()?;
-    if let Some(group) = std::env::var_os(LAUNCHER_CGROUP) {
-        if let Some(nice) = std::env::var(WORKER_NICE).ok().and_then(|nice| nice.parse().ok()) {
+    let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+    match frames::receive(&socket)? {
+        Some((Stage::Guard, _)) => run_guard(&socket),
+        Some((Stage::Keeper { guard, groups, worker_nice }, files)) => run_keeper(guard, groups, worker_nice, files),
+        Some((Stage::Launcher { group, nice }, _)) => {
             priority::set(nice);
+            launcher::run(&socket, group);
+            Ok(())
         }
-        launcher::run(socket, group.into());
-        return Ok(());
+        None => Ok(()),
     }
+}
+
+fn run_keeper(guard: i32, groups: Option<PathBuf>, worker_nice: i32, files: Vec<OwnedFd>) -> io::Result<()> {
     // Otherwise init would adopt orphans, and their worker could not be identified.
     set_child_subreaper(true)?;
-    if let Ok(guard) = std::env::var(GUARDED_BY) {
-        // A controlling terminal would silently stop a worker that reads from it.
-        setsid()?;
-        let deadline = Deadline::join(&std::env::var(DEADLINE).map_err(io::Error::other)?)?;
-        let sentinel = std::env::var(SENTINEL).ok();
-        let _sentinel =
-            sentinel.map(|number| inherited::take(&number, File::options().read(true).write(true))).transpose()?;
-        let groups = std::env::var_os(GROUPS).and_then(|folder| Cgroups::join(folder.into()));
-        keeper::run(socket, guard.parse().unwrap_or_default(), groups, deadline);
-        return Ok(());
-    }
+    // A controlling terminal would silently stop a worker that reads from it.
+    setsid()?;
+    let mut files = files.into_iter();
+    let (Some(agent), Some(deadline), _sentinel) = (files.next(), files.next(), files.next()) else {
+        return Err(io::Error::other("its guard has not passed its descriptors"));
+    };
+    // The original stays open, so that the agent sees the end of the socket only after the last worker has exited.
+    keeper::run(agent.try_clone()?, (guard, worker_nice), groups.and_then(Cgroups::join), Deadline::join(deadline));
+    Ok(())
+}
+
+fn run_guard(agent: &UnixStream) -> io::Result<()> {
+    // The workers of a killed keeper become children of the guard.
+    set_child_subreaper(true)?;
     // The keeper inherits the priority: it competes for the CPU with all of its workers.
     let worker_nice = priority::raise();
     let groups = Cgroups::make();
     let sentinel = groups.as_ref().and_then(|groups| Sentinel::start(groups).ok());
     let deadline = Deadline::make()?;
-    // This path still works after an upgrade has replaced the binary.
-    let mut command = Command::new("/proc/self/exe");
-    command.args(std::env::args_os().skip(1)).env(GUARDED_BY, std::process::id().to_string());
-    command.envs(groups.iter().map(|groups| (GROUPS, groups.directory()))).env(DEADLINE, deadline.name());
-    command.envs(sentinel.iter().map(|sentinel| (SENTINEL, sentinel.name()))).env(WORKER_NICE, worker_nice.to_string());
-    let keeper = command.stdin(Stdio::from(socket)).spawn();
+    let files: Vec<_> =
+        [agent.as_fd(), deadline.as_fd()].into_iter().chain(sentinel.as_ref().map(Sentinel::as_fd)).collect();
+    let directory = groups.as_ref().map(|groups| groups.directory().to_owned());
+    let first = Stage::Keeper { guard: Pid::this().as_raw(), groups: directory, worker_nice };
+    let mut command = stage::own_command();
+    let keeper = first.send_to(&mut command, &files).and_then(|_socket| command.spawn());
+    // Descriptors in an unread message stay open as long as the command's end of the socket does.
+    drop(command);
     let outcome = keeper.and_then(|keeper| watch(keeper, &deadline, groups.as_ref()));
     process_tree::end_all(EXIT_TIMEOUT);
     if let Some(groups) = groups {

@@ -96,6 +96,8 @@ struct Keeper {
     /// `None` if cgroups are unavailable.
     groups: Option<Arc<Cgroups>>,
     launchers: Vec<Launcher>,
+    /// The nice value of the agent, which workers get instead of the keeper's.
+    worker_nice: i32,
     /// Number of the next group.
     next_group: u64,
     last_start: Instant,
@@ -116,7 +118,7 @@ struct Keeper {
 }
 
 /// Serves the agent at the other end of the socket until the agent or the guard is gone.
-pub(crate) fn run(agent: OwnedFd, guard: i32, groups: Option<Cgroups>, deadline: Deadline) {
+pub(crate) fn run(agent: OwnedFd, (guard, worker_nice): (i32, i32), groups: Option<Cgroups>, deadline: Deadline) {
     let socket = Arc::new(UnixStream::from(agent));
     let (inputs, inbox) = channel();
     let (orders, from) = (inputs.clone(), Arc::clone(&socket));
@@ -137,6 +139,7 @@ pub(crate) fn run(agent: OwnedFd, guard: i32, groups: Option<Cgroups>, deadline:
         in_flight: 0,
         groups: groups.clone(),
         launchers: Vec::new(),
+        worker_nice,
         next_group: 1,
         last_start: Instant::now(),
         idle_delay: IDLE_DELAY,
@@ -267,7 +270,14 @@ impl Keeper {
         self.last_start = Instant::now();
         let launcher = self.launchers.pop();
         // Without a spare launcher, the process's own thread starts one, since a session starts many at once.
-        let start = Start { program, files, launcher, group: self.next_group, groups: self.groups.clone() };
+        let start = Start {
+            program,
+            files,
+            launcher,
+            group: self.next_group,
+            groups: self.groups.clone(),
+            nice: self.worker_nice,
+        };
         self.next_group += 1;
         let (spawned, exited) = (self.inputs.clone(), self.inputs.clone());
         let on_start = move |outcome| spawned.send(Input::Spawned(number, outcome)).is_ok();
@@ -280,7 +290,7 @@ impl Keeper {
     fn launcher(&mut self) -> Option<Launcher> {
         let number = self.next_group;
         self.next_group += 1;
-        Launcher::start_in(self.groups.as_deref(), number).ok()
+        Launcher::start_in(self.groups.as_deref(), number, self.worker_nice).ok()
     }
 
     fn lacks_launchers(&self) -> bool {

@@ -6,8 +6,8 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::path::PathBuf;
+use std::process::Child;
 
 use nix::errno::Errno;
 use nix::sys::prctl::set_pdeathsig;
@@ -20,7 +20,7 @@ use crate::limits;
 use crate::lineage;
 use crate::messages::{Program, SpawnError};
 use crate::process_tree;
-use crate::variables::LAUNCHER_CGROUP;
+use crate::stage::{self, Stage};
 
 /// A launcher that waits for its program.
 #[derive(Debug)]
@@ -42,20 +42,18 @@ pub(crate) enum LauncherError {
 
 impl Launcher {
     /// Starts a launcher for this cgroup, if any.
-    pub(crate) fn start(group: Option<Cgroup>) -> io::Result<Self> {
-        let (ours, theirs) = UnixStream::pair()?;
-        let mut command = Command::new("/proc/self/exe");
-        command
-            .args(std::env::args_os().skip(1))
-            .env(LAUNCHER_CGROUP, group.as_ref().map_or(Path::new(""), Cgroup::directory));
-        let started = command.stdin(Stdio::from(OwnedFd::from(theirs))).process_group(0).spawn();
+    pub(crate) fn start(group: Option<Cgroup>, nice: i32) -> io::Result<Self> {
+        let first = Stage::Launcher { group: group.as_ref().map(|group| group.directory().to_owned()), nice };
+        let mut command = stage::own_command();
+        let started =
+            first.send_to(&mut command, &[]).and_then(|socket| Ok((command.process_group(0).spawn()?, socket)));
         // Armed before the launcher receives its program, so no worker ever runs without it.
-        let armed = started.and_then(|mut process| match KillSwitch::arm(process_tree::pid(&process)) {
-            Ok(kill_switch) => Ok((process, kill_switch)),
+        let armed = started.and_then(|(mut process, socket)| match KillSwitch::arm(process_tree::pid(&process)) {
+            Ok(kill_switch) => Ok((process, socket, kill_switch)),
             Err(error) => process.kill().and_then(|()| process.wait()).and(Err(error)),
         });
         match armed {
-            Ok((process, kill_switch)) => Ok(Launcher { process, socket: ours, group, kill_switch }),
+            Ok((process, socket, kill_switch)) => Ok(Launcher { process, socket, group, kill_switch }),
             Err(error) => {
                 group.iter().for_each(Cgroup::remove);
                 Err(error)
@@ -64,8 +62,8 @@ impl Launcher {
     }
 
     /// Starts a launcher in a new cgroup with this number, if cgroups are available.
-    pub(crate) fn start_in(groups: Option<&Cgroups>, number: u64) -> io::Result<Self> {
-        Self::start(groups.and_then(|groups| groups.unit(number).ok()))
+    pub(crate) fn start_in(groups: Option<&Cgroups>, number: u64, nice: i32) -> io::Result<Self> {
+        Self::start(groups.and_then(|groups| groups.unit(number).ok()), nice)
     }
 
     pub(crate) fn pid(&self) -> i32 {
@@ -110,20 +108,19 @@ impl Launcher {
 }
 
 /// The launcher's main function. Returns only if it is not needed, or if the program cannot be started.
-pub(crate) fn run(socket: OwnedFd, group: PathBuf) {
+pub(crate) fn run(socket: &UnixStream, group: Option<PathBuf>) {
     // Covers a worker that joins another process group. The keeper's thread that started it lives as long as it does.
     let _ = set_pdeathsig(Signal::SIGKILL);
-    let socket = UnixStream::from(socket);
-    let group = Some(group).filter(|group| !group.as_os_str().is_empty()).map(Cgroup::at);
+    let group = group.map(Cgroup::at);
     let entered = group.as_ref().map_or(Ok(()), Cgroup::enter);
     lineage::begin();
-    let Ok(Some((program, files))) = frames::receive::<Program>(&socket) else { return };
+    let Ok(Some((program, files))) = frames::receive::<Program>(socket) else { return };
     let failed = match entered {
         Ok(()) => LauncherError::SpawnError(become_worker(&program, files, group.as_ref())),
         Err(_) => LauncherError::NotInCgroup,
     };
     // If the keeper is gone, it needs no reply.
-    let _ = frames::send(&socket, &failed, &[]);
+    let _ = frames::send(socket, &failed, &[]);
 }
 
 fn become_worker(program: &Program, files: Vec<OwnedFd>, group: Option<&Cgroup>) -> SpawnError {

@@ -25,7 +25,6 @@ mod deadline;
 mod frames;
 mod groups;
 pub mod guard;
-mod inherited;
 mod keeper;
 mod launcher;
 mod limits;
@@ -40,8 +39,8 @@ mod requirements;
 pub mod script;
 mod sentinel;
 mod shared_limit;
+mod stage;
 mod stopped;
-mod variables;
 mod worker;
 
 pub use connection::Connection;

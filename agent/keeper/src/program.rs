@@ -10,7 +10,7 @@ use nix::errno::Errno;
 
 use crate::lookup::SearchPath;
 use crate::messages::{Program, SpawnError};
-use crate::{script, variables};
+use crate::script;
 
 /// Explains why a program that was found cannot be started.
 pub(crate) fn spawn_error(path: &Path, error: &io::Error) -> SpawnError {
@@ -50,9 +50,6 @@ pub(crate) fn command(program: &Program, files: Vec<OwnedFd>) -> Result<(PathBuf
     let mut command = Command::new(&found);
     let own: &BTreeMap<String, String> = &program.environment;
     command.args(arguments).current_dir(folder);
-    for ours in variables::ALL {
-        command.env_remove(ours);
-    }
     command.envs(own).envs(&program.marks);
     command.stdin(Stdio::from(input)).stdout(Stdio::from(output)).stderr(Stdio::from(error));
     Ok((found, command))

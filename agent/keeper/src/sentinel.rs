@@ -5,11 +5,9 @@
 //! spares it. It waits for the end of a pipe whose write end only guard and keeper hold.
 
 use std::io::{self, PipeWriter};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
-
-use rustix::io::{FdFlags, fcntl_setfd};
 
 use crate::groups::Cgroups;
 
@@ -17,18 +15,17 @@ use crate::groups::Cgroups;
 pub(crate) struct Sentinel(PipeWriter);
 
 impl Sentinel {
-    /// Fails on a host without `/bin/sh`. The next process that the caller starts inherits the pipe.
+    /// Fails on a host without `/bin/sh`.
     pub(crate) fn start(groups: &Cgroups) -> io::Result<Self> {
         let (reader, writer) = io::pipe()?;
         let mut shell = Command::new("/bin/sh");
         shell.args(["-c", "read -r line; echo 1 > cgroup.kill"]).current_dir(groups.directory()).env_clear();
         shell.stdin(reader).stderr(Stdio::null()).process_group(0).spawn()?;
-        fcntl_setfd(&writer, FdFlags::empty())?;
         Ok(Sentinel(writer))
     }
 
-    /// The number of the descriptor that the keeper inherits.
-    pub(crate) fn name(&self) -> String {
-        self.0.as_raw_fd().to_string()
+    /// The descriptor that the guard passes to the keeper.
+    pub(crate) fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
     }
 }

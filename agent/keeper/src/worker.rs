@@ -93,6 +93,7 @@ pub(crate) struct Start {
     /// The cgroup number to use if there is no spare launcher.
     pub(crate) group: u64,
     pub(crate) groups: Option<Arc<Cgroups>>,
+    pub(crate) nice: i32,
 }
 
 /// Starts a process on a thread of its own. `on_start` returns whether the keeper still listens.
@@ -120,14 +121,14 @@ pub(crate) fn start(
 }
 
 fn spawn(start: Start) -> Result<Spawned, SpawnError> {
-    let Start { program, files, launcher, group, groups } = start;
-    let own = launcher.or_else(|| Launcher::start_in(groups.as_deref(), group).ok());
+    let Start { program, files, launcher, group, groups, nice } = start;
+    let own = launcher.or_else(|| Launcher::start_in(groups.as_deref(), group, nice).ok());
     let group = own.as_ref().and_then(Launcher::group).cloned();
     let mut unlimited = limits::set(&program.limits, groups.as_deref().zip(group.as_ref()));
     let mut launched = own.map_or(Err(LauncherError::NotInCgroup), |own| own.launch(&program, &files));
     if matches!(launched, Err(LauncherError::NotInCgroup)) {
         unlimited = limits::set(&program.limits, None);
-        let outside = Launcher::start(None);
+        let outside = Launcher::start(None, nice);
         let outside =
             outside.map_err(|error| SpawnError::transient(format!("cannot create a process for it: {error}")))?;
         launched = outside.launch(&program, &files);

@@ -6,7 +6,7 @@ mod archive;
 mod container;
 mod lease_file;
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::io;
 use std::path::{Component, Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -22,10 +22,12 @@ use rekindle_launch::python::{self, Dependencies, Interpreter, Project, Variable
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
 use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
+use rekindle_statemachine::spec::ProcessLimits;
 use tokio::runtime::Handle;
 use tokio::sync::{oneshot, watch};
 
 use self::lease_file::LeaseFile;
+use super::mask::Mask;
 use crate::log::{LogSink, WorkerLog};
 
 /// Workers that start this soon after a failed preparation fail with the same cause, instead of repeating it one after the other.
@@ -74,6 +76,10 @@ pub(super) struct Launch {
     pub(super) command: Vec<String>,
     pub(super) directory: PathBuf,
     pub(super) environment: Variables,
+    /// Further variables, whose values must not appear in the command.
+    pub(super) secrets: Variables,
+    pub(super) mask: Mask,
+    pub(super) limits: ProcessLimits,
 }
 
 pub(super) struct CodeDir {
@@ -82,6 +88,8 @@ pub(super) struct CodeDir {
     runtime: Handle,
     /// Locked only by threads that may block.
     prepared: Mutex<Prepared>,
+    /// The warnings about its processes that have been logged.
+    warnings: Mutex<HashSet<String>>,
 }
 
 #[derive(Default)]
@@ -98,7 +106,12 @@ struct Prepared {
 
 impl CodeDir {
     pub(super) fn new(spec: Arc<RevisionSpec>, store: Arc<CodeStore>) -> Self {
-        CodeDir { spec, store, runtime: Handle::current(), prepared: Mutex::default() }
+        CodeDir { spec, store, runtime: Handle::current(), prepared: Mutex::default(), warnings: Mutex::default() }
+    }
+
+    /// Whether no process of this revision has had this warning yet.
+    pub(super) fn is_new_warning(&self, text: &str) -> bool {
+        self.warnings.lock().unwrap_or_else(PoisonError::into_inner).insert(text.to_owned())
     }
 
     /// `role` indexes the spec's roles. An installation continues if the caller stops waiting, and does not delay the agent's exit.
@@ -121,6 +134,8 @@ impl CodeDir {
     }
 
     fn prepare(&self, prepared: &mut Prepared, role: Option<&RoleSettings>) -> io::Result<Launch> {
+        let (secrets, mask) = Mask::load(&self.spec, role).map_err(io::Error::other)?;
+        let limits = role.map(|role| role.extension.limits.clone()).unwrap_or_default();
         let root = self.directory(prepared)?;
         let directory = if prepared.bundle.is_some() { working_directory(&root)? } else { root.clone() };
         let own = role.map(|role| &role.command).filter(|own| !own.is_empty());
@@ -130,7 +145,13 @@ impl CodeDir {
             let package = prepared.package.take().map_or_else(|| python::package(self.store.cache()?), Ok)?;
             let package = prepared.package.insert(package).path();
             let lease = self.store.lease_file()?;
-            return container::wrap(Launch { command, directory, environment }, image, &root, package, lease);
+            return container::wrap(
+                Launch { command, directory, environment, secrets, mask, limits },
+                image,
+                &root,
+                package,
+                lease,
+            );
         }
         let Some((program, arguments)) = command.split_first_mut() else {
             return Err(io::Error::other("its command is empty"));
@@ -147,7 +168,7 @@ impl CodeDir {
         } else if Path::new(program).is_absolute() && !Path::new(program).exists() {
             *program = file_name(program).to_owned();
         }
-        Ok(Launch { command, directory, environment })
+        Ok(Launch { command, directory, environment, secrets, mask, limits })
     }
 
     fn directory(&self, prepared: &mut Prepared) -> io::Result<PathBuf> {

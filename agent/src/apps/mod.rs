@@ -6,6 +6,7 @@ mod actor;
 mod code;
 mod delegated;
 mod link;
+mod mask;
 mod memory;
 mod process;
 mod remote;
@@ -38,7 +39,7 @@ pub(crate) use self::delegated::WorkerService;
 pub(crate) use self::process::{TAIL_LINES, describe_end, with_tail};
 pub(crate) use self::resources::Inventory;
 use self::store::Store;
-use crate::launcher::keeper::Keeper;
+use crate::launcher::Launcher;
 use crate::log::LogSink;
 
 /// A process in uninterruptible sleep is not waited for any longer than this.
@@ -46,7 +47,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What workers of applications need from their agent.
 struct Environment {
-    keeper: Keeper,
+    launcher: Launcher,
     log: LogSink,
     limits: Limits,
     code: Arc<CodeStore>,
@@ -81,7 +82,7 @@ struct Lease {
 
 impl Apps {
     pub(crate) fn new(
-        keeper: Keeper,
+        launcher: Launcher,
         log: LogSink,
         limits: Limits,
         data_dir: Option<&Path>,
@@ -89,9 +90,9 @@ impl Apps {
         dialer: Dialer,
     ) -> Self {
         let code =
-            CodeStore::new(data_dir.map(|directory| directory.join("code")), Arc::clone(&log), keeper.watch_lease());
+            CodeStore::new(data_dir.map(|directory| directory.join("code")), Arc::clone(&log), launcher.watch_lease());
         let (grants, disagreements) = Default::default();
-        let environment = Environment { keeper, log, limits, code, inventory, dialer, grants, disagreements };
+        let environment = Environment { launcher, log, limits, code, inventory, dialer, grants, disagreements };
         let (draining, sessions) = (watch::Sender::default(), watch::Sender::default());
         Apps { environment: Arc::new(environment), store: None, lease: Mutex::default(), draining, sessions }
     }

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use rekindle_apps::ProcessId;
 use rekindle_apps::frames::{Frame, FromWorker, InstanceId, STALL_LEVEL};
-use rekindle_keeper::messages::{End, Limits, Program};
+use rekindle_keeper::messages::End;
 use rekindle_statemachine::command::signal_name;
-use rekindle_statemachine::ids::{Incarnation, SessionId};
+use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe;
@@ -21,9 +21,10 @@ use tokio_util::task::TaskTracker;
 
 use super::Environment;
 use super::code::{CodeDir, Launch};
+use super::mask::Mask;
 use super::shared::SharedBodies;
 use super::socket::{self, Outgoing, Reader};
-use crate::launcher::descriptors;
+use crate::launcher::{Request, Running};
 use crate::log::rate_limit::LogRateLimiter;
 use crate::log::{LogLines, WorkerLog};
 
@@ -73,7 +74,17 @@ pub(super) fn spawn(
     tasks: &TaskTracker,
 ) -> Process {
     let (process, outgoing, kill) = Process::new();
-    let task = WorkerTask { id, code, role, environment, events, bodies, frames: process.frames.clone(), kill };
+    let task = WorkerTask {
+        id,
+        code,
+        role,
+        environment,
+        events,
+        bodies,
+        frames: process.frames.clone(),
+        kill,
+        tasks: tasks.clone(),
+    };
     tasks.spawn(async move {
         let cause = task.run(outgoing).await.unwrap_or_else(|error| format!("could not be started: {error}"));
         if !task.kill.is_cancelled() {
@@ -95,6 +106,7 @@ struct WorkerTask {
     bodies: Arc<SharedBodies>,
     frames: mpsc::UnboundedSender<Outgoing>,
     kill: CancellationToken,
+    tasks: TaskTracker,
 }
 
 impl WorkerTask {
@@ -107,27 +119,29 @@ impl WorkerTask {
         let held = self.kill.run_until_cancelled(self.environment.inventory.take(&request)).await;
         let held = held.ok_or("it was stopped while it waited for its resources")??;
         launch.environment.extend(held.variable());
-        let program = self.program(launch);
-        let socket = socket_pair().map_err(|error| error.to_string())?;
-        let keeper = &self.environment.keeper;
-        let number = keeper.number();
-        let launched = keeper.launch_with_input(number, program, socket);
-        keeper.forget(number);
-        let mut launched = launched.map_err(|error| error.to_string())?;
-        let started = launched.started.await.map_err(|_| "the keeper has exited".to_owned())?;
-        let pid = started.map_err(|spawn_error| spawn_error.message)?.pid;
+        let (request, mask) = self.request(launch);
+        let (mut socket, input) = socket_pair().map_err(|error| error.to_string())?;
+        let handle = self.environment.launcher.handle();
+        let running = self.environment.launcher.start(&handle, request, input, &self.tasks).await;
+        let Running { pid, unlimited, stdout, stderr, exit } = running.map_err(|spawn_error| spawn_error.message)?;
+        let role = settings.map_or("", |role| role.name.as_str());
+        for warning in unlimited.iter().map(|limit| format!("role `{role}` runs without its limit {limit}")) {
+            if self.code.is_new_warning(&warning) {
+                tracing::warn!(app = self.code.spec.app, "{warning}");
+            }
+        }
         drop(self.events.send(Event::Started(self.id, pid)).await);
-        let (reader, writer) = launched.stdin.split();
+        let (reader, writer) = socket.split();
         let reader = Reader::new(reader, (self.id, &self.bodies), self.frames.clone());
         // If the worker stops reading, the reader still has to pass on what the worker wrote.
         let writing = async {
             drop(socket::write(writer, outgoing, &self.bodies).await);
             std::future::pending::<()>().await;
         };
-        let mut ended = launched.ended;
+        let mut ended = exit.ended;
         let exchange = async {
             let stop_cause = tokio::select! {
-                stop_cause = self.read(reader) => stop_cause,
+                stop_cause = self.read(reader, &mask) => stop_cause,
                 () = writing => None,
                 () = self.kill.cancelled() => Some("was stopped because it did not confirm an abort in time".to_owned()),
             };
@@ -135,15 +149,14 @@ impl WorkerTask {
             if let Ok(end) = timeout(exit_timeout, &mut ended).await {
                 return stop_cause.unwrap_or_else(|| describe_end(end.ok().map(|(end, _)| end)));
             }
-            keeper.kill(number);
+            handle.kill();
             drop(ended.await);
             stop_cause.unwrap_or_else(|| "closed its socket".to_owned())
         };
         let (mut exchange, mut tail) = (std::pin::pin!(exchange), VecDeque::new());
         let cause = {
             let mut unused = VecDeque::new();
-            let logs =
-                async { tokio::join!(self.log(launched.stdout, &mut unused), self.log(launched.stderr, &mut tail)) };
+            let logs = async { tokio::join!(self.log(stdout, &mask, &mut unused), self.log(stderr, &mask, &mut tail)) };
             let mut logs = std::pin::pin!(logs);
             tokio::select! {
                 cause = &mut exchange => {
@@ -153,29 +166,37 @@ impl WorkerTask {
                 ((), ()) = &mut logs => exchange.await,
             }
         };
-        Ok(with_tail(cause, tail))
+        Ok(with_tail(mask.text(&cause), tail))
     }
 
-    fn program(&self, Launch { command, directory, mut environment }: Launch) -> Program {
-        let spec = &self.code.spec;
+    fn request(&self, launch: Launch) -> (Request, Mask) {
+        let Launch { command, directory, mut environment, secrets, mask, limits } = launch;
+        let app = &self.code.spec.app;
+        environment.extend(secrets);
         environment.insert("REKINDLE_WORKER_FD".to_owned(), "0".to_owned());
-        Program {
-            name: spec.app.clone(),
+        let request = Request {
+            owner: (SessionId(app.clone()), Generation::UNNAMED),
+            name: app.clone(),
             command,
-            folder: directory.to_string_lossy().into_owned(),
+            directory: directory.to_string_lossy().into_owned(),
             environment,
             marks: [("REKINDLE_WORKER_ID".to_owned(), format!("{:032x}", rand::random::<u128>()))].into(),
-            limits: Limits { usual_open_files: descriptors::raise(), ..Limits::default() },
-        }
+            limits,
+        };
+        (request, mask)
     }
 
     /// Passes frames on until the socket closes. Returns what was wrong with a malformed one.
-    async fn read(&self, mut socket: Reader<'_>) -> Option<String> {
+    async fn read(&self, mut socket: Reader<'_>, mask: &Mask) -> Option<String> {
         while socket.fill().await {
             let mut frames = Vec::new();
             let malformed = loop {
                 match socket.next() {
-                    Ok(Some(frame)) => frames.push(frame),
+                    Ok(Some(frame)) => {
+                        if let Err(error) = mask.frame(frame, &mut frames) {
+                            break Some(error);
+                        }
+                    }
                     end => break end.err(),
                 }
             };
@@ -190,11 +211,11 @@ impl WorkerTask {
     }
 
     /// Copies standard output or error to the agent's log, and keeps the last lines.
-    async fn log(&self, pipe: OwnedFd, tail: &mut VecDeque<String>) {
-        let Ok(mut pipe) = pipe::Receiver::from_owned_fd(pipe) else { return };
+    async fn log(&self, mut pipe: pipe::Receiver, mask: &Mask, tail: &mut VecDeque<String>) {
         let (limits, session) = (&self.environment.limits, SessionId(self.code.spec.app.clone()));
         let mut limiter = LogRateLimiter::new(limits.log_burst_bytes, limits.log_bytes_per_second, Instant::now());
         let mut line = |text: &str| {
+            let text = &*mask.text(text);
             let (incarnation, stall) = (Incarnation(self.id.0), stall_report(text));
             // An empty stack only says that a debugger has stopped the worker.
             if !stall.as_ref().is_some_and(|it| matches!(&it.header, FromWorker::Log { text, .. } if text.is_empty())) {
@@ -226,7 +247,7 @@ fn stall_report(line: &str) -> Option<Frame<FromWorker>> {
         stack: String,
     }
     let Report { instance, stack } = serde_json::from_str(line.split_once("rekindle-stall ")?.1).ok()?;
-    let header = FromWorker::Log { level: STALL_LEVEL.to_owned(), text: stack };
+    let header = FromWorker::Log { level: STALL_LEVEL.to_owned(), text: stack, undone: None };
     Some(Frame { instance: InstanceId(instance), header, body: <_>::default() })
 }
 
@@ -255,7 +276,10 @@ pub(crate) fn describe_end(end: Option<End>) -> String {
                 signal_name(signal).map(|it| format!(" ({it})")).unwrap_or_default()
             )
         }
-        Some(End::OutOfMemory { .. }) => "was killed because it ran out of memory".to_owned(),
+        Some(End::OutOfMemory { limit_bytes: Some(limit) }) => {
+            format!("was killed because it ran out of memory at its limit of {}", rekindle_files::format_size(limit))
+        }
+        Some(End::OutOfMemory { limit_bytes: None }) => "was killed because it ran out of memory".to_owned(),
         None => "ended with its keeper".to_owned(),
     }
 }

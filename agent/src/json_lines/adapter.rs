@@ -5,12 +5,15 @@
 mod steps;
 
 use std::collections::{BTreeMap, VecDeque};
+use std::path::PathBuf;
 
 use bytes::Bytes;
 use rekindle_apps::frames::{CREDIT_BYTES, FamilyInfo, FromWorker, Take, ToWorker, credit_cost};
 use rekindle_launch::json_lines::Spec;
+use rekindle_protocol::image::{Direction, Edge, State, StateId};
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_session::worker_api::{ACCEPTS, AgentLine, OfferedState, Start, WorkerLimits, WorkerLine};
+use rekindle_statemachine::apps::limits::{BLOB_BYTES, VALUE_BYTES};
 use rekindle_statemachine::apps::payload::JSON;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
 use serde::{Deserialize, Serialize};
@@ -18,11 +21,20 @@ use serde_json::value::RawValue;
 
 use self::steps::Steps;
 
+/// The content type of a checkpoint that is a file: [`Saved`] as a line of JSON, and then the file's content.
+const FILE_CHECKPOINT: &str = "application/x-rekindle-file-checkpoint";
+/// Leaves space for that line.
+pub(super) const MAX_FILE_BYTES: u64 = (BLOB_BYTES - VALUE_BYTES) as u64;
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Output {
     /// Start the process with these additional variables.
     Spawn(BTreeMap<String, String>),
     Line(Vec<u8>),
+    /// Write the checkpoint file from which the process resumes.
+    WriteFile(Bytes),
+    /// Read the process's checkpoint file, and pass it to [`Adapter::on_file`] before anything else.
+    ReadFile(PathBuf),
     Frame(FromWorker, Bytes),
     /// Kill the process, and then send this last frame.
     End(FromWorker),
@@ -36,6 +48,9 @@ struct Saved {
     borders: u64,
     steps: Steps,
     state: Option<Box<RawValue>>,
+    /// Of a stateless role, after its first event: its state in its machine.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    place: Option<StateId>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -44,6 +59,7 @@ enum Wait {
     Start,
     Nothing,
     Answer,
+    File,
     /// The instance has saved its last checkpoint in this process.
     Abort,
     Ended,
@@ -78,6 +94,9 @@ impl Outbox {
 #[derive(Debug)]
 pub(super) struct Adapter {
     spec: Spec,
+    /// Where [`Output::WriteFile`] writes.
+    file: PathBuf,
+    has_file: bool,
     saved: Saved,
     wait: Wait,
     lines: VecDeque<WorkerLine>,
@@ -90,9 +109,11 @@ pub(super) struct Adapter {
 }
 
 impl Adapter {
-    pub(super) fn new(spec: Spec) -> Self {
+    pub(super) fn new(spec: Spec, file: PathBuf) -> Self {
         Adapter {
             spec,
+            file,
+            has_file: false,
             saved: Saved::default(),
             wait: Wait::Start,
             lines: VecDeque::new(),
@@ -106,6 +127,36 @@ impl Adapter {
     /// While this is false, the caller leaves further lines in the pipe.
     pub(super) fn wants_lines(&self) -> bool {
         self.lines.is_empty()
+    }
+
+    /// Whether the process waits for nothing.
+    pub(super) fn can_act(&self) -> bool {
+        self.wait == Wait::Nothing && self.lines.is_empty()
+    }
+
+    /// Answers [`Output::ReadFile`]. The worker may then change the file.
+    pub(super) fn on_file(&mut self, content: Result<Vec<u8>, String>) -> Vec<Output> {
+        let position = self.saved.events;
+        self.wait = Wait::Nothing;
+        match content {
+            Ok(content) => {
+                let body = [serde_json::to_vec(&self.saved).unwrap_or_default(), vec![b'\n'], content].concat();
+                self.out.line(&AgentLine::Stored { position });
+                self.checkpoint(FILE_CHECKPOINT, body.into());
+            }
+            Err(why) => {
+                self.out.line(&AgentLine::Refused { position, why: &why });
+                self.out.frame(
+                    FromWorker::Log {
+                        level: "warning".to_owned(),
+                        text: format!("a checkpoint is not saved: {why}"),
+                        undone: None,
+                    },
+                    None,
+                );
+            }
+        }
+        self.advance(Ok(()))
     }
 
     pub(super) fn on_lines(&mut self, lines: impl IntoIterator<Item = WorkerLine>) -> Vec<Output> {
@@ -133,8 +184,12 @@ impl Adapter {
 
     fn accept(&mut self, header: ToWorker, body: &[u8]) -> Result<(), String> {
         match header {
-            ToWorker::Restore { .. } => {
-                self.saved = serde_json::from_slice(body).map_err(|_| "has a checkpoint of another kind of worker")?;
+            ToWorker::Restore { content_type } => {
+                self.has_file = content_type == FILE_CHECKPOINT;
+                let mut parts = body.splitn(1 + usize::from(self.has_file), |byte| *byte == b'\n');
+                let saved = serde_json::from_slice(parts.next().unwrap_or_default());
+                self.saved = saved.map_err(|_| "has a checkpoint of another kind of worker")?;
+                self.out.outputs.extend(parts.next().map(|content| Output::WriteFile(Bytes::copy_from_slice(content))));
             }
             ToWorker::Start { session, generation, role, incarnation, content_type, families, .. } => {
                 let input = json(&content_type, body, "an input")?;
@@ -149,7 +204,8 @@ impl Adapter {
                 let payload = json(&content_type, body, "a message")?;
                 self.out.line(&AgentLine::Message { from: &from, label: &label, payload: &payload });
                 self.saved.steps.note_taken(taken);
-                (self.saved.events, self.wait) = (self.saved.events + 1, Wait::Nothing);
+                self.wait = Wait::Nothing;
+                self.count_event(Direction::Receive, &from, &label);
             }
             ToWorker::Run { unknown, .. } => {
                 self.saved.steps.run(unknown, &mut self.out);
@@ -182,6 +238,10 @@ impl Adapter {
             Some(family) => (1..=family.size).map(|index| format!("{name}[{index}]")).collect(),
             None => vec![name.clone()],
         };
+        let event = |edge: &Edge| format!("{}{}{}", self.peer(edge), edge.action.direction.sign(), edge.action.label);
+        let (state, next) =
+            self.state().map(|state| (state.name.clone(), state.edges.iter().map(event).collect())).unwrap_or_default();
+        let line_bytes = self.spec.line_bytes;
         let start = Start {
             session: SessionId(session),
             role,
@@ -189,20 +249,43 @@ impl Adapter {
             position: self.saved.events,
             base: self.saved.events,
             sent: self.saved.sent,
-            state: String::new(),
-            next: Vec::new(),
+            state,
+            next,
             roles: self.spec.roles.iter().flat_map(members).collect(),
-            mode: Mode::Replay,
+            mode: if self.spec.machine.is_some() { Mode::Stateless } else { Mode::Replay },
             accepts: ACCEPTS,
-            limits: WorkerLimits { line: self.spec.line_bytes, checkpoint: self.spec.line_bytes, checkpoint_file: 0 },
+            limits: WorkerLimits { line: line_bytes, checkpoint: line_bytes, checkpoint_file: MAX_FILE_BYTES },
             wanted_by_ms: None,
             checkpoint: self.saved.state.take(),
-            checkpoint_path: None,
+            checkpoint_path: self.has_file.then(|| self.file.clone()),
         };
         let mut line = serde_json::to_vec(&WithInput { line: AgentLine::Start(&start), input }).unwrap_or_default();
         line.push(b'\n');
         self.out.outputs.push(Output::Line(line));
         self.wait = Wait::Nothing;
+    }
+
+    /// The state of a stateless role.
+    fn state(&self) -> Option<&State> {
+        let machine = self.spec.machine.as_ref()?;
+        machine.state(self.saved.place.unwrap_or(machine.initial))
+    }
+
+    fn peer(&self, edge: &Edge) -> &str {
+        self.spec.roles.get(edge.action.peer.index()).map_or("?", String::as_str)
+    }
+
+    /// A stateless role saves its place after each event, so it can resume there. The agent rejects an event that has no edge.
+    fn count_event(&mut self, direction: Direction, peer: &str, label: &str) {
+        self.saved.events += 1;
+        let is_taken =
+            |edge: &&Edge| edge.action.direction == direction && edge.action.label == label && self.peer(edge) == peer;
+        if let Some(place) = self.state().and_then(|state| state.edges.iter().find(is_taken)).map(|edge| edge.to) {
+            self.saved.place = Some(place);
+            self.saved.steps.end_round();
+            self.due.get_or_insert(false);
+            self.save(None);
+        }
     }
 
     /// Handles lines until one has to wait.
@@ -214,7 +297,7 @@ impl Adapter {
         {
             outcome = self.handle(line);
         }
-        let is_through = self.wait == Wait::Nothing && self.lines.is_empty();
+        let is_through = self.can_act();
         // The result of a step is durable before its worker's failure counts.
         let died_waiting = self.wait == Wait::Answer && !self.saved.steps.is_recording();
         match (outcome, self.exit.clone()) {
@@ -246,14 +329,23 @@ impl Adapter {
         }
         match line {
             WorkerLine::Send { to, label, payload } => {
-                self.out.frame(FromWorker::Send { to, label, content_type: json() }, Some(&payload));
-                (self.saved.events, self.saved.sent) = (self.saved.events + 1, self.saved.sent + 1);
+                self.out.frame(
+                    FromWorker::Send { to: to.clone(), label: label.clone(), content_type: json() },
+                    Some(&payload),
+                );
+                self.saved.sent += 1;
+                self.count_event(Direction::Send, &to, &label);
             }
             WorkerLine::Receive { from } => {
                 let request = self.out.next_request();
                 self.out.frame(FromWorker::Receive { request, from, take: Take::One }, None);
                 self.wait = Wait::Answer;
             }
+            WorkerLine::Border if self.spec.machine.is_some() => {
+                self.saved.borders += 1;
+                self.out.line(&AgentLine::Border { number: self.saved.borders, save: false, again: false });
+            }
+            WorkerLine::Checkpoint { .. } if self.spec.machine.is_some() => {}
             WorkerLine::Border => {
                 self.saved.borders += 1;
                 let save = self.due.is_some() && !self.spec.fresh_at_borders;
@@ -267,9 +359,14 @@ impl Adapter {
                 self.saved.steps.end_round();
                 self.save(Some(state));
             }
-            WorkerLine::Checkpoint { state: OfferedState::File(_) } => {
-                let why = "the checkpoint of an app's role cannot be a file; pass it as `data`";
-                self.out.line(&AgentLine::Refused { position: self.saved.events, why });
+            WorkerLine::Checkpoint { state: OfferedState::File(path) } => {
+                self.saved.steps.end_round();
+                if self.due.is_some() {
+                    self.out.outputs.push(Output::ReadFile(path.into()));
+                    self.wait = Wait::File;
+                } else {
+                    self.out.line(&AgentLine::Refused { position: self.saved.events, why: "no checkpoint is due" });
+                }
             }
             WorkerLine::Step { key, idempotent, .. } => {
                 if self.saved.steps.begin(key, idempotent, &mut self.out)? {
@@ -299,19 +396,25 @@ impl Adapter {
 
     /// Passes a checkpoint on if one is due.
     fn save(&mut self, state: Option<Box<RawValue>>) {
-        let Some(stopped) = self.due.take() else { return };
-        self.saved.state = state;
-        let saved = serde_json::value::to_raw_value(&self.saved).ok();
-        self.saved.state = None;
-        let header = FromWorker::Checkpoint { content_type: Some(JSON.to_owned()), stopped, local: false };
-        self.out.frame(header, saved.as_deref());
+        if self.due.is_some() {
+            self.saved.state = state;
+            let saved = serde_json::to_vec(&self.saved).unwrap_or_default();
+            self.saved.state = None;
+            self.checkpoint(JSON, saved.into());
+        }
+    }
+
+    fn checkpoint(&mut self, content_type: &str, body: Bytes) {
+        let stopped = self.due.take() == Some(true);
+        let header = FromWorker::Checkpoint { content_type: Some(content_type.to_owned()), stopped, local: false };
+        self.out.outputs.push(Output::Frame(header, body));
         if stopped {
             self.wait = Wait::Abort;
         }
     }
 
     fn log(&mut self, text: String) {
-        self.out.frame(FromWorker::Log { level: "info".to_owned(), text }, None);
+        self.out.frame(FromWorker::Log { level: "info".to_owned(), text, undone: None }, None);
     }
 
     fn fail(&mut self, error: String) {

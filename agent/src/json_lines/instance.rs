@@ -1,6 +1,7 @@
 //! The process of one instance, with its pipes.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{ExitStatus, Stdio};
 use std::time::Duration;
@@ -9,6 +10,7 @@ use bytes::BytesMut;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker};
+use rekindle_files::{Links, blocking};
 use rekindle_keeper::lookup::SearchPath;
 use rekindle_keeper::messages::End;
 use rekindle_launch::json_lines::Spec;
@@ -17,14 +19,15 @@ use rekindle_statemachine::apps::limits::TEXT_BYTES;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::mpsc;
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 
-use super::adapter::{Adapter, Output};
+use super::adapter::{Adapter, MAX_FILE_BYTES, Output};
+use super::heartbeat::Heartbeat;
 use super::{ToAgent, send_frame};
 use crate::apps::{TAIL_LINES, describe_end, with_tail};
 use crate::log::LogLines;
 
-/// Between SIGTERM and SIGKILL, when a session is cancelled.
+/// Between SIGTERM and SIGKILL, when a session is cancelled and the role has no `grace`.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// After this long without output, a complete object counts as a line even without its line break.
 const LINE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -39,7 +42,8 @@ pub(super) async fn run(
     mut frames: mpsc::UnboundedReceiver<Frame<ToWorker>>,
     agent: ToAgent,
 ) -> InstanceId {
-    let (mut adapter, mut process) = (Adapter::new(spec.clone()), None::<Process>);
+    let file = std::env::temp_dir().join(format!("rekindle-checkpoint-{:032x}", rand::random::<u128>()));
+    let (mut adapter, mut process) = (Adapter::new(spec.clone(), file.clone()), None::<Process>);
     let last = 'life: loop {
         let outputs = tokio::select! {
             frame = frames.recv() => match frame {
@@ -48,15 +52,24 @@ pub(super) async fn run(
             },
             Some(outputs) = async { Some(process.as_mut()?.next(&mut adapter).await) } => outputs,
         };
-        for output in outputs {
+        let mut outputs = VecDeque::from(outputs);
+        while let Some(output) = outputs.pop_front() {
             match output {
                 Output::Spawn(variables) => match Process::spawn(&spec, &variables) {
                     Ok(spawned) => process = Some(spawned),
-                    Err(cause) => {
-                        let error = format!("could not be started: {cause}");
-                        break 'life FromWorker::Failed { error, traceback: None, crashed: true, diverged: false };
-                    }
+                    Err(cause) => break 'life crashed(format!("could not be started: {cause}")),
                 },
+                Output::WriteFile(content) => {
+                    let path = file.clone();
+                    if let Err(error) = blocking(move || rekindle_files::create_new(&path)?.write_all(&content)).await {
+                        break 'life crashed(format!("could not be started: cannot write {}: {error}", file.display()));
+                    }
+                }
+                Output::ReadFile(path) => {
+                    let name = path.display().to_string();
+                    let content = blocking(move || rekindle_files::read(&path, MAX_FILE_BYTES, Links::Refused)).await;
+                    outputs.extend(adapter.on_file(content.map_err(|error| format!("the file {name}: {error}"))));
+                }
                 Output::Line(line) => process.iter_mut().for_each(|process| process.unread.extend_from_slice(&line)),
                 Output::Frame(header, body) => drop(agent.send(Frame { instance: id, header, body }).await),
                 Output::End(last) => break 'life last,
@@ -64,14 +77,22 @@ pub(super) async fn run(
         }
     };
     if let Some(process) = process {
-        process.end(matches!(last, FromWorker::Done { .. })).await;
+        let grace = spec.grace_ms.map_or(GRACE_PERIOD, Duration::from_millis);
+        process.end(matches!(last, FromWorker::Done { .. }).then_some(grace)).await;
     }
+    // There may be no such file, or the worker has moved it.
+    drop(std::fs::remove_file(file));
     send_frame(&agent, id, last).await;
     frames.close();
     if std::iter::from_fn(|| frames.try_recv().ok()).any(|frame| matches!(frame.header, ToWorker::Abort { .. })) {
         send_frame(&agent, id, FromWorker::Aborted).await;
     }
     id
+}
+
+/// `error` completes the sentence "the worker …".
+fn crashed(error: String) -> FromWorker {
+    FromWorker::Failed { error, traceback: None, crashed: true, diverged: false }
 }
 
 struct Process {
@@ -83,12 +104,15 @@ struct Process {
     stderr: Option<ChildStderr>,
     unread: BytesMut,
     lines: LineSplitter,
+    /// When `lines` last got bytes.
+    read_at: Instant,
     log: LogLines,
     tail: VecDeque<String>,
     status: Option<std::io::Result<ExitStatus>>,
     /// When its pipes count as closed. Set when it has exited and no line of it waits.
     closes_at: Option<Instant>,
     is_reported: bool,
+    heartbeat: Option<Heartbeat>,
 }
 
 impl Process {
@@ -114,11 +138,13 @@ impl Process {
             child,
             unread: BytesMut::new(),
             lines: LineSplitter::new(usize::try_from(spec.line_bytes).unwrap_or(usize::MAX)),
+            read_at: Instant::now(),
             log: LogLines::new(TEXT_BYTES),
             tail: VecDeque::new(),
             status: None,
             closes_at: None,
             is_reported: false,
+            heartbeat: spec.stall.map(Heartbeat::new),
         })
     }
 
@@ -139,12 +165,14 @@ impl Process {
         let closes_at = self.closes_at;
         let (mut lines, mut logged) = (Vec::new(), Vec::new());
         let (stdin, unread) = (&mut self.stdin, &mut self.unread);
+        let heartbeat = self.heartbeat.as_mut().filter(|_| adapter.can_act() && self.status.is_none());
         tokio::select! {
             biased;
             Some(written) = async { Some(stdin.as_mut().filter(|_| !unread.is_empty())?.write_buf(unread).await) } => {
                 self.stdin.take_if(|_| written.is_err());
             }
             Some(bytes) = read(&mut self.stdout), if reads => {
+                self.read_at = Instant::now();
                 self.lines.push(&bytes, &mut lines);
                 if self.stdout.take_if(|_| bytes.is_empty()).is_some() {
                     self.lines.finish(&mut lines);
@@ -161,9 +189,19 @@ impl Process {
                 (self.status, self.stdin) = (Some(status), None);
                 self.signal(Signal::SIGKILL);
             }
-            () = sleep(LINE_TIMEOUT), if reads && self.lines.is_open() => self.lines.pause(&mut lines),
+            () = sleep_until(self.read_at + LINE_TIMEOUT), if reads && self.lines.is_open() => {
+                self.lines.pause(&mut lines);
+            }
+            Some(tick) = async { Some(heartbeat?.tick().await) } => {
+                if let Err(cause) = tick {
+                    return vec![Output::End(crashed(with_tail(cause, std::mem::take(&mut self.tail))))];
+                }
+            }
             // The agent's answer comes first.
             else => std::future::pending().await,
+        }
+        if let Some(heartbeat) = &mut self.heartbeat {
+            heartbeat.note(&lines, !logged.is_empty());
         }
         self.tail.extend(logged.iter().cloned());
         self.tail.drain(..self.tail.len().saturating_sub(TAIL_LINES));
@@ -183,13 +221,13 @@ impl Process {
         Err(with_tail(describe_end(end), std::mem::take(&mut self.tail)))
     }
 
-    async fn end(mut self, is_graceful: bool) {
+    async fn end(mut self, grace: Option<Duration>) {
         if self.status.is_some() {
             return;
         }
-        if is_graceful {
+        if let Some(grace) = grace {
             self.signal(Signal::SIGTERM);
-            drop(timeout(GRACE_PERIOD, self.child.wait()).await);
+            drop(timeout(grace, self.child.wait()).await);
         }
         self.signal(Signal::SIGKILL);
         // It may have left its group.

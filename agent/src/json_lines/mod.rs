@@ -4,6 +4,7 @@
 //! Invariant: an instance's last frame follows the exit of its process.
 
 mod adapter;
+mod heartbeat;
 mod instance;
 
 use std::collections::HashMap;

@@ -98,8 +98,7 @@ struct Process {
 }
 
 /// A process that is being started.
-pub(crate) struct Launched<Input = OwnedFd> {
-    pub(crate) stdin: Input,
+pub(crate) struct Launched {
     pub(crate) stdout: OwnedFd,
     pub(crate) stderr: OwnedFd,
     /// Resolves when the process runs, or with the reason why it does not.
@@ -140,19 +139,8 @@ impl Keeper {
         number
     }
 
-    /// Starts a process.
-    pub(crate) fn launch(&self, number: u64, program: Program) -> io::Result<Launched> {
-        let (theirs, ours) = io::pipe()?;
-        self.launch_with_input(number, program, (ours.into(), theirs.into()))
-    }
-
-    /// Starts a process whose standard input is the second end of a pipe or socket pair.
-    pub(crate) fn launch_with_input<Input>(
-        &self,
-        number: u64,
-        program: Program,
-        (stdin, their_input): (Input, OwnedFd),
-    ) -> io::Result<Launched<Input>> {
+    /// Starts a process whose standard input is `their_input`.
+    pub(crate) fn launch(&self, number: u64, program: Program, their_input: OwnedFd) -> io::Result<Launched> {
         let (our_output, their_output) = io::pipe()?;
         let (our_error, their_error) = io::pipe()?;
         descriptors::check_reserve(&their_error)?;
@@ -173,7 +161,7 @@ impl Keeper {
         );
         table.enqueue(Queued::Start(number, program, [their_input, their_output.into(), their_error.into()]));
         let (stdout, stderr) = (our_output.into(), our_error.into());
-        Ok(Launched { stdin, stdout, stderr, started, ended, hangs })
+        Ok(Launched { stdout, stderr, started, ended, hangs })
     }
 
     /// Kills a process and its descendants. A process that has not started yet never will.
@@ -357,7 +345,8 @@ mod tests {
         // Far more than a socket holds.
         for name in ["x".repeat(4 << 20), "LAST\n".to_owned()] {
             let number = keeper.number();
-            keeper.launch(number, Program { name, ..Program::default() }).expect("it is queued");
+            let input = io::pipe().expect("a pipe").0.into();
+            keeper.launch(number, Program { name, ..Program::default() }, input).expect("it is queued");
             keeper.lease(Duration::from_secs(number));
             keeper.kill(number);
         }

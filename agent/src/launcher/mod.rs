@@ -1,5 +1,181 @@
 //! Starts and stops the worker processes of both engines, through the keeper (`rekindle-keeper`).
+//!
+//! Invariant: on an agent with a data directory, each process is [recorded](orphans) from its start to its exit.
 
 pub(crate) mod descriptors;
 pub(crate) mod keeper;
 pub(crate) mod orphans;
+pub(crate) mod secrets;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use rekindle_keeper::messages::{End, Limits, Program, SpawnError, Usage};
+use rekindle_statemachine::ids::SessionKey;
+use rekindle_statemachine::spec::ProcessLimits;
+use tokio::net::unix::pipe;
+use tokio::sync::{oneshot, watch};
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use self::keeper::{Keeper, Launched, Spawned};
+use self::orphans::WorkerRecords;
+
+#[derive(Clone, Debug)]
+pub(crate) struct Launcher {
+    keeper: Keeper,
+    records: Option<WorkerRecords>,
+}
+
+/// A process to start.
+pub(crate) struct Request {
+    /// The session or app that its record names.
+    pub(crate) owner: SessionKey,
+    /// Its name in messages.
+    pub(crate) name: String,
+    pub(crate) command: Vec<String>,
+    pub(crate) directory: String,
+    pub(crate) environment: BTreeMap<String, String>,
+    /// Further variables, which together identify it and its descendants.
+    pub(crate) marks: BTreeMap<String, String>,
+    pub(crate) limits: ProcessLimits,
+}
+
+/// A process that has started. The caller has the other end of its standard input.
+pub(crate) struct Running {
+    pub(crate) pid: u32,
+    /// The limits that this host cannot enforce, each with the reason.
+    pub(crate) unlimited: Vec<String>,
+    pub(crate) stdout: pipe::Receiver,
+    pub(crate) stderr: pipe::Receiver,
+    pub(crate) exit: ExitWatch,
+}
+
+/// Receives the keeper's notifications that a process has exited or hangs.
+pub(crate) struct ExitWatch {
+    /// Closed without a value if the keeper was killed, and the process with it.
+    pub(crate) ended: oneshot::Receiver<(End, Usage)>,
+    /// Resolves with the pid of a process that was killed but does not exit.
+    pub(crate) hangs: oneshot::Receiver<u32>,
+}
+
+impl Launcher {
+    pub(crate) fn new(keeper: Keeper, records: Option<WorkerRecords>) -> Self {
+        Launcher { keeper, records }
+    }
+
+    /// See [`Keeper::watch_lease`].
+    pub(crate) fn watch_lease(&self) -> watch::Receiver<Option<u64>> {
+        self.keeper.watch_lease()
+    }
+
+    /// The handle of a process that is yet to start.
+    pub(crate) fn handle(&self) -> Handle {
+        let (keeper, number) = (self.keeper.clone(), self.keeper.number());
+        Handle { keeper, number, adopted: OnceLock::new(), stop_requested: CancellationToken::new() }
+    }
+
+    /// Starts a process that reads `input`. A task in `tasks` deletes its record after its exit.
+    pub(crate) async fn start(
+        &self,
+        handle: &Handle,
+        request: Request,
+        input: OwnedFd,
+        tasks: &TaskTracker,
+    ) -> Result<Running, SpawnError> {
+        let Request { owner, name, command, directory, environment, marks, limits } = request;
+        let ProcessLimits { memory_bytes, open_files, cpu_thousandths, processes } = limits;
+        let limits =
+            Limits { memory_bytes, cpu_thousandths, processes, open_files, usual_open_files: descriptors::raise() };
+        let program = Program { name: name.clone(), command, folder: directory, environment, marks, limits };
+        let launched = self.keeper.launch(handle.number, program, input);
+        let Launched { stdout, stderr, started, ended, hangs } =
+            launched.map_err(|error| SpawnError::transient(error.to_string()))?;
+        let Spawned { pid, unlimited } =
+            started.await.map_err(|_| SpawnError::transient("its keeper has exited"))??;
+        let register = |pipe| {
+            pipe::Receiver::from_owned_fd(pipe).map_err(|error| {
+                handle.kill();
+                SpawnError::transient(format!("its pipes cannot be used: {error}"))
+            })
+        };
+        let (stdout, stderr) = (register(stdout)?, register(stderr)?);
+        let ended = self.record((pid, owner, name), ended, tasks);
+        Ok(Running { pid, unlimited, stdout, stderr, exit: ExitWatch { ended, hangs } })
+    }
+
+    /// Records a process until it has ended, so that a successor of this agent finds it if the agent is killed together with its
+    /// keeper.
+    fn record(
+        &self,
+        (pid, owner, name): (u32, SessionKey, String),
+        ended: oneshot::Receiver<(End, Usage)>,
+        tasks: &TaskTracker,
+    ) -> oneshot::Receiver<(End, Usage)> {
+        let Some(records) = self.records.clone() else { return ended };
+        let (record, (sender, forwarded)) =
+            (spawn_blocking(move || records.enter(pid, &owner, &name)), oneshot::channel());
+        tasks.spawn(async move {
+            // The worker's task may be gone.
+            let _ = ended.await.map(move |report| sender.send(report));
+            if let Ok(Some(record)) = record.await {
+                drop(spawn_blocking(|| record.erase()).await);
+            }
+        });
+        forwarded
+    }
+}
+
+/// A pipe for a process's standard input: the agent's end, and the process's.
+pub(crate) fn input_pipe() -> io::Result<(pipe::Sender, OwnedFd)> {
+    let (theirs, ours) = io::pipe()?;
+    Ok((pipe::Sender::from_owned_fd(ours.into())?, theirs.into()))
+}
+
+/// Ends a process, also one that has not started yet. Dropping it leaves the process running.
+#[derive(Debug)]
+pub(crate) struct Handle {
+    keeper: Keeper,
+    /// Unique within this agent.
+    pub(crate) number: u64,
+    /// The number of the standby that runs in its place.
+    adopted: OnceLock<u64>,
+    /// Cancelled when the process must no longer be started.
+    pub(crate) stop_requested: CancellationToken,
+}
+
+impl Handle {
+    fn running_number(&self) -> u64 {
+        self.adopted.get().copied().unwrap_or(self.number)
+    }
+
+    /// Takes over a standby's process instead of starting one.
+    pub(crate) fn adopt(&self, standby: &Handle) {
+        self.adopted.get_or_init(|| standby.number);
+        if self.stop_requested.is_cancelled() {
+            self.kill();
+        }
+    }
+
+    /// Kills the process and its descendants.
+    pub(crate) fn kill(&self) {
+        self.stop_requested.cancel();
+        self.keeper.kill(self.running_number());
+    }
+
+    /// Sends SIGTERM to the process and its descendants, and kills what is left after `grace`.
+    pub(crate) fn stop(&self, grace: Duration) {
+        self.stop_requested.cancel();
+        self.keeper.stop(self.running_number(), grace);
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.keeper.forget(self.number);
+    }
+}

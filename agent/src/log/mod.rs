@@ -2,7 +2,7 @@
 
 pub(crate) mod archive;
 pub(crate) mod rate_limit;
-mod secrets;
+pub(crate) mod secrets;
 
 use std::collections::HashMap;
 use std::fmt;
@@ -65,7 +65,8 @@ pub(crate) struct SessionLogs {
     burst: u64,
     per_second: u64,
     roles: Mutex<HashMap<String, LogRateLimiter>>,
-    secrets: Mutex<Secrets>,
+    /// By role.
+    secrets: Mutex<HashMap<String, Secrets>>,
 }
 
 impl SessionLogs {
@@ -78,12 +79,13 @@ impl SessionLogs {
 
     /// Registers a role's secret values, which are redacted from its logs.
     pub(crate) fn hide(&self, role: &str, values: &[String]) {
-        self.secrets.lock().unwrap_or_else(PoisonError::into_inner).set(role, values);
+        self.secrets.lock().unwrap_or_else(PoisonError::into_inner).insert(role.to_owned(), Secrets::new(values));
     }
 
     /// Returns a role's line with its secrets masked.
     pub(crate) fn redact(&self, role: &str, text: &str) -> String {
-        self.secrets.lock().unwrap_or_else(PoisonError::into_inner).hide(role, text)
+        let secrets = self.secrets.lock().unwrap_or_else(PoisonError::into_inner);
+        secrets.get(role).map_or_else(|| text.to_owned(), |secrets| secrets.hide(text))
     }
 
     /// A process was started.

@@ -4,7 +4,7 @@
 //! halves where a long line was split. Any other transformation is not detected.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use rekindle_session::worker_api::JSON_VALUE_STARTS;
@@ -13,19 +13,18 @@ use rekindle_statemachine::printable::printable;
 /// Replaces a secret.
 const MASK: &str = "***";
 /// Shorter fragments of a secret are not masked.
-const MIN_FRAGMENT_BYTES: usize = 6;
+pub(crate) const MIN_FRAGMENT_BYTES: usize = 6;
 /// The characters that are percent-encoded in a URL (RFC 3986, section 2.3).
 const URL_ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 #[derive(Default)]
-pub(super) struct Secrets {
-    /// Per role, the spellings of its secrets, longest first because one may contain another.
-    written: HashMap<String, Vec<String>>,
+pub(crate) struct Secrets {
+    /// The spellings of the secrets, longest first because one may contain another.
+    written: Vec<String>,
 }
 
 impl Secrets {
-    /// Registers a role's secret values.
-    pub(super) fn set(&mut self, role: &str, values: &[String]) {
+    pub(crate) fn new(values: &[String]) -> Self {
         let whole = values.iter().map(String::as_str).filter(|value| !value.is_empty());
         // A multi-line value, such as a key, is logged line by line. Of stray text on standard output, only the part
         // before a JSON value is quoted.
@@ -35,16 +34,16 @@ impl Secrets {
         let written: BTreeSet<String> = whole.chain(parts).flat_map(spellings).collect();
         let mut written: Vec<String> = written.into_iter().collect();
         written.sort_by_key(|value| Reverse(value.len()));
-        self.written.insert(role.to_owned(), written);
+        Secrets { written }
     }
 
-    /// Redacts a role's secrets from a line.
-    pub(super) fn hide(&self, role: &str, line: &str) -> String {
+    /// Redacts the secrets from a line.
+    pub(crate) fn hide(&self, line: &str) -> String {
         let mut line = line.to_owned();
-        for secret in self.written.get(role).into_iter().flatten() {
+        for secret in &self.written {
             line = line.replace(secret.as_str(), MASK);
         }
-        for secret in self.written.get(role).into_iter().flatten() {
+        for secret in &self.written {
             if let Some(rest) = rest_after_end_of(secret, &line) {
                 line = format!("{MASK}{}", &line[rest..]);
             }
@@ -56,8 +55,8 @@ impl Secrets {
     }
 }
 
-/// The spellings in which programs commonly write a value.
-fn spellings(value: &str) -> [String; 4] {
+/// The spellings in which programs commonly write a value. All but the first can be part of a JSON string.
+pub(crate) fn spellings(value: &str) -> [String; 4] {
     let json = serde_json::Value::from(value).to_string();
     let json = json[1..json.len() - 1].to_owned();
     let ascii = json.chars().fold(String::new(), |mut out, char| {
@@ -89,9 +88,7 @@ mod tests {
     use super::*;
 
     fn hidden(secret: &str, line: &str) -> String {
-        let mut secrets = Secrets::default();
-        secrets.set("A", &[secret.to_owned()]);
-        secrets.hide("A", line)
+        Secrets::new(&[secret.to_owned()]).hide(line)
     }
 
     #[test]

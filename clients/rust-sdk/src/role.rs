@@ -133,6 +133,42 @@ impl RoleSettings {
         self
     }
 
+    /// Limits the memory of each of the role's processes, with its descendants. A process that exceeds it is killed.
+    pub fn memory(self, bytes: u64) -> Self {
+        self.set("memory_bytes", bytes)
+    }
+
+    /// Limits the CPU of each of the role's processes, with its descendants: 500 is half a core.
+    pub fn cpu_thousandths(self, thousandths: u64) -> Self {
+        self.set("cpu_thousandths", thousandths)
+    }
+
+    /// Limits the threads and descendants of each of the role's processes.
+    pub fn max_processes(self, count: u64) -> Self {
+        self.set("max_processes", count)
+    }
+
+    /// Limits the open files of each process.
+    pub fn open_files(self, count: u64) -> Self {
+        self.set("open_files", count)
+    }
+
+    /// Gives the role the environment variable `name`, with the value of its agent's `variable`. The agent masks that value in
+    /// everything that the role logs, sends or saves.
+    pub fn secret_from_env(self, name: &str, variable: &str) -> Self {
+        self.secret(name, "env", variable)
+    }
+
+    /// Like [`secret_from_env`](Self::secret_from_env), with the content of the file at an absolute path on its agent's host.
+    pub fn secret_from_file(self, name: &str, path: &str) -> Self {
+        self.secret(name, "file", path)
+    }
+
+    fn secret(mut self, name: &str, kind: &str, source: &str) -> Self {
+        self.keys.entry("secrets").or_insert(Value::Null)[name] = serde_json::json!({ kind: source });
+        self
+    }
+
     /// Labels that its agent must have, such as `ssd` or `zone=a`.
     pub fn labels(self, labels: &[&str]) -> Self {
         self.set("labels", labels)

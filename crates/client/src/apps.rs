@@ -7,7 +7,6 @@
 pub mod app_file;
 pub mod bundle;
 pub mod describe;
-mod dotenv;
 mod ignore;
 pub mod payload;
 pub mod python;

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use rekindle_protocol::image::Machine;
 use serde::{Deserialize, Serialize};
 
 /// The command's one argument is a [`Spec`] in JSON.
 pub const COMMAND: [&str; 2] = ["rekindle", "json-lines"];
 
-/// How a role's worker is started.
+/// How a role's worker is started. Stored revisions hold it, so each new field has a default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spec {
     pub command: Vec<String>,
@@ -16,4 +17,20 @@ pub struct Spec {
     pub roles: Vec<String>,
     pub fresh_at_borders: bool,
     pub line_bytes: u64,
+    /// Only in mode `stateless`: the role's machine. Its peers index `roles`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub machine: Option<Machine>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub stall: Option<Stall>,
+    /// Between SIGTERM and SIGKILL when the session is cancelled, if not the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub grace_ms: Option<u64>,
+}
+
+/// When a worker that could act but is silent is killed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stall {
+    pub timeout_ms: u64,
+    /// Whether a log line counts as a heartbeat.
+    pub alive_by_log: bool,
 }

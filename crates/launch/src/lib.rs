@@ -1,10 +1,12 @@
 //! How workers are launched, as far as agents and clients must agree on it.
 //!
 //! * [`python`], [`cache`]: interpreters, dependencies and unpacked code of apps.
+//! * [`dotenv`]: `.env` files.
 //! * [`json_lines`]: the argument of the JSON-lines adapter.
 //! * [`signals`]: how the worker of an external role queries its agent.
 
 pub mod cache;
+pub mod dotenv;
 pub mod json_lines;
 pub mod python;
 pub mod signals;

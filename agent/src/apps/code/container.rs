@@ -6,6 +6,7 @@ use std::path::Path;
 
 use rekindle_keeper::lookup::SearchPath;
 use rekindle_launch::python::{Project, Variables};
+use rekindle_statemachine::spec::ProcessLimits;
 
 use super::Launch;
 
@@ -44,8 +45,22 @@ pub(super) fn wrap(launch: Launch, image: &str, root: &Path, package: &Path, lea
         "--env=CUDA_VISIBLE_DEVICES".to_owned(),
     ]);
     command.extend(launch.environment.iter().map(|(name, value)| format!("--env={name}={value}")));
+    command.extend(launch.secrets.keys().map(|name| format!("--env={name}")));
+    command.extend(limit_flags(&launch.limits));
     command.extend(std::env::var(FLAGS_VARIABLE).unwrap_or_default().split_whitespace().map(str::to_owned));
     command.extend(["--", image, "-c", RELAY, PACKAGE_MOUNT, &sources, LEASE_MOUNT].map(str::to_owned));
     command.extend(launch.command);
-    Ok(Launch { command, directory: launch.directory, environment: Variables::new() })
+    Ok(Launch { command, environment: Variables::new(), limits: ProcessLimits::default(), ..launch })
+}
+
+/// A container is not a descendant of `docker run`, so Docker has to apply the limits.
+fn limit_flags(limits: &ProcessLimits) -> impl Iterator<Item = String> {
+    let flags = [
+        limits.memory_bytes.map(|bytes| format!("--memory={bytes}")),
+        limits.memory_bytes.map(|bytes| format!("--memory-swap={bytes}")),
+        limits.cpu_thousandths.map(|share| format!("--cpus={}.{:03}", share / 1_000, share % 1_000)),
+        limits.processes.map(|count| format!("--pids-limit={count}")),
+        limits.open_files.map(|count| format!("--ulimit=nofile={count}")),
+    ];
+    flags.into_iter().flatten()
 }

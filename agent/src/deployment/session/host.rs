@@ -13,8 +13,7 @@ use crate::apps::Apps;
 use crate::deployment::channel::carrier::Carriers;
 use crate::deployment::store::writer::Store;
 use crate::deployment::worker::Versions;
-use crate::launcher::keeper::Keeper;
-use crate::launcher::orphans::WorkerRecords;
+use crate::launcher::Launcher;
 use crate::local_event::EventHook;
 use crate::log::LogSink;
 use crate::log::archive::Archive;
@@ -30,9 +29,8 @@ pub(crate) struct Host {
     pub(crate) hook: EventHook,
     /// Messages that were dropped as they came, because a recovery had undone them.
     pub(crate) fenced: AtomicU64,
-    pub(crate) records: Option<WorkerRecords>,
     pub(crate) carriers: Carriers,
-    pub(crate) keeper: Keeper,
+    pub(crate) launcher: Launcher,
     pub(crate) apps: Apps,
     /// Of the code of workers.
     pub(crate) versions: Versions,

@@ -13,14 +13,14 @@ mod standby;
 mod stderr;
 mod version;
 
-use std::io;
+use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use rekindle_blobs::{Blobs, FetchError, FetchedFile};
-use rekindle_files::{Links, blocking};
-use rekindle_keeper::messages::{End, Limits as ProcessLimits, Program, SpawnError, Usage};
+use rekindle_files::blocking;
+use rekindle_keeper::messages::SpawnError;
 use rekindle_keeper::process_tree;
 use rekindle_launch::signals::SOCKET_VARIABLE;
 use rekindle_net::backoff::Backoff;
@@ -30,11 +30,9 @@ use rekindle_session::{Launch, Limits};
 use rekindle_statemachine::command::Version;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::saved::Content;
-use rekindle_statemachine::spec::Secret;
 use serde_json::value::RawValue;
 use tokio::net::unix::pipe;
 use tokio::sync::{Semaphore, mpsc, oneshot};
-use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -47,14 +45,10 @@ pub(crate) use self::standby::Standbys;
 use self::stderr::Stderr;
 pub(crate) use self::version::Versions;
 use crate::deployment::inbox::Input;
-use crate::launcher::descriptors;
-use crate::launcher::keeper::{Keeper, Launched, Spawned};
-use crate::launcher::orphans::{Record, WorkerRecords};
+use crate::launcher::{self, ExitWatch, Handle, Launcher, Request, Running, secrets};
 use crate::log::{LogSource, SessionLogs};
 
 const CHUNK_BYTES: usize = 64 << 10;
-/// The maximum length of an environment variable.
-const MAX_SECRET_BYTES: u64 = 128 << 10;
 /// An exiting process closes its output shortly before, and its exit status is more informative than that. On a busy
 /// machine the gap may be long.
 const EXIT_AFTER_CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -66,44 +60,11 @@ pub(crate) struct Worker {
     pid: Option<u32>,
     /// The process was killed but is stuck in the kernel. It cannot run any more of its own code.
     hangs: bool,
-    process: Arc<Process>,
+    process: Arc<Handle>,
     grace: Duration,
     lines: mpsc::Sender<Vec<u8>>,
     budget: Arc<Semaphore>,
     gone: CancellationToken,
-}
-
-/// One process of the keeper.
-#[derive(Debug)]
-struct Process {
-    keeper: Keeper,
-    number: u64,
-    /// The number of the standby that runs in its place.
-    adopted: OnceLock<u64>,
-    /// Cancelled when the process must no longer be started.
-    stop_requested: CancellationToken,
-}
-
-impl Process {
-    fn new(keeper: Keeper) -> Self {
-        Process { number: keeper.number(), keeper, adopted: OnceLock::new(), stop_requested: CancellationToken::new() }
-    }
-
-    fn running_number(&self) -> u64 {
-        self.adopted.get().copied().unwrap_or(self.number)
-    }
-
-    fn adopt(&self, number: u64) {
-        self.adopted.get_or_init(|| number);
-        if self.stop_requested.is_cancelled() {
-            self.kill();
-        }
-    }
-
-    fn kill(&self) {
-        self.stop_requested.cancel();
-        self.keeper.kill(self.running_number());
-    }
 }
 
 /// What a worker's tasks need from their agent.
@@ -116,8 +77,7 @@ pub(crate) struct WorkerContext {
     /// The session's limits.
     pub(crate) limits: Limits,
     pub(crate) blobs: Option<Blobs>,
-    pub(crate) keeper: Keeper,
-    pub(crate) records: Option<WorkerRecords>,
+    pub(crate) launcher: Launcher,
     pub(crate) signal_socket: Arc<str>,
     pub(crate) versions: Versions,
     pub(crate) tasks: TaskTracker,
@@ -128,7 +88,7 @@ pub(crate) struct WorkerContext {
 impl Worker {
     /// Starts a process. Its events arrive as inputs of the session.
     pub(crate) fn start(launch: Launch, standby: Option<Standby>, ctx: WorkerContext) -> Self {
-        let process = Arc::new(Process::new(ctx.keeper.clone()));
+        let process = Arc::new(ctx.launcher.handle());
         let (lines, unread) = mpsc::channel(2 * ctx.limits.unread_lines);
         // One read may complete a line of any length.
         let most = ctx.limits.read_ahead_bytes.max(ctx.limits.line_bytes + 2 * CHUNK_BYTES);
@@ -188,8 +148,7 @@ impl Worker {
         }
         // A worker that does not read its input still gets the signal.
         let _ = self.lines.try_send(AgentLine::Stop { why }.to_bytes());
-        self.process.stop_requested.cancel();
-        self.process.keeper.stop(self.process.running_number(), self.grace);
+        self.process.stop(self.grace);
     }
 
     /// Its grace period.
@@ -226,7 +185,7 @@ impl Drop for Worker {
 struct WorkerTask {
     launch: Launch,
     ctx: WorkerContext,
-    process: Arc<Process>,
+    process: Arc<Handle>,
     budget: Arc<Semaphore>,
 }
 
@@ -249,10 +208,9 @@ impl WorkerTask {
             Some(Err(error)) => Err(error),
             None => Err(LaunchError::SpawnError(SpawnError::transient("it was stopped before it was started"))),
         };
-        self.process.keeper.forget(self.process.number);
         let launch = || Box::new(self.launch.clone());
         match started {
-            Ok(((pipes, exit_watch), start_data)) => self.supervise(pipes, exit_watch, start_data, unread).await,
+            Ok((started, start_data)) => self.supervise(started, start_data, unread).await,
             Err(LaunchError::SpawnError(spawn_error)) => {
                 self.send_input(Input::CannotStart { launch: launch(), spawn_error }).await;
             }
@@ -309,7 +267,7 @@ impl WorkerTask {
         }
     }
 
-    async fn adopt_or_start(&self, standby: Option<Standby>) -> Result<(Pipes, ExitWatch), SpawnError> {
+    async fn adopt_or_start(&self, standby: Option<Standby>) -> Result<Started, SpawnError> {
         if let Some(standby) = standby
             && let Some(adopted) = standby.hand_to(self).await
         {
@@ -318,101 +276,63 @@ impl WorkerTask {
         self.start(false).await
     }
 
-    async fn start(&self, is_standby: bool) -> Result<(Pipes, ExitWatch), SpawnError> {
-        let mut program = self.program().await?;
+    async fn start(&self, is_standby: bool) -> Result<Started, SpawnError> {
+        let mut request = self.request().await?;
         // Killing a standby that was not used must spare the process that has its incarnation.
-        program.marks.extend(is_standby.then(|| ("REKINDLE_STANDBY_ID".to_owned(), self.process.number.to_string())));
-        let launched = self.process.keeper.launch(self.process.number, program);
-        let launched = launched.map_err(|error| SpawnError::transient(error.to_string()))?;
-        let Launched { stdin, stdout, stderr, started, ended, hangs } = launched;
-        let pipes = |spawned| {
-            Ok::<_, io::Error>(Pipes {
-                spawned,
-                stdin: pipe::Sender::from_owned_fd(stdin)?,
-                stdout: pipe::Receiver::from_owned_fd(stdout)?,
-                stderr: pipe::Receiver::from_owned_fd(stderr)?,
-            })
-        };
-        let spawned = started.await.map_err(|_| SpawnError::transient("its keeper has exited"))??;
-        let pipes = pipes(spawned).map_err(|error| {
-            self.process.kill();
-            SpawnError::transient(format!("its pipes cannot be used: {error}"))
-        })?;
-        Ok((pipes, ExitWatch { ended, hangs }))
+        request.marks.extend(is_standby.then(|| ("REKINDLE_STANDBY_ID".to_owned(), self.process.number.to_string())));
+        let (stdin, input) = launcher::input_pipe().map_err(|error| SpawnError::transient(error.to_string()))?;
+        Ok((stdin, self.ctx.launcher.start(&self.process, request, input, &self.ctx.tasks).await?))
     }
 
     /// The program to run, with the secrets that only this host knows.
-    async fn program(&self) -> Result<Program, SpawnError> {
+    async fn request(&self) -> Result<Request, SpawnError> {
         let Launch { name, command, environment, folder, process, incarnation, .. } = &self.launch;
+        let mut values = BTreeMap::new();
+        for (variable, secret) in &process.secrets {
+            let (name, secret, directory) = (variable.clone(), secret.clone(), folder.clone());
+            let read = blocking(move || Ok(secrets::read(&name, &secret, Path::new(&directory), &[]))).await;
+            let value = read.map_err(|error| error.to_string()).flatten().map_err(SpawnError::permanent)?;
+            values.insert(variable.clone(), value);
+        }
+        self.ctx.logs.hide(name, &values.values().cloned().collect::<Vec<_>>());
         let mut environment = environment.clone();
         environment.insert(SOCKET_VARIABLE.to_owned(), self.ctx.signal_socket.to_string());
-        let mut secrets = Vec::new();
-        for (variable, secret) in &process.secrets {
-            let value = match secret {
-                Secret::File(file) => {
-                    let file = Path::new(folder).join(file);
-                    let path = file.clone();
-                    blocking(move || rekindle_files::read_text(&path, MAX_SECRET_BYTES, Links::Followed))
-                        .await
-                        .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
-                        .map_err(|error| format!("the file {}: {error}", file.display()))
-                }
-                Secret::Variable(from) => {
-                    std::env::var(from).map_err(|_| format!("`{from}`, which is not set for its agent"))
-                }
-            };
-            let value =
-                value.map_err(|missing| SpawnError::permanent(format!("cannot read `{variable}` from {missing}")))?;
-            secrets.push(value.clone());
-            environment.insert(variable.clone(), value);
-        }
-        self.ctx.logs.hide(name, &secrets);
+        environment.extend(values);
         let marks = [
             ("REKINDLE_SESSION", self.ctx.session.0.clone()),
             ("REKINDLE_GENERATION", self.ctx.generation.to_string()),
             ("REKINDLE_ROLE", name.clone()),
             ("REKINDLE_INCARNATION", incarnation.to_string()),
         ];
-        Ok(Program {
+        Ok(Request {
+            owner: (self.ctx.session.clone(), self.ctx.generation),
             name: name.clone(),
             command: command.clone(),
-            folder: folder.clone(),
+            directory: folder.clone(),
             environment,
             marks: marks.map(|(variable, value)| (variable.to_owned(), value)).into(),
-            limits: ProcessLimits {
-                memory_bytes: process.limits.memory_bytes,
-                cpu_thousandths: process.limits.cpu_thousandths,
-                processes: process.limits.processes,
-                open_files: process.limits.open_files,
-                usual_open_files: descriptors::raise(),
-            },
+            limits: process.limits.clone(),
         })
     }
 
-    async fn supervise(
-        &self,
-        pipes: Pipes,
-        mut exit_watch: ExitWatch,
-        start_data: StartData,
-        unread: mpsc::Receiver<Vec<u8>>,
-    ) {
+    async fn supervise(&self, (stdin, running): Started, start_data: StartData, unread: mpsc::Receiver<Vec<u8>>) {
         let (role, incarnation) = (self.launch.role, self.launch.incarnation);
         if let Some(version) = start_data.version {
             self.send_input(Input::Version { role, incarnation, version }).await;
         }
-        let Spawned { pid, unlimited } = pipes.spawned;
-        let (dead, record) = (CancellationToken::new(), self.record_process(pid));
+        let Running { pid, unlimited, stdout, stderr: error_pipe, exit: mut exit_watch } = running;
+        let dead = CancellationToken::new();
         self.send_input(Input::Started { role, incarnation, pid, unlimited }).await;
         let (inputs, report_after) = (self.ctx.inputs.clone(), (self.ctx.limits.unread_lines / 4).max(1));
-        let writer = Writer { role, incarnation, inputs, stdin: pipes.stdin, report_after };
+        let writer = Writer { role, incarnation, inputs, stdin, report_after };
         self.ctx.tasks.spawn(writer.run(start_data.line.clone(), unread, dead.clone()));
         let (last, stderr_tail) = oneshot::channel();
         let log_source = LogSource { role, name: &self.launch.name, incarnation };
         self.ctx.logs.begin(log_source);
         let stderr = Stderr::new(log_source, Arc::clone(&self.ctx.logs), &self.ctx.limits, last);
-        self.ctx.tasks.spawn(stderr.run(pipes.stderr, dead.clone()));
+        self.ctx.tasks.spawn(stderr.run(error_pipe, dead.clone()));
 
-        let mut output = Output::new(pipes.stdout, &self.ctx.limits);
+        let mut output = Output::new(stdout, &self.ctx.limits);
         let report = tokio::select! {
             biased;
             report = self.end(&mut exit_watch) => report,
@@ -425,16 +345,6 @@ impl WorkerTask {
         }
         let stderr_tail = append_usage(stderr_tail.await.unwrap_or_default(), report);
         self.send_input(Input::Exited { role, incarnation, exit: exit(report), stderr_tail }).await;
-        if let Ok(Some(record)) = record.await {
-            self.ctx.tasks.spawn_blocking(|| record.erase());
-        }
-    }
-
-    /// Records the process, so that a successor of this agent finds it if the agent is killed together with its keeper.
-    fn record_process(&self, pid: u32) -> JoinHandle<Option<Record>> {
-        let (records, name) = (self.ctx.records.clone(), self.launch.name.clone());
-        let session = (self.ctx.session.clone(), self.ctx.generation);
-        tokio::task::spawn_blocking(move || records?.enter(pid, &session, &name))
     }
 
     /// Waits for the process to exit, and notifies the session if it hangs.
@@ -531,16 +441,5 @@ impl From<FetchError> for LaunchError {
     }
 }
 
-/// Receives the keeper's notifications that a process has exited or hangs.
-struct ExitWatch {
-    ended: oneshot::Receiver<(End, Usage)>,
-    hangs: oneshot::Receiver<u32>,
-}
-
-/// The agent's ends of a process's pipes, registered with the runtime.
-struct Pipes {
-    spawned: Spawned,
-    stdin: pipe::Sender,
-    stdout: pipe::Receiver,
-    stderr: pipe::Receiver,
-}
+/// A process that has started, with the pipe to its standard input.
+type Started = (pipe::Sender, Running);

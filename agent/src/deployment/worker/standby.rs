@@ -13,10 +13,12 @@ use rekindle_protocol::image::RoleId;
 use rekindle_session::Launch;
 use rekindle_statemachine::ids::Incarnation;
 use tokio::io::AsyncReadExt;
+use tokio::net::unix::pipe;
 use tokio::sync::{Semaphore, oneshot};
 use tokio::time::sleep;
 
-use super::{ExitWatch, Pipes, Process, WorkerContext, WorkerTask};
+use super::{Started, WorkerContext, WorkerTask};
+use crate::launcher::Handle;
 
 /// A standby starts this long after a launch, so that the two do not compete for the CPU. The delay grows each time that it dies.
 const INITIAL_START_DELAY: Duration = Duration::from_millis(200);
@@ -36,14 +38,13 @@ pub(crate) struct Standby {
 
 /// Dropping it kills the process.
 struct Loaded {
-    pipes: Pipes,
-    exit_watch: ExitWatch,
+    started: Started,
     /// The digest of the code that it has loaded.
     digest: Option<u64>,
     guard: KillOnDrop,
 }
 
-struct KillOnDrop(Option<Arc<Process>>);
+struct KillOnDrop(Option<Arc<Handle>>);
 
 impl Drop for KillOnDrop {
     fn drop(&mut self) {
@@ -83,15 +84,15 @@ impl Standby {
     }
 
     /// Hands the standby's process to `task`, unless it is not running or its code has changed since it started.
-    pub(super) async fn hand_to(self, task: &WorkerTask) -> Option<(Pipes, ExitWatch)> {
+    pub(super) async fn hand_to(self, task: &WorkerTask) -> Option<Started> {
         let (reply, loaded) = oneshot::channel();
         self.claim.send(reply).ok()?;
-        let Loaded { pipes, exit_watch, digest: loaded, mut guard } = loaded.await.ok()?;
+        let Loaded { started, digest: loaded, mut guard } = loaded.await.ok()?;
         if loaded != digest(task).await {
             return None;
         }
-        task.process.adopt(guard.0.take()?.number);
-        Some((pipes, exit_watch))
+        task.process.adopt(&*guard.0.take()?);
+        Some(started)
     }
 }
 
@@ -108,26 +109,24 @@ async fn keep_loaded(launch: Launch, ctx: WorkerContext, mut claimed: oneshot::R
             _ = &mut claimed => return,
             _ = async { tokio::join!(sleep(backoff.next_wait()), ctx.may_start.cancelled()) } => {}
         }
-        let (process, budget) = (Arc::new(Process::new(ctx.keeper.clone())), Arc::new(Semaphore::new(0)));
+        let (process, budget) = (Arc::new(ctx.launcher.handle()), Arc::new(Semaphore::new(0)));
         let guard = KillOnDrop(Some(Arc::clone(&process)));
         let task = WorkerTask { launch: launch.clone(), ctx: ctx.clone(), process, budget };
         let digest = digest(&task).await;
-        let started = task.start(true).await;
-        ctx.keeper.forget(task.process.number);
-        let cause = match started {
-            Ok((mut pipes, mut exit_watch)) => {
+        let cause = match task.start(true).await {
+            Ok((stdin, mut running)) => {
                 let mut tail = Vec::new();
                 let claim = tokio::select! {
                     biased;
-                    () = drain(&mut pipes, &mut tail) => None,
-                    _ = &mut exit_watch.ended => None,
+                    () = drain(&mut running.stderr, &mut tail) => None,
+                    _ = &mut running.exit.ended => None,
                     claim = &mut claimed => Some(claim),
                 };
                 match claim {
-                    Some(Ok(reply)) => return drop(reply.send(Loaded { pipes, exit_watch, digest, guard })),
+                    Some(Ok(reply)) => return drop(reply.send(Loaded { started: (stdin, running), digest, guard })),
                     Some(Err(_)) => {
                         drop(guard);
-                        return drop(exit_watch.ended.await);
+                        return drop(running.exit.ended.await);
                     }
                     None => ctx.logs.redact(&launch.name, &String::from_utf8_lossy(&tail)),
                 }
@@ -139,8 +138,8 @@ async fn keep_loaded(launch: Launch, ctx: WorkerContext, mut claimed: oneshot::R
 }
 
 /// Reads standard error, so that a full pipe does not block the load. Never returns.
-async fn drain(pipes: &mut Pipes, tail: &mut Vec<u8>) {
-    while let Ok(1..) = pipes.stderr.read_buf(tail).await {
+async fn drain(stderr: &mut pipe::Receiver, tail: &mut Vec<u8>) {
+    while let Ok(1..) = stderr.read_buf(tail).await {
         tail.drain(..tail.len().saturating_sub(TAIL_BYTES));
         tail.reserve(TAIL_BYTES);
     }

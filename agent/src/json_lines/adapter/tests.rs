@@ -7,7 +7,8 @@ struct Rig(Adapter);
 
 impl Rig {
     fn started(checkpoint: Option<&Value>) -> (Self, Value) {
-        let mut rig = Rig(Adapter::new(Spec { roles: vec!["a".into(), "b".into()], ..Spec::default() }));
+        let mut rig =
+            Rig(Adapter::new(Spec { roles: vec!["a".into(), "b".into()], ..Spec::default() }, "state".into()));
         if let Some(saved) = checkpoint {
             rig.frame(json!({"type": "restore", "content_type": JSON}), &saved.to_string());
         }
@@ -48,6 +49,8 @@ fn described(outputs: Vec<Output>) -> Vec<Value> {
     };
     let describe = |output| match output {
         Output::Spawn(variables) => json!(variables),
+        Output::WriteFile(content) => json!({"write": String::from_utf8_lossy(&content)}),
+        Output::ReadFile(path) => json!({"read": path}),
         Output::Line(line) => {
             assert_eq!(line.iter().position(|byte| *byte == b'\n'), Some(line.len() - 1));
             serde_json::from_slice(&line).expect("a line")
@@ -85,6 +88,22 @@ fn a_checkpoint_restores_the_counts_and_the_keys_of_later_steps() {
     let (original, resumed) = (rig.line(&step).remove(0), next.line(&step).remove(0));
     assert_eq!((&original["frame"], &original["key"]), (&json!("step"), &resumed["key"]));
     assert_ne!(original["key"], Rig::started(None).0.line(&step)[0]["key"]);
+}
+
+#[test]
+fn a_file_is_read_only_when_a_checkpoint_is_due_and_stays_due_if_that_fails() {
+    let (mut rig, _) = Rig::started(None);
+    let offer = json!({"type": "checkpoint", "path": "state.1"});
+    assert_eq!(rig.line(&offer)[0]["type"], "refused");
+    rig.frame(json!({"type": "due"}), "");
+    assert_eq!(rig.line(&offer), [json!({"read": "state.1"})]);
+    assert_eq!(described(rig.0.on_file(Err("missing".to_owned())))[0]["type"], "refused");
+    assert_eq!(rig.line(&offer), [json!({"read": "state.1"})]);
+    let Some(Output::Frame(_, saved)) = rig.0.on_file(Ok(b"two\nlines".to_vec())).pop() else { panic!("a checkpoint") };
+
+    let mut next = Rig(Adapter::new(Spec::default(), "state".into()));
+    let restore = json!({"type": "restore", "content_type": FILE_CHECKPOINT});
+    assert_eq!(next.frame(restore, &String::from_utf8_lossy(&saved)), [json!({"write": "two\nlines"})]);
 }
 
 #[test]

@@ -80,7 +80,7 @@ def test_an_external_role_answers_or_misses_its_deadline(job, tmp_path):
         (score("widen = true"), "`widen` does not apply to an app"),
         (score("checkpoint_every = 5"), 'write checkpoint_every = "10s"'),
         (score('checkpoint_every = "5"'), "or a duration"),
-        (score(reader='stall_timeout = "1s"'), "[roles.reader]: `stall_timeout` does not apply"),
+        (score(reader="standby = 1"), "[roles.reader]: `standby` does not apply"),
         (score(reader='mode = "stateless"'), 'write mode = "replay"'),
         (score().replace("roles.writer", "roles.sink"), "has no role `sink`"),
     ],
@@ -99,6 +99,20 @@ def test_a_role_in_mode_checkpoint_resumes_at_its_checkpoint(job):
     assert run.returncode == 0, run.stderr
     assert json.loads(re.search(r"writer: output: (.*)", run.stderr)[1])[0] == [n for n in range(200) if n != 4]
     assert "it is not deterministic" in run.stderr and "unaffected: reader, worker" in run.stderr
+
+
+def test_stateless_roles_file_checkpoints_stalls_limits_and_secrets(job):
+    (job / "token").write_text("sk-0123456789\n")
+    text = (
+        'protocol = "modes.scr"\nengine = "app"\ncheckpoint_every = "1ms"\n'
+        + role("asker", more='open_files = 77\nsecrets = { TOKEN = { file = "token" } }')
+        + role("echo", more='mode = "stateless"\nstall_timeout = "3s"')
+    ).replace("lines.py", "modes.py")
+    run = rekindle(job, text, "run")
+    assert run.returncode == 0, run.stderr
+    assert "(`stall_timeout`)" in run.stderr and "stateless at 2: asker!second" in run.stderr
+    assert json.loads(re.search(r"asker: output: (.*)", run.stderr)[1]) == [[1, 2], 77]
+    assert "secret ***" in run.stderr and "sk-0123456789" not in run.stderr
 
 
 def test_a_missing_program_pauses_the_session_with_its_name(job):

@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use rekindle_files::format_size;
-use rekindle_launch::WORKING_DIRECTORY_FILE;
 use rekindle_launch::python::{Dependencies, Project, Variables};
+use rekindle_launch::{WORKING_DIRECTORY_FILE, dotenv};
 use rekindle_proto::v1;
 use rekindle_protocol::program::load;
 use rekindle_rpc::{Client, ClientError};
@@ -16,7 +16,6 @@ use serde::de::DeserializeOwned;
 
 use super::bundle::{self, Entry};
 use super::describe::{Description, Language, Manifest, describe};
-use super::dotenv;
 use super::target::Target;
 use crate::deployment::as_app;
 use crate::protocols;
@@ -57,8 +56,20 @@ impl AppFile {
     /// Like [`AppFile::read_with`], for workers on this host. The project's `.env` supplies variables that nothing else sets.
     pub async fn read_local(file: &Path, variables: &[(String, String)]) -> Result<Self> {
         let env_files = Target::resolve(file)?.env_files();
-        let mut defaults = unset(dotenv::load(&env_files)?);
+        let mut defaults = unset(dotenv::load(&env_files, |file, line| {
+            // The line may hold a secret, so it is not quoted.
+            let file = shown(&file.to_string_lossy());
+            say(&format!("warning: {file}, line {line} is skipped: it is not NAME=VALUE, or a quote is not closed"));
+        })?);
         let mut app = AppFile::load(file, &unset(defaults.clone().into_iter().chain(variables.to_vec()))).await?;
+        // The agent reads secrets from the files itself, so that the revision does not hold their values.
+        let secrets = app.manifest.secrets();
+        if !secrets.is_empty() {
+            defaults.retain(|variable, _| {
+                secrets.iter().all(|(name, source)| name != variable && source["env"] != **variable)
+            });
+            app.set("env_files", &env_files)?;
+        }
         defaults.extend(app.get::<Variables>("environment").unwrap_or_default());
         app.set("environment", &defaults)?;
         app.add_environment(variables)?;
@@ -145,6 +156,10 @@ impl AppFile {
         let root = &self.project.root;
         let mut files = if self.has_sources { bundle::files(root)? } else { Vec::new() };
         let (home, start) = (self.directory.strip_prefix(root)?, self.working_directory.strip_prefix(root)?);
+        let secrets = self.manifest.secrets();
+        for secret in secrets.iter().filter_map(|(_, source)| Path::new(source["file"].as_str()?).canonicalize().ok()) {
+            files.retain(|file| !file.source.canonicalize().is_ok_and(|source| source == secret));
+        }
         self.check_lock(&files)?;
         for entry in self.entries.iter().map(|entry| home.join(entry)) {
             ensure!(
@@ -204,10 +219,8 @@ impl AppFile {
         }
         // Another build must give another revision, and so new worker processes.
         let builds: Vec<_> = executables.iter().map(|it| (it.metadata.len(), it.metadata.modified().ok())).collect();
-        let mut environment: BTreeMap<String, String> = self.get("environment").unwrap_or_default();
-        environment.insert("REKINDLE_BUILD".to_owned(), blake3::hash(format!("{builds:?}").as_bytes()).to_string());
         let mut manifest = self.manifest.clone();
-        manifest.set("environment", &environment)?;
+        manifest.set("build", &blake3::hash(format!("{builds:?}").as_bytes()).to_string())?;
         Ok(manifest)
     }
 

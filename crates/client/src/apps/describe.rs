@@ -65,6 +65,14 @@ impl Manifest {
         Ok(value.with_context(|| format!("the manifest's `{key}` is not valid"))?.unwrap_or_default())
     }
 
+    /// The name and source of each secret of the app's roles and workflows.
+    pub(super) fn secrets(&self) -> Vec<(String, Value)> {
+        let workflows: BTreeMap<String, Manifest> = self.get("workflows").unwrap_or_default();
+        let manifests = std::iter::once(self).chain(workflows.values());
+        let roles = manifests.filter_map(|manifest| manifest.get::<Map<String, Value>>("roles")).flatten();
+        roles.filter_map(|(_, role)| role.get("secrets")?.as_object().cloned()).flatten().collect()
+    }
+
     /// Changes the program of the app's command and of each role's.
     pub(super) fn replace_program(&mut self, old: &Path, new: &str) -> Result<()> {
         self.change_commands(|command| {

@@ -4,14 +4,18 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
-use rekindle_launch::json_lines::{COMMAND, Spec};
+use rekindle_launch::json_lines::{COMMAND, Spec, Stall};
 use rekindle_protocol::code::Code;
+use rekindle_protocol::image::Machine;
 use rekindle_protocol::network::Network;
-use rekindle_protocol::recovery::policy::Retention;
+use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::apps::limits::NAME_BYTES;
 use serde_json::{Value, json};
 
-use super::{CheckpointEvery, DeploymentFile, Engine, MAX_FILE_BYTES, PlaceTable, RoleTable, milliseconds};
+use super::{
+    CheckpointEvery, DeploymentFile, Engine, MAX_FILE_BYTES, MilliCpus, PlaceTable, RoleTable, SecretTable,
+    default_grace, milliseconds,
+};
 use crate::{external_role, job_directory, protocols};
 
 /// The keys that have a meaning in an app.
@@ -28,7 +32,25 @@ const FILE_KEYS: [&str; 11] = [
     "env",
     "roles",
 ];
-const ROLE_KEYS: [&str; 7] = ["command", "count", "mode", "recovery", "fresh_at_borders", "place", "env"];
+const ROLE_KEYS: [&str; 15] = [
+    "command",
+    "count",
+    "mode",
+    "recovery",
+    "fresh_at_borders",
+    "place",
+    "env",
+    "secrets",
+    "memory",
+    "cpu",
+    "processes",
+    "open_files",
+    "stall_timeout",
+    "alive_by_log",
+    "grace",
+];
+/// The kernel's limit on one argument of a command.
+const MAX_ARGUMENT_BYTES: usize = 128 << 10;
 
 /// Whether a deployment file asks to be an app, or needs what only apps have. An invalid file does not.
 pub fn is_app(path: &Path, sizes: &BTreeMap<String, u16>) -> bool {
@@ -60,7 +82,9 @@ pub fn manifest(path: &Path) -> Result<Value> {
     // Its roles replay unless the file says otherwise.
     for (name, role) in written.get("roles").and_then(toml::Value::as_table).into_iter().flatten() {
         let mode = role.get("mode").or(role.get("recovery")).and_then(toml::Value::as_str);
-        if matches!(mode, Some("checkpoint" | "restart")) && manifest["roles"][name].get("external").is_none() {
+        if matches!(mode, Some("checkpoint" | "restart" | "stateless"))
+            && manifest["roles"][name].get("external").is_none()
+        {
             manifest["roles"][name]["deterministic"] = json!(false);
         }
     }
@@ -93,10 +117,6 @@ fn check_keys(file: &toml::Table) -> Result<()> {
     let roles = file.get("roles").and_then(toml::Value::as_table).into_iter().flatten();
     for (name, role) in roles.filter_map(|(name, role)| Some((name, role.as_table()?))) {
         check(role, &ROLE_KEYS, &format!("[roles.{name}]: "))?;
-        ensure!(
-            role.get("mode").or(role.get("recovery")).is_none_or(|mode| mode.as_str() != Some("stateless")),
-            "[roles.{name}]: an app has no stateless roles\nhint: write mode = \"replay\"; checkpoints still apply"
-        );
     }
     Ok(())
 }
@@ -120,7 +140,7 @@ impl DeploymentFile {
         };
         let mut roles = BTreeMap::new();
         for (name, role) in &self.roles {
-            let settings = self.role_manifest(role, &network, directory, interval_ms);
+            let settings = self.role_manifest((name, role), &network, directory, interval_ms);
             roles.insert(name, settings.with_context(|| format!("[roles.{name}]"))?);
         }
         Ok(json!({
@@ -137,7 +157,7 @@ impl DeploymentFile {
 
     fn role_manifest(
         &self,
-        role: &RoleTable,
+        (name, role): (&str, &RoleTable),
         network: &Network,
         directory: &Path,
         interval_ms: Option<u64>,
@@ -153,21 +173,61 @@ impl DeploymentFile {
             Some(PlaceTable::Label(label)) => vec![label],
             None => Vec::new(),
         };
+        let source = |secret: &SecretTable| match secret {
+            SecretTable::File(file) => json!({"file": directory.join(file).to_string_lossy()}),
+            SecretTable::Env(variable) => json!({"env": variable}),
+        };
+        let secrets: BTreeMap<_, _> = role.secrets.iter().map(|(name, secret)| (name, source(secret))).collect();
+        if let Some(name) = role.env.keys().find(|name| secrets.contains_key(name)) {
+            bail!(
+                "`{name}` is in both `env` and `secrets`\nhint: remove it from `env`, which is stored in the cluster"
+            );
+        }
         let spec = Spec {
             command: role.command.0.clone(),
             environment: role.env.clone(),
             roles: network.declared().into_iter().map(str::to_owned).collect(),
             fresh_at_borders: role.fresh_at_borders,
             line_bytes: self.sizes()?.line_bytes,
+            machine: (role.mode == Mode::Stateless).then(|| self.machine(name, network, directory)).transpose()?,
+            stall: role
+                .stall_timeout
+                .map(|timeout| Stall { timeout_ms: milliseconds(timeout), alive_by_log: role.alive_by_log }),
+            grace_ms: (role.grace != default_grace()).then(|| milliseconds(role.grace)),
         };
-        Ok(json!({
-            "command": [COMMAND[0], COMMAND[1], serde_json::to_string(&spec)?],
+        let argument = serde_json::to_string(&spec)?;
+        ensure!(
+            argument.len() < MAX_ARGUMENT_BYTES,
+            "its command, its `env` and a stateless role's state machine exceed 128 KiB"
+        );
+        let mut settings = json!({
+            "secrets": (!secrets.is_empty()).then_some(secrets),
+            "memory_bytes": role.memory,
+            "cpu_thousandths": role.cpu.map(|MilliCpus(thousandths)| thousandths),
+            "max_processes": role.processes,
+            "open_files": role.open_files,
+            "command": [COMMAND[0], COMMAND[1], argument],
             "count": role.count,
             // The keeper then kills what a worker leaves behind, daemons too.
             "hosting": "process",
             "checkpoint_interval_ms": interval_ms,
             "labels": labels,
-        }))
+        });
+        // Nodes of earlier releases reject keys that they do not know.
+        if let Some(keys) = settings.as_object_mut() {
+            keys.retain(|_, value| !value.is_null());
+        }
+        Ok(settings)
+    }
+
+    /// The machine whose state names a stateless worker gets.
+    fn machine(&self, role: &str, network: &Network, directory: &Path) -> Result<Machine> {
+        let image = self.program(directory, &BTreeMap::new())?.compile(self.name.as_deref());
+        let image = image.ok().filter(|_| network.families.is_empty());
+        image.and_then(|image| image.machine(image.role(role)?).cloned()).context(
+            "in an app, a stateless role needs a protocol without families and without branches that the runtime takes\n\
+             hint: write mode = \"replay\"; checkpoints still apply",
+        )
     }
 }
 

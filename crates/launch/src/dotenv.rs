@@ -1,27 +1,20 @@
 //! `.env` files, read as Python's and Node's `dotenv` packages read them: `${NAME}` is expanded, and a lone `$` is not.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::io;
+use std::path::Path;
 
-use anyhow::{Context, Result};
-
-use crate::terminal::output::shown;
-use crate::terminal::stderr_log::say;
+use crate::python::Variables;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-type Variables = BTreeMap<String, String>;
-
-/// The variables of these files, of which later ones win. A line that is not understood is skipped with a warning.
-pub(super) fn load(files: &[PathBuf]) -> Result<Variables> {
+/// The variables of these files, of which later ones win. `skipped` gets the file and number of each line that is not understood.
+pub fn load(files: &[impl AsRef<Path>], mut skipped: impl FnMut(&Path, usize)) -> io::Result<Variables> {
     let mut variables = Variables::new();
-    for file in files {
+    for file in files.iter().map(AsRef::as_ref) {
         let text = rekindle_files::read_document(file, MAX_FILE_BYTES);
-        let text = text.with_context(|| format!("cannot read {}", file.display()))?;
+        let text = text.map_err(|error| io::Error::other(format!("cannot read {}: {error}", file.display())))?;
         for line in parse(&text.replace("\r\n", "\n"), &mut variables) {
-            // The line may hold a secret, so it is not quoted.
-            let file = shown(&file.to_string_lossy());
-            say(&format!("warning: {file}, line {line} is skipped: it is not NAME=VALUE, or a quote is not closed"));
+            skipped(file, line);
         }
     }
     Ok(variables)

@@ -1,0 +1,90 @@
+"""Resource limits and secrets of an app's roles."""
+
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+from cluster import TIMEOUT, Cluster, until
+
+import rekindle
+
+VAULT = Path(__file__).resolve().parent / "confined" / "vault.py"
+TOKEN = "sk-4f1c9a7e2b8d6035"
+
+
+def files_with_the_token(directory):
+    return [file for file in directory.rglob("*") if file.is_file() and TOKEN.encode() in file.read_bytes()]
+
+
+def paused(handle):
+    until(lambda: handle.status().status == "paused")
+    return handle.status().reason
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory):
+    cluster = Cluster(tmp_path_factory.mktemp("vault"), nodes=1)
+    cluster.environment["VAULT_TOKEN"] = TOKEN
+    with cluster:
+        cluster.deploy(VAULT)
+        yield cluster
+
+
+def test_a_secret_reaches_the_role_and_nothing_that_is_stored_or_shown(cluster):
+    with cluster.client() as client:
+        leak, fail, die = (client.start(f"vault.{name}", id=name) for name in ("leak", "fail", "die"))
+        assert leak.result(timeout=TIMEOUT) == ["*" * len(TOKEN), TOKEN[::-1]]
+        assert "raised ***" in paused(fail)
+        assert "inherited ***" in paused(die)
+    shown = cluster.cli("session", "show", "leak", "--steps") + cluster.cli("session", "logs", "leak")
+    assert "logged ***" in shown and "*** is rejected" in shown
+    assert "was replaced by asterisks in the result of a step" in shown
+    assert TOKEN not in shown
+    until(lambda: "printed ***" in (cluster.directory / "agent.log").read_text())
+    # The node's write-ahead log holds its entries verbatim.
+    assert any(TOKEN[::-1].encode() in file.read_bytes() for file in (cluster.directory / "n1").rglob("*.log"))
+    assert files_with_the_token(cluster.directory) == []
+
+
+def test_a_missing_secret_pauses_only_the_sessions_that_need_it(cluster):
+    with cluster.client() as client:
+        assert "`VAULT_ABSENT`, which is not set for its agent" in paused(client.start("vault.lack"))
+
+
+def test_limits_apply_to_the_processes_of_their_role(cluster):
+    with cluster.client() as client:
+        assert client.start("vault.limited").result(timeout=TIMEOUT) == 77
+        assert client.start("vault.unlimited").result(timeout=TIMEOUT) > 77
+        # Without a cgroup, the limit is on the address space.
+        reason = paused(client.start("vault.greedy"))
+        assert "ran out of memory at its limit of 400" in reason or "MemoryError" in reason
+
+
+def test_a_value_in_the_environment_of_a_revision_is_rejected(cluster):
+    command = [cluster.binary, "deploy", VAULT, "--env", f"VAULT_TOKEN={TOKEN}"]
+    run = subprocess.run(command, env=cluster.environment, capture_output=True, text=True)
+    assert run.returncode == 1 and "would store in the cluster" in run.stderr
+    assert files_with_the_token(cluster.directory) == []
+
+
+def test_run_takes_a_secret_from_dotenv_without_storing_it(tmp_path):
+    (tmp_path / "app").mkdir()
+    shutil.copy(VAULT, tmp_path / "app")
+    (tmp_path / "app" / ".env").write_text(f"VAULT_TOKEN={TOKEN}\n")
+    local = Cluster(tmp_path)
+    command = [local.binary, "run", "app/vault.py", "--workflow", "leak", "--data-dir", "data"]
+    run = subprocess.run(command, cwd=tmp_path, env=local.environment, capture_output=True, text=True)
+    assert run.returncode == 0, run.stderr
+    assert TOKEN[::-1] in run.stdout and TOKEN not in run.stdout + run.stderr
+    assert files_with_the_token(tmp_path) == [tmp_path / "app" / ".env"]
+
+
+@pytest.mark.parametrize(
+    "keywords",
+    [{"memory": "much"}, {"cpu": "1"}, {"open_files": 0}, {"secrets": TOKEN}, {"secrets": {"TOKEN": TOKEN}}],
+)
+def test_an_invalid_setting_is_named_without_a_secret_value(keywords):
+    with pytest.raises(rekindle.AppError, match=f"`{next(iter(keywords))}` must") as raised:
+        rekindle.App("app").role("role", **keywords)
+    assert TOKEN not in str(raised.value)
