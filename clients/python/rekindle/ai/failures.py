@@ -32,6 +32,8 @@ class AttemptFailed(Exception):
         self.record = record
         self.is_retried = is_retried
         self.retry_after = retry_after
+        self.changes: list[Any] = []
+        """What the call changed in its `state` before it failed."""
 
     @classmethod
     def of(cls, error: Exception, is_retried: bool) -> AttemptFailed:

@@ -46,6 +46,10 @@ class MessageTools:
         edges = [*(edge for edge in position.edges if edge.sends), *position.sends()]
         if self._to is not None and (unknown := self._to - {edge.peer for edge in edges}):
             raise UsageError(f"`ProtocolTools`: role `{instance.start['role']}` never sends to `{min(unknown)}`")
+        if unknown := self._exclude - {edge.label for edge in edges}:
+            raise UsageError(
+                f"`ProtocolTools`: role `{instance.start['role']}` has no message `{min(unknown)}` to exclude"
+            )
         own = {(it.peer, it.label): it for it in edges if self._covers(it.peer) and it.label not in self._exclude}
         receivers = Counter(label for _, label in own)
         tools = {}

@@ -1,56 +1,92 @@
 """Records what a tool changes in the object that a framework hands to all tools, such as `deps` or `context`.
 
-Such an object usually also holds clients and credentials, so only the fields that changed are recorded.
+Such an object usually also holds clients and credentials, so only the fields that changed are recorded. The role may
+hold a field's value too, so a replay changes an object in place exactly if the tool did.
 """
 
 from __future__ import annotations
 
 import dataclasses
-from typing import Any
+from collections.abc import Callable
+from typing import Any, NamedTuple
 
 from .. import codecs
 from ..codecs import exact
 from ..errors import PayloadError
 
-Fields = dict[Any, tuple[str, bytes] | None]
-"""Encoded values by name. Among changes, None stands for a deleted field."""
+Change = tuple[Any, str, Any]
+"""A field's name, with `set` or `fill` and an encoded value, `inner` and the changes of its fields, or `delete`."""
 
 
-def snapshot(state: object) -> Fields:
+class _Field(NamedTuple):
+    value: object
+    encoded: tuple[str, bytes] | None
+    inner: Snapshot | None
+
+
+Snapshot = dict[Any, _Field]
+
+
+def snapshot(state: object) -> Snapshot:
     """Encodes the fields that can be encoded."""
-    encoded: Fields = {}
+    fields = {}
     for name, value in _fields(state).items():
-        try:
-            content_type, body = codecs.join(exact.encode(value))
-        except PayloadError:
+        encoded = _encode(value)
+        fields[name] = _Field(value, encoded, snapshot(value) if encoded and _is_record(value) else None)
+    return fields
+
+
+def changes(state: object, before: Snapshot, report_loss: Callable[[Any], None]) -> list[Change]:
+    """The fields that differ from a snapshot. `report_loss` gets those that can no longer be encoded."""
+    fields = _fields(state)
+    found: list[Change] = [(name, "delete", None) for name in before if name not in fields]
+    for name, value in fields.items():
+        old, encoded = before.get(name), _encode(value)
+        if old is not None and old.encoded == encoded:
             continue
-        encoded[name] = content_type, bytes(body)
-    return encoded
-
-
-def changes(state: object, before: Fields) -> list[tuple[Any, tuple[str, bytes] | None]]:
-    """The fields that differ from a snapshot."""
-    changed = {name: value for name, value in snapshot(state).items() if before.get(name) != value}
-    return [*changed.items(), *((name, None) for name in before if name not in _fields(state))]
-
-
-def apply(state: Any, changed: list[tuple[Any, tuple[str, bytes] | None]]) -> None:
-    """Repeats changes. Containers are updated in place, because the role may hold them too."""
-    for name, encoded in changed:
-        if encoded is None:
-            (state if isinstance(state, dict) else vars(state)).pop(name, None)
-            continue
-        value = exact.decode(*encoded)
-        current = state if isinstance(state, list | set) else _fields(state).get(name)
-        if isinstance(current, list) and isinstance(value, list):
-            current[:] = value
-        elif isinstance(current, dict | set) and type(value) is type(current):
-            current.clear()
-            current.update(value)
-        elif isinstance(state, dict):
-            state[name] = value
+        if old is not None and old.value is value and old.inner is not None:
+            found.append((name, "inner", changes(value, old.inner, report_loss)))
+        elif encoded is None:
+            report_loss(name)
         else:
-            object.__setattr__(state, name, value)
+            is_filled = old is not None and old.value is value and isinstance(value, list | dict | set)
+            found.append((name, "fill" if is_filled else "set", encoded))
+    return found
+
+
+def apply(state: Any, changed: list[Change]) -> None:
+    """Repeats changes."""
+    for name, kind, content in changed:
+        current = _fields(state).get(name)
+        if kind == "delete":
+            (state if isinstance(state, dict) else vars(state)).pop(name, None)
+        elif kind == "inner":
+            apply(current, content)
+        elif kind == "fill" and isinstance(current, list):
+            current[:] = exact.decode(*content)
+        elif kind == "fill" and isinstance(current, dict | set):
+            current.clear()
+            current.update(exact.decode(*content))
+        elif isinstance(state, dict):
+            state[name] = exact.decode(*content)
+        else:
+            object.__setattr__(state, name, exact.decode(*content))
+            # Pydantic's `exclude_unset` depends on it.
+            getattr(state, "__pydantic_fields_set__", set()).add(name)
+
+
+def _encode(value: object) -> tuple[str, bytes] | None:
+    try:
+        content_type, body = codecs.join(exact.encode(value))
+    except PayloadError:
+        return None
+    return content_type, bytes(body)
+
+
+def _is_record(value: object) -> bool:
+    return not isinstance(value, type) and (
+        dataclasses.is_dataclass(value) or hasattr(value, "__pydantic_fields_set__")
+    )
 
 
 def _fields(state: object) -> dict[Any, Any]:

@@ -29,6 +29,12 @@ INTERRUPTED = (
 )
 """The result of a tool call whose outcome is unknown."""
 
+TIMED_OUT = (
+    "This call did not finish in time, so it is unknown whether it took effect. "
+    "Do not repeat it before you have checked that it did not."
+)
+"""The result of a tool call that timed out and is not idempotent."""
+
 _OPTIONS = ("idempotent", "retry", "timeout", "limit")
 
 
@@ -111,6 +117,8 @@ async def run(
         with waiting():
             result = await ctx.step(name, call.attempt, argument, **options)
     except AttemptFailed as failure:
+        if not call.has_run:
+            states.apply(state, failure.changes)
         error = failure.original()
     else:
         if not isinstance(result, WithChanges):
@@ -135,7 +143,7 @@ class _Call:
         self._body = body
         self._policy = policy
         self._state = state
-        self._before: states.Fields | None = None
+        self._before: states.Snapshot | None = None
         self.has_run = False
 
     async def attempt(self, _argument: Any) -> Any:
@@ -144,9 +152,18 @@ class _Call:
             self._before = states.snapshot(self._state)
         try:
             result = await self._body()
-            changes = states.changes(self._state, self._before)
+            changes = states.changes(self._state, self._before, _report_loss)
             return WithChanges(result, changes) if changes else result
         except Exception as error:
             failure = AttemptFailed.of(error, self._policy is not None and self._policy.allows(error, step_attempt()))
+            failure.changes = states.changes(self._state, self._before, _report_loss)
         # Outside the handler, so that the recorded traceback does not include the unmasked exception.
         raise failure
+
+
+def _report_loss(field: object) -> None:
+    if (scope := current_step.get()) is not None:
+        scope[0].instance.warn_once(
+            f"a tool changed the field `{field}` of `deps` or `context` to a value that cannot be saved, so a replay "
+            "does not repeat that change"
+        )

@@ -29,6 +29,8 @@ from .values import Writes
 
 Graph = TypeVar("Graph", bound=CompiledStateGraph[Any, Any, Any, Any])
 
+_HISTORY_ERROR = "a role does not have the history of a stored thread: read it inside a step"
+
 
 def durable(
     graph: Graph,
@@ -90,6 +92,35 @@ class _DurableGraph(CompiledStateGraph[Any, Any, Any, Any]):
         async with threads.loaded(vars(self)["checkpointer"], self.config, config):
             async for item in super().astream(input, config, **kwargs):
                 yield item
+
+    async def aget_state(self, config: RunnableConfig, **kwargs: Any) -> Any:
+        async with threads.loaded(vars(self)["checkpointer"], self.config, config, saves=False):
+            return await super().aget_state(config, **kwargs)
+
+    async def abulk_update_state(self, config: RunnableConfig, *args: Any, **kwargs: Any) -> RunnableConfig:
+        async with threads.loaded(vars(self)["checkpointer"], self.config, config):
+            return await super().abulk_update_state(config, *args, **kwargs)
+
+    def get_state(self, *args: Any, **kwargs: Any) -> Any:
+        self._refuse_if_stored("a role is a coroutine: use the graph's `aget_state`")
+        return super().get_state(*args, **kwargs)
+
+    def bulk_update_state(self, *args: Any, **kwargs: Any) -> RunnableConfig:
+        self._refuse_if_stored("a role is a coroutine: use the graph's `aupdate_state`")
+        return super().bulk_update_state(*args, **kwargs)
+
+    def get_state_history(self, *args: Any, **kwargs: Any) -> Any:
+        self._refuse_if_stored(_HISTORY_ERROR)
+        return super().get_state_history(*args, **kwargs)
+
+    def aget_state_history(self, *args: Any, **kwargs: Any) -> Any:
+        self._refuse_if_stored(_HISTORY_ERROR)
+        return super().aget_state_history(*args, **kwargs)
+
+    def _refuse_if_stored(self, problem: str) -> None:
+        """The call would see the session's private copy of a thread, which may be empty or out of date."""
+        if threads.is_stored(vars(self)["checkpointer"]):
+            raise UsageError(problem)
 
 
 def _rebuild(graph: CompiledStateGraph[Any, Any, Any, Any], settings: Settings) -> _DurableGraph:

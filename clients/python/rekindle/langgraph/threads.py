@@ -18,11 +18,14 @@ from langgraph.checkpoint.base import BaseCheckpointSaver
 from langgraph.checkpoint.memory import InMemorySaver
 
 from ..ai import steps
+from ..errors import UsageError
 from ..worker.instance import Instance
 from ..worker.scope import current_instance
 from . import values
 
 _savers: WeakKeyDictionary[Instance, dict[int, tuple[object, InMemorySaver]]] = WeakKeyDictionary()
+_in_use: WeakKeyDictionary[InMemorySaver, set[Any]] = WeakKeyDictionary()
+"""The threads that a run has loaded and not yet saved."""
 
 
 def in_session(saver: Any) -> Any:
@@ -41,13 +44,33 @@ def in_session(saver: Any) -> Any:
     return own[id(saver)][1]
 
 
+def is_stored(saver: Any) -> bool:
+    """Whether the running role reaches the threads of `saver` through steps."""
+    return in_session(saver) is not saver and not isinstance(saver, InMemorySaver)
+
+
 @contextlib.asynccontextmanager
-async def loaded(saver: Any, *configs: RunnableConfig | None) -> AsyncIterator[None]:
-    """Surrounds a run of a graph."""
+async def loaded(saver: Any, *configs: RunnableConfig | None, saves: bool = True) -> AsyncIterator[None]:
+    """Surrounds a run of a graph, or an access to its state.
+
+    Raises:
+        UsageError: The configuration names a checkpoint that is not stored.
+    """
     private, keys = in_session(saver), ensure_config(*configs).get(CONF, {})
-    if private is saver or isinstance(saver, InMemorySaver) or "thread_id" not in keys or CONFIG_KEY_TASK_ID in keys:
+    is_own = is_stored(saver) and "thread_id" in keys and CONFIG_KEY_TASK_ID not in keys
+    if not is_own or keys["thread_id"] in _in_use.setdefault(private, set()):
         yield
         return
+    _in_use[private].add(keys["thread_id"])
+    try:
+        async with _synchronized(saver, private, keys, saves):
+            yield
+    finally:
+        _in_use[private].remove(keys["thread_id"])
+
+
+@contextlib.asynccontextmanager
+async def _synchronized(saver: Any, private: InMemorySaver, keys: dict[str, Any], saves: bool) -> AsyncIterator[None]:
     thread: RunnableConfig = {"configurable": {"thread_id": keys["thread_id"], "checkpoint_ns": ""}}
 
     async def load() -> Any:
@@ -63,5 +86,11 @@ async def loaded(saver: Any, *configs: RunnableConfig | None) -> AsyncIterator[N
     if stored := values.decode(await steps.run("thread.load", load, steps.REPEATABLE, str(keys["thread_id"]))):
         checkpoint, metadata = stored
         parent = await private.aput(thread, checkpoint, metadata, checkpoint["channel_versions"])
+    elif keys.get("checkpoint_id"):
+        raise UsageError(
+            f"thread `{keys['thread_id']}` has no stored checkpoint `{keys['checkpoint_id']}`; "
+            "a session stores only the last checkpoint of each run"
+        )
     yield
-    await steps.run("thread.save", save, steps.REPEATABLE, str(keys["thread_id"]))
+    if saves:
+        await steps.run("thread.save", save, steps.REPEATABLE, str(keys["thread_id"]))

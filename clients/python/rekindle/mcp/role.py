@@ -90,15 +90,18 @@ class RoleSubject:
         ]
 
     async def call(self, name: str, arguments: dict[str, Any]) -> dict[str, Any]:
+        # A call that waits for an earlier one was made before the client saw that one's result.
+        shown = self._shown
         # Two calls must not both pass the check, because the cluster would keep the second for a later state.
         async with self._calling:
             view = await self._look()
-            shown, self._shown = self._shown, view.number
             if name not in view.allowed:
+                self._shown = view.number
                 raise InvalidRequest(
                     f"`{name}` is not allowed now and had no effect. {tools.text(self._describe(view))}"
                 )
             if view.number != shown and view.question is not None:
+                self._shown = view.number
                 raise StaleQuestion(
                     f"`{name}` had no effect, because it would answer a message that you have not seen. "
                     f"Read it and call again. {tools.text(self._describe(view))}"

@@ -50,7 +50,10 @@ def payload_of(tool: str, schema: schemas.Schema | None, arguments: dict[str, An
         raise InvalidRequest(
             f"`{tool}` had no effect, because its arguments are invalid: {error.json_path}: {error.message}"
         )
-    return schemas.tool_payload(schema, arguments)
+    try:
+        return schemas.tool_payload(schema, arguments)
+    except ValueError as problem:
+        raise InvalidRequest(f"`{tool}` had no effect, because its arguments are invalid: {problem}") from None
 
 
 def describe(session: pb.AppSession) -> dict[str, Any]:

@@ -17,7 +17,8 @@ from agents import Agent, FunctionTool, Handoff, Model, ModelProvider, RunConfig
 from openai.types.responses import ResponseTextDeltaEvent
 
 from ..ai import steps
-from ..errors import OutcomeUnknown, UsageError
+from ..codecs import exact
+from ..errors import OutcomeUnknown, PayloadError, StepTimeout, UsageError
 from . import settings
 from .protocol_tools import MessageTool, ProtocolTools
 from .settings import Settings
@@ -177,10 +178,25 @@ async def _invoke_tool(name: str, run: Settings, original: Function, context: An
     name = getattr(context, "tool_name", name)
     key = f"tool.{name}:{getattr(context, 'tool_call_id', '')}"
     options = {**run.tool_step, **run.tools.get(name, {})}
+
+    async def invoke() -> Any:
+        result = await _call(original, context, arguments)()
+        try:
+            exact.encode(result)
+        except PayloadError:
+            # The model gets this text anyway. An error would tell it to repeat a call that has succeeded.
+            return str(result)
+        return result
+
+    # The SDK's answer to an exception asks the model to try again.
     try:
-        return await steps.run(key, _call(original, context, arguments), options, parse(arguments), context.context)
+        return await steps.run(key, invoke, options, parse(arguments), context.context)
     except OutcomeUnknown:
         return steps.INTERRUPTED
+    except StepTimeout:
+        if options.get("idempotent"):
+            raise
+        return steps.TIMED_OUT
 
 
 def parse(arguments: str | None) -> Any:

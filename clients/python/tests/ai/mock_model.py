@@ -41,6 +41,7 @@ def assistant(request):
 
 class MockModel(ThreadingHTTPServer):
     daemon_threads = True
+    request_queue_size = 128
 
     def __init__(self):
         super().__init__(("127.0.0.1", 0), _Handler)

@@ -1,11 +1,13 @@
 """What all three integrations promise, on one agent with parallel tools, streaming and an approval."""
 
+import asyncio
 import importlib
 import subprocess
 import sys
 
 import pytest
 from mock_model import API_KEY, Reply, assistant
+from support import workflow
 
 import rekindle
 import rekindle.testing
@@ -67,6 +69,21 @@ def test_a_rejected_key_is_not_retried_and_is_recorded_nowhere(assist, model, se
     assert "Incorrect API key provided: ****" in str(paused.value)
     assert not any(frame.header.get("attempt", 1) > 1 for frame in sessions.frames)
     assert sessions.frames and API_KEY not in repr(sessions.frames)
+
+
+def test_parallel_runs_of_one_agent_keep_their_own_answers_on_replay(assist, model, sessions):
+    model.script = lambda request: Reply(f"about {request.prompts[0]}")
+
+    @workflow
+    async def main(ctx):
+        async def twice(topic):
+            return await assist(ctx, await assist(ctx, topic))
+
+        return await asyncio.gather(*map(twice, "abc"))
+
+    first = sessions.run(main)
+    for event in (2, 4, len(first.events["main"])):
+        assert sessions.result(sessions.again(first, Crash("main", event))) == [f"about about {it}" for it in "abc"]
 
 
 def test_importing_rekindle_loads_no_framework():

@@ -1,70 +1,31 @@
 """`ctx.allowed`, and the tools that follow the protocol."""
 
+import contextlib
 import json
 import os
 import random
-from dataclasses import dataclass
+import signal
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import agents
 import pydantic_ai
 import pytest
+from dev_cluster import DEADLINE, dev
+from guarded import Order, refunds, with_framework
 from mock_model import Reply
 from support import calling
 
 import rekindle
-import rekindle.openai_agents
 import rekindle.pydantic_ai
 from rekindle.testing import run, simulate
 
-PROTOCOL = Path(__file__).parent / "apps/refunds.scr"
-SEQUENCES = int(os.environ.get("GUARDRAIL_SEQUENCES", 10))
+FRAMEWORKS = ["pydantic_ai", "openai_agents"]
+SEQUENCES = int(os.environ.get("GUARDRAIL_SEQUENCES", 0))
 
 
-@dataclass
-class Order:
-    """Checks an order."""
-
-    id: int
-
-
-def refunds(play):
-    """Odd orders are eligible."""
-    app = rekindle.App("refunds", protocol=PROTOCOL)
-
-    @app.role("agent")
-    async def agent(ctx, prompt=""):
-        result = await play(ctx, prompt)
-        await ctx.send("billing", "close")
-        return result
-
-    @app.role("billing")
-    async def billing(ctx):
-        while (message := await ctx.receive("agent", {"check": Order, "refund": int})).label != "close":
-            await ctx.output([message.label, getattr(message.payload, "id", message.payload)])
-            if message.label == "check":
-                await ctx.send("agent", *(("eligible", 40) if message.payload.id % 2 else ("ineligible",)))
-            elif message.label == "refund":
-                await ctx.send("agent", "refunded")
-
-    return app
-
-
-@pytest.fixture(params=["pydantic_ai", "openai_agents"])
+@pytest.fixture(params=FRAMEWORKS)
 def app(request, model):
-    if request.param == "pydantic_ai":
-        capabilities = [rekindle.pydantic_ai.ProtocolTools(exclude=["close"]), rekindle.pydantic_ai.Durability()]
-        agent = pydantic_ai.Agent("openai-chat:mock", capabilities=capabilities)
-
-        async def play(ctx, prompt):
-            return (await agent.run(prompt)).output
-    else:
-        agent = agents.Agent("agent", model="mock", tools=[rekindle.openai_agents.ProtocolTools(exclude=["close"])])
-
-        async def play(ctx, prompt):
-            return (await rekindle.openai_agents.Runner.run(agent, prompt, max_turns=50)).final_output
-
-    return refunds(play)
+    return with_framework(request.param)
 
 
 def test_allowed_follows_sends_receives_and_checkpoints():
@@ -134,6 +95,7 @@ def test_the_tools_follow_the_state_and_an_illegal_call_names_the_legal_ones(app
 
 CALLS = [("check", {"id": 1}), ("check", {"id": 2}), ("check", {"id": "x"}), ("check", "{broken"), ("drop", {})]
 CALLS += [("refund", {"payload": 5}), ("refund", {"payload": 5}), ("refund", {"payload": "all"}), ("refund", {})]
+CALLS += [("check", {"id": 1, "idd": 2})]
 
 
 def legal(calls):
@@ -147,23 +109,86 @@ def legal(calls):
         yield takes_effect
 
 
+class Sequence:
+    """Random turns of a model, each with one or more calls."""
+
+    def __init__(self, seed):
+        self.seed, self.draw = seed, random.Random(seed)
+        self.turns = [
+            self.draw.choices(CALLS, k=self.draw.choice([1, 1, 2, 3])) for _ in range(self.draw.randint(1, 4))
+        ]
+        self.calls = [call for turn in self.turns for call in turn]
+        self.expected = list(legal(self.calls))
+        self.starts = {sum(map(len, self.turns[:at])): turn for at, turn in enumerate(self.turns)}
+
+    def reply(self, request):
+        self.results = request.results
+        return Reply("done", self.starts.get(len(request.results), []))
+
+    def verify(self, received):
+        """Compares what the billing role has received, and what the model was told."""
+        effects = [
+            [name, next(iter(arguments.values()), None)]
+            for (name, arguments), ok in zip(self.calls, self.expected)
+            if ok
+        ]
+        assert received == effects, self.seed
+        for result, takes_effect in zip(self.results, self.expected, strict=True):
+            is_explained = any(it in result for it in ("now allows: `", "arguments are invalid: ", "Invalid JSON"))
+            assert (result.startswith('{"sent"'), is_explained) == (takes_effect, not takes_effect), (self.seed, result)
+
+
 def test_no_random_sequence_of_calls_breaks_the_protocol(app, model):
-    for seed in range(SEQUENCES):
-        draw = random.Random(seed)
-        turns = [draw.choices(CALLS, k=draw.choice([1, 1, 2, 3])) for _ in range(draw.randint(1, 4))]
-        calls = [call for turn in turns for call in turn]
-        starts = {sum(map(len, turns[:at])): turn for at, turn in enumerate(turns)}
-        model.script = lambda it, starts=starts: Reply("done", starts.get(len(it.results), []))
-        expected = list(legal(calls))
+    for sequence in map(Sequence, range(10)):
+        model.script = sequence.reply
         model.requests.clear()
         # Each turn is an event, so the agent always has this one.
-        report = simulate(app, "go", kill=("agent", draw.randint(1, len(turns) + sum(expected))))
-        effects = [[name, next(iter(arguments.values()), None)] for (name, arguments), ok in zip(calls, expected) if ok]
-        assert report.outputs["billing"] == effects, seed
-        assert len(model.requests) == len(turns) + 1, seed
-        for result, takes_effect in zip(model.requests[-1].results, expected, strict=True):
-            is_explained = any(it in result for it in ("now allows: `", "arguments are invalid: ", "Invalid JSON"))
-            assert (result.startswith('{"sent"'), is_explained) == (takes_effect, not takes_effect), (seed, result)
+        event = sequence.draw.randint(1, len(sequence.turns) + sum(sequence.expected))
+        sequence.verify(simulate(app, "go", kill=("agent", event)).outputs["billing"])
+        assert len(model.requests) == len(sequence.turns) + 1, sequence.seed
+
+
+@pytest.mark.skipif(not SEQUENCES, reason="takes minutes; set GUARDRAIL_SEQUENCES=1000")
+@pytest.mark.parametrize("framework", FRAMEWORKS)
+def test_many_sequences_at_once_under_crashes(framework, model, tmp_path):
+    """Each agent also crashes once, because a random one of its model calls is refused."""
+    sequences, kills = [Sequence(seed) for seed in range(SEQUENCES)], []
+    crashes = {it.seed: it.draw.choice([*it.starts, len(it.calls)]) for it in sequences}
+
+    def script(request):
+        seed = int(request.prompts[0])
+        if crashes.get(seed) == len(request.results):
+            del crashes[seed]
+            return Reply("refused", status=400)
+        return sequences[seed].reply(request)
+
+    def play(sequence):
+        handle = client.start("refunds", str(sequence.seed))
+        if sequence.seed % 100 == 50:
+            pid_file = tmp_path / f"effects.{'billing' if sequence.seed % 300 == 150 else 'agent'}"
+            with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+                os.kill(int(pid_file.read_text()), signal.SIGKILL)
+                kills.append(sequence.seed)
+        assert handle.result(DEADLINE, or_paused=True) == "done"
+        sequence.verify(list(handle.outputs("billing")))
+        return len(handle.status().recoveries)
+
+    model.script = script
+    with dev(Path(__file__).parent / "apps/guarded.py", FRAMEWORK=framework) as cluster:
+        with rekindle.Client(cluster.endpoints, timeout=DEADLINE) as client, ThreadPoolExecutor(16) as pool:
+            recoveries = list(pool.map(play, sequences))
+    assert min(recoveries) >= 1 and not crashes
+    calls = [takes_effect for sequence in sequences for takes_effect in sequence.expected]
+    print(
+        f"\n{framework}: {len(sequences)} sequences, {sum(calls)} calls sent, {calls.count(False)} refused, "
+        f"{len(kills)} workers killed, {sum(recoveries)} recoveries"
+    )
+
+
+def test_a_misspelt_exclusion_is_an_error(model):
+    agent = pydantic_ai.Agent("openai-chat:mock", capabilities=[rekindle.pydantic_ai.ProtocolTools(exclude=["clsoe"])])
+    with pytest.raises(rekindle.SessionPaused, match="no message `clsoe` to exclude"):
+        run(refunds(lambda ctx, prompt: agent.run("go")))
 
 
 @pytest.mark.parametrize("answer, effects", [("approve", ["paid"]), ("reject", [])])

@@ -126,6 +126,24 @@ def test_a_thread_continues_and_a_replay_adds_nothing_to_it(saver, sessions):
     assert len(run(twice)) == (8 if saver is Database else 4)
 
 
+def test_the_state_of_a_stored_thread_is_read_and_updated_in_the_store():
+    graph = durable(single(lambda state: {"log": [len(state["log"])]}).compile(checkpointer=Database()))
+    thread = {"configurable": {"thread_id": "1"}}
+    run(workflow(lambda ctx: graph.ainvoke({"log": []}, thread)))
+
+    @workflow
+    async def later(ctx):
+        before = (await graph.aget_state(thread)).values
+        await graph.aupdate_state(thread, {"log": ["edit"]})
+        with pytest.raises(rekindle.UsageError, match="aget_state"):
+            graph.get_state(thread)
+        with pytest.raises(rekindle.UsageError, match="no stored checkpoint `gone`"):
+            await graph.ainvoke(None, {"configurable": {"thread_id": "1", "checkpoint_id": "gone"}})
+        return [before, await graph.ainvoke({"log": []}, thread)]
+
+    assert run(later) == [{"log": [0]}, {"log": [0, "edit", 2]}]
+
+
 def test_a_node_that_runs_tools_by_itself_is_not_repeated(sessions):
     graph = durable(single(lambda state: {"messages": []}, MessagesState).compile())
     call = AIMessage("", tool_calls=[{"name": "pay", "args": {}, "id": "1"}])

@@ -13,6 +13,9 @@ from dev_cluster import DEADLINE, PACKAGE, binary, eventually
 from mcp import Client, StdioServerParameters, types
 from mcp.client.streamable_http import streamable_http_client
 
+import rekindle
+from rekindle.mcp.role import RoleSubject
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
@@ -91,6 +94,26 @@ def test_an_older_client_is_notified_and_cannot_answer_a_question_that_it_has_no
 
     asyncio.run(asyncio.wait_for(play(), DEADLINE))
     assert handle.result(DEADLINE) == [70]
+
+
+def test_a_parallel_call_does_not_answer_the_question_that_the_first_one_causes(cluster):
+    handle = cluster.admin.start("desk.refunds", id="desk-4")
+
+    async def play():
+        files = {"secret_file": cluster.directory / "tls/secret", "tls_dir": cluster.directory / "tls/client"}
+        async with rekindle.AsyncClient(cluster.endpoints, timeout=DEADLINE, **files) as client:
+            clerk = RoleSubject(client, handle.id, "clerk")
+            await clerk.tools()
+            calls = clerk.call("check", {"id": 4}), clerk.call("refund", {"payload": 1})
+            checked, refused = await asyncio.gather(*calls, return_exceptions=True)
+            assert checked["sent"] == "check" and isinstance(refused, rekindle.StaleQuestion | rekindle.InvalidRequest)
+            await asyncio.to_thread(eventually, lambda: handle.status().questions)
+            await clerk.tools()
+            with pytest.raises(rekindle.InvalidRequest, match="there is no argument `amount`"):
+                await clerk.call("refund", {"payload": 1, "amount": 2})
+
+    asyncio.run(asyncio.wait_for(play(), DEADLINE))
+    handle.terminate()
 
 
 @contextlib.contextmanager

@@ -11,6 +11,7 @@ from openai import AsyncOpenAI
 from support import calling, workflow
 
 import rekindle
+from rekindle.ai.steps import TIMED_OUT
 from rekindle.openai_agents import Runner
 from rekindle.testing import run, simulate
 from rekindle.testing.plan import Crash
@@ -55,6 +56,51 @@ def test_hand_offs_and_tools_are_steps_whose_changes_a_replay_repeats(model, ses
     steps = ["model", "handoff.seats", "model", "tool.pick", "model"]
     assert replayed(sessions, model, main) == ([True, "3A", "FL-1"], steps)
     assert calls == ["handoff"]
+
+
+@dataclass
+class Journey:
+    trip: Trip
+    stops: list
+    failures: int = 0
+
+
+def test_a_replay_changes_the_same_objects_as_a_tool_that_failed(model, sessions):
+    @function_tool
+    def pick(ctx: RunContextWrapper[Journey]) -> str:
+        ctx.context.trip.seat = "3A"
+        ctx.context.stops = [*ctx.context.stops, "Lisbon"]
+        ctx.context.failures += 1
+        raise ConnectionError("sold out")
+
+    model.script = calling(("pick", {}))
+
+    @workflow
+    async def main(ctx):
+        journey = Journey(trip := Trip(), stops := ["Oslo"])
+        await Runner.run(Agent("seats", model="mock", tools=[pick]), "a seat", context=journey)
+        return [trip.seat, stops, journey.stops, journey.failures]
+
+    assert replayed(sessions, model, main)[0] == ["3A", ["Oslo"], ["Oslo", "Lisbon"], 1]
+
+
+def test_the_model_is_not_told_to_repeat_a_tool_that_may_have_succeeded(model):
+    class Receipt:
+        def __str__(self):
+            return "receipt 7"
+
+    @function_tool
+    def pay() -> object:
+        return Receipt()
+
+    @function_tool
+    async def ship() -> None:
+        await asyncio.Future()
+
+    model.script = calling(("pay", {}), ("ship", {}))
+    agent = Agent("shop", model="mock", tools=[pay, ship])
+    main = workflow(lambda ctx: _output(Runner.run(agent, "buy", tools={"ship": {"timeout": 0.01}})))
+    assert run(main) == f"receipt 7|{TIMED_OUT}"
 
 
 def test_an_agent_as_a_tool_and_a_guardrail_are_recorded(model, sessions):
