@@ -33,7 +33,7 @@ def settings(
     if restart_every is not None:
         keys |= _period(restart_every)
     if restart_above is not None:
-        keys["restart_above_bytes"] = _size(restart_above)
+        keys["restart_above_bytes"] = size(restart_above, "restart_above")
     if relies_on is not None:
         roles = [relies_on] if isinstance(relies_on, str) else relies_on
         if not isinstance(roles, Sequence) or not all(isinstance(role, str) for role in roles):
@@ -55,10 +55,11 @@ def _period(value: Duration | int) -> dict[str, int]:
         ) from None
 
 
-def _size(value: int | str) -> int:
-    size = value if type(value) is int else -1
+def size(value: int | str, keyword: str) -> int:
+    """Converts the value of a keyword to bytes."""
+    count = value if type(value) is int else -1
     if isinstance(value, str) and (match := re.fullmatch(r"\s*(\d+(?:\.\d+)?)\s*([a-z]*)\s*", value.lower())):
-        size = round(float(match[1]) * _UNITS[match[2] or "b"]) if (match[2] or "b") in _UNITS else -1
-    if not 0 <= size < 1 << 63:
-        raise AppError(f'`restart_above` must be a number of bytes or a size such as "2GiB", but is {value!r}')
-    return size
+        count = round(float(match[1]) * _UNITS[match[2] or "b"]) if (match[2] or "b") in _UNITS else -1
+    if not 0 <= count < 1 << 63:
+        raise AppError(f'`{keyword}` must be a number of bytes or a size such as "2GiB", but is {value!r}')
+    return count

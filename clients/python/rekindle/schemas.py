@@ -164,8 +164,13 @@ def tool_payload(payload: Schema | None, arguments: Mapping[str, Any]) -> Any:
     """The payload in the arguments of a `tool_schema`.
 
     Raises:
-        ValueError: The argument `payload` is missing.
+        ValueError: An argument is unknown, or the argument `payload` is missing.
     """
+    # A decoder would ignore a misspelt field, and use the default of the one that was meant.
+    schema = tool_schema(payload)
+    if (unknown := arguments.keys() - schema["properties"].keys()) and not schema.get("additionalProperties"):
+        known = ", ".join(f"`{name}`" for name in schema["properties"]) or "none"
+        raise ValueError(f"there is no argument `{min(unknown)}`; the arguments are: {known}")
     if payload is None or "properties" in payload:
         return None if payload is None else dict(arguments)
     if "payload" not in arguments:

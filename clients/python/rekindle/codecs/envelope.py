@@ -29,6 +29,28 @@ scan: Callable[[str, int], tuple[Any, int]] = vars(json.JSONDecoder())["scan_onc
 """Parses the JSON value at an index and returns its end too. Raises `StopIteration` if no value starts there."""
 
 
+def _refuse(value: Any) -> Any:
+    raise TypeError
+
+
+# `json` builds such an encoder for each call, which takes longer than encoding a small value.
+_make_encoder: Any = getattr(json.encoder, "c_make_encoder", None)
+dump_pieces = _make_encoder and _make_encoder(
+    None, _refuse, json.encoder.encode_basestring, None, ":", ",", False, False, False
+)
+"""Given a value and 0, returns the pieces of its compact JSON. None if the interpreter lacks the C encoder."""
+
+
+def parse(text: str) -> Any:
+    """Like `json.loads`, but faster for small documents."""
+    try:
+        value, end = scan(text, 0)
+    except StopIteration:
+        end = -1
+    # Surrounding whitespace and errors take the slower way.
+    return value if end == len(text) else json.loads(text)
+
+
 def size(encoded: Encoded) -> int:
     """The length of the body."""
     parts = encoded[1]
@@ -42,9 +64,11 @@ def join(encoded: Encoded) -> tuple[str, bytes]:
 
 def dump(document: Any, default: Callable[[Any], Any] | None = None) -> bytes:
     """Serialises compact UTF-8 JSON."""
-    text = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=default).encode(
-        document
-    )
+    if default is None and dump_pieces:
+        text = "".join(dump_pieces(document, 0))
+    else:
+        encoder = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=default)
+        text = encoder.encode(document)
     # For a lone surrogate, Python's escape is also JSON's.
     return text.encode(errors="backslashreplace")
 

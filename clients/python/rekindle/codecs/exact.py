@@ -8,12 +8,12 @@ from __future__ import annotations
 import collections
 import dataclasses
 import io
-import json
 import types
 from collections.abc import Callable, Iterable
 from datetime import date, datetime, time, timedelta, timezone
 from enum import Enum
 from functools import lru_cache, partial
+from math import isfinite
 from typing import Any
 
 from ..errors import PayloadError, summary
@@ -25,6 +25,7 @@ from .references import name_of, resolve, variable_of
 EXACT = "application/vnd.rekindle.exact"
 
 _IMMUTABLE_TYPE, _HEAP_TYPE = 1 << 8, 1 << 9
+_TEXT = frozenset({str})
 
 Encoder = Callable[[Any, Writer], Any]
 
@@ -37,8 +38,10 @@ def encode(value: Any, set_order: bool = False) -> Encoded:
     """
     if value is None:
         return "", ()
-    writer = Writer(set_order)
     try:
+        if _is_json((value,)):
+            return JSON, (envelope.dump(value),)
+        writer = Writer(set_order)
         return writer.finish(EXACT, envelope.dump(_walk(value, writer)))
     except RecursionError:
         raise PayloadError("cannot encode a value that contains itself or is nested too deeply") from None
@@ -53,11 +56,28 @@ def decode(content_type: str, body: Body) -> Any:
     if not content_type:
         return None
     try:
-        return json.loads(body.decode()) if content_type == JSON else envelope.read(body, _KINDS)
+        return envelope.parse(body.decode()) if content_type == JSON else envelope.read(body, _KINDS)
     except PayloadError:
         raise
     except Exception as error:
         raise PayloadError(f"a recorded value does not decode: {summary(error)}") from error
+
+
+def _is_json(items: Iterable[Any]) -> bool:
+    """Whether `_walk` would only copy these values."""
+    for item in items:
+        cls = type(item)
+        if cls is str or cls is bool or item is None:
+            continue
+        if cls is int:
+            is_json = item.bit_length() <= 64
+        elif cls is dict:
+            is_json = TAG not in item and _TEXT.issuperset(map(type, item)) and _is_json(item.values())
+        else:
+            is_json = _is_json(item) if cls is list else cls is float and isfinite(item)
+        if not is_json:
+            return False
+    return True
 
 
 def _walk(value: Any, writer: Writer) -> Any:

@@ -17,7 +17,8 @@ MESSAGE_BYTES = 256 << 20
 
 def check_size(encoded: Encoded, what: str, limit_bytes: int = VALUE_BYTES) -> Encoded:
     """Returns `encoded`, or raises `PayloadTooLarge`."""
-    actual = size(encoded)
+    parts = encoded[1]
+    actual = len(parts[0]) if len(parts) == 1 else size(encoded)
     if actual > limit_bytes:
         raise PayloadTooLarge(
             f"{what} has {actual:,} bytes, but the limit is {limit_bytes >> 20} MiB ({limit_bytes:,} bytes); "

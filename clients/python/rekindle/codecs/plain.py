@@ -13,7 +13,7 @@ from typing import Any
 
 from ..errors import PayloadError, summary
 from . import envelope
-from .envelope import JSON, TAG, Body, Encoded, Writer
+from .envelope import JSON, TAG, Body, Encoded, Writer, dump_pieces
 
 BYTES = "application/octet-stream"
 BINARY = "application/vnd.rekindle.binary"
@@ -32,17 +32,6 @@ class JsonText(str):
     """A whole payload that is already JSON. Parsing and encoding it again would round its numbers."""
 
 
-def _refuse(value: Any) -> Any:
-    raise TypeError
-
-
-# `json` builds such an encoder for each call, which takes longer than encoding a small value.
-_make_encoder: Any = getattr(json.encoder, "c_make_encoder", None)
-_dump_json = _make_encoder and _make_encoder(
-    None, _refuse, json.encoder.encode_basestring, None, ":", ",", False, False, False
-)
-
-
 def encode(value: Any) -> Encoded:
     """Encodes a value.
 
@@ -55,9 +44,9 @@ def encode(value: Any) -> Encoded:
         return JSON, (b"%d" % value,)
     if type(value) is bytes:
         return BYTES, (value,)
-    if type(value) in _JSON_TYPES and _dump_json:
+    if type(value) in _JSON_TYPES and dump_pieces:
         try:
-            return JSON, ("".join(_dump_json(value, 0)).encode(),)
+            return JSON, ("".join(dump_pieces(value, 0)).encode(),)
         except (TypeError, ValueError, RecursionError):
             pass
     if type(value) is JsonText:
@@ -83,7 +72,7 @@ def parse(content_type: str, body: Body) -> Any:
     """Parses a payload. A body of an unknown content type is returned as bytes."""
     try:
         if content_type == JSON:
-            return _parse_json(body.decode())
+            return envelope.parse(body.decode())
         if content_type == BINARY:
             return envelope.read(body, {})
         if not content_type:
@@ -94,15 +83,6 @@ def parse(content_type: str, body: Body) -> Any:
         return body.decode() if media_type.startswith("text/") else bytes(body)
     except Exception as error:
         raise PayloadError(f"malformed {content_type}: {summary(error)}") from None
-
-
-def _parse_json(text: str) -> Any:
-    try:
-        value, end = envelope.scan(text, 0)
-    except StopIteration:
-        end = -1
-    # Surrounding whitespace and errors take the slower way.
-    return value if end == len(text) else json.loads(text)
 
 
 def lineage(cls: type) -> set[str]:

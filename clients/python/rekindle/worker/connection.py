@@ -19,9 +19,11 @@ from typing import Any
 
 from ..codecs.envelope import Body, Part, scan
 from .buffers import BufferPool
-from .introspection import has_ready_callbacks, run_ready_callbacks
+from .introspection import has_ready_callbacks, run_ready_callbacks, time_until_work
 
 Header = dict[str, Any]
+WaitForInput = Callable[[int, float | None], bool]
+"""Waits for the loop's I/O, at most so many seconds. Returns whether the only event is input on this descriptor."""
 
 PREFIX = struct.Struct(">QII")
 _READ_BYTES = 256 << 10
@@ -35,13 +37,14 @@ _NO_CONTEXT = contextvars.Context()
 class Connection:
     """Reads frames as they arrive, and writes the frames of one loop iteration at once."""
 
-    def __init__(self, stream: socket.socket, loop: asyncio.AbstractEventLoop) -> None:
+    def __init__(self, stream: socket.socket, loop: asyncio.AbstractEventLoop, wait_for_input: WaitForInput) -> None:
         stream.setblocking(False)
         with contextlib.suppress(OSError):
             stream.setsockopt(socket.SOL_SOCKET, socket.SO_SNDBUF, 4 << 20)
         self.closed: asyncio.Future[None] = loop.create_future()
         self._socket = stream
         self._loop = loop
+        self._wait_for_input = wait_for_input
         self._buffer = memoryview(bytearray(_READ_BYTES))
         self._partial = b""
         # A large body is read straight into its own buffer, which arrays then share.
@@ -82,7 +85,7 @@ class Connection:
         head = header.encode()
         if not parts:
             self._batch.append(PREFIX.pack(instance, len(head), 0) + head)
-        elif (length := sum(map(len, parts))) < _LARGE_BYTES:
+        elif (length := len(parts[0]) if len(parts) == 1 else sum(map(len, parts))) < _LARGE_BYTES:
             self._batch.append(b"".join((PREFIX.pack(instance, len(head), length), head, *parts)))
         elif length >= _SHARED_BYTES and self._write_shared(PREFIX.pack(instance, len(head), 0) + head, parts, length):
             return
@@ -180,6 +183,15 @@ class Connection:
         return True
 
     def _on_readable(self) -> None:
+        """While frames are the loop's only work, waits for the next ones here, which is cheaper than an iteration."""
+        descriptor = self._socket.fileno()
+        while self._serve() and not self.closed.done():
+            timeout = time_until_work(self._loop)
+            if (timeout is not None and timeout <= 0) or not self._wait_for_input(descriptor, timeout):
+                return
+
+    def _serve(self) -> bool:
+        """Handles the frames that have arrived. Returns whether the iteration has no other callback."""
         self._batch_deadline = time.monotonic() + _MAX_BATCH_SECONDS
         is_last_callback = not has_ready_callbacks(self._loop)
         try:
@@ -200,6 +212,7 @@ class Connection:
             self._flush()
         elif not self._flush_scheduled:
             self._schedule_flush()
+        return is_last_callback
 
     def _read_into(self, buffer: memoryview) -> int:
         count = self._socket.recv_into(buffer)
@@ -210,13 +223,13 @@ class Connection:
     def _read_frames(self) -> None:
         data = self._partial + self._buffer[: self._read_into(self._buffer)]
         start, available = 0, len(data)
-        while available - start >= PREFIX.size:
+        while (header_start := start + PREFIX.size) <= available:
             instance, header_length, body_length = PREFIX.unpack_from(data, start)
-            body_start = start + PREFIX.size + header_length
+            body_start = header_start + header_length
             end = body_start + body_length
             if end > available and (body_length < _LARGE_BYTES or body_start > available):
                 break
-            header = scan(data[start + PREFIX.size : body_start].decode(), 0)[0]
+            header = scan(data[header_start:body_start].decode(), 0)[0]
             if end > available:
                 body = bytearray(body_length)
                 self._large, self._large_filled = (instance, header, body), available - body_start

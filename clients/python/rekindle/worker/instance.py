@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import inspect
 import json
 import sys
 import time
+import weakref
 from collections import deque
 from collections.abc import Callable, Sequence
 from json.encoder import encode_basestring_ascii as quote
@@ -25,12 +25,13 @@ from .inbox import Inbox
 from .introspection import Answer
 from .mailbox import Mailbox
 from .position import Position
-from .progress import NoState, Progress
+from .progress import Progress
 from .scope import current_instance
 from .steps import Step
 from .tasks import RoleTask
 
 if TYPE_CHECKING:
+    from ..app import Role
     from .host import Host
     from .spans import RoleSpan
 
@@ -39,7 +40,6 @@ _FRAME_COST_BYTES = 64
 _RECANCEL_INTERVAL = 0.05
 _UNWIND_ITERATIONS = 20
 _TIME_SLICE = 0.01
-_LOCAL_CHECKPOINT_INTERVAL = 0.1
 _LOG_CHARACTERS = 16_000
 _NO_VALUE: Encoded = ("", ())
 _SPREAD_CANCELLATION: tuple[str, Header, Body] = ("spread", {}, b"")
@@ -73,8 +73,9 @@ class Instance:
         """The app or workflow that the session runs."""
         self.position = Position(start)
         self.mailbox = Mailbox()
-        self.inbox = Inbox(self)
-        self.context: Context | None = None
+        self.inbox = Inbox(weakref.proxy(self))
+        self._role: Role | None = None
+        self._context: Context | None = None
         self.timers: dict[int, Answer] = {}
         self.steps: dict[int, Step] = {}
         """By the request of their current attempt or backoff."""
@@ -110,12 +111,18 @@ class Instance:
         self._answers: deque[tuple[str, Header, Body]] = deque()
         self._concurrent = False
         self._slice_end = time.monotonic() + _TIME_SLICE
-        self._local_checkpoint_at = time.monotonic() + _LOCAL_CHECKPOINT_INTERVAL
         self._changed: Answer | None = None
         context = host.context.copy()
         context.run(current_instance.set, self)
         self._main = context.run(asyncio.Task, self._live(input, checkpoint), loop=self.loop)
         self._tasks: set[RoleTask] = set()
+
+    @property
+    def context(self) -> Context | None:
+        """None until the role's function is called. Code that outlives the role gets one whose calls raise."""
+        if self._context is None and self._role is not None:
+            return Context(self, self._role, None)
+        return self._context
 
     # Frames to the agent
 
@@ -185,20 +192,10 @@ class Instance:
         self.write(header)
         self._abort(is_abandoned=True, failure=header)
 
-    def checkpoint_locally(self, state: NoState | None) -> None:
-        """Tells the agent where a role without state is, so that a crash repeats only the round that it interrupts."""
-        now = time.monotonic()
-        # The copies of a voting role would each choose their own moments.
-        if now < self._local_checkpoint_at or self.compensations or self.timers or "replica" in self.start:
-            return
-        if self.can_checkpoint():
-            self._local_checkpoint_at = now + _LOCAL_CHECKPOINT_INTERVAL
-            content_type, parts = self.progress.save(state, None, [])
-            self.write(f'{{"type":"checkpoint","content_type":"{content_type}","local":true}}', parts)
-
     def _spend(self, fields: str, encoded: Encoded) -> None:
-        self._credit_bytes -= codecs.size(encoded) + _FRAME_COST_BYTES
-        self.write(f'{{{fields},"content_type":"{encoded[0]}"}}', encoded[1])
+        content_type, parts = encoded
+        self._credit_bytes -= (len(parts[0]) if len(parts) == 1 else codecs.size(encoded)) + _FRAME_COST_BYTES
+        self.write(f'{{{fields},"content_type":"{content_type}"}}', parts)
 
     def _grant_credit(self) -> None:
         if self._credit_bytes > 0 and self._credit_waiters and not self._credit_waiters[0].done():
@@ -221,7 +218,7 @@ class Instance:
             self.stops_at_checkpoint |= bool(header.get("stop"))
         elif kind == "abort":
             if header.get("abandoned"):
-                for step in list(self.running_steps):
+                for step in dict.fromkeys((*self.steps.values(), *self.running_steps)):
                     step.outlive_round()
             self._abort(header.get("abandoned", False))
         elif self._answers or kind == "cancel" or (self._concurrent and kind != "run"):
@@ -237,15 +234,16 @@ class Instance:
         return bool(self._answers)
 
     def _deliver(self, kind: str, header: Header, body: Body) -> None:
-        self.now_ms = max(self.now_ms, header.get("now") or 0)
+        if (now_ms := header.get("now")) and now_ms > self.now_ms:
+            self.now_ms = now_ms
         if self.span is not None:
             self.span.note_frame(kind)
         if kind != "run":
             self.woken_by_timer = None
         if kind == "message":
             if "taken" in header:
-                self.progress.taken = header["taken"]
-            self.position.state = header.get("state")
+                self.progress.note_taken(header["taken"])
+            self.position.note_message(header.get("state"))
             self.mailbox.deliver(header, body)
         elif kind == "cancel":
             self._cancel(header.get("reason") or "the session was cancelled")
@@ -363,6 +361,9 @@ class Instance:
                 self._send_done(_NO_VALUE, None)
             if not self.aborted:
                 self._leave()
+                # Without these cycles, the instance is freed at once and the collector rarely runs.
+                self._context = None
+                current_instance.set(None)
         except GeneratorExit:
             raise
         except BaseException as error:
@@ -420,13 +421,14 @@ class Instance:
             arguments = role.arguments(self.start.get("content_type", ""), input)
         except PayloadError as error:
             raise TerminalError(f"the input of role `{role.name}` does not decode: {error}") from None
-        self.progress.source = getattr(getattr(inspect.unwrap(role.function), "__code__", None), "co_filename", "")
+        self.progress.source = role.source
         restored = None
         if checkpoint is not None:
             restored, self.compensations = self.progress.restore(*checkpoint)
-        known = {compensation.order for compensation in self.compensations}
-        self.compensations += [Compensation.adopt(*it) for it in self._adopted if it[0]["order"] not in known]
-        self._adopted = ()
+        if self._adopted:
+            known = {compensation.order for compensation in self.compensations}
+            self.compensations += [Compensation.adopt(*it) for it in self._adopted if it[0]["order"] not in known]
+            self._adopted = ()
         if self.start.get("undo") == "only":
             self._start_span()
             return _NO_VALUE
@@ -436,8 +438,8 @@ class Instance:
             self._start_span()
             if self.recovery is not None and (hook := self.app.recovery_hooks.get(role.name)):
                 await hooks.call(hook, self.recovery)
-            self.context = Context(self, role, restored)
-            value = await role.function(self.context, *arguments)
+            self._role, self._context = role, Context(self, role, restored)
+            value = await role.function(self._context, *arguments)
         finally:
             self._in_role = False
         if role is not self.app.first_role:
@@ -533,5 +535,7 @@ class Instance:
                 await asyncio.wait(remaining, timeout=_RECANCEL_INTERVAL)
             else:
                 await asyncio.sleep(_RECANCEL_INTERVAL)
+        if self.stragglers and not is_abandoned:
+            await stragglers.wait(self)
         self.host.write(self.id, '{"type":"aborted"}', ())
         self._leave(failure)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
+import time
 from collections.abc import Collection, Iterator
 from types import FrameType
 from typing import TYPE_CHECKING, Any
@@ -33,6 +34,14 @@ def run_ready_callbacks(loop: Any) -> None:
         handle = ready.popleft()
         if not handle._cancelled:
             handle._run()
+
+
+def time_until_work(loop: Any) -> float | None:
+    """How long the loop would wait for I/O in its next iteration. None stands for no limit."""
+    if loop._ready or loop._stopping:
+        return 0
+    timers = loop._scheduled
+    return timers[0]._when - time.monotonic() if timers else None
 
 
 def runnable_instances(loop: Any) -> set[Instance | None]:

@@ -32,6 +32,7 @@ _LIBRARIES = (os.path.dirname(os.__file__) + os.sep, os.path.dirname(os.path.dir
 _MAX_PROCESS_OBJECTS = 5000
 _MAX_PROCESS_MEMBERS = 500
 _MIN_TABLE_ROWS = 32
+_MAX_SMALL_ITEMS = 256
 _FIRST_ARGUMENT = 2
 """A step's function and its lookup precede the arguments."""
 
@@ -83,7 +84,8 @@ class _Table:
 class Watch:
     """The contents of a step's objects at the start of an attempt."""
 
-    def __init__(self, roots: tuple[Any, ...], process_state: dict[int, Any]) -> None:
+    def __init__(self, roots: tuple[Any, ...], process_state: dict[int, Any], copies: dict[int, Any]) -> None:
+        """`copies` has, by id, the earlier contents of objects that may have changed already."""
         self._process_state = process_state
         self._paths: dict[int, Path] = {}
         self._objects: list[tuple[Any, _Kind, list[Any]]] = []
@@ -94,12 +96,13 @@ class Watch:
             kind = _kind_of(value)
             if kind is None or id(value) in self._paths or id(value) in process_state:
                 continue
-            items = kind.read(value)
+            items = kind.read(copies.get(id(value), value))
             if kind is _OBJECT and _holds_resource(items):
                 continue
             self._paths[id(value)] = path
             self._objects.append((value, kind, items))
-            if not _SCALARS.issuperset(map(type, items)) and not self._add_table(items, path):
+            # A table reads the current contents of its rows.
+            if not _SCALARS.issuperset(map(type, items)) and (copies or not self._add_table(items, path)):
                 pending += [(item, (*path, at)) for at, item in enumerate(items) if type(item) not in _SCALARS]
 
     def changes(self, is_shared: bool) -> list[_Change]:
@@ -139,7 +142,55 @@ class Watch:
         return True
 
     def _reaches(self, items: list[Any], ids: set[int]) -> bool:
-        return not ids.isdisjoint(Watch(tuple(items), self._process_state)._paths)
+        return not ids.isdisjoint(Watch(tuple(items), self._process_state, {})._paths)
+
+
+class SmallWatch:
+    """Copies of a few small lists and dicts. Few steps change them, so it builds a `Watch` only if one has."""
+
+    __slots__ = ("_copies", "_outliving", "_roots")
+
+    def __init__(self, roots: tuple[Any, ...], outliving: list[Any], copies: list[tuple[Any, Any]]) -> None:
+        self._roots, self._outliving, self._copies = roots, outliving, copies
+
+    def changes(self, is_shared: bool) -> list[_Change]:
+        """See `Watch.changes`."""
+        for value, copy in self._copies:
+            is_same = len(value) == len(copy) and all(map(is_, value, copy))
+            if not is_same or (type(copy) is dict and not all(map(is_, value.values(), copy.values()))):
+                copies = {id(value): copy for value, copy in self._copies}
+                return Watch(self._roots, _by_id(self._outliving), copies).changes(is_shared)
+        return []
+
+
+def watch(roots: tuple[Any, ...], outliving: list[Any]) -> Watch | SmallWatch:
+    """Starts to watch a step's function, lookup and arguments, except for the result of `process_state`."""
+    copies = _small_copies(roots)
+    return Watch(roots, _by_id(outliving), {}) if copies is None else SmallWatch(roots, outliving, copies)
+
+
+def _small_copies(roots: tuple[Any, ...]) -> list[tuple[Any, Any]] | None:
+    """Returns each list and dict with a shallow copy, or None if the roots lead to anything else or to too much."""
+    function, lookup, *pending = roots
+    if type(function) is not FunctionType or function.__closure__ or function.__defaults__ or lookup is not None:
+        return None
+    copies = []
+    for value in pending:
+        cls = type(value)
+        if cls in _SCALARS:
+            continue
+        if (cls is not dict and cls is not list) or len(pending) + len(value) > _MAX_SMALL_ITEMS:
+            return None
+        copy = value.copy()
+        copies.append((value, copy))
+        pending += copy
+        if cls is dict:
+            pending += copy.values()
+    return copies
+
+
+def _by_id(objects: list[Any]) -> dict[int, Any]:
+    return dict(zip(map(id, objects), objects))
 
 
 def may_change(function: Callable[..., Any], arguments: Iterable[Any]) -> bool:
@@ -148,8 +199,8 @@ def may_change(function: Callable[..., Any], arguments: Iterable[Any]) -> bool:
     return not (is_plain and _SCALARS.issuperset(map(type, arguments)))
 
 
-def process_state(role: Callable[..., Any] | None, step: Callable[..., Any], loaded: Any) -> dict[int, Any]:
-    """By id, the objects that outlive a role: global variables, those around its function, and `ctx.loaded`."""
+def process_state(role: Callable[..., Any] | None, step: Callable[..., Any], loaded: Any) -> list[Any]:
+    """The objects that outlive a role: global variables, those around its function, and `ctx.loaded`."""
     objects, functions = [loaded, *getattr(step, "__globals__", {}).values()], [role]
     seen: set[int] = set()
     while functions:
@@ -159,7 +210,7 @@ def process_state(role: Callable[..., Any] | None, step: Callable[..., Any], loa
             for cell in function.__closure__ or ():
                 objects += (cell, *_CELL.read(cell))
                 functions += _CELL.read(cell)
-    return dict(zip(map(id, objects), objects))
+    return objects
 
 
 def _with_members(objects: dict[int, Any]) -> set[int]:

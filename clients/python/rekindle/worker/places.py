@@ -6,7 +6,7 @@ import asyncio
 import os
 import sys
 from collections.abc import Callable, Iterator
-from functools import cache, partial
+from functools import cache, lru_cache, partial
 from types import FrameType
 from typing import TYPE_CHECKING, Any
 from zlib import crc32
@@ -32,8 +32,13 @@ def app_frames() -> Iterator[FrameType]:
 
 def caller() -> str | None:
     """The innermost line of the app, such as `app.py:12`. None if a call of the context is a task of its own."""
-    frame = next(app_frames(), None)
-    return None if frame is None else name(frame.f_code.co_filename, frame.f_lineno)
+    # Every step comes here, and a loop is faster than `app_frames`.
+    frame: FrameType | None = sys._getframe(1)
+    while frame is not None and (file := frame.f_code.co_filename) != _EVENTS:
+        if not file.startswith((_PACKAGE, _ASYNCIO)):
+            return name(file, frame.f_lineno)
+        frame = frame.f_back
+    return None
 
 
 def definition(function: Callable[..., Any]) -> str | None:
@@ -42,6 +47,7 @@ def definition(function: Callable[..., Any]) -> str | None:
     return None if code is None else name(code.co_filename, code.co_firstlineno)
 
 
+@lru_cache(maxsize=4096)
 def name(file: str, line: int) -> str:
     """Leaves out the directory, which differs between hosts."""
     return printable(f"{os.path.basename(file)}:{line}")

@@ -8,6 +8,8 @@ from typing import NamedTuple
 from ..errors import UsageError
 from .connection import Header
 
+_MAX_UNFOLLOWED_SENDS = 64
+
 
 class Edge(NamedTuple):
     """A message of the role. The peer `W[*]` stands for a multicast."""
@@ -26,13 +28,32 @@ class Position:
     def __init__(self, start: Header) -> None:
         self._role: str = start["role"]
         self._machine: Header | None = start.get("machine")
-        self.state: int | None = start.get("state")
+        self._state: int | None = start.get("state")
+        self._sends: list[tuple[str, str]] = []
+        """Those since `_state`. Few roles ask for their state, so they are followed only on demand."""
+
+    @property
+    def state(self) -> int | None:
         """None inside the lanes of a `par` or of a family."""
+        self._follow_sends()
+        return self._state
+
+    def note_message(self, state: int | None) -> None:
+        """Takes the state that the agent gives with a message."""
+        self._state = state
+        self._sends.clear()
 
     def note_send(self, to: str, label: str) -> None:
         """Follows a message that the role sends."""
-        if self.state is not None:
-            self.state = self._targets.get((self.state, to.removesuffix("[*]"), label))
+        self._sends.append((to, label))
+        if len(self._sends) > _MAX_UNFOLLOWED_SENDS:
+            self._follow_sends()
+
+    def _follow_sends(self) -> None:
+        for to, label in self._sends:
+            if self._state is not None:
+                self._state = self._targets.get((self._state, to.removesuffix("[*]"), label))
+        self._sends.clear()
 
     def sends(self) -> list[Edge]:
         """The messages that the role may send now.

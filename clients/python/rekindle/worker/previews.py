@@ -27,34 +27,50 @@ def arguments(function: Callable[..., Any], positional: tuple[Any, ...], keyword
     """Describes the arguments of a call, such as `"ada", amount=5`."""
     if isinstance(function, partial):
         positional, keywords = (*function.args, *positional), {**function.keywords, **keywords}
-    return _render([*(("", it) for it in positional), *((f"{name}=", it) for name, it in keywords.items())])
+    if not keywords:
+        return _render(positional, None)
+    return _render((*positional, *keywords.values()), [""] * len(positional) + [f"{name}=" for name in keywords])
 
 
 def value(result: Any) -> str:
     """Describes one value."""
-    return _render([("", result)])
+    return _render((result,), None)
 
 
-def _render(items: Iterable[tuple[str, Any]]) -> str:
+def _render(items: Iterable[Any], prefixes: Iterable[str] | None) -> str:
     try:
-        text = _join(items, _CHARACTERS, 0)
+        text = _join(items, prefixes, _CHARACTERS, 0)
     except Exception as error:
         # For example, a thread has changed a container meanwhile.
         text = f"<no preview: {type(error).__name__}>"
     text = text if len(text) <= _CHARACTERS else text[: _CHARACTERS - 1] + "…"
     # The agent rejects a frame with a lone surrogate.
-    return text.encode(errors="backslashreplace").decode()
+    return text if text.isascii() else text.encode(errors="backslashreplace").decode()
 
 
-def _join(items: Iterable[tuple[str, Any]], room: int, depth: int) -> str:
+def _join(items: Iterable[Any], prefixes: Iterable[str] | None, room: int, depth: int) -> str:
     parts: list[str] = []
-    for prefix, item in items:
+    prefix = None if prefixes is None else iter(prefixes)
+    for item in items:
         if room <= 0 or depth > _DEPTH:
             parts.append("…")
             break
-        parts.append(prefix + _describe(item, room, depth + 1))
+        text = _describe(item, room, depth + 1)
+        parts.append(text if prefix is None else next(prefix) + text)
         room -= len(parts[-1]) + 2
     return ", ".join(parts)
+
+
+def _mapping(item: dict[Any, Any], room: int, depth: int) -> str:
+    parts: list[str] = []
+    for key, member in dict.items(item):
+        if room <= 0 or depth > _DEPTH:
+            parts.append("…")
+            break
+        text = f"{_describe(key, room, depth + 1)}: {_describe(member, room, depth + 1)}"
+        parts.append(text)
+        room -= len(text) + 2
+    return f"{{{', '.join(parts)}}}"
 
 
 def _describe(item: Any, room: int, depth: int) -> str:
@@ -63,16 +79,16 @@ def _describe(item: Any, room: int, depth: int) -> str:
         return quote(item) if len(item) <= _TEXT_CHARACTERS else quote(item[:_TEXT_CHARACTERS] + "…")
     if item is None or cls is bool or cls is float or (cls is int and item.bit_length() <= 256):
         return repr(item)
-    if cls in (bytes, bytearray):
-        return repr(bytes(item)) if len(item) <= 32 else f"<{len(item)} bytes>"
     if issubclass(cls, dict):
-        pairs = ((f"{_join([('', key)], room, depth)}: ", member) for key, member in dict.items(item))
-        return f"{{{_join(pairs, room, depth)}}}"
-    if (names := _fields(cls)) is not None:
-        return f"{cls.__name__}({_join(((f'{name}=', getattr(item, name)) for name in names), room, depth)})"
+        return _mapping(item, room, depth)
     for base, brackets in _BRACKETS:
         if cls is base:
-            return brackets[0] + _join((("", member) for member in item), room, depth) + brackets[1]
+            return f"{brackets[0]}{_join(item, None, room, depth)}{brackets[1]}"
+    if cls in (bytes, bytearray):
+        return repr(bytes(item)) if len(item) <= 32 else f"<{len(item)} bytes>"
+    if (names := _fields(cls)) is not None:
+        members = _join((getattr(item, name) for name in names), (f"{name}=" for name in names), room, depth)
+        return f"{cls.__name__}({members})"
     if issubclass(cls, Enum):
         return f"{cls.__name__}.{item.name}"
     module = cls.__module__.partition(".")[0]

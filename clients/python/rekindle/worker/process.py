@@ -35,7 +35,7 @@ def serve(file: str, module: str | None = None, variable: str | None = None) -> 
     app = load(file, module, variable)
     logs.install(loop)
     mistakes.report_missing_awaits()
-    connection = Connection(stream, loop)
+    connection = Connection(stream, loop, selector.wait_for_input)
     host = Host(app, loop, connection.write)
     if role := os.environ.get("REKINDLE_WORKER_ROLE"):
         loop.run_until_complete(host.loader.load(role))

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable
-from functools import partial
+from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
@@ -83,10 +83,23 @@ class Progress:
         self._stop: Stop | None = None
         """Where the restored checkpoint was saved, if the code is still the same."""
         self._passed: set[Site] = set()
-        self._uuid_draws = Draws(lambda: self._uuids, partial(setattr, self, "_uuids"))
-        self._random_draws = Draws(lambda: self._random and self._random.getstate(), self._set_random)
-        self._readings = Readings()
         self._directory: SavedDirectory | None = None
+        self._has_draws = False
+        """Most roles never draw or restore, and then need neither of the `Draws`."""
+
+    @cached_property
+    def _uuid_draws(self) -> Draws:
+        self._has_draws = True
+        return Draws(lambda: self._uuids, partial(setattr, self, "_uuids"))
+
+    @cached_property
+    def _random_draws(self) -> Draws:
+        self._has_draws = True
+        return Draws(lambda: self._random and self._random.getstate(), self._set_random)
+
+    @cached_property
+    def _readings(self) -> Readings:
+        return Readings()
 
     def key(self, name: str) -> str:
         """Returns the next key for a step or timer."""
@@ -104,6 +117,13 @@ class Progress:
         self._tasks += 1
         owner = crc32(f"{self._start['session']}/{self._start['role']}".encode())
         return hash((owner, self._round(), self._tasks))
+
+    def note_taken(self, taken: int) -> None:
+        """Notes the count of the runtime's branches. The steps of a hidden round stay done, and may have used UUIDs."""
+        self.taken = taken
+        if taken and self._start.get("stable_keys"):
+            self._has_draws = True
+            self._uuids = max(self._uuids, taken << 32)
 
     def note_call(self) -> None:
         """Notes a call that the agent records."""
@@ -150,11 +170,13 @@ class Progress:
             if self._is_on_the_way():
                 return False
             self._catch_up()
-        self._enter_loop()
-        if self.dispatching is None:
-            self._head_draws = self._draws()
-        self._uuid_draws.begin_round()
-        self._random_draws.begin_round()
+        if self._loop_comes_first is None:
+            self._enter_loop()
+        if self._has_draws:
+            if self.dispatching is None:
+                self._head_draws = self._draws()
+            self._uuid_draws.begin_round()
+            self._random_draws.begin_round()
         self.checkpoint_calls += 1
         self._occurrences.clear()
         return True
@@ -185,12 +207,13 @@ class Progress:
         from . import loops
 
         uuids, random = self._draws() if self.dispatching is None else self._head_draws
+        draws = (self._uuid_draws, self._random_draws) if self._has_draws else ()
         record = {
             "state": None if state is NO_STATE else state,
             "is_stateless": state is NO_STATE,
             "source": places.version(self.source),
             "stop": tuple(loops.stop_at(places.site())),
-            "positions": [sorted(draws.positions.items()) for draws in (self._uuid_draws, self._random_draws)],
+            "positions": [sorted(it.positions.items()) for it in draws] or [[], []],
             "times": sorted(self._readings.times.items()),
             "crashed": sorted(self.crashed),
             "directory": directory,
@@ -316,7 +339,7 @@ class Progress:
         return method(*arguments)
 
     def _draws(self) -> tuple[int, Any]:
-        return self._uuids, self._random_draws.read()
+        return self._uuids, self._random and self._random.getstate()
 
     def _load_draws(self, uuids: int, random: Any) -> None:
         self._uuid_draws.move_to(uuids)

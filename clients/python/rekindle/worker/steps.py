@@ -90,6 +90,8 @@ class Step:
     """The part of the `step` frame that names its limit."""
     task: asyncio.Task[Any] | None = None
     _span: Span | None = None
+    _unconfirmed: tuple[Any, ...] = ()
+    """Holds the value of a success until the agent has confirmed it."""
 
     def __init__(
         self, instance: Instance, key: str, name: str, function: Callable[..., Any], arguments: tuple[Any, ...]
@@ -116,7 +118,7 @@ class Step:
         self._is_overdue = False
         """The attempt has timed out, and stays open until its code has ended."""
         self._stragglers: dict[int, Straggler] = {}
-        self._watch: mutations.Watch | None = None
+        self._watch: mutations.Watch | mutations.SmallWatch | None = None
         self._is_shared = False
         self._ran_request = 0
 
@@ -163,8 +165,13 @@ class Step:
         """The runtime has ended the role's round. An attempt with a compensation runs on, and is undone if it succeeds."""
         if self.undo is None:
             return
+        if self._unconfirmed:
+            # The outcome may have crossed `abort`, and then no later instance adopts it.
+            Straggler(self, self._overdue_limit(), has_failed=False).end(self._unconfirmed[0], None)
+        if self not in self.instance.running_steps:
+            return
         self.instance.running_steps.discard(self)
-        straggler = self._stragglers[self._request] = Straggler(self, self._overdue_limit())
+        straggler = self._stragglers[self._request] = Straggler(self, self._overdue_limit(), has_failed=False)
         if (task := self.task) is not None:
             straggler.settled.add_done_callback(lambda _: task.cancel())
         self._stop_timers()
@@ -196,9 +203,14 @@ class Step:
         elif not self.answer.done():
             self.begin_attempt()
 
-    def for_undo(self) -> Step:
-        """Returns the identity under which the compensation of a late success runs."""
-        step = Step(self.instance, f"undo/{self.key}/late", f"compensate {self.name}", self.function, ())
+    def for_undo(self, has_failed: bool) -> Step:
+        """Returns the identity under which the compensation of a late success runs.
+
+        A step that has failed may run again and need another compensation. Any other may be recorded after all, and
+        then its ordinary compensation repeats this one.
+        """
+        key = f"undo/{self.key}/late" if has_failed else f"undo/{self.key}"
+        step = Step(self.instance, key, f"compensate {self.name}", self.function, ())
         step.execution = self.execution
         return step
 
@@ -269,9 +281,10 @@ class Step:
             self._fail(self._timeout_error(), is_cut_short=True)
             return
         instance, function = self.instance, self.unknown if self._looks_up and self.unknown else self.function
-        if self.place is not None and mutations.may_change(function, self._roots()[2:]):
+        roots = self._roots()
+        if self.place is not None and mutations.may_change(function, roots[2:]):
             process_state = mutations.process_state(instance.role_function, function, instance.loaded)
-            self._watch, self._is_shared = mutations.Watch(self._roots(), process_state), instance.has_tasks()
+            self._watch, self._is_shared = mutations.watch(roots, process_state), instance.has_tasks()
         self._call(function)
 
     def _call(self, function: Callable[..., Any]) -> None:
@@ -317,12 +330,16 @@ class Step:
 
     def _start_task(self, request: int, call: Callable[[], Awaitable[Any]]) -> None:
         if self.is_running(request) and not self._is_overdue:
-            self.task = asyncio.Task(self._await(request, call), loop=self.instance.loop)
-            self.task.add_done_callback(partial(self._on_task_done, request))
+            on_done = partial(self._on_task_done, request)
+            self.task = asyncio.Task(self._await(request, call, on_done), loop=self.instance.loop)
+            self.task.add_done_callback(on_done)
         else:
             self._finish(request, None, asyncio.CancelledError())
 
-    async def _await(self, request: int, call: Callable[[], Awaitable[Any]]) -> None:
+    async def _await(self, request: int, call: Callable[[], Awaitable[Any]], on_done: Callable[[Any], None]) -> None:
+        # From here on a cancellation is caught below, and the callback would only cost an iteration of the loop.
+        if (task := asyncio.current_task(self.instance.loop)) is not None:
+            task.remove_done_callback(on_done)
         try:
             value = await call()
         except GeneratorExit:
@@ -373,7 +390,7 @@ class Step:
         if self.task is not None and not self._is_overdue:
             self.task.cancel()
         if not self._looks_up:
-            self._stragglers[self._request] = Straggler(self, self._overdue_limit())
+            self._stragglers[self._request] = Straggler(self, self._overdue_limit(), has_failed=True)
         self._fail(error, is_cut_short=True, may_retry=may_retry)
 
     def is_running(self, request: int) -> bool:
@@ -382,7 +399,7 @@ class Step:
 
     def _finish(self, request: int, value: Any, error: BaseException | None) -> None:
         """Takes what the code of an attempt returned or raised."""
-        if self.is_running(request) and self._has_blocked_past_deadline():
+        if self._deadline is not None and self.is_running(request) and self._has_blocked_past_deadline():
             self.instance.warn(f"{self._timeout_error()}, but could not be cancelled: the event loop was blocked")
             self.task, self._deadline = None, None
             if not self._looks_up and (self.answer.done() or not self._decide(self._timeout_error())[1]):
@@ -414,6 +431,7 @@ class Step:
             outcome = "unknown" if self._looks_up else "error"
             self._complete(self._request, outcome, failures.encode(error, False), error)
         else:
+            self._unconfirmed = (value,)
             self._complete(self._request, "ok", encoded, None, value)
 
     def _fail(self, error: BaseException, is_cut_short: bool, may_retry: bool = True) -> None:

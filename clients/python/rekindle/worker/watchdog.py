@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import json
 import os
+import select
 import selectors
 import sys
 import threading
@@ -19,6 +20,8 @@ from .scope import current_instance, current_step
 _PROBE_INTERVAL = 0.25
 _PROBES_PER_STALL = 4
 _LINE_BYTES = 3500
+_MAX_WAIT = 3600.0
+_READABLE = select.POLLIN
 _PACKAGE = os.path.dirname(os.path.dirname(__file__)) + os.sep
 
 
@@ -31,6 +34,7 @@ class WatchedSelector(selectors.DefaultSelector):
         self.is_waiting = False
         self._is_awaited = False
         self._working = threading.Event()
+        self._epoll = select.epoll.fromfd(os.dup(self.fileno()))
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         """Waits for I/O."""
@@ -38,11 +42,23 @@ class WatchedSelector(selectors.DefaultSelector):
         try:
             return super().select(timeout)
         finally:
-            self.is_waiting = False
-            self.iterations += 1
-            if self._is_awaited:
-                self._is_awaited = False
-                self._working.set()
+            self._end_wait()
+
+    def wait_for_input(self, descriptor: int, timeout: float | None) -> bool:
+        """Waits like `select`, and returns whether only this descriptor is readable. Other events remain for `select`."""
+        self.is_waiting = True
+        try:
+            events = self._epoll.poll(None if timeout is None else min(timeout, _MAX_WAIT), 2)
+            return events == [(descriptor, _READABLE)]
+        finally:
+            self._end_wait()
+
+    def _end_wait(self) -> None:
+        self.is_waiting = False
+        self.iterations += 1
+        if self._is_awaited:
+            self._is_awaited = False
+            self._working.set()
 
     def wait_for_work(self) -> None:
         """Blocks the calling thread while the loop waits."""

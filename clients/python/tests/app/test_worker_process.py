@@ -64,6 +64,12 @@ async def counting(ctx):
         await ctx.output(number)
 
 @app.role()
+async def long_loop(ctx, padding=None):
+    for number in range(ctx.restored[0] if ctx.restored else 0, 450):
+        await ctx.checkpoint((number, object() if padding is None else "x" * padding))
+        await ctx.output(number)
+
+@app.role()
 async def producer(ctx):
     while True:
         time.sleep(0.02)
@@ -230,6 +236,29 @@ def test_checkpoint_every_saves_without_being_asked(agent):
     agent.send("restore", frames[4]["body"], instance=2, content_type=frames[4]["content_type"])
     agent.start("counting", instance=2)
     assert [agent.expect("output")["body"] for _ in range(2)] == [b"3", b"4"]
+
+
+def frames_of_long_loop(agent, padding):
+    agent.start("long_loop", padding)
+    frames = []
+    while (frame := agent.expect(None))["type"] != "done":
+        assert frame["type"] in ("output", "checkpoint"), frame
+        frames.append(frame)
+    return frames
+
+
+def test_a_small_state_is_saved_locally_to_shorten_a_replay(agent):
+    frames = frames_of_long_loop(agent, 10)
+    saved = {index: frame for index, frame in enumerate(frames) if frame["type"] == "checkpoint"}
+    assert {index: frame["local"] for index, frame in saved.items()} == {200: True, 401: True}
+    agent.send("restore", saved[401]["body"], instance=2, content_type=saved[401]["content_type"])
+    agent.start("long_loop", 10, instance=2)
+    assert agent.expect("output")["body"] == b"400"
+
+
+@pytest.mark.parametrize("padding", [100_000, None])
+def test_a_large_or_invalid_state_is_not_saved_locally(agent, padding):
+    assert [frame["type"] for frame in frames_of_long_loop(agent, padding)] == ["output"] * 450
 
 
 def test_a_role_that_never_waits_still_sends_and_can_be_aborted(agent):
