@@ -1,4 +1,7 @@
-"""Regenerates rekindle/client/apps_pb2.py and .pyi from apps.proto: `python generate_stubs.py`. Needs grpcio-tools."""
+"""Regenerates the clients' messages from apps.proto: `python generate_stubs.py`. Needs grpcio-tools.
+
+It writes rekindle/client/apps_pb2.py and .pyi, and runs the TypeScript client's generator.
+"""
 
 import re
 import subprocess
@@ -24,6 +27,7 @@ def main() -> None:
             (HERE / "rekindle" / "client" / generated.name).write_text(
                 "# mypy: ignore-errors\n# ruff: noqa\n# fmt: off\n" + text
             )
+    subprocess.run([sys.executable, HERE.parent / "typescript" / "generate_messages.py"], check=True)
 
 
 if __name__ == "__main__":

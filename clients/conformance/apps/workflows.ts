@@ -53,3 +53,22 @@ app.workflow(
   },
   { checkpointEvery: 1 },
 );
+
+app.map(
+  "invert",
+  (numbers: number[], dividend: number) =>
+    numbers.map((number) => {
+      if (number < 0) process.exit(1);
+      if (number === 0) throw new RangeError("zero");
+      return { number, text: `is ${dividend / number}, "roughly"` };
+    }),
+  {
+    items: (job: { numbers: number[]; path: string }) => job.numbers,
+    output: (job) => job.path,
+    load: () => 12,
+    batch: 2,
+    workers: 2,
+  },
+);
+
+app.map("square", async (number: number) => number * number, { workers: 1 });

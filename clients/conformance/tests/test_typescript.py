@@ -177,3 +177,17 @@ def test_a_new_project_runs_and_its_states_are_current(cluster, tmp_path):
     states = (tmp_path / "protocol.states.ts").read_text()
     run(cluster, BINARY, *codegen, cwd=tmp_path)
     assert (tmp_path / "protocol.states.ts").read_text() == states
+
+
+def test_a_map_writes_each_result_in_order_and_sets_bad_items_aside(cluster, tmp_path):
+    app, path = cluster.deploy(str(APPS / "workflows.ts")), tmp_path / "out.csv"
+    path.write_text("an older and much longer file\n" * 10)
+    handle = cluster.client.start(f"{app}.invert", {"numbers": [1, -1, 2, 0, 3], "path": str(path)})
+    dead_letters = [
+        {"index": 1, "item": -1, "error": "its worker crashed 3 times"},
+        {"index": 3, "item": 0, "error": "RangeError: zero"},
+    ]
+    assert result(handle) == {"succeeded": 3, "results": [], "deadLetters": dead_letters}
+    assert path.read_text().splitlines() == ["number,text", *(f'{n},"is {12 // n}, ""roughly"""' for n in (1, 2, 3))]
+    assert handle.query() == {"done": 5, "total": 5, "dead_letters": 2}
+    assert result(cluster.client.start(f"{app}.square", [3, 4]))["results"] == [9, 16]

@@ -14,7 +14,7 @@ from functools import cached_property
 from types import SimpleNamespace
 from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints, overload
 
-from . import codecs, flow, replication, workflows
+from . import codecs, confinement, flow, replication, workflows
 from .durations import Duration, milliseconds
 from .errors import AppError
 from .hooks import Hook, Hooks
@@ -32,6 +32,8 @@ class Role:
 
     saves_every_round = False
     """It cannot replay, so it saves at each `ctx.checkpoint` unless that takes much of its time."""
+    saves_locally = False
+    """It can replay and leaves the timing of checkpoints to the runtime, which then keeps replays short."""
 
     def __init__(
         self, name: str, function: Callable[..., Awaitable[Any]], checkpoint_every: int | None, names: dict[str, Any]
@@ -50,6 +52,11 @@ class Role:
         self.checkpoint_every = checkpoint_every
         self._input = positional[1] if len(positional) > 1 else None
         self._names = names
+
+    @cached_property
+    def source(self) -> str:
+        """The file of the role's function, or an empty string."""
+        return getattr(getattr(inspect.unwrap(self.function), "__code__", None), "co_filename", "")
 
     @cached_property
     def input_type(self) -> Any:
@@ -289,6 +296,11 @@ class App:
         image: str | None = None,
         deterministic: bool = True,
         on_divergence: Literal["pause", "rollback"] = "pause",
+        memory: int | str | None = None,
+        cpu: float | None = None,
+        max_processes: int | None = None,
+        open_files: int | None = None,
+        secrets: confinement.Secrets | None = None,
     ) -> Callable[[RoleFunction], RoleFunction]:
         """Declares `async def role(ctx, input)` as the code of a role.
 
@@ -314,6 +326,12 @@ class App:
                 checkpoint, and the roles that have consumed its later messages roll back.
             on_divergence: With "rollback", a role whose replay differs keeps what it now does, and its dependants
                 roll back to the first difference.
+            memory: Kills a process that, with its descendants, uses more: bytes, or a size such as "2GiB".
+            cpu: The cores that a process may use with its descendants, such as 0.5.
+            max_processes: The threads and descendants that a process may have.
+            open_files: The files that a process may have open.
+            secrets: Environment variables whose values the agent reads on its host, and masks in everything that the
+                role logs, sends or saves: `["TOKEN"]`, `{"TOKEN": {"env": "CI_TOKEN"}}` or `{"TOKEN": {"file": PATH}}`.
         """
         if name is not None and not isinstance(name, str):
             raise AppError('`app.role` needs parentheses: write `@app.role("name")`')
@@ -327,6 +345,7 @@ class App:
         else:
             calls = _count("checkpoint_every", checkpoint_every)
         settings |= replication.settings(standby, replicas, restart_every, restart_above, relies_on)
+        settings |= confinement.settings(memory, cpu, max_processes, open_files, secrets)
         settings |= _resources(resources) | _labels(labels) | _recovery(deterministic, on_divergence)
         caller = sys._getframe(1)
         names = {} if caller.f_locals is caller.f_globals else dict(caller.f_locals)
@@ -334,6 +353,7 @@ class App:
         def declare(function: RoleFunction) -> RoleFunction:
             role = Role(name or function.__name__, function, calls, names)
             role.saves_every_round = not deterministic and checkpoint_every is None
+            role.saves_locally = deterministic and checkpoint_every is None
             self._declare(role.name, settings)
             self.roles[role.name] = role
             return function

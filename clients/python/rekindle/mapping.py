@@ -8,7 +8,7 @@ import io
 import itertools
 import json
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
+from collections.abc import Callable, Iterable, Iterator, Mapping, Set, Sized
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, get_type_hints
@@ -17,6 +17,7 @@ from . import codecs, flow
 from .durations import Duration
 from .errors import AppError, OutcomeUnknown, TerminalError, summary
 from .retry import Retry
+from .worker.scope import current_instance
 
 if TYPE_CHECKING:
     from .context import Context
@@ -129,7 +130,7 @@ class Map:
     async def reader(self, ctx: Context, input: Any = None) -> None:
         """Cuts the items into batches, and hands each to a free worker."""
         items = input if self.items is None else self.items(input)
-        if not isinstance(items, Iterable) or isinstance(items, str | bytes | Mapping):
+        if not _is_sequence(items):
             source = "the input" if self.items is None else "the result of `items`"
             raise TerminalError(f"map `{self.name}`: {source} must be a list of items, but is `{type(items).__name__}`")
         if not ctx.restored:
@@ -185,6 +186,8 @@ class Map:
     def _results(self, returned: Any, count: int) -> list[Any]:
         # Arrays and tensors, and their scalars, have `tolist`.
         returned = returned.tolist() if hasattr(returned, "tolist") else returned
+        if self.batch and not _is_sequence(returned):
+            raise TypeError(f"`{self.name}` must return a list of results, but returned a `{type(returned).__name__}`")
         results = list(returned) if self.batch else [returned]
         if len(results) != count:
             raise ValueError(f"`{self.name}` returned {len(results)} results for {count} items")
@@ -219,6 +222,8 @@ class Map:
             else:
                 results.append(value)
         state.result.succeeded += len(results)
+        if len(results) < len(outcomes) and (instance := current_instance.get()) is not None:
+            instance.write(json.dumps({"type": "dead_letters", "total": len(dead_letters)}))
         if len(dead_letters) > self.max_dead_letters:
             raise TerminalError(
                 f"map `{self.name}` has more than {self.max_dead_letters} dead letters (`max_dead_letters`); "
@@ -233,6 +238,12 @@ class Map:
             )
         except (TypeError, ValueError) as error:
             raise TerminalError(f"map `{self.name}`: a result cannot be written to {path}: {error}") from None
+
+
+def _is_sequence(value: object) -> bool:
+    """Text, mappings and data frames iterate over something other than their rows, and a set has no order."""
+    is_table = hasattr(type(value), "columns")
+    return isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping | Set) and not is_table
 
 
 def _batches(items: Iterable[Any], size: int) -> Iterator[list[Any]]:

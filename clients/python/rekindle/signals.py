@@ -8,6 +8,7 @@ import os
 from collections.abc import Awaitable, Callable, Generator
 from datetime import datetime
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from weakref import WeakSet
 
 from . import codecs
 from .durations import Duration, seconds
@@ -26,6 +27,9 @@ _MAX_TIMEOUT_MS = 1 << 50
 _URL_VARIABLE = "REKINDLE_PUBLIC_URL"
 _UNSET: Any = object()
 
+_awaiting_checkpoint: WeakSet[Instance] = WeakSet()
+"""Nondeterministic roles that have replied since their last wait for a signal."""
+
 
 class Request(Generic[T]):
     """A request whose client waits for the reply.
@@ -41,7 +45,10 @@ class Request(Generic[T]):
         self._context, self._number, self._is_answered = context, number, False
 
     async def reply(self, value: Any = None) -> None:
-        """Sends the reply, of at most 512 KiB. The client gets it once no failure can undo it."""
+        """Sends the reply, of at most 512 KiB. The client gets it once no failure can undo it.
+
+        With `deterministic=False`, that is at the role's next `ctx.checkpoint`, or when it returns.
+        """
         self._answer(_encode(value, "the reply"), None)
 
     async def reject(self, reason: str) -> None:
@@ -54,6 +61,11 @@ class Request(Generic[T]):
             raise UsageError(f"the request `{self.name}` is already answered")
         self._is_answered = True
         _reply(instance, self._number, value, error)
+        if instance.start.get("exposed"):
+            # The reply waits for the stable line, so the next checkpoint must not be skipped.
+            instance.checkpoint_due = True
+        if self._context._saves_every_round:
+            _awaiting_checkpoint.add(instance)
 
     def __repr__(self) -> str:
         return f"Request({self.name!r}, {self.payload!r})"
@@ -145,6 +157,7 @@ class Signals:
 
     if TYPE_CHECKING:
         _enter: Callable[..., Instance]
+        _saves_every_round: bool
 
     @overload
     async def signal(self, name: str, type: type[T], *, about: Any = ...) -> T: ...
@@ -245,6 +258,13 @@ class Signals:
         """The number and payload of the next signal that has the type."""
         instance = self._enter_signals(call)
         label = call if call == "callback" else name
+        if instance in _awaiting_checkpoint:
+            _awaiting_checkpoint.remove(instance)
+            if instance.checkpoint_due:
+                instance.warn_once(
+                    f"the role waits for `{label}`, but its client has not got the last reply: with "
+                    "`deterministic=False`, a reply is sent at the next `ctx.checkpoint`"
+                )
         subject = None if about is _UNSET else _encode(about, "`about`")
         if isinstance(timeout, datetime):
             if timeout.utcoffset() is None:
@@ -263,12 +283,14 @@ class Signals:
             except PayloadError as error:
                 problem = printable(f"`{label}` has the wrong type, and is ignored: {error}")
                 instance.log("warning", f"signal {problem}")
-                _reply(instance, header["number"], ("", ()), f"request {problem}")
+                _reply(instance, header["number"], ("", ()), f"request {problem}", mistyped=True)
 
 
 def _checked(name: object) -> str:
     if not (isinstance(name, str) and name.isprintable() and 0 < len(name.encode()) <= _NAME_BYTES and name[0] != "@"):
-        raise UsageError(f"{name!r} cannot name a signal: use 1 to {_NAME_BYTES} printable bytes, not starting with `@`")
+        raise UsageError(
+            f"{name!r} cannot name a signal: use 1 to {_NAME_BYTES} printable bytes, not starting with `@`"
+        )
     return name
 
 
@@ -285,6 +307,6 @@ def _encode(value: Any, what: str) -> codecs.Encoded:
     return encoded
 
 
-def _reply(instance: Instance, number: int, value: codecs.Encoded, error: str | None) -> None:
+def _reply(instance: Instance, number: int, value: codecs.Encoded, error: str | None, mistyped: bool = False) -> None:
     header = {"type": "reply", "signal": number, "error": error and error[:4000], "content_type": value[0]}
-    instance.write(json.dumps(header), value[1])
+    instance.write(json.dumps(header | {"mistyped": mistyped}), value[1])

@@ -3,10 +3,12 @@
 import { JSON_TYPE } from "./codecs/envelope.js";
 import { BUILT_IN_ERRORS } from "./codecs/failures.js";
 import { encode } from "./codecs/plain.js";
+import { type ConfinementOptions, splitConfinement } from "./confinement.js";
 import type { Compensate, Context, Parser } from "./context.js";
 import { type Duration, milliseconds } from "./durations.js";
 import { AppError } from "./errors.js";
 import { type LimitOptions, declareLimit } from "./flow.js";
+import { type MapFunction, type MapOptions, type MapResult, declareMap } from "./map.js";
 import { Protocol } from "./protocol.js";
 import { type Hooks, type ReplicationOptions, splitReplication } from "./replication.js";
 import { type ErrorClass, isErrorClass } from "./retry.js";
@@ -69,7 +71,7 @@ export interface AppOptions extends HostingOptions {
   environment?: Readonly<Record<string, string>>;
 }
 
-export interface RoleOptions<Input = unknown> extends HostingOptions, ReplicationOptions {
+export interface RoleOptions<Input = unknown> extends HostingOptions, ReplicationOptions, ConfinementOptions {
   /** Checks the session's input. If it throws, the session fails without a retry. */
   input?: Parser<Input>;
   /** Further sessions are queued. */
@@ -107,7 +109,8 @@ export interface ScheduleOptions {
 }
 
 /** The options of a workflow that are its role's. */
-const ROLE_OPTIONS = /^(input|resources|labels|standby|replicas|deterministic|(checkpoint|restart|on)[A-Z]\w*)$/;
+const ROLE_OPTIONS =
+  /^(input|memoryBytes|cpu|maxProcesses|openFiles|secrets|resources|labels|standby|replicas|deterministic|(checkpoint|restart|on)[A-Z]\w*)$/;
 
 /** @internal */
 export interface Role extends Hooks {
@@ -215,6 +218,27 @@ export class App {
     return workflow.role(name, run, ofRole);
   }
 
+  /**
+   * Declares a workflow that applies a function to each item in a pool of processes. With `batch`, the function takes an
+   * array of items and returns one result for each. It may run more than once for an item. Items and results must encode as
+   * JSON.
+   *
+   * @param name Also names the family of workers: letters, digits or `_`.
+   */
+  map<Item, Result, Model = undefined, Input = readonly Item[]>(
+    name: string,
+    run: MapFunction<Item[], ArrayLike<Result>, Model>,
+    options: MapOptions<Input, Item, Model> & { batch: number },
+  ): Workflow<Input, MapResult<Item, Result>>;
+  map<Item, Result, Model = undefined, Input = readonly Item[]>(
+    name: string,
+    run: MapFunction<Item, Result, Model>,
+    options?: MapOptions<Input, Item, Model> & { batch?: undefined },
+  ): Workflow<Input, MapResult<Item, Result>>;
+  map(name: string, run: MapFunction<never, unknown, never>, options: MapOptions<never, unknown, unknown> = {}): App {
+    return declareMap(this, name, run as MapFunction<unknown, unknown, unknown>, options as MapOptions);
+  }
+
   /** Adds a workflow with several roles, which is started as "APP.NAME". Declare its roles on the result. */
   addProtocol(name: string, options: WorkflowOptions = {}): App {
     if (this.parent) throw new AppError(`\`${this.name}\` is a workflow itself: declare \`${name}\` on its app`);
@@ -242,7 +266,8 @@ export class App {
     const { hosting = this.#hosting.hosting, processes = this.#hosting.processes, labels, ...others } = options;
     const { input, maxConcurrent, count, checkpointEvery, checkpointInterval, resources, ...remaining } = others;
     const { deterministic, onDivergence, ...replication } = remaining;
-    const { keys, hooks, rest } = splitReplication(replication);
+    const confinement = splitConfinement(replication);
+    const { keys, hooks, rest } = splitReplication(confinement.rest);
     rejectUnknown(`role \`${name}\``, rest);
     this.#declare(name, {
       hosting,
@@ -254,6 +279,7 @@ export class App {
       checkpoint_interval_ms: optionalMs(checkpointInterval),
       deterministic,
       on_divergence: onDivergence,
+      ...confinement.keys,
       ...keys,
     });
     integer("checkpointEvery", checkpointEvery);

@@ -20,7 +20,10 @@ export interface Timed {
 export interface Request<T = unknown> {
   readonly name: string;
   readonly payload: T;
-  /** Sends the reply, of at most 512 KiB. The client gets it once no failure can undo it. */
+  /**
+   * Sends the reply, of at most 512 KiB. The client gets it once no failure can undo it. With `deterministic: false`, that
+   * is at the role's next `ctx.checkpoint`, or when it returns.
+   */
   reply(value?: unknown): Promise<void>;
   /** Makes the client's call throw `InvalidRequest` with this reason. */
   reject(reason: string): Promise<void>;

@@ -244,7 +244,13 @@ class AsyncHandle:
         await _call(Attempts(self._router), "Control", request)
 
     async def rewind(
-        self, role: str | None = None, *, step: str | None = None, upgrade: bool = False, dry_run: bool = False
+        self,
+        role: str | None = None,
+        *,
+        step: str | None = None,
+        upgrade: bool = False,
+        dry_run: bool = False,
+        force: bool = False,
     ) -> rollbacks.Rollback:
         """Takes a role back to before a step, with the roles that depend on it, and returns the plan.
 
@@ -253,14 +259,18 @@ class AsyncHandle:
         Args:
             role: Without `step`, it goes back to its checkpoint. Needed only if several roles have the step.
             step: A step's key, or its name for its last call. Default: the last step, if it failed.
-            upgrade: Continue on the latest revision.
+            upgrade: Continue on the latest revision. An agent first replays what remains against it, as for `upgrade`.
             dry_run: Only return the plan.
+            force: Skip that replay.
 
         Raises:
             InvalidRequest: The step is unknown or before the kept journal. The message names the available ones.
         """
         request = rollbacks.request(self.id, None, role, step, upgrade, dry_run)
-        return rollbacks.rollback((await _call(Attempts(self._router), "Rewind", request)).plan)
+        request.force = force
+        reply = await _call(Attempts(self._router, waits=upgrade), "Rewind", request)
+        rollbacks.warn_if_unchecked(self.id, reply.unchecked)
+        return rollbacks.rollback(reply.plan)
 
     async def fork(
         self, id: str | None = None, role: str | None = None, *, step: str | None = None, upgrade: bool = False
@@ -275,14 +285,16 @@ class AsyncHandle:
     async def upgrade(self, *, force: bool = False) -> None:
         """Moves the session to the latest revision. A running one moves at the head of its next loop.
 
-        An agent first replays the session against the new code, unless `force` is set.
+        An agent first replays the session against the new code, unless `force` is set. If it cannot be replayed, the
+        logger `rekindle` gets a warning with the reason.
 
         Raises:
             ClientError: With the code `INCOMPATIBLE` if that replay differs.
         """
         request = messages.control(self.id, "UPGRADE")
         request.force = force
-        await _call(Attempts(self._router, waits=True), "Control", request)
+        reply = await _call(Attempts(self._router, waits=True), "Control", request)
+        rollbacks.warn_if_unchecked(self.id, reply.unchecked)
 
     async def resize(self, sizes: Mapping[str, int] | None = None, /, **more: int) -> None:
         """Changes the sizes of role families, as in `resize(trainer=12)`, at the head of the session's next loop."""

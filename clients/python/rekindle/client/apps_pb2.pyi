@@ -637,7 +637,7 @@ class AppRollbackMessage(_message.Message):
     def __init__(self, sender: _Optional[str] = ..., receiver: _Optional[str] = ..., label: _Optional[str] = ..., sent_position: _Optional[int] = ..., received_position: _Optional[int] = ..., undone: _Optional[bool] = ...) -> None: ...
 
 class AppRewindRequest(_message.Message):
-    __slots__ = ("request_id", "id", "role", "step", "upgrade", "dry_run", "fork_as")
+    __slots__ = ("request_id", "id", "role", "step", "upgrade", "dry_run", "fork_as", "force")
     REQUEST_ID_FIELD_NUMBER: _ClassVar[int]
     ID_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -645,6 +645,7 @@ class AppRewindRequest(_message.Message):
     UPGRADE_FIELD_NUMBER: _ClassVar[int]
     DRY_RUN_FIELD_NUMBER: _ClassVar[int]
     FORK_AS_FIELD_NUMBER: _ClassVar[int]
+    FORCE_FIELD_NUMBER: _ClassVar[int]
     request_id: bytes
     id: str
     role: str
@@ -652,15 +653,18 @@ class AppRewindRequest(_message.Message):
     upgrade: bool
     dry_run: bool
     fork_as: str
-    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., role: _Optional[str] = ..., step: _Optional[str] = ..., upgrade: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., fork_as: _Optional[str] = ...) -> None: ...
+    force: bool
+    def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., role: _Optional[str] = ..., step: _Optional[str] = ..., upgrade: _Optional[bool] = ..., dry_run: _Optional[bool] = ..., fork_as: _Optional[str] = ..., force: _Optional[bool] = ...) -> None: ...
 
 class AppRewindReply(_message.Message):
-    __slots__ = ("plan", "created")
+    __slots__ = ("plan", "created", "unchecked")
     PLAN_FIELD_NUMBER: _ClassVar[int]
     CREATED_FIELD_NUMBER: _ClassVar[int]
+    UNCHECKED_FIELD_NUMBER: _ClassVar[int]
     plan: AppRollback
     created: bool
-    def __init__(self, plan: _Optional[_Union[AppRollback, _Mapping]] = ..., created: _Optional[bool] = ...) -> None: ...
+    unchecked: str
+    def __init__(self, plan: _Optional[_Union[AppRollback, _Mapping]] = ..., created: _Optional[bool] = ..., unchecked: _Optional[str] = ...) -> None: ...
 
 class AppTimeline(_message.Message):
     __slots__ = ("entries", "omitted", "graphs")
@@ -882,8 +886,10 @@ class AppControlRequest(_message.Message):
     def __init__(self, request_id: _Optional[bytes] = ..., id: _Optional[str] = ..., action: _Optional[_Union[AppAction, str]] = ..., reason: _Optional[str] = ..., sizes: _Optional[_Mapping[str, int]] = ..., rollback: _Optional[bool] = ..., force: _Optional[bool] = ...) -> None: ...
 
 class AppControlReply(_message.Message):
-    __slots__ = ()
-    def __init__(self) -> None: ...
+    __slots__ = ("unchecked",)
+    UNCHECKED_FIELD_NUMBER: _ClassVar[int]
+    unchecked: str
+    def __init__(self, unchecked: _Optional[str] = ...) -> None: ...
 
 class AppOutputsRequest(_message.Message):
     __slots__ = ("id", "role", "after", "follow")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 import os
 from dataclasses import dataclass
 from typing import Literal, cast
@@ -66,3 +67,9 @@ def request(
     return pb.AppRewindRequest(
         request_id=os.urandom(16), id=id, fork_as=fork_as, role=role, step=step, upgrade=upgrade, dry_run=dry_run
     )
+
+
+def warn_if_unchecked(id: str, reason: str) -> None:
+    """Reports that a session has moved to other code without a replay, if the cluster gave a reason."""
+    if reason:
+        logging.getLogger("rekindle").warning("session `%s` was not replayed against the new code: %s", id, reason)

@@ -95,6 +95,22 @@ def test_mistakes_fail_the_declaration_or_the_session():
         testing.run(short, "rows.csv")
 
 
+class Table:
+    """Like a data frame, it iterates over the names of its columns."""
+
+    columns = ("score",)
+
+    def __iter__(self):
+        return iter(self.columns)
+
+
+@pytest.mark.parametrize("returned", [Table(), {"score": [1]}, "1"])
+def test_a_batch_result_that_iterates_over_something_else_is_an_error(returned):
+    score = rekindle.App("maps").map(name="score", batch=2, workers=1)(lambda rows: returned)
+    result = testing.run(score, [7])
+    assert result.results == [] and "must return a list of results" in result.dead_letters[0].error
+
+
 def test_an_item_that_kills_its_process_becomes_a_dead_letter(tmp_path):
     (tmp_path / "killer.py").write_text(KILLER)
     process = cli("run", tmp_path / "killer.py", "--input", "6")

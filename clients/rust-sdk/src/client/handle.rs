@@ -154,6 +154,15 @@ impl Handle {
         self.control(AppAction::Upgrade, "").await
     }
 
+    /// Like [`upgrade`](Self::upgrade). If the session could not be replayed against the new code first, returns the reason.
+    pub async fn upgrade_and_report(&self) -> Result<Option<String>, Error> {
+        let (id, action) = (self.id.clone(), AppAction::Upgrade.into());
+        let request = v1::AppControlRequest { request_id: request_id(), id, action, ..Default::default() };
+        let reply =
+            Attempts::new(&self.router).call(&request, |mut api, it| async move { api.control(it).await }).await?;
+        Ok(Some(reply.unchecked).filter(|reason| !reason.is_empty()))
+    }
+
     /// Removes a finished session from the history, which frees its id.
     pub async fn delete(&self) -> Result<(), Error> {
         self.control(AppAction::Delete, "").await

@@ -28,6 +28,12 @@ impl Rewind {
         self
     }
 
+    /// With [`upgrade`](Self::upgrade): does not first replay what remains of the session against the new code.
+    pub fn force(mut self) -> Self {
+        self.0.force = true;
+        self
+    }
+
     /// Changes nothing, and only returns the plan.
     pub fn dry_run(mut self) -> Self {
         self.0.dry_run = true;

@@ -158,7 +158,7 @@ impl Signal<'_> {
                 Err(error) => {
                     let problem = format!("`{}` has the wrong type, and is ignored: {error}", self.label());
                     instance.log("warning", &format!("signal {problem}"));
-                    reject(instance, number, &format!("request {problem}"));
+                    reject(instance, number, &format!("request {problem}"), true);
                 }
             }
         }
@@ -220,15 +220,22 @@ impl<T> Request<T> {
     /// [`ErrorKind::Payload`] if the value cannot be encoded, and [`ErrorKind::Limit`] above 512 KiB.
     pub fn reply<R: Encode + ?Sized>(&self, value: &R) -> Result<(), Error> {
         let payload = small(value, "the reply")?;
-        drop(self.context.enter_signals("signal")?);
-        self.context.instance.port.write_with(ToAgent::Reply { signal: self.number, error: None }, payload);
+        self.prepare_answer()?;
+        let reply = ToAgent::Reply { signal: self.number, error: None, mistyped: false };
+        self.context.instance.port.write_with(reply, payload);
         Ok(())
     }
 
     /// Makes the client's call fail with [`ErrorKind::Invalid`] and this reason.
     pub fn reject(&self, reason: &str) -> Result<(), Error> {
-        drop(self.context.enter_signals("signal")?);
-        reject(&self.context.instance, self.number, reason);
+        self.prepare_answer()?;
+        reject(&self.context.instance, self.number, reason, false);
+        Ok(())
+    }
+
+    /// The answer of a nondeterministic role waits for its next checkpoint.
+    fn prepare_answer(&self) -> Result<(), Error> {
+        self.context.enter_signals("signal")?.checkpoint_due |= self.context.saves_every_round;
         Ok(())
     }
 }
@@ -287,8 +294,8 @@ impl<T> Drop for Callback<T> {
     }
 }
 
-fn reject(instance: &Instance, signal: u64, reason: &str) {
-    instance.port.write(ToAgent::Reply { signal, error: Some(shortened(reason, REASON_BYTES).to_owned()) });
+fn reject(instance: &Instance, signal: u64, reason: &str, mistyped: bool) {
+    instance.port.write(ToAgent::Reply { signal, error: Some(shortened(reason, REASON_BYTES).to_owned()), mistyped });
 }
 
 fn small<T: Encode + ?Sized>(value: &T, what: &str) -> Result<Payload, Error> {

@@ -8,9 +8,8 @@ import { InvalidRequest } from "../errors.js";
 import { traceHeaders } from "../tracing.js";
 import { checkPriority } from "../flow.js";
 import { Handle } from "./handle.js";
-import { sessionInfo, sizeEntries, statusNumber, toPayload } from "./messages.js";
+import { checkSizes, sessionInfo, statusNumber, toPayload } from "./messages.js";
 import type { SessionInfo, Status } from "./models.js";
-import { type Fields, mapEntries } from "./protobuf.js";
 import { Router } from "./router.js";
 import { resolveSettings } from "./settings.js";
 
@@ -100,30 +99,30 @@ export class Client {
       throw new InvalidRequest("`debounce` needs a `key` or an `id`, which the starts of one burst share");
     }
     const reply = await this.#router.unary("Start", {
-      1: appName(app),
-      2: id,
-      3: toPayload(input, "the input"),
-      4: options.timeout === undefined ? 0 : Math.max(1, milliseconds(options.timeout)),
-      5: milliseconds(options.delay ?? 0),
-      6: labelEntries(options.labels),
-      15: sizeEntries(options.sizes),
-      120: signal?.name,
-      121: signal && toPayload(signal.payload, "the signal"),
-      122: reuse !== undefined,
-      123: randomBytes(16),
-      150: trace?.traceparent,
-      151: trace?.tracestate,
-      140: key,
-      141: checkPriority(options.priority, InvalidRequest),
-      142: milliseconds(options.debounce ?? 0),
+      app: appName(app),
+      id,
+      input: toPayload(input, "the input"),
+      timeoutMs: options.timeout === undefined ? 0 : Math.max(1, milliseconds(options.timeout)),
+      delayMs: milliseconds(options.delay ?? 0),
+      labels: labelTexts(options.labels),
+      sizes: checkSizes(options.sizes),
+      signal: signal?.name,
+      signalPayload: signal && toPayload(signal.payload, "the signal"),
+      reuseFinished: reuse !== undefined,
+      requestId: randomBytes(16),
+      traceparent: trace?.traceparent,
+      tracestate: trace?.tracestate,
+      key,
+      priority: checkPriority(options.priority, InvalidRequest),
+      debounceMs: milliseconds(options.debounce ?? 0),
     });
-    if (reply.has(140)) return new Handle(this.#router, reply.string(140), false);
-    const differs = !reply.boolean(1) && signal === undefined && (await this.#hasOtherInput(id, input));
+    if (reply.debouncedId) return new Handle(this.#router, reply.debouncedId, false);
+    const differs = !reply.created && signal === undefined && (await this.#hasOtherInput(id, input));
     if (differs) {
       const problem = `session \`${id}\` exists with another input, so this input was ignored; use a new id`;
       process.emitWarning(problem, "InputMismatchWarning");
     }
-    return new Handle(this.#router, id, reply.boolean(1), differs);
+    return new Handle(this.#router, id, reply.created, differs);
   }
 
   async #hasOtherInput(id: string, input: unknown): Promise<boolean> {
@@ -146,16 +145,16 @@ export class Client {
     const sinceMs =
       since === undefined ? 0 : since instanceof Date ? since.getTime() : Date.now() - milliseconds(since);
     const filters = {
-      1: appName(app),
-      2: [status].flat().map(statusNumber),
-      3: labelEntries(labels),
-      4: milliseconds(sinceMs),
+      app: appName(app),
+      status: [status].flat().map(statusNumber),
+      labels: labelTexts(labels),
+      sinceMs: milliseconds(sinceMs),
     };
     let pageToken = "";
     do {
-      const page = await this.#router.unary("List", { ...filters, 5: PAGE_SIZE, 6: pageToken });
-      yield* page.messages(1).map(sessionInfo);
-      pageToken = page.string(2);
+      const page = await this.#router.unary("List", { ...filters, limit: PAGE_SIZE, pageToken });
+      yield* page.sessions.map(sessionInfo);
+      pageToken = page.nextPageToken;
     } while (pageToken !== "");
   }
 
@@ -169,6 +168,6 @@ function appName(app: App | string): string {
   return typeof app === "string" ? app : app.name;
 }
 
-function labelEntries(labels: StartOptions["labels"] = {}): Fields[] {
-  return mapEntries(Object.fromEntries(Object.entries(labels).map(([name, value]) => [name, String(value)])));
+function labelTexts(labels: StartOptions["labels"] = {}): Record<string, string> {
+  return Object.fromEntries(Object.entries(labels).map(([name, value]) => [name, String(value)]));
 }

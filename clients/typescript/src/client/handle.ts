@@ -3,14 +3,12 @@ import { randomBytes, randomUUID } from "node:crypto";
 import type { Parser } from "../context.js";
 import { type Duration, after, milliseconds } from "../durations.js";
 import { InvalidRequest, Timeout } from "../errors.js";
-import { fromPayload, rollback, sessionInfo, sessionResult, sizeEntries, toPayload } from "./messages.js";
+import { AppAction } from "./apps_pb.js";
+import { checkSizes, date, fromPayload, rollback, sessionInfo, sessionResult, toPayload } from "./messages.js";
 import type { LogLine, Question, SessionInfo, StreamEvent } from "./models.js";
-import type { Fields, Reply } from "./protobuf.js";
 import type { RewindOptions, Rollback } from "./rollbacks.js";
 import type { Router } from "./router.js";
-
-/** `AppAction`. */
-const ACTIONS = { cancel: 1, terminate: 2, pause: 3, resume: 4, upgrade: 5, delete: 6, resize: 7 };
+import type { Method, ReplyOf, RequestOf } from "./schema.js";
 
 export interface FollowOptions<T> {
   /** Checks each value. */
@@ -67,11 +65,17 @@ export class Handle<Result = unknown> {
    */
   async result<T = Result>({ timeout, orPaused, parse, signal }: ResultOptions<T> = {}): Promise<T> {
     const ms = timeout === undefined ? undefined : milliseconds(timeout);
-    if (ms === 0) return sessionResult(await this.#router.unary("Get", { 1: this.id }, { signal }), parse);
-    return sessionResult(await this.#wait("Wait", { 1: this.id, 2: orPaused }, "finish", ms, signal), parse);
+    if (ms === 0) return sessionResult(await this.#router.unary("Get", { id: this.id }, { signal }), parse);
+    return sessionResult(await this.#wait("Wait", { id: this.id, orPaused }, "finish", ms, signal), parse);
   }
 
-  async #wait(method: string, request: Fields, verb: string, ms?: number, signal?: AbortSignal): Promise<Reply> {
+  async #wait<M extends Method>(
+    method: M,
+    request: RequestOf<M>,
+    verb: string,
+    ms?: number,
+    signal?: AbortSignal,
+  ): Promise<ReplyOf<M>> {
     if (signal?.aborted) throw signal.reason;
     const wait = new AbortController();
     const forward = (): void => wait.abort(signal?.reason);
@@ -88,7 +92,7 @@ export class Handle<Result = unknown> {
 
   /** Returns the session's state, with its steps, recoveries and open questions. */
   async status(): Promise<SessionInfo> {
-    return sessionInfo(await this.#router.unary("Get", { 1: this.id }));
+    return sessionInfo(await this.#router.unary("Get", { id: this.id }));
   }
 
   /** Sends a message as an external role. Without `question`, it is buffered until the protocol allows it. */
@@ -100,12 +104,12 @@ export class Handle<Result = unknown> {
   ): Promise<void> {
     const number = typeof question === "object" ? question.number : question;
     await this.#router.unary("Signal", {
-      1: randomBytes(16),
-      2: this.id,
-      3: role,
-      4: label,
-      5: toPayload(payload, "the signal"),
-      6: number,
+      requestId: randomBytes(16),
+      id: this.id,
+      role,
+      label,
+      payload: toPayload(payload, "the signal"),
+      question: number,
     });
   }
 
@@ -137,15 +141,22 @@ export class Handle<Result = unknown> {
     parse,
     signal,
   }: FollowOptions<T> & { role?: string; wait?: Duration } = {}): Promise<T | undefined> {
-    const request = { 1: this.id, 2: role, 3: milliseconds(wait) };
+    const request = { id: this.id, role, waitMs: milliseconds(wait) };
     const reply = await this.#router.unary("Query", request, { waits: true, signal });
-    return reply.has(1) ? fromPayload(reply.message(1), parse) : undefined;
+    return reply.value && fromPayload(reply.value, parse);
   }
 
-  #sendRequest(name: string, payload: unknown, { question, role, idempotencyKey }: SendOptions): Fields {
+  #sendRequest(name: string, payload: unknown, { question, role, idempotencyKey }: SendOptions): RequestOf<"Send"> {
     const asked = typeof question === "object" ? question : { number: question, role };
-    const value = toPayload(payload, "the signal");
-    return { 1: randomBytes(16), 2: this.id, 3: name, 4: value, 5: asked.number, 6: role ?? asked.role, 7: idempotencyKey };
+    return {
+      requestId: randomBytes(16),
+      id: this.id,
+      name,
+      payload: toPayload(payload, "the signal"),
+      question: asked.number,
+      role: role ?? asked.role,
+      idempotencyKey,
+    };
   }
 
   /**
@@ -158,13 +169,13 @@ export class Handle<Result = unknown> {
     { follow = true, after: skip = 0, parse, signal }: OutputOptions<T> = {},
   ): AsyncGenerator<T, void, undefined> {
     let last = skip;
-    for await (const output of this.#router.stream("Outputs", () => ({ 1: this.id, 2: role, 3: last, 4: follow }), {
+    for await (const output of this.#router.stream("Outputs", () => ({ id: this.id, role, after: last, follow }), {
       waits: true,
       signal,
     })) {
-      if (output.number(1) <= last) continue;
-      last = output.number(1);
-      yield fromPayload(output.message(2), parse);
+      if (output.number <= last) continue;
+      last = Number(output.number);
+      yield fromPayload(output.payload, parse);
     }
   }
 
@@ -175,21 +186,21 @@ export class Handle<Result = unknown> {
   ): AsyncGenerator<StreamEvent<T>, void, undefined> {
     const lengths = new Map<string, number>();
     let cursor = 0n;
-    for await (const event of this.#router.stream("Stream", () => ({ 1: this.id, 2: role, 3: cursor }), {
+    for await (const event of this.#router.stream("Stream", () => ({ id: this.id, role, after: cursor }), {
       waits: true,
       signal,
     })) {
-      cursor = event.bigint(1);
-      const place = { role: event.string(2), scope: event.string(3), index: event.number(4) };
+      cursor = event.cursor;
+      const place = { role: event.role, scope: event.scope, index: Number(event.index) };
       const key = `${place.role}\0${place.scope}`;
       // A value that replaces earlier ones, as after a change of leader, follows their retraction.
       if (place.index < (lengths.get(key) ?? 0)) {
         lengths.set(key, place.index);
         yield { ...place, retracted: true };
       }
-      if (event.boolean(6)) continue;
+      if (event.retracted) continue;
       lengths.set(key, place.index + 1);
-      yield { ...place, retracted: false, value: fromPayload(event.message(5), parse) };
+      yield { ...place, retracted: false, value: fromPayload(event.payload, parse) };
     }
   }
 
@@ -200,59 +211,68 @@ export class Handle<Result = unknown> {
     undefined
   > {
     let last = 0;
-    for await (const line of this.#router.stream("Logs", () => ({ 1: this.id, 2: last, 3: follow }), {
+    for await (const line of this.#router.stream("Logs", () => ({ id: this.id, after: last, follow }), {
       waits: true,
       signal,
     })) {
-      last = line.number(1);
-      yield { time: new Date(line.number(2)), role: line.string(3), level: line.string(4), text: line.string(5) };
+      last = Number(line.number);
+      yield { time: date(line.timeMs), role: line.role, level: line.level, text: line.text };
     }
   }
 
   /** Rejects the pending calls of every role with `CancelledError`, then compensates. Does not wait for that. */
   cancel(reason?: string): Promise<void> {
-    return this.#control("cancel", reason);
+    return this.#control("cancel", { reason });
   }
 
   /** Stops the session at once, without cleanup or compensations. */
   terminate(reason?: string): Promise<void> {
-    return this.#control("terminate", reason);
+    return this.#control("terminate", { reason });
   }
 
   /** Stops running the session until `resume`. */
   pause(reason?: string): Promise<void> {
-    return this.#control("pause", reason);
+    return this.#control("pause", { reason });
   }
 
   /** Continues a paused session. With `rollback`, a role whose replay differs keeps what it now does. */
   async resume({ rollback }: { rollback?: boolean } = {}): Promise<void> {
-    await this.#router.unary("Control", { 1: randomBytes(16), 2: this.id, 3: ACTIONS.resume, 100: rollback });
+    await this.#control("resume", { rollback });
   }
 
   /**
    * Takes a role back to before a step, with the roles that depend on it, and returns the plan. The steps past that line are
-   * compensated if they can be, and run again. A paused session is resumed.
+   * compensated if they can be, and run again. A paused session is resumed. With `upgrade`, what remains is first replayed
+   * against the new code as in `upgrade`, unless `force` is set.
    */
-  async rewind({ role, step, upgrade, dryRun }: RewindOptions & { dryRun?: boolean } = {}): Promise<Rollback> {
-    const request = { 1: randomBytes(16), 2: this.id, 3: role, 4: step, 5: upgrade, 6: dryRun };
-    return rollback((await this.#router.unary("Rewind", request)).message(1));
+  async rewind(options: RewindOptions & { dryRun?: boolean; force?: boolean } = {}): Promise<Rollback> {
+    const { role, step, upgrade, dryRun, force } = options;
+    const request = { requestId: randomBytes(16), id: this.id, role, step, upgrade, dryRun, force };
+    const reply = await this.#router.unary("Rewind", request, { waits: upgrade });
+    this.#warnIfUnchecked(reply.unchecked);
+    return rollback(reply.plan);
   }
 
   /** Like `rewind`, in a new session with this id. This session is unchanged, and may have finished. */
   async fork(id: string, { role, step, upgrade }: RewindOptions = {}): Promise<Handle<Result>> {
     if (!id) throw new InvalidRequest("the id of a fork is empty");
-    const reply = await this.#router.unary("Rewind", { 2: this.id, 3: role, 4: step, 5: upgrade, 7: id });
-    return new Handle(this.#router, id, reply.boolean(2));
+    const reply = await this.#router.unary("Rewind", { id: this.id, role, step, upgrade, forkAs: id });
+    return new Handle(this.#router, id, reply.created);
   }
 
   /** Changes the sizes of families at the head of the session's next loop. */
   async resize(sizes: Readonly<Record<string, number>>): Promise<void> {
-    await this.#router.unary("Control", { 1: randomBytes(16), 2: this.id, 3: ACTIONS.resize, 5: sizeEntries(sizes) });
+    await this.#control("resize", { sizes: checkSizes(sizes) });
   }
 
-  /** Moves the session to the latest revision: at once if it is not running, otherwise at the head of its next loop. */
-  upgrade(): Promise<void> {
-    return this.#control("upgrade");
+  /**
+   * Moves the session to the latest revision: at once if it is not running, otherwise at the head of its next loop.
+   *
+   * Unless `force` is set, an agent first replays the session against the new code, and a difference refuses the upgrade. If
+   * the session cannot be replayed, the process emits an `UncheckedUpgradeWarning`.
+   */
+  upgrade({ force }: { force?: boolean } = {}): Promise<void> {
+    return this.#control("upgrade", { force });
   }
 
   /** Removes a finished session from the history, which frees its id. */
@@ -260,7 +280,15 @@ export class Handle<Result = unknown> {
     return this.#control("delete");
   }
 
-  async #control(action: keyof typeof ACTIONS, reason?: string): Promise<void> {
-    await this.#router.unary("Control", { 1: randomBytes(16), 2: this.id, 3: ACTIONS[action], 4: reason });
+  async #control(action: keyof typeof AppAction, details: RequestOf<"Control"> = {}): Promise<void> {
+    const request = { ...details, requestId: randomBytes(16), id: this.id, action: AppAction[action] };
+    const reply = await this.#router.unary("Control", request, { waits: action === "upgrade" });
+    this.#warnIfUnchecked(reply.unchecked);
+  }
+
+  #warnIfUnchecked(reason: string): void {
+    if (reason === "") return;
+    const problem = `session \`${this.id}\` was not replayed against the new code: ${reason}`;
+    process.emitWarning(problem, "UncheckedUpgradeWarning");
   }
 }

@@ -1,26 +1,15 @@
-/** Converts the messages of `apps.proto` that several calls share. The numbers are its field numbers. */
+/** Converts the messages of `apps.proto` that several calls share. */
 
 import { checkSize } from "../codecs/envelope.js";
 import { decode, encode } from "../codecs/plain.js";
 import type { Parser } from "../context.js";
 import * as errors from "../errors.js";
+import { type AppRollback, type AppSession, AppStatus, type Payload } from "./apps_pb.js";
 import type { SessionInfo, Status } from "./models.js";
-import { type Fields, type Reply, mapEntries } from "./protobuf.js";
 import type { Rollback } from "./rollbacks.js";
+import type { Init } from "./schema.js";
 
-/** `AppStatus`, from 1. */
-const STATUSES: readonly Status[] = [
-  "delayed",
-  "queued",
-  "running",
-  "waiting",
-  "paused",
-  "completed",
-  "failed",
-  "cancelled",
-  "timed_out",
-  "terminated",
-];
+const STATUSES = Object.keys(AppStatus) as Status[];
 
 const ENDINGS: Partial<Record<Status, [typeof errors.SessionError, string]>> = {
   failed: [errors.SessionFailed, "failed"],
@@ -33,106 +22,100 @@ const ENDINGS: Partial<Record<Status, [typeof errors.SessionError, string]>> = {
 export function statusNumber(status: Status): number {
   if (!STATUSES.includes(status))
     throw new errors.InvalidRequest(`"${status}" is not a status: use ${STATUSES.join(", ")}`);
-  return STATUSES.indexOf(status) + 1;
+  return AppStatus[status];
 }
 
-export function sizeEntries(sizes: Readonly<Record<string, number>> = {}): Fields[] {
+export function checkSizes(sizes: Readonly<Record<string, number>> = {}): Readonly<Record<string, number>> {
   for (const [family, size] of Object.entries(sizes)) {
     if (Number.isInteger(size) && size >= 1 && size < 2 ** 32) continue;
     throw new errors.InvalidRequest(`the size of \`${family}\` must be a positive integer, but is ${String(size)}`);
   }
-  return mapEntries(sizes);
+  return sizes;
 }
 
-export function toPayload(value: unknown, what: string): Fields {
+export function toPayload(value: unknown, what: string): Init<Payload> {
   const { contentType, body } = checkSize(encode(value), what);
-  return { 1: contentType, 2: body };
+  return { contentType, data: body };
 }
 
-export function fromPayload<T>(payload: Reply, parser?: Parser<T>): T {
-  return decode({ contentType: payload.string(1), body: payload.bytes(2) }, parser);
+export function fromPayload<T>(payload: Payload | undefined, parser?: Parser<T>): T {
+  return decode({ contentType: payload?.contentType ?? "", body: payload?.data ?? Buffer.alloc(0) }, parser);
 }
 
-/** Returns the result of an `AppSession`, or throws the reason why it has none. */
-export function sessionResult<T>(session: Reply, parser: Parser<T> | undefined): T {
-  if (session.number(4) === statusNumber("completed")) return fromPayload(session.message(10), parser);
+/** Returns the result of a session, or throws the reason why it has none. */
+export function sessionResult<T>(session: AppSession, parser: Parser<T> | undefined): T {
+  if (session.status === AppStatus.completed) return fromPayload(session.result, parser);
   const info = sessionInfo(session);
   const [type, ending] = ENDINGS[info.status] ?? [];
   if (type === undefined) throw new errors.Timeout(`session \`${info.id}\` has not finished`);
   throw new type(`session \`${info.id}\` ${ending}${info.reason && `: ${info.reason}`}`, info.reason, info);
 }
 
-/** Converts an `AppSession`. */
-export function sessionInfo(session: Reply): SessionInfo {
+export function date(ms: bigint): Date {
+  return new Date(Number(ms));
+}
+
+export function sessionInfo(session: AppSession): SessionInfo {
+  const { id, app, reason, labels, priority } = session;
   return {
-    id: session.string(1),
-    app: session.string(2),
-    workflow: session.string(120) || undefined,
-    revision: session.number(3),
-    status: STATUSES[session.number(4) - 1] ?? "running",
-    reason: session.string(5),
-    started: new Date(session.number(6)),
-    finished: session.has(7) ? new Date(session.number(7)) : undefined,
-    labels: session.map(8),
-    agent: session.string(9) || undefined,
-    key: session.string(140) || undefined,
-    priority: Number(BigInt.asIntN(32, session.bigint(141))),
-    input: displayed(session.message(11)),
-    result: displayed(session.message(10)),
-    steps: session
-      .messages(13)
-      .map((step) => ({
-        role: step.string(1),
-        name: step.string(2),
-        attempts: step.number(3),
-        succeeded: step.boolean(4),
-        running: step.boolean(5),
-        errors: step.strings(6),
-        time: new Date(step.number(7)),
+    id,
+    app,
+    workflow: session.workflow || undefined,
+    revision: Number(session.revision),
+    status: STATUSES.find((status) => AppStatus[status] === session.status) ?? "running",
+    reason,
+    started: date(session.startedMs),
+    finished: session.finishedMs > 0 ? date(session.finishedMs) : undefined,
+    labels,
+    agent: session.agent || undefined,
+    key: session.key || undefined,
+    priority,
+    input: displayed(session.input),
+    result: displayed(session.result),
+    steps: session.steps.map((step) => {
+      const { role, name, attempts, succeeded, running } = step;
+      return { role, name, attempts, succeeded, running, errors: step.errors, time: date(step.timeMs) };
+    }),
+    recoveries: session.recoveries.map(({ timeMs, cause, restarted, unaffected }) => ({
+      time: date(timeMs),
+      cause,
+      restarted,
+      unaffected,
+    })),
+    questions: session.roles.flatMap(({ name, question, waits }) =>
+      [...(question ? [question] : []), ...waits].map(({ number, sender, label, payload, answers }) => ({
+        role: name,
+        number: Number(number),
+        sender,
+        label,
+        payload: displayed(payload),
+        answers,
       })),
-    recoveries: session
-      .messages(14)
-      .map((recovery) => ({
-        time: new Date(recovery.number(1)),
-        cause: recovery.string(2),
-        restarted: recovery.strings(3),
-        unaffected: recovery.strings(4),
-      })),
-    questions: session
-      .messages(12)
-      .flatMap((role) =>
-        [...role.messages(4), ...role.messages(120)]
-          .map((question) => ({
-            role: role.string(1),
-            number: question.number(1),
-            sender: question.string(2),
-            label: question.string(3),
-            payload: displayed(question.message(4)),
-            answers: question.strings(5),
-          })),
-      ),
+    ),
   };
 }
 
 /** A malformed input must not hide the status that reports it. */
-function displayed(payload: Reply): unknown {
+function displayed(payload: Payload | undefined): unknown {
   try {
     return fromPayload(payload);
   } catch {
-    return payload.bytes(2);
+    return payload?.data;
   }
 }
 
-export function rollback(plan: Reply): Rollback {
+export function rollback(plan: AppRollback | undefined): Rollback {
+  const { origin = "", cause = "", cuts = [], unaffected = [], steps = [] }: Partial<AppRollback> = plan ?? {};
   return {
-    origin: plan.string(2),
-    cause: plan.string(3),
-    cuts: plan
-      .messages(4)
-      .map((it) => ({ role: it.string(1), fromPosition: it.number(2), toPosition: it.number(3), reason: it.string(4) })),
-    unaffected: plan.strings(5),
-    steps: plan
-      .messages(6)
-      .map((it) => ({ role: it.string(1), key: it.string(2), name: it.string(3), fate: it.string(4) })),
+    origin,
+    cause,
+    cuts: cuts.map(({ role, fromPosition, toPosition, reason }) => ({
+      role,
+      fromPosition: Number(fromPosition),
+      toPosition: Number(toPosition),
+      reason,
+    })),
+    unaffected,
+    steps: steps.map(({ role, key, name, fate }) => ({ role, key, name, fate })),
   };
 }

@@ -26,11 +26,6 @@ export function encodeMessage(fields: Fields): Buffer {
   return Buffer.concat(parts);
 }
 
-/** The entries of a map field. */
-export function mapEntries(map: Readonly<Record<string, string | number>> = {}): Fields[] {
-  return Object.entries(map).map(([key, value]) => ({ 1: key, 2: value }));
-}
-
 function varint(value: number | bigint | boolean): Buffer {
   const bytes: number[] = [];
   let rest = BigInt.asUintN(64, BigInt(value));

@@ -5,8 +5,8 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { after } from "../durations.js";
 import { Unavailable, UsageError } from "../errors.js";
 import { Channel } from "./channel.js";
-import { type Fields, type Reply, encodeMessage } from "./protobuf.js";
 import { Rejection } from "./rejection.js";
+import { type Method, type ReplyOf, type RequestOf, decodeReply, encodeRequest } from "./schema.js";
 import type { Settings } from "./settings.js";
 
 /** A node allows 1,024 streams per connection, and each wait holds one. */
@@ -33,15 +33,19 @@ export class Router {
     this.#endpoint = settings.endpoints[0];
   }
 
-  async unary(method: string, request: Fields, options: CallOptions = {}): Promise<Reply> {
-    let last: Reply | undefined;
+  async unary<M extends Method>(method: M, request: RequestOf<M>, options: CallOptions = {}): Promise<ReplyOf<M>> {
+    let last: ReplyOf<M> | undefined;
     for await (const reply of this.stream(method, () => request, options)) last = reply;
     if (last === undefined) throw new Unavailable(`the node sent no reply to ${method}`);
     return last;
   }
 
   /** Each attempt calls `request` again, so that it can continue where the last one ended. */
-  async *stream(method: string, request: () => Fields, { waits, signal }: CallOptions): AsyncGenerator<Reply> {
+  async *stream<M extends Method>(
+    method: M,
+    request: () => RequestOf<M>,
+    { waits, signal }: CallOptions,
+  ): AsyncGenerator<ReplyOf<M>> {
     const { timeoutMs, endpoints } = this.settings;
     let reachedAt = performance.now();
     for (let failures = 1; ; failures += 1) {
@@ -51,14 +55,14 @@ export class Router {
       const startedAt = performance.now();
       const attempt = new AbortController();
       const abort = (): void => attempt.abort(new Error(`${endpoint} did not answer in time`));
-      const body = encodeMessage(request());
+      const body = encodeRequest(method, request());
       const limitMs = Math.min(reachedAt + timeoutMs - startedAt, ATTEMPT_TIMEOUT_MS) + body.length / SLOW_BYTES_PER_MS;
       const clearTimer = waits ? undefined : after(limitMs, abort);
       signal?.addEventListener("abort", abort);
       let rejection: Rejection;
       try {
         for await (const reply of channel.call(method, body, attempt.signal)) {
-          yield reply;
+          yield decodeReply(method, reply);
           if (waits) [reachedAt, failures] = [performance.now(), 1];
         }
         return;

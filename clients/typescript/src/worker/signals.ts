@@ -34,6 +34,8 @@ export abstract class RoleSignals implements Signals {
         if (isAnswered) throw new UsageError(`the request \`${name}\` is already answered`);
         isAnswered = true;
         instance.write({ type: "reply", signal, error: error?.slice(0, REASON_CHARACTERS) }, payload);
+        // The reply waits for the stable line, so the next checkpoint must not be skipped.
+        if (instance.start.exposed) instance.checkpointDue = true;
       });
     return (received && {
       name,
@@ -116,7 +118,7 @@ export abstract class RoleSignals implements Signals {
           const label = call === "callback" ? call : name;
           const problem = `\`${label}\` has the wrong type, and is ignored: ${(error as Error).message}`;
           instance.log("warning", `signal ${problem}`);
-          instance.write({ type: "reply", signal: received.number, error: `request ${problem}` }, NO_VALUE);
+          instance.write({ type: "reply", signal: received.number, error: `request ${problem}`, mistyped: true }, NO_VALUE);
         }
       }
     });
