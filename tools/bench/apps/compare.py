@@ -1,73 +1,25 @@
 """Runs the workloads on Rekindle, DBOS, Ray and Temporal, and prints the ratios beside the goals."""
 
 import argparse
-import json
 import os
-import statistics
 import sys
 import tempfile
 import time
-from collections import defaultdict
-from dataclasses import dataclass
+from pathlib import Path
 
+from goals import BASELINE, GOALS, print_tables
 from harness import sandbox
 
 SYSTEMS = ("rekindle", "dbos", "ray", "temporal")
 
 
-@dataclass
-class Goal:
-    measure: str
-    title: str
-    peers: tuple[str, ...]
-    """The best of these is the reference. Without peers, `bound` applies to the figure itself."""
-    bound: float
-    higher_is_better: bool
-
-
-GOALS = (
-    Goal("W1.concurrent", "W1, 32 at a time: orders/s", ("dbos",), 3, True),
-    Goal("W1.concurrent", "W1, 32 at a time: orders/s", ("temporal",), 25, True),
-    Goal("W1.single", "W1, one at a time: p50 ms", ("dbos",), 1, False),
-    Goal("W2.plain", "W2: rounds/s", ("ray",), 10, True),
-    Goal("W2.stored", "W2, each message stored first: rounds/s", ("dbos",), 8, True),
-    Goal("W3", "W3, 4 MB arrays: MB/s", ("ray",), 1.5, True),
-    Goal("W4.kill", "W4, kill -9 to progress: ms", ("dbos", "ray", "temporal"), 1 / 8, False),
-    Goal("W4.exception", "W4, exception to progress: ms", (), 10, False),
-    Goal("W5", "W5: KiB per waiting session", ("dbos",), 0.2, False),
-)
-
-
-def row(goal: Goal, figures: dict[str, float]) -> list[str]:
-    """Formats a goal, given the figures of its measure by system."""
-    own = figures.get("rekindle")
-    peers = [peer for peer in goal.peers if figures.get(peer, 0) > 0]
-    best = (max if goal.higher_is_better else min)(peers, key=lambda peer: figures[peer], default=None)
-    compared = own if not goal.peers else None if own is None or best is None else own / figures[best]
-    if compared is None:
-        verdict = "not measured"
-    else:
-        verdict = "met" if (compared >= goal.bound if goal.higher_is_better else compared <= goal.bound) else "missed"
-    return [
-        goal.title,
-        "-" if own is None else f"{own:,.1f}",
-        "-" if best is None else f"{figures[best]:,.1f} ({best})",
-        f"{compared:.3g} ×" if goal.peers and compared is not None else "-",
-        f"{'≥' if goal.higher_is_better else '≤'} {goal.bound:g}{' ×' if goal.peers else ''}",
-        verdict,
-    ]
-
-
-def print_table(path: str) -> None:
-    """Prints the medians of a results file as Markdown."""
-    values: dict[str, dict[str, list[float]]] = defaultdict(lambda: defaultdict(list))
-    with open(path) as file:
-        for result in map(json.loads, file):
-            values[result["measure"]][result["system"]].append(result["value"])
-    print("\n| workload | Rekindle | peer | ratio | goal | |\n|---|---|---|---|---|---|")
-    for goal in (goal for goal in GOALS if goal.measure in values):
-        medians = {system: statistics.median(each) for system, each in values[goal.measure].items()}
-        print(f"| {' | '.join(row(goal, medians))} |")
+def turn(options: argparse.Namespace, label: str) -> argparse.Namespace:
+    """Returns the options with which one system, or the baseline, runs its measures."""
+    system = "rekindle" if label == BASELINE else label
+    goals = [goal for goal in GOALS if goal.measure.startswith(tuple(options.workloads))]
+    measures = [goal.measure_of(system) for goal in goals if system in ("rekindle", *goal.peers)]
+    build = {"rekindle": options.baseline[0], "sdk": options.baseline[1]} if label == BASELINE else {}
+    return argparse.Namespace(**vars(options) | build | {"system": system, "label": label, "measures": measures})
 
 
 def main() -> int:
@@ -76,33 +28,46 @@ def main() -> int:
     measures = sorted({goal.measure for goal in GOALS})
     workloads = sorted({measure[:2] for measure in measures})
     parser.add_argument("--systems", nargs="*", choices=SYSTEMS, default=SYSTEMS, help="none: only print --out")
+    parser.add_argument(
+        "--baseline",
+        nargs=2,
+        type=os.path.abspath,
+        metavar=("BINARY", "SDK"),
+        help="another build and its `clients/python`, which takes turns with this one",
+    )
     parser.add_argument("--workloads", nargs="+", choices=sorted({*workloads, *measures}), default=workloads)
     parser.add_argument("--repeats", type=int, default=1, help="the table shows medians")
-    parser.add_argument("--seconds", type=float, default=4, help="length of each measurement in W1 to W3")
+    parser.add_argument(
+        "--seconds", type=float, default=4, help="length of each measurement in W1 to W3; twice that at rest"
+    )
     parser.add_argument("--kills", type=int, default=3, help="kills in W4")
     parser.add_argument("--waiting", type=int, default=200, help="sessions in W5")
-    parser.add_argument("--checkpoint-every", type=int, default=100, help="rounds; 0: only when the agent asks")
+    parser.add_argument("--checkpoint-every", type=int, default=100, help="rounds, in W4.kill and W4.exception")
     parser.add_argument("--temporal", type=os.path.abspath, default=f"{sys.prefix}/temporal/bin/temporal", help="CLI")
     parser.add_argument("--out", type=os.path.abspath, help="append results here; the table includes earlier ones")
     options = parser.parse_args()
     if min(options.repeats, options.seconds, options.kills, options.waiting) <= 0:
         parser.error("--repeats, --seconds, --kills and --waiting must be positive")
+    labels = [*([BASELINE] if options.baseline else []), *options.systems]
+    for each in (turn(options, label) for label in labels if label in ("rekindle", BASELINE)):
+        if not os.access(each.rekindle, os.X_OK):
+            parser.error(f"{each.rekindle} is not an executable")
+        if not Path(each.sdk, "rekindle", "__init__.py").exists():
+            parser.error(f"{each.sdk} does not contain the Python package `rekindle`")
 
     succeeded, started = True, time.monotonic()
     with tempfile.NamedTemporaryFile() as scratch:
         options.out = options.out or scratch.name
         open(options.out, "a").close()
         try:
-            for system in list(options.systems) * options.repeats:
-                goals = [goal for goal in GOALS if system in ("rekindle", *goal.peers)]
-                options.system = system
-                options.measures = [goal.measure for goal in goals if goal.measure.startswith(tuple(options.workloads))]
-                if options.measures:
-                    timeout = 120 + 8 * options.seconds + 10 * options.kills + options.waiting / 50
-                    succeeded &= sandbox.run("systems.workloads", options, timeout)
-                    print(f"{system} ended at {time.monotonic() - started:.0f} s", flush=True)
+            # Every other repeat is in reverse, so that a drift of the machine's speed favours no system.
+            for label in (label for repeat in range(options.repeats) for label in labels[:: (-1) ** repeat]):
+                if (each := turn(options, label)).measures:
+                    seconds = len(each.measures) * (10 + 3 * options.seconds) + 20 * options.kills
+                    succeeded &= sandbox.run("systems.workloads", each, 120 + seconds + options.waiting / 25)
+                    print(f"{label} ended at {time.monotonic() - started:.0f} s", flush=True)
         finally:
-            print_table(options.out)
+            print_tables(options.out)
     return 0 if succeeded else 1
 
 

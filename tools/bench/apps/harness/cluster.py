@@ -108,11 +108,11 @@ class Cluster:
     async def deploy(self, file: str, variables: dict[str, str] | None = None, **settings: Any) -> int:
         """Deploys a file of `programs` and returns the revision. `settings` replace keys of its manifest."""
         describe = [sys.executable, "-m", "rekindle", "describe", str(PROGRAMS / file)]
-        environment = {"PYTHONPATH": sandbox.PYTHONPATH, "OMP_NUM_THREADS": "1", **(variables or {})}
+        environment = {"PYTHONPATH": os.environ["PYTHONPATH"], "OMP_NUM_THREADS": "1", **(variables or {})}
         described = await asyncio.to_thread(lambda: subprocess.check_output(describe, env=environment))
         manifest = json.loads(described) | settings
         manifest["environment"] |= environment
-        sources = {manifest["protocol"]: (PROGRAMS / manifest["protocol"]).read_text()}
+        sources = {path: (PROGRAMS / path).read_text() for path in [manifest.get("protocol")] if path}
         request = apps_pb2.DeployRequest(manifest=json.dumps(manifest), sources=sources, directory=str(PROGRAMS))
         return apps_pb2.DeployReply.FromString(await self._call("Deploy", request.SerializeToString())).revision
 

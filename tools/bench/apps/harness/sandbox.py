@@ -21,8 +21,6 @@ from harness import processes
 
 ROOT = Path(__file__).resolve().parents[1]
 REPOSITORY = ROOT.parents[2]
-# The SDK comes from this checkout, so that an installed copy cannot be out of date.
-PYTHONPATH = f"{ROOT}:{REPOSITORY / 'clients/python'}"
 # README.md explains each of these.
 OFFLINE = {
     "RAY_USAGE_STATS_ENABLED": "0",
@@ -36,6 +34,9 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     """Adds the options that every benchmark has."""
     binary = os.environ.get("REKINDLE") or str(REPOSITORY / "target/release/rekindle")
     parser.add_argument("--rekindle", type=os.path.abspath, default=binary, help="an optimised binary")
+    # The default is this checkout's, so that an installed copy cannot be out of date.
+    sdk = str(REPOSITORY / "clients/python")
+    parser.add_argument("--sdk", type=os.path.abspath, default=sdk, help="the `clients/python` of that binary")
     parser.add_argument("--node-options", type=shlex.split, default=[], help="more options for `rekindle node start`")
     parser.add_argument("--work", type=os.path.abspath, default="/var/tmp", help="a short path on a real disk")
     parser.add_argument("--keep", action="store_true", help="keep data and logs also after a successful run")
@@ -55,7 +56,7 @@ def run(module: str, options: argparse.Namespace, timeout: float) -> bool:
         "LANG": "C.UTF-8",
         "OMP_NUM_THREADS": "1",
         "PATH": os.environ["PATH"],
-        "PYTHONPATH": PYTHONPATH,
+        "PYTHONPATH": f"{ROOT}:{options.sdk}",
         "PYTHONUNBUFFERED": "1",
     }
     command = ["unshare", "--net", sys.executable, "-m", "harness.sandbox", module, json.dumps(vars(options))]

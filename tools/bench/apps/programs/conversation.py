@@ -2,12 +2,15 @@
 
 import os
 from dataclasses import dataclass
+from typing import Any
 
 import rekindle
 
 from programs import work
 
 CHECKPOINT_EVERY = int(os.environ.get("CHECKPOINT_EVERY", "0")) or None
+# Only if it is needed, because earlier releases lack the option.
+ANSWERER: dict[str, Any] = {"deterministic": False} if os.environ.get("NONDETERMINISTIC") else {}
 
 app = rekindle.App("conversation", protocol="protocols.scr", global_protocol="Conversation")
 
@@ -30,7 +33,7 @@ async def asker(ctx: rekindle.Context, settings: Settings) -> None:
         work.check_answer(number, settings.large, (await ctx.receive("answerer")).payload)
 
 
-@app.role(checkpoint_every=CHECKPOINT_EVERY)
+@app.role(checkpoint_every=CHECKPOINT_EVERY, **ANSWERER)
 async def answerer(ctx: rekindle.Context, settings: Settings) -> None:
     count = ctx.restored or 0
     while True:

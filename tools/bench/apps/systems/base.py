@@ -29,7 +29,8 @@ def progress_file() -> str:
 class Conversation:
     progress: str
     large: bool = False
-    stored: bool = False
+    variant: str = "conversation"
+    """Names one of Rekindle's apps. The other systems have only one way."""
     fail_at: int = 0
 
 
@@ -41,11 +42,15 @@ class System:
         """Starts the servers."""
         raise NotImplementedError
 
+    async def log_entries(self) -> int | None:
+        """Counts the entries of the replicated log so far, if the system has one."""
+        return None
+
     async def prepare_orders(self) -> None:
         """Starts the processes that only `order` needs."""
 
-    async def order(self, order: Order) -> object:
-        """Passes an order through the three services, and returns the result."""
+    async def order(self, order: Order, variant: str) -> object:
+        """Passes an order through the three services, and returns the result. See `Conversation.variant`."""
         raise NotImplementedError
 
     async def converse(self, conversation: Conversation) -> Stop:

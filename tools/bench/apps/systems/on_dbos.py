@@ -101,7 +101,7 @@ class Dbos(System):
     async def prepare_orders(self) -> None:
         await asyncio.gather(*(_start_process(service) for service in work.SERVICES))
 
-    async def order(self, order: work.Order) -> object:
+    async def order(self, order: work.Order, variant: str) -> object:
         return await asyncio.wrap_future(self.threads.submit(process_order, order))
 
     async def converse(self, conversation: Conversation) -> Stop:

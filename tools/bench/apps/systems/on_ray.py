@@ -1,5 +1,5 @@
 # mypy: disable-error-code="import-not-found"
-"""Ray on one node. Ray stores nothing, so in W2 and W4 each actor syncs its counter to a file in every round."""
+"""Ray on one node. Ray stores nothing, so in W1, W2 and W4 each actor syncs a counter to a file in every call."""
 
 import asyncio
 import os
@@ -25,6 +25,16 @@ class Counter:
         if self.file is not None:
             os.write(self.file, b".")
             os.fdatasync(self.file)
+
+
+class Service:
+    def __init__(self, name: str, path: str) -> None:
+        self.name = name
+        self.served = Counter(path)
+
+    def serve(self, order: work.Order) -> work.Order:
+        self.served.increment()
+        return work.serve(self.name, order)
 
 
 class Answerer:
@@ -63,6 +73,17 @@ class Ray(System):
             _node_ip_address="127.0.0.1",
             _temp_dir=os.getcwd(),
         )
+
+    async def prepare_orders(self) -> None:
+        restartable: Any = ray.remote(max_restarts=-1, max_task_retries=-1)
+        self.services = [restartable(Service).remote(name, os.path.abspath(name)) for name in work.SERVICES]
+
+    async def order(self, order: work.Order, variant: str) -> object:
+        # Each actor gets a reference to its predecessor's result, so the client makes no round trip between them.
+        result: Any = order
+        for service in self.services:
+            result = service.serve.remote(result)
+        return await result
 
     async def converse(self, conversation: Conversation) -> Stop:
         restartable: Any = ray.remote(max_restarts=-1, max_task_retries=-1)

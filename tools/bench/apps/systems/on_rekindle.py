@@ -11,23 +11,38 @@ from systems.base import Approve, Conversation, Stop, System, unique
 
 class Rekindle(System):
     async def start(self) -> None:
-        cluster = Cluster(self.options)
-        await cluster.start()
-        variables = {"CHECKPOINT_EVERY": str(self.options.checkpoint_every)}
-        await asyncio.gather(
-            cluster.deploy("order.py"),
-            cluster.deploy("approval.py"),
-            cluster.deploy("conversation.py", variables),
-            cluster.deploy("conversation.py", variables, name="stored-conversation", durable_messages=True),
-        )
-        self.client = rekindle.AsyncClient(await cluster.endpoints())
+        self.cluster = Cluster(self.options)
+        await self.cluster.start()
+        self.deployed: set[str] = set()
+        self.client = rekindle.AsyncClient(await self.cluster.endpoints())
 
-    async def order(self, order: Order) -> object:
-        handle = await self.client.start("order", order, id=unique("order"))
+    async def deploy(self, app: str) -> str:
+        """Deploys an app at its first use, which is never timed, and returns its name."""
+        if app not in self.deployed:
+            tuned = {"CHECKPOINT_EVERY": str(self.options.checkpoint_every)}
+            file, variables = {
+                "order": ("order.py", {}),
+                "default-order": ("order.py", {"STEPS": "default"}),
+                "plain-order": ("plain_order.py", {}),
+                "approval": ("approval.py", {}),
+                "conversation": ("conversation.py", {}),
+                "stored-conversation": ("conversation.py", {}),
+                "tuned-conversation": ("conversation.py", tuned),
+                "nondeterministic-conversation": ("conversation.py", {"NONDETERMINISTIC": "1"}),
+            }[app]
+            await self.cluster.deploy(file, variables, name=app, durable_messages=app == "stored-conversation")
+            self.deployed.add(app)
+        return app
+
+    async def log_entries(self) -> int:
+        return await self.cluster.progress()
+
+    async def order(self, order: Order, variant: str) -> object:
+        handle = await self.client.start(await self.deploy(variant), order, id=unique("order"))
         return await handle.result(or_paused=True)
 
     async def converse(self, conversation: Conversation) -> Stop:
-        app = "stored-conversation" if conversation.stored else "conversation"
+        app = await self.deploy(conversation.variant)
         settings = {"progress": conversation.progress, "large": conversation.large, "fail_at": conversation.fail_at}
         handle = await self.client.start(app, settings, id=unique("conversation"))
 
@@ -45,7 +60,7 @@ class Rekindle(System):
         await asyncio.sleep(2)
 
     async def wait_for_approval(self, progress: str) -> Approve:
-        handle = await self.client.start("approval", {"progress": progress}, id=unique("approval"))
+        handle = await self.client.start(await self.deploy("approval"), {"progress": progress}, id=unique("approval"))
 
         async def approve(decision: str) -> object:
             await handle.signal("person", "decide", decision)

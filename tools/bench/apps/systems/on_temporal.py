@@ -38,7 +38,7 @@ class Temporal(System):
     async def prepare_orders(self) -> None:
         await asyncio.gather(*(_start_worker(service) for service in work.SERVICES))
 
-    async def order(self, order: work.Order) -> object:
+    async def order(self, order: work.Order, variant: str) -> object:
         run = workflows.ProcessOrder.run
         return await self.client.execute_workflow(run, order, id=unique("order"), task_queue="workflows")
 

@@ -10,15 +10,42 @@ import statistics
 import time
 import traceback
 from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import asdict, dataclass, field
 
 from harness import processes
 from programs import work
 from systems.base import Approve, Conversation, System, progress_file
 
-Figure = tuple[float, str]
+
+@dataclass
+class Figure:
+    value: float
+    details: str
+    cpu_ms: dict[str, float] = field(default_factory=dict)
+    """For each order or round, by group of processes."""
 
 
-async def _orders(system: System, clients: int, seconds: float) -> list[float]:
+class Costs:
+    """Measures CPU time and log entries from `begin` on."""
+
+    def __init__(self, system: System) -> None:
+        self._system = system
+
+    async def begin(self) -> None:
+        self._entries = await self._system.log_entries()
+        self._cpu = processes.cpu_seconds()
+
+    async def end(self, count: int) -> None:
+        """Divides the costs by the number of orders or rounds."""
+        self.cpu_ms = processes.growth(self._cpu, processes.cpu_seconds(), 1000 / max(count, 1))
+        self.entries = ((await self._system.log_entries() or 0) - (self._entries or 0)) / max(count, 1)
+
+    def figure(self, value: float, details: str) -> Figure:
+        entries = "" if self._entries is None else f"{self.entries:.3g} log entries and "
+        return Figure(value, f"{details}, each {entries}{processes.describe(self.cpu_ms, 'ms of CPU')}", self.cpu_ms)
+
+
+async def _orders(system: System, variant: str, clients: int, seconds: float) -> list[float]:
     """Runs a closed loop and returns the latencies."""
     latencies = []
     numbers = itertools.count()
@@ -27,7 +54,7 @@ async def _orders(system: System, clients: int, seconds: float) -> list[float]:
     async def client() -> None:
         while (begun := time.monotonic()) < end:
             number = next(numbers)
-            result = await system.order({"number": number, "served": []})
+            result = await system.order({"number": number, "served": []}, variant)
             latencies.append(time.monotonic() - begun)
             if result != {"number": number, "served": list(work.SERVICES)}:
                 raise ValueError(f"order {number} has the result {result!r}")
@@ -36,17 +63,18 @@ async def _orders(system: System, clients: int, seconds: float) -> list[float]:
     return sorted(latencies)
 
 
-async def orders(system: System, clients: int) -> Figure:
+async def orders(system: System, clients: int, variant: str = "order") -> Figure:
     """W1: the median latency in ms with one client, and orders per second with several."""
     # The first order starts the workers, and the warm-up outlasts the start of spare ones.
-    await _orders(system, 1, 0.01)
-    await _orders(system, clients, min(system.options.seconds, 1.5))
-    cpu, begun = processes.cpu_seconds(), time.monotonic()
-    latencies = await _orders(system, clients, system.options.seconds)
+    await _orders(system, variant, 1, 0.01)
+    await _orders(system, variant, clients, min(system.options.seconds, 1.5))
+    await (costs := Costs(system)).begin()
+    begun = time.monotonic()
+    latencies = await _orders(system, variant, clients, system.options.seconds)
     rate = len(latencies) / (time.monotonic() - begun)
     p50, p99 = (latencies[int(len(latencies) * share)] * 1000 for share in (0.5, 0.99))
-    details = f"{len(latencies)} orders, p50 {p50:.2f} ms, p99 {p99:.2f} ms, {_cpu_each(cpu, len(latencies))}"
-    return p50 if clients == 1 else rate, details
+    await costs.end(len(latencies))
+    return costs.figure(p50 if clients == 1 else rate, f"{len(latencies)} orders, p50 {p50:.2f} ms, p99 {p99:.2f} ms")
 
 
 @contextlib.asynccontextmanager
@@ -68,19 +96,29 @@ async def _more_rounds(progress: str) -> None:
     await processes.until(lambda: work.mark_count(progress) >= wanted, "the conversation to advance", 30)
 
 
-async def rounds(system: System, large: bool = False, stored: bool = False) -> Figure:
-    """W2 in rounds per second, and W3 in MB per second."""
+async def _rounds(system: System, variant: str, large: bool) -> tuple[float, Costs]:
     progress = progress_file()
-    async with _running(system, Conversation(progress, large, stored)):
+    async with _running(system, Conversation(progress, large, variant)):
         await asyncio.sleep(min(system.options.seconds, 1.5))
-        cpu, first = processes.cpu_seconds(), work.mark_count(progress)
-        begun = time.monotonic()
+        await (costs := Costs(system)).begin()
+        first, begun = work.mark_count(progress), time.monotonic()
         await asyncio.sleep(system.options.seconds)
         last, seconds = work.mark_count(progress), time.monotonic() - begun
-        details = f"{last - first} rounds, {_cpu_each(cpu, last - first)}"
+        await costs.end(last - first)
     marks = work.marks(progress)
-    rate = (marks[last - 1].round - marks[first - 1].round) / seconds
-    return rate * (work.ARRAY_BYTES / 1e6 if large else 1), details
+    return (marks[last - 1].round - marks[first - 1].round) / seconds, costs
+
+
+async def rounds(system: System, variant: str = "conversation", large: bool = False) -> Figure:
+    """W2 in rounds per second, and W3 in MB per second."""
+    rate, costs = await _rounds(system, variant, large)
+    return costs.figure(rate * (work.ARRAY_BYTES / 1e6 if large else 1), f"{rate:,.0f} rounds/s")
+
+
+async def entries(system: System) -> Figure:
+    """W2 with a nondeterministic answering role, which saves in every round: log entries per 1,000 messages."""
+    rate, costs = await _rounds(system, "nondeterministic-conversation", large=False)
+    return costs.figure(costs.entries * 1000 / 2, f"{rate:,.0f} rounds/s")
 
 
 async def _reached(progress: str, round: int) -> float:
@@ -92,17 +130,17 @@ async def _reached(progress: str, round: int) -> float:
     return times[0]
 
 
-async def kills(system: System) -> Figure:
+async def kills(system: System, variant: str) -> Figure:
     """W4: ms from SIGKILL until the second round that the killed process never saw is answered."""
     # A system that starts its workers on demand has no spare one before its first conversation.
-    async with _running(system, Conversation(progress_file())):
+    async with _running(system, Conversation(progress_file(), variant=variant)):
         pass
     delays = []
     for _ in range(system.options.kills):
         # A new conversation for each kill keeps the history short for systems that replay all of it.
         await system.prepare_spare()
         progress = progress_file()
-        async with _running(system, Conversation(progress)):
+        async with _running(system, Conversation(progress, variant=variant)):
             await asyncio.sleep(0.3)
             victim = work.marks(progress)[-1].pid
             killed = processes.kill(victim)
@@ -118,15 +156,15 @@ async def exceptions(system: System) -> Figure:
     delays = []
     for fail_at in (210, 230, 250, 270, 290):
         progress = progress_file()
-        async with _running(system, Conversation(progress, fail_at=fail_at)):
+        async with _running(system, Conversation(progress, variant="tuned-conversation", fail_at=fail_at)):
             resumed = await _reached(progress, fail_at + 2)
         raised, _replayed = (mark.time for mark in work.marks(progress) if mark.round == fail_at)
         delays.append(resumed - raised)
     return _median_ms(delays)
 
 
-async def waiting(system: System) -> Figure:
-    """W5: KiB that a waiting run adds to all processes."""
+async def _waiting(system: System, rest: float) -> tuple[dict[str, float], dict[str, float]]:
+    """Returns the KiB that a waiting run adds, and the percent of a core that is used during `rest` seconds."""
     progress, count = progress_file(), system.options.waiting
     if await (await system.wait_for_approval(progress))("warm-up") != "warm-up":
         raise ValueError("the first approval has a wrong result")
@@ -138,36 +176,56 @@ async def waiting(system: System) -> Figure:
     await processes.until(lambda: work.mark_count(progress) >= wanted, "all runs to wait")
     await asyncio.sleep(2)
     memory = processes.growth(before, processes.memory_bytes(), 1 / 1024 / count)
+    before, begun = processes.cpu_seconds(), time.monotonic()
+    await asyncio.sleep(rest)
+    cpu = processes.growth(before, processes.cpu_seconds(), 100 / (time.monotonic() - begun))
     decisions = [f"approved {number}" for number in range(count)]
     if await asyncio.gather(*(approve(decision) for approve, decision in zip(runs, decisions))) != decisions:
         raise ValueError("an approval has a wrong result")
-    return sum(memory.values()), f"{count} runs, each {processes.describe(memory, 'KiB')}"
+    return memory, cpu
 
 
-def _cpu_each(before: dict[str, float], count: int) -> str:
-    cpu = processes.growth(before, processes.cpu_seconds(), 1000 / max(count, 1))
-    return f"each {processes.describe(cpu, 'ms of CPU')}"
+async def waiting(system: System) -> Figure:
+    """W5: KiB that a waiting run adds to all processes."""
+    memory, _ = await _waiting(system, 0)
+    return Figure(sum(memory.values()), f"{system.options.waiting} runs, each {processes.describe(memory, 'KiB')}")
+
+
+async def idle(system: System) -> Figure:
+    """W5: percent of a core that all processes use while the runs wait."""
+    _, cpu = await _waiting(system, 2 * system.options.seconds)
+    return Figure(sum(cpu.values()), f"{system.options.waiting} runs, {processes.describe(cpu, '% of a core')}")
 
 
 def _median_ms(delays: list[float]) -> Figure:
-    return statistics.median(delays) * 1000, "ms: " + ", ".join(f"{delay * 1000:.1f}" for delay in delays)
+    return Figure(statistics.median(delays) * 1000, "ms: " + ", ".join(f"{delay * 1000:.1f}" for delay in delays))
 
 
 # W5 comes first, because memory that another workload has freed would hide its growth.
 MEASURES: dict[str, Callable[[System], Awaitable[Figure]]] = {
-    "W5": waiting,
+    "W5.memory": waiting,
+    "W5.idle": idle,
     "W1.single": lambda system: orders(system, 1),
     "W1.concurrent": lambda system: orders(system, 32),
+    "W1.default.single": lambda system: orders(system, 1, "default-order"),
+    "W1.default.concurrent": lambda system: orders(system, 32, "default-order"),
+    "W1.workflow.single": lambda system: orders(system, 1, "plain-order"),
+    "W1.workflow.concurrent": lambda system: orders(system, 32, "plain-order"),
     "W2.plain": rounds,
-    "W2.stored": lambda system: rounds(system, stored=True),
-    "W4.kill": kills,
+    "W2.stored": lambda system: rounds(system, "stored-conversation"),
+    "W2.nondeterministic": entries,
+    "W4.default": lambda system: kills(system, "conversation"),
+    "W4.kill": lambda system: kills(system, "tuned-conversation"),
     "W4.exception": exceptions,
     "W3": lambda system: rounds(system, large=True),
 }
 
 
 async def main(options: argparse.Namespace) -> bool:
-    """Appends a line to `options.out` for each of `options.measures` that succeeds on `options.system`."""
+    """Appends a line to `options.out` for each of `options.measures` that succeeds on `options.system`.
+
+    The lines name the system as `options.label`.
+    """
     system: System = getattr(importlib.import_module(f"systems.on_{options.system}"), options.system.title())(options)
     await system.start()
     succeeded, has_services = True, False
@@ -177,14 +235,12 @@ async def main(options: argparse.Namespace) -> bool:
                 has_services = True
                 await system.prepare_orders()
             timeout = 45 + 3 * options.seconds + 5 * options.kills + options.waiting / 50
-            value, details = await asyncio.wait_for(MEASURES[name](system), timeout)
+            figure = await asyncio.wait_for(MEASURES[name](system), timeout)
         except Exception:
-            print(f"{options.system} {name}: FAILED\n{traceback.format_exc()}")
+            print(f"{options.label} {name}: FAILED\n{traceback.format_exc()}")
             succeeded = False
             continue
-        print(f"{options.system} {name}: {value:,.2f}  [{details}]")
+        print(f"{options.label} {name}: {figure.value:,.2f}  [{figure.details}]")
         with open(options.out, "a") as file:
-            print(
-                json.dumps({"system": options.system, "measure": name, "value": value, "details": details}), file=file
-            )
+            print(json.dumps({"system": options.label, "measure": name, **asdict(figure)}), file=file)
     return succeeded

@@ -1,0 +1,18 @@
+"""W1 as a plain workflow: one function records the three steps, with their default settings."""
+
+import rekindle
+
+from programs.work import SERVICES, Order, serve
+
+app = rekindle.App("plain-order")
+
+
+async def process(service: str, order: Order) -> Order:
+    return serve(service, order)
+
+
+@app.workflow
+async def fulfil(ctx: rekindle.Context, order: Order) -> Order:
+    for service in SERVICES:
+        order = await ctx.step(service, process, service, order)
+    return order
