@@ -100,7 +100,7 @@ impl StartOptions {
     }
 
     /// The session waits until this time has passed without another debounced start with its key or id. Such a start replaces
-    /// the input, and returns the waiting session.
+    /// the input and options, and returns the waiting session.
     pub fn debounce(mut self, quiet: Duration) -> Self {
         self.0.debounce_ms = milliseconds(quiet);
         self

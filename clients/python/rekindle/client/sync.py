@@ -81,7 +81,7 @@ class Client:
             key: Sessions of one key and priority start in order, and keys take turns. Up to 256 bytes.
             priority: Among waiting sessions, a higher one comes first.
             debounce: The session waits until this time has passed without another debounced start with its key or id.
-                Such a start replaces the input, and returns the waiting session.
+                Such a start replaces the input and options, and returns the waiting session.
 
         Raises:
             UnknownApp: The app is not deployed, or has no such workflow.

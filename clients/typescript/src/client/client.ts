@@ -42,7 +42,7 @@ export interface StartOptions {
   priority?: number;
   /**
    * The session waits until this time has passed without another debounced start with its key or id. Such a start
-   * replaces the input, and returns the waiting session.
+   * replaces the input and options, and returns the waiting session.
    */
   debounce?: Duration;
   /** For `list`. */
