@@ -14,6 +14,7 @@ from google.protobuf import descriptor_pb2, descriptor_pool
 from google.protobuf.descriptor import FieldDescriptor as Field
 
 HERE = Path(__file__).resolve().parent
+OUTPUT = HERE / "src" / "client" / "apps_pb.ts"
 PROTO = "rekindle/v1/apps.proto"
 METHODS = ("Start", "Get", "Wait", "List", "Signal", "Send", "Ask", "Query", "Control", "Rewind")
 STREAMS = ("Outputs", "Stream", "Logs")
@@ -88,5 +89,10 @@ def lines(file: Any) -> Iterator[str]:
     yield "} as const;"
 
 
+def generate() -> str:
+    """The text of `OUTPUT`."""
+    return "".join(f"{line}\n" for line in lines(load()))
+
+
 if __name__ == "__main__":
-    (HERE / "src" / "client" / "apps_pb.ts").write_text("".join(f"{line}\n" for line in lines(load())))
+    OUTPUT.write_text(generate())

@@ -8,7 +8,7 @@ import io
 import itertools
 import json
 import os
-from collections.abc import Callable, Iterable, Iterator, Mapping, Set, Sized
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from dataclasses import dataclass, field
 from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any, get_type_hints
@@ -243,7 +243,7 @@ class Map:
 def _is_sequence(value: object) -> bool:
     """Text, mappings and data frames iterate over something other than their rows, and a set has no order."""
     is_table = hasattr(type(value), "columns")
-    return isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping | Set) and not is_table
+    return isinstance(value, Iterable) and not isinstance(value, str | bytes | Mapping | set | frozenset) and not is_table
 
 
 def _batches(items: Iterable[Any], size: int) -> Iterator[list[Any]]:

@@ -44,6 +44,10 @@ export function splitConfinement<T extends ConfinementOptions>(options: T) {
 /** The error quotes nothing, because the option may hold a value in place of its source. */
 function sources(secrets: unknown): unknown {
   if (Array.isArray(secrets)) return Object.fromEntries(secrets.map((env: unknown) => [String(env), { env }]));
-  if (secrets === undefined || typeof secrets === "object") return secrets;
+  if (secrets === undefined || (isObject(secrets) && Object.values(secrets).every(isObject))) return secrets;
   throw new AppError('`secrets` must say where the agent finds each value: ["TOKEN"] or { TOKEN: { file: "/run/token" } }');
+}
+
+function isObject(value: unknown): value is object {
+  return typeof value === "object" && value !== null;
 }

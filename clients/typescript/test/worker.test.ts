@@ -225,6 +225,27 @@ test("an app rejects mistakes where it is declared", () => {
   assert.throws(() => new App("a").external("x").external("x"), /twice/);
   assert.throws(() => new App("a").schedule("* * * * *", { input: Buffer.alloc(1) }), /must be JSON/);
   assert.throws(() => new App("a").manifest([]), /has no role/);
+  assert.throws(() => new App("a").map("reader", String), /cannot name a map/);
+  assert.throws(() => new App("a").map("m", (items) => items, { batch: 0 }), /`batch` must be an integer of at least 1/);
+});
+
+test("a workflow's limits and secrets go to its role in the manifest, and a secret's value does not", () => {
+  const roleOf = (options: object): unknown => {
+    const app = new App("a");
+    app.workflow("w", async () => undefined, options);
+    return JSON.parse(JSON.stringify(app.manifest([]))).workflows.w.roles.w;
+  };
+  assert.deepEqual(roleOf({ memoryBytes: 1 << 30, cpu: 0.5, maxProcesses: 9, openFiles: 77, secrets: ["TOKEN"] }), {
+    memory_bytes: 1 << 30,
+    cpu_thousandths: 500,
+    max_processes: 9,
+    open_files: 77,
+    secrets: { TOKEN: { env: "TOKEN" } },
+  });
+  assert.throws(() => roleOf({ cpu: NaN }), /`cpu` must be a number above 0/);
+  for (const secrets of ["sk-value", { TOKEN: "sk-value" }]) {
+    assert.throws(() => roleOf({ secrets }), /^(?!.*sk-value).*`secrets` must say where/);
+  }
 });
 
 test("a role stops at the checkpoint at which it moves, and its hooks precede it in the next process", async () => {

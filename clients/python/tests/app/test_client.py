@@ -2,6 +2,7 @@
 
 import asyncio
 import contextlib
+import runpy
 import socket
 import subprocess
 import sys
@@ -93,6 +94,11 @@ def test_the_stubs_match_the_proto_file(tmp_path):
                 member.ClearField("json_name")
     actual = descriptor_pb2.FileDescriptorProto.FromString(pb.DESCRIPTOR.serialized_pb)
     assert actual == expected, "run `python clients/python/generate_stubs.py`"
+
+
+def test_the_typescript_messages_match_the_proto_file():
+    generator = runpy.run_path(str(PROTOS.parents[1] / "clients" / "typescript" / "generate_messages.py"))
+    assert generator["OUTPUT"].read_text() == generator["generate"](), "run `python clients/python/generate_stubs.py`"
 
 
 def test_a_call_finds_the_leader_and_repeats_the_same_request(serve, dead, monkeypatch, tmp_path):

@@ -95,6 +95,15 @@ def test_mistakes_fail_the_declaration_or_the_session():
         testing.run(short, "rows.csv")
 
 
+def test_the_items_may_be_a_view_of_a_dict_but_not_a_set():
+    def total(items):
+        return rekindle.App("maps").map(name="total", items=items, workers=1)(lambda pair: pair[1])
+
+    assert testing.run(total(lambda input: input.items()), {"b": 1, "a": 2}).results == [1, 2]
+    with pytest.raises(rekindle.SessionFailed, match="must be a list of items, but is `set`"):
+        testing.run(total(lambda input: set(input)), {"b": 1, "a": 2})
+
+
 class Table:
     """Like a data frame, it iterates over the names of its columns."""
 
