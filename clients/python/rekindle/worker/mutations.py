@@ -269,7 +269,10 @@ def repeat(roots: tuple[Any, ...], changes: list[_Change], is_shared: bool, repe
         try:
             value = finder.find(change.path)
             kind, items = finder.read(value)
-            if (digest := _digest(items)) == change.after or (is_shared and _may_be_undone(change, items)):
+            digest = _digest(items)
+            # An item may have been replaced by an equal one, and then changed.
+            is_swap = not is_shared and change.items is not None and _outline(items) == change.before
+            if (digest == change.after and not is_swap) or (is_shared and _may_be_undone(change, items)):
                 continue
             is_as_found = digest == change.before or _outline(items) in (change.before, repeated.get(id(value)))
             if kind.write is None or not is_as_found:

@@ -142,6 +142,20 @@ def test_a_change_in_one_of_many_rows_is_repeated(solo):
     assert run(solo(role), crash="everywhere") == [[40], True]
 
 
+def test_a_changed_member_that_is_replaced_by_its_earlier_value_is_replaced_on_replay(solo):
+    def flush(state):
+        state["pending"].append("last")
+        state["pending"] = []
+
+    async def role(ctx):
+        state = {"pending": (sent := [])}
+        await ctx.step("flush", flush, state, idempotent=True)
+        await ctx.sleep(1)
+        return state, sent
+
+    assert run(solo(role), crash="everywhere") == [{"pending": []}, ["last"]]
+
+
 def test_a_change_that_cannot_be_repeated_stops_the_replay(solo):
     async def role(ctx):
         items = []
