@@ -73,9 +73,21 @@ def main() -> int:
     races = add_check("races", "races between a deadline and a message, under kills")
     races.add_argument("--sessions", type=size, default=10_000, help="races")
 
-    for check in (faults, pool, races):
+    flow = add_check("flow", "orders with a limit per customer and a provider's rate, under kills, then an audit")
+    flow.add_argument("--orders", type=size, default=40, help="of each customer")
+    fairness = add_check("fairness", "the waits of customers, with and without another one's backlog")
+    fairness.add_argument("--backlog", type=size, default=10_000, help="orders of the busy customer")
+    for check in (flow, fairness):
+        check.add_argument("--customers", type=size, default=500, help="each is a key")
+        check.add_argument("--rate", type=size, default=100, help="the provider's charges per second")
+        check.add_argument("--burst", type=size, default=30, help="of that rate")
+
+    upgrade = add_check("upgrade", "`deploy --check` and a bulk upgrade, with code that breaks three sessions")
+    upgrade.add_argument("--sessions", type=size, default=10_000, help="waiting sessions")
+
+    for check in (faults, pool, races, flow):
         check.add_argument("--fault-interval", type=float, default=3, help="mean seconds between kills")
-    for check in (faults, pool, races, restart_all):
+    for check in (faults, pool, races, restart_all, flow):
         check.add_argument("--seed", type=int, default=1, help="of the kills")
     for check in (faults, races):
         check.add_argument("--clients", type=int, default=2, help="client processes")

@@ -99,10 +99,17 @@ class Cluster:
     def resident_mib(self) -> dict[int, float]:
         return {node: psutil.Process(child.pid).memory_info().rss / 2**20 for node, child in sorted(self.nodes.items())}
 
+    async def cli(self, *arguments: str, status: int = 0) -> str:
+        """Runs a command of `rekindle`, checks its exit status and returns its output."""
+        command = [self.options.rekindle, *arguments]
+        done = await asyncio.to_thread(lambda: subprocess.run(command, capture_output=True, text=True))
+        if done.returncode != status:
+            raise RuntimeError(f"`{' '.join(arguments)}` exited with {done.returncode}: {done.stderr}")
+        return done.stdout
+
     async def transfer_leader(self, node: int) -> None:
-        command = [self.options.rekindle, "cluster", "transfer-leader", str(node), "--timeout", "60s"]
         if await self.leader() != node:
-            await asyncio.to_thread(subprocess.run, command, check=True, stdout=subprocess.DEVNULL)
+            await self.cli("cluster", "transfer-leader", str(node), "--timeout", "60s")
         await processes.until(lambda: self.metrics(node).get("leading"), f"node {node} to lead")
 
     async def deploy(self, file: str, variables: dict[str, str] | None = None, **settings: Any) -> int:
