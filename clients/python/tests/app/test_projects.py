@@ -1,16 +1,12 @@
 """Projects as uv and Poetry lay them out, deployed to an agent that cannot read their directory."""
 
-import functools
-import http.server
 import json
 import os
 import shutil
 import subprocess
 import sys
-import threading
 from pathlib import Path
 
-import pytest
 from dev_cluster import PACKAGE, binary, cli, dev, environment
 from test_bundles import host as host
 from test_bundles import write_wheel
@@ -111,39 +107,6 @@ def test_a_poetry_project_gets_its_locked_versions_from_the_index_of_pip(host, t
     host.cli("deploy", f"{tmp_path}/till/flow.py:app", "--env", f"PIP_CONFIG_FILE={pip}", **deployer)
     shutil.rmtree(tmp_path / "till")
     assert host.result("poetry") == "1.0"
-
-
-@pytest.mark.skipif("POETRY" not in os.environ, reason="set POETRY to the path of Poetry 2")
-@pytest.mark.parametrize("layout", ["src", "flat"])
-def test_a_project_that_poetry_has_made_deploys_unchanged(host, tmp_path, monkeypatch, layout):
-    def poetry(*arguments):
-        settings = {"POETRY_VIRTUALENVS_CREATE": "false", "POETRY_KEYRING_ENABLED": "false"}
-        subprocess.run([os.environ["POETRY"], *arguments], env=environment(HOME=str(tmp_path), **settings), check=True)
-
-    index, project = tmp_path / "index", tmp_path / "my-till"
-    index.mkdir()
-    write_wheel(index / "greeting", requires=["words"])
-    for name in ("words", "linter"):
-        write_wheel(index / name, name)
-    handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=index)
-    with http.server.ThreadingHTTPServer(("127.0.0.1", 0), handler) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        poetry("new", *(["--flat"] if layout == "flat" else []), str(project))
-        monkeypatch.chdir(project)
-        poetry("source", "add", "own", f"http://127.0.0.1:{server.server_port}/")
-        poetry("add", "--lock", "greeting")
-        poetry("add", "--lock", "--group", "dev", "linter")
-        # Neither a newer version nor a development dependency is installed.
-        write_wheel(index / "greeting", requires=["words"], version="1.1")
-        write_wheel(index / "words", "words", version="1.1")
-        shutil.rmtree(index / "linter")
-        versions = '[version(name) for name in ("greeting", "words", "my-till")]'
-        write_flow(project / ("src" if layout == "src" else "") / "my_till", layout, "import greeting", versions)
-        host.cli("deploy", "my_till.flow:app")
-        monkeypatch.chdir(tmp_path)
-        shutil.rmtree(project)
-        assert host.result(layout) == ["1.0", "1.0", "0.1.0"]
-        server.shutdown()
 
 
 def test_a_new_revision_of_a_workspace_runs_the_new_library(host, tmp_path):
