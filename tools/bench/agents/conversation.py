@@ -5,12 +5,15 @@ import statistics
 import time
 from pathlib import Path
 
-from dev_cluster import serve
+import psutil
+from dev_cluster import cpu_seconds, serve
 
 import rekindle
 
 APP = Path(__file__).resolve().parents[3] / "examples/support-chat/app.py"
 PARTS = 10
+WAKE_UPS = 3
+"""The last turns of each part begin with an evicted session."""
 POLL_INTERVAL = 0.005
 
 
@@ -23,19 +26,25 @@ def turn(handle: rekindle.Handle, number: int) -> float:
     return 1000 * (time.perf_counter() - start)
 
 
+def wake_up(handle: rekindle.Handle, number: int) -> float:
+    while handle.status().status != "waiting":
+        time.sleep(0.1)
+    return turn(handle, number)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--turns", type=int, default=5000)
-    size = max(1, parser.parse_args().turns // PARTS)
+    size = max(2 * WAKE_UPS, parser.parse_args().turns // PARTS)
     with serve(APP) as client:
-        handle = client.start("support-chat")
-        print("turns  median ms  wake-up ms")
+        handle, cluster = client.start("support-chat"), psutil.Process().children()
+        print("turns  median ms  CPU ms  wake-up ms")
         for first in range(1, size * PARTS, size):
-            times = [turn(handle, number) for number in range(first, first + size - 1)]
-            while handle.status().status != "waiting":
-                time.sleep(0.1)
-            last = first + size - 1
-            print(f"{last:5}  {statistics.median(times):9.1f}  {turn(handle, last):10.1f}", flush=True)
+            numbers, before = range(first, first + size), cpu_seconds(*cluster)
+            times = [turn(handle, number) for number in numbers[:-WAKE_UPS]]
+            cpu = 1000 * (cpu_seconds(*cluster) - before) / len(times)
+            woken = statistics.median(wake_up(handle, number) for number in numbers[-WAKE_UPS:])
+            print(f"{numbers[-1]:5}  {statistics.median(times):9.1f}  {cpu:6.1f}  {woken:10.1f}", flush=True)
 
 
 if __name__ == "__main__":

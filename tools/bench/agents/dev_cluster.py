@@ -1,4 +1,4 @@
-"""`rekindle dev` on free ports."""
+"""`rekindle dev` on free ports, and the CPU time that it takes."""
 
 import contextlib
 import json
@@ -8,8 +8,19 @@ import threading
 from collections.abc import Iterator
 from pathlib import Path
 
+import psutil
+
 import rekindle
 from rekindle.machines import find_binary
+
+
+def cpu_seconds(*roots: psutil.Process) -> float:
+    """Returns the CPU time of some processes and their descendants, including those that have ended."""
+    total = 0.0
+    for process in (member for root in roots for member in [root, *root.children(recursive=True)]):
+        with contextlib.suppress(psutil.NoSuchProcess):
+            total += sum(process.cpu_times()[:4])
+    return total
 
 
 @contextlib.contextmanager

@@ -4,12 +4,22 @@
 import argparse
 import asyncio
 import statistics
+from collections import defaultdict
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 
+import psutil
+import psycopg
 from dbos import DBOS
-from dev_cluster import serve
+from dev_cluster import cpu_seconds, serve
 from pydantic_ai.durable_exec.dbos import DBOSDurability
 from timed_agent import build, time_runs
+
+
+def find_server(database: str) -> psutil.Process:
+    with psycopg.connect(database) as connection:
+        [(pid,)] = connection.execute("SELECT pg_backend_pid()").fetchall()
+        return psutil.Process(psutil.Process(pid).ppid())
 
 
 async def compare(database: str, rounds: int, calls: int) -> None:
@@ -21,21 +31,34 @@ async def compare(database: str, rounds: int, calls: int) -> None:
         return await time_runs(on_dbos, calls)
 
     DBOS.launch()
-    times: dict[str, list[float]] = {"plain": [], "rekindle": [], "dbos": []}
+    processes = psutil.Process(), find_server(database)
+    wall: dict[str, list[float]] = defaultdict(list)
+    cpu: dict[str, list[float]] = defaultdict(list)
     with serve(Path(__file__).with_name("timed_agent.py")) as client:
+        variants: dict[str, Callable[[], Awaitable[float]]] = {
+            "plain": lambda: time_runs(plain, calls),
+            "rekindle": lambda: asyncio.to_thread(client.start("timed", calls).result),
+            "dbos": dbos_workflow,
+        }
+        for run in variants.values():
+            await run()
         for _ in range(rounds):
-            times["plain"].append(await time_runs(plain, calls))
-            times["rekindle"].append(client.start("timed", calls).result())
-            times["dbos"].append(await dbos_workflow())
+            for name, run in variants.items():
+                before = cpu_seconds(*processes)
+                wall[name].append(await run())
+                cpu[name].append(1000 * (cpu_seconds(*processes) - before) / calls)
     DBOS.destroy()
-    medians = {name: statistics.median(own) for name, own in times.items()}
-    for name, median in medians.items():
-        print(f"{name:9} {median:6.2f} ms per run, overhead {median - medians['plain']:6.2f} ms")
+    print("ms per run  elapsed  added      CPU  added")
+    for name in variants:
+        figures = [(statistics.median(times[name]), statistics.median(times["plain"])) for times in (wall, cpu)]
+        print(f"{name:10}", *(f"{own:8.2f} {own - base:6.2f}" for own, base in figures))
 
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--database", required=True, metavar="URL", help="a PostgreSQL database for DBOS")
+    parser.add_argument(
+        "--database", required=True, metavar="URL", help="for DBOS, on a PostgreSQL server of this host"
+    )
     parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--calls", type=int, default=100, help="in each round")
     options = parser.parse_args()
