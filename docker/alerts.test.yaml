@@ -11,6 +11,8 @@ tests:
       - {series: 'rekindle_sessions_finished_total{job="nodes", instance="a", app="shop", status="failed"}', values: 0x20 1x10}
       - {series: 'rekindle_app_queue_age_seconds{job="nodes", instance="a", app="shop"}', values: 0+60x31}
       - {series: 'rekindle_certificate_expiry_timestamp_seconds{job="nodes", instance="a", certificate="own"}', values: 1815600x31}
+      - {series: 'rekindle_history_bytes{job="nodes", instance="a"}', values: 1000x10 1000+1000x20}
+      - {series: 'rekindle_history_budget_bytes{job="nodes", instance="a"}', values: 100000x31}
       - {series: 'rekindle_leading{job="nodes", instance="a"}', values: 1x10 0x20}
       - {series: 'rekindle_takes_work{job="nodes", instance="a"}', values: 1x10 0x20}
     promql_expr_test:
@@ -24,5 +26,6 @@ tests:
           - {labels: '{alertname="RekindleSessionsFailed"}', value: 1}
           - {labels: '{alertname="RekindleQueueOld"}', value: 1}
           - {labels: '{alertname="RekindleCertificateExpiring"}', value: 1}
+          - {labels: '{alertname="RekindleHistoryFilling"}', value: 1}
           - {labels: '{alertname="RekindleNoLeader"}', value: 1}
           - {labels: '{alertname="RekindleDiskUnavailable"}', value: 1}

@@ -29,6 +29,13 @@ groups:
         annotations:
           summary: "The {{ $labels.certificate }} certificate of {{ $labels.instance }} expires within three weeks"
           description: "Renew it with `rekindle tls create`. Processes reload certificates without a restart."
+      - alert: RekindleHistoryFilling
+        expr: max by (job) (predict_linear(rekindle_history_bytes[6h], 3 * 86400) / rekindle_history_budget_bytes) >= 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "At its recent growth, the history fills its budget within three days, and the cluster then rejects new sessions"
+          description: "Raise `--history-budget`, shorten `keep`, or delete finished sessions."
       - alert: RekindleNoLeader
         expr: max by (job) (rekindle_leading) == 0
         for: 1m

@@ -56,8 +56,9 @@ pub struct NodeConfig {
     pub highest_level: Level,
     /// Requests per second that this node accepts for each token.
     pub token_rate: NonZeroU32,
-    /// Bytes of finished sessions on disk above which this node, as the leader, rejects new sessions.
-    pub history_budget: u64,
+    /// Bytes of finished sessions on disk above which this node, as the leader, rejects new sessions. `None` derives it from the
+    /// size of the disk.
+    pub history_budget: Option<u64>,
     /// Where callbacks reach the HTTP API, such as `https://rekindle.example.org`; empty if it is not known.
     pub public_url: String,
     /// Of the connections to this node.
@@ -117,8 +118,6 @@ pub struct Compaction {
 }
 
 impl NodeConfig {
-    pub const HISTORY_BUDGET: u64 = 16 << 30;
-
     /// The default [`token_rate`](NodeConfig::token_rate): a small fraction of a node's capacity.
     pub const TOKEN_RATE: NonZeroU32 = NonZeroU32::new(5_000).expect("not 0");
 
@@ -145,7 +144,7 @@ impl NodeConfig {
             raise_after: Duration::from_mins(10),
             highest_level: Level::HIGHEST,
             token_rate: Self::TOKEN_RATE,
-            history_budget: Self::HISTORY_BUDGET,
+            history_budget: None,
             public_url: String::new(),
             connections: ConnectionLimits::default(),
             timings: Timings::default(),

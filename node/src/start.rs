@@ -64,6 +64,7 @@ use crate::services::observer::{Observed, Observer};
 use crate::services::reflection;
 use crate::services::relay::Relay;
 use crate::services::server::{ServerSecurity, ServerTask, serve};
+use crate::state::history_budget::HistoryBudget;
 use crate::state::hub::Hub;
 use crate::state::metrics::MeasuredDisk;
 use crate::state::replica::Replica;
@@ -159,7 +160,7 @@ where
     E: Into<Box<dyn std::error::Error + Send + Sync>> + Send + 'static,
 {
     check(&config)?;
-    let Storage { disk, free_space, limits, reserve } = open_storage(&config, &environment)?;
+    let Storage { disk, free_space, limits, reserve, history_budget } = open_storage(&config, &environment)?;
     let folder = environment.disk.is_none().then(|| config.data_dir.clone());
     let (space_tx, space) = watch::channel(Space::Enough);
     let recovery = |reason: String| StartError::Recovery { id: config.id, reason };
@@ -209,7 +210,7 @@ where
     let rate_limiter = RateLimiter::new(config.token_rate);
     let admission =
         Arc::new(Admission { guard, consensus: consensus.clone(), replica: Arc::clone(&replica), rate_limiter });
-    let observed = Arc::new(Observed { consensus: consensus.clone(), replica, leases });
+    let observed = Arc::new(Observed { consensus: consensus.clone(), replica, leases, history_budget });
     let clients = services(&engine, &members, (hub, &observed, started_empty), &admission, &relay, &tasks, &stop);
     drop(members);
     let security = ServerSecurity { transport: config.transport.clone(), admission };
@@ -295,6 +296,7 @@ struct Storage {
     free_space: Option<Arc<dyn FreeSpace>>,
     limits: Limits,
     reserve: Option<Arc<Reserve>>,
+    history_budget: HistoryBudget,
 }
 
 fn open_storage(config: &NodeConfig, environment: &Environment) -> Result<Storage, StartError> {
@@ -305,6 +307,7 @@ fn open_storage(config: &NodeConfig, environment: &Environment) -> Result<Storag
             free_space: environment.free_space.clone(),
             limits,
             reserve: None,
+            history_budget: HistoryBudget { configured: config.history_budget, disk_bytes: 0 },
         });
     }
     let folder = &config.data_dir;
@@ -323,7 +326,8 @@ fn open_storage(config: &NodeConfig, environment: &Environment) -> Result<Storag
         tracing::warn!(id = %config.id, words, "the previous run of this node exited unexpectedly");
     }
     exit::set_exit_reason_file(reserve.handle().map_err(io)?);
-    Ok(Storage { disk, free_space: Some(free_space), limits, reserve: Some(Arc::new(reserve)) })
+    let history_budget = HistoryBudget { configured: config.history_budget, disk_bytes: volume.total };
+    Ok(Storage { disk, free_space: Some(free_space), limits, reserve: Some(Arc::new(reserve)), history_budget })
 }
 
 /// The Raft service, which `gate` closes until this node belongs to a cluster.
@@ -376,7 +380,7 @@ fn services(
         levels: Arc::clone(&levels),
         admission: admission.clone(),
         observer: Observer::of(observed),
-        history_budget: config.history_budget,
+        history_budget: observed.history_budget,
         public_url: config.public_url.clone(),
         stop: stop.clone(),
     };

@@ -102,9 +102,9 @@ pub(crate) struct NodeStart {
     /// Rate limit for each token, in requests per second; excess requests are rejected and can be retried
     #[arg(long, value_name = "N", default_value_t = NodeConfig::TOKEN_RATE)]
     pub(crate) token_rate: NonZeroU32,
-    /// Reject new sessions while the history of finished ones takes more than this on each node's disk
-    #[arg(long, value_name = "SIZE", value_parser = rekindle_files::parse_size, default_value = "16GiB")]
-    pub(crate) history_budget: u64,
+    /// Reject new sessions while the history of finished ones takes more than this on each node's disk; by default up to half of the disk, and at least 16GiB
+    #[arg(long, value_name = "SIZE", value_parser = rekindle_files::parse_size)]
+    pub(crate) history_budget: Option<u64>,
     /// Address for the web UI, which shows the cluster and its sessions in a browser
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) web: Option<SocketAddr>,

@@ -31,7 +31,8 @@ impl ClusterService {
     /// Rejects a new session while the history is over its budget. `keep` is never shortened to make room.
     pub(super) fn check_history_budget(&self, session: &str) -> Result<(), RequestError> {
         let state = self.replica.state();
-        let (apps, bytes, budget) = (state.apps(), state.apps().history().bytes(), self.history_budget);
+        let apps = state.apps();
+        let (bytes, budget) = (apps.history().bytes(), self.history_budget.bytes(apps.history()));
         let exists = |id| apps.find(&id).is_some() || apps.history().get(&id).is_some() || state.session(&id).is_some();
         if bytes < budget || exists(SessionId(session.to_owned())) {
             return Ok(());

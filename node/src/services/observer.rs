@@ -17,7 +17,8 @@ use tokio::time::Instant;
 use crate::leases::Leases;
 use crate::raft::consensus::Consensus;
 use crate::raft::inspection::{LoggedEntry, RaftStatus};
-use crate::state::journal::Compacted;
+use crate::state::history_budget::HistoryBudget;
+use crate::state::journal::{Compacted, Event};
 use crate::state::metrics::{AppFigures, GaugeValues};
 use crate::state::replica::Replica;
 
@@ -29,6 +30,7 @@ pub(crate) struct Observed {
     pub(crate) consensus: Consensus,
     pub(crate) replica: Arc<Replica>,
     pub(crate) leases: Arc<Leases>,
+    pub(crate) history_budget: HistoryBudget,
 }
 
 /// A completed recovery, after which the session runs again.
@@ -80,13 +82,13 @@ impl Observer {
     /// The node's metrics in the Prometheus text format; empty once it has stopped.
     pub fn metrics(&self) -> String {
         let Some(observed) = self.0.upgrade() else { return String::new() };
-        let Observed { consensus, replica, leases } = &*observed;
+        let Observed { consensus, replica, leases, history_budget } = &*observed;
         // These metrics are also updated while entries are applied.
         let (now, of_sessions) = (replica.now(), replica.metrics().sessions());
         let (applied, view, apps) = replica.with_state(|state, applied| {
             of_sessions.observe(state, now);
             replica.metrics().apps().observe(state);
-            (applied, state.view(), AppFigures::of(state))
+            (applied, state.view(), AppFigures::of(state, *history_budget))
         });
         of_sessions.set_paused_deployments(view.sessions().filter(|session| session.paused.is_some()).count());
         let sessions = view.sessions().count();
@@ -113,13 +115,15 @@ impl Observer {
         let begin = replica.map(|replica| (self.clone(), replica.journal(), *replica.applied().borrow()));
         let some = stream::unfold(begin, async |place| {
             let (observer, mut journal, after) = place?;
-            let noted = journal.borrow_and_update().after(after);
+            let noted = journal.borrow_and_update().after(after, false);
             let (noted, after) = noted.map_or_else(|Compacted(until)| (Vec::new(), until), |noted| (noted, after));
             if noted.is_empty() {
                 journal.changed().await.ok()?;
             }
             let node = observer.0.upgrade()?;
-            let recovered: Vec<_> = noted.iter().filter_map(|(_, emitted)| node.recovered(emitted)).collect();
+            let emitted =
+                noted.iter().filter_map(|(_, it)| if let Event::Deployment(it) = it { Some(it) } else { None });
+            let recovered: Vec<_> = emitted.filter_map(|emitted| node.recovered(emitted)).collect();
             let after = noted.last().map_or(after, |(index, _)| *index);
             Some((stream::iter(recovered), Some((observer, journal, after))))
         });

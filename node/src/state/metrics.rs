@@ -25,6 +25,7 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::recovery::{Record, Stage};
 use tokio::sync::watch;
 
+use super::history_budget::HistoryBudget;
 use crate::state::app_metrics::AppMetrics;
 use crate::state::leadership::{Leadership, Progress};
 use crate::state::session_metrics::SessionMetrics;
@@ -81,6 +82,7 @@ struct Gauges {
     app_sessions: Family<Labels, Gauge>,
     history_sessions: Gauge,
     history_bytes: Gauge,
+    history_budget_bytes: Gauge,
     takes_work: Gauge,
     lease_age: Family<Labels, FloatGauge>,
     queues: Family<Labels, Gauge>,
@@ -103,10 +105,11 @@ pub(crate) struct AppFigures {
     by_status: [(&'static str, u64); 4],
     history_sessions: u64,
     history_bytes: u64,
+    history_budget_bytes: u64,
 }
 
 impl AppFigures {
-    pub(crate) fn of(state: &StateMachine) -> Self {
+    pub(crate) fn of(state: &StateMachine, budget: HistoryBudget) -> Self {
         let (index, history) = (state.app_index(), state.apps().history());
         let running: usize = index.hosts().map(|host| index.load(host)).sum();
         let queued = index.ready().map(|(_, ready)| ready.len()).sum::<usize>()
@@ -114,7 +117,8 @@ impl AppFigures {
         let waiting = (state.apps().unfinished() - running - queued) as u64 - index.paused();
         let by_status =
             [("running", running as u64), ("queued", queued as u64), ("paused", index.paused()), ("waiting", waiting)];
-        AppFigures { by_status, history_sessions: history.count(), history_bytes: history.bytes() }
+        let (history_sessions, history_bytes) = (history.count(), history.bytes());
+        AppFigures { by_status, history_sessions, history_bytes, history_budget_bytes: budget.bytes(history) }
     }
 }
 
@@ -161,6 +165,8 @@ impl Metrics {
         r.register("app_sessions", "Unfinished application sessions, by status", gauges.app_sessions.clone());
         r.register("history_sessions", "Finished sessions on disk", gauges.history_sessions.clone());
         r.register("history_bytes", "Size of the finished sessions on disk", gauges.history_bytes.clone());
+        let help = "Size of the history at which this node, as the leader, rejects new sessions";
+        r.register("history_budget_bytes", help, gauges.history_budget_bytes.clone());
         r.register("takes_work", "0 while the disk is nearly full, or hangs", gauges.takes_work.clone());
         let help = "Time since an agent renewed its lease; reported by the leader";
         r.register_with_unit("lease_age", help, seconds(), gauges.lease_age.clone());
@@ -289,6 +295,7 @@ impl Metrics {
         }
         gauges.history_sessions.set(gauge(values.apps.history_sessions));
         gauges.history_bytes.set(gauge(values.apps.history_bytes));
+        gauges.history_budget_bytes.set(gauge(values.apps.history_budget_bytes));
         gauges.takes_work.set(i64::from(values.takes_work));
         for (queue, length) in values.queues {
             gauges.queues.get_or_create(&[("queue", queue.to_owned())]).set(gauge(length));

@@ -93,7 +93,7 @@ async fn a_node_that_needs_a_snapshot_gets_the_history_too() {
 
 #[tokio::test]
 async fn a_full_history_rejects_new_sessions_and_keeps_the_old_ones() {
-    let cluster = Cluster::start(1, |config| NodeConfig { history_budget: 1_000, ..config });
+    let cluster = Cluster::start(1, |config| NodeConfig { history_budget: Some(1_000), ..config });
     let client = cluster.client();
     deploy(&client).await;
     start(&client, "a").await.expect("started");

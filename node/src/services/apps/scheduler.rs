@@ -98,10 +98,10 @@ impl Scheduler {
     ) -> (Vec<AppCommand>, Option<EntryTime>) {
         let mut commands = wakes_on(state, hosts, now);
         let lost = state.apps().remnants().filter(|(_, host)| !state.holds_lease(host));
-        commands.extend(lost.map(|(session, _)| AppCommand::Vacated(session)).take(BATCH));
+        commands.extend(lost.map(|(session, host)| AppCommand::Vacated(session, host.clone())).take(BATCH));
         let next_expiry = state.apps().history().next_expiry();
         commands.extend(next_expiry.filter(|at| *at <= now).map(|_| AppCommand::Expire));
-        let is_full = state.apps().history().bytes() >= self.cluster.history_budget;
+        let is_full = state.apps().history().bytes() >= self.cluster.history_budget.bytes(state.apps().history());
         if is_full && !self.is_history_full {
             tracing::warn!("the history has reached `--history-budget`: no session starts, also not from a schedule");
         }
