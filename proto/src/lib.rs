@@ -12,7 +12,6 @@ pub mod convert;
 pub mod payload;
 pub mod status;
 pub mod values;
-mod wording;
 
 /// Messages and services of `proto/rekindle/v1`.
 #[allow(unreachable_pub, clippy::pedantic)]

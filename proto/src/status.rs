@@ -65,7 +65,7 @@ pub struct LeaderHint {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
     /// Committed and refused; final.
-    #[error("{}", crate::wording::rejection(.0))]
+    #[error("{0}")]
     Rejected(#[from] Rejection),
     /// Not well-formed, so never proposed; final.
     #[error("{message}")]

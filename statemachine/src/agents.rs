@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::TokenDigest;
 use crate::command::Rejection;
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, Incarnation, RecoveryNumber, SessionId, StoreId};
+use crate::reasons::InvalidReason;
 use crate::traits::{AgentProfile, NAMESPACE_PREFIX};
 use crate::{labels, limits};
 
@@ -55,16 +56,14 @@ fn check_traits(traits: &AgentProfile) -> Result<(), Rejection> {
 fn check_namespace(namespace: &str) -> Result<(), Rejection> {
     let fits = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     if namespace.is_empty() || namespace.len() >= limits::SESSION_BYTES || !namespace.bytes().all(fits) {
-        return Err(Rejection::invalid(
-            "a namespace is what the names of sessions have before their first `-`: lower-case letters or digits, `ci` for `ci-17`",
-        ));
+        return Err(Rejection::Invalid(InvalidReason::Namespace));
     }
     Ok(())
 }
 
 /// Whether a label is well-formed: a name, or a name and a value.
 pub fn check_label(label: &str) -> Result<(), Rejection> {
-    labels::check(label).map_err(Rejection::Invalid)
+    labels::check(label).map_err(Rejection::invalid)
 }
 
 impl Agent {
@@ -128,7 +127,7 @@ pub(crate) fn check_name(agent: &AgentId) -> Result<(), Rejection> {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if agent.0.is_empty() || agent.0.len() > limits::AGENT_BYTES || !agent.0.bytes().all(fits) {
         let limit = limits::AGENT_BYTES;
-        return Err(Rejection::Invalid(format!("an agent's name is 1 to {limit} letters, digits, `.`, `_` or `-`")));
+        return Err(Rejection::invalid(format!("an agent's name is 1 to {limit} letters, digits, `.`, `_` or `-`")));
     }
     Ok(())
 }

@@ -31,6 +31,7 @@ mod labels;
 pub mod limits;
 pub mod machine;
 pub mod printable;
+pub mod reasons;
 pub mod saved;
 pub mod shared;
 mod silent_agents;

@@ -111,7 +111,7 @@ impl StateMachine {
         effects: &mut Vec<Effect>,
     ) -> Result<Reply, Rejection> {
         if let Some(feature) = command.needs().filter(|feature| !meta.has_feature(*feature)) {
-            return Err(Rejection::Invalid(format!("it needs feature level {}", feature.since())));
+            return Err(Rejection::invalid(format!("it needs feature level {}", feature.since())));
         }
         match command {
             Command::RegisterProtocol { image } => self.register_protocol(image),
@@ -177,7 +177,7 @@ impl StateMachine {
 
     fn raise_level(&mut self, to: Level) -> Result<Reply, Rejection> {
         if !to.is_supported() {
-            return Err(Rejection::Invalid(format!("no rules of feature level {to} are known")));
+            return Err(Rejection::invalid(format!("no rules of feature level {to} are known")));
         }
         self.state.level = self.state.level.max(to);
         Ok(Reply::Done)

@@ -43,19 +43,6 @@ fn is_control(char: char) -> bool {
     turns || (char.is_control() && char != '\t')
 }
 
-/// No printable text has this character.
-const VERBATIM: char = '\u{1}';
-
-/// Marks stored text as an operator's, which is shown as it was written.
-pub(crate) fn verbatim(text: &str) -> String {
-    format!("{VERBATIM}{text}")
-}
-
-/// The operator's text, if stored text is marked as that.
-pub fn as_verbatim(stored: &str) -> Option<&str> {
-    stored.strip_prefix(VERBATIM)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -8,6 +8,7 @@ use rekindle_protocol::recovery::policy::{Mode, Retention};
 use serde::{Deserialize, Serialize};
 
 use crate::ids::AgentId;
+use crate::reasons::Immovable;
 
 /// A deployment of one protocol.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -37,19 +38,16 @@ pub struct SessionSpec {
     pub max_rollback: Option<NonZeroU32>,
 }
 
-/// Why a role under retention `durable` cannot move, before feature level 5 or in a session of the first release.
-pub(crate) const STAYS_ON_DISK: &str = "stays where its messages are on disk: its session has the retention `durable`";
-
 impl SessionSpec {
-    /// Why a role cannot move to another agent, as a sentence without its subject; `None` if it can.
-    pub fn why_immovable(&self, role: RoleId) -> Option<String> {
+    /// Why a role cannot move to another agent; `None` if it can.
+    pub fn why_immovable(&self, role: RoleId) -> Option<Immovable> {
         let spec = self.roles.get(role.index())?;
         if self.retention == Retention::Durable && self.rules != Rules::Current {
-            Some(STAYS_ON_DISK.to_owned())
+            Some(Immovable::OnDisk)
         } else if spec.mode == Mode::Restart {
-            Some("can only begin anew, so all its work would be done again: `session restart` does that".to_owned())
+            Some(Immovable::Restarts)
         } else {
-            spec.agent.as_ref().map(|agent| format!("may run on `{agent}` only, as its deployment file says"))
+            spec.agent.as_ref().map(|agent| Immovable::Pinned { agent: agent.0.clone() })
         }
     }
 

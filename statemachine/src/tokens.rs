@@ -10,6 +10,7 @@ use crate::access::{Access, Permission, TokenDigest};
 use crate::command::Rejection;
 use crate::ids::{EntryTime, TokenName};
 use crate::limits;
+use crate::reasons::InvalidReason;
 use crate::shared::SharedMap;
 
 /// The stored form of a token.
@@ -30,11 +31,11 @@ pub(crate) fn create(tokens: &mut Tokens, name: &TokenName, token: Token) -> Res
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || b"_-".contains(&byte);
     if name.0.is_empty() || name.0.len() > limits::TOKEN_BYTES || !name.0.bytes().all(fits) {
         let limit = limits::TOKEN_BYTES;
-        return Err(Rejection::Invalid(format!("a token's name is 1 to {limit} letters, digits, `_` or `-`")));
+        return Err(Rejection::invalid(format!("a token's name is 1 to {limit} letters, digits, `_` or `-`")));
     }
     let sessions = &token.access.sessions;
     if sessions.len() > limits::SESSION_BYTES || !sessions.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(Rejection::invalid("no session's name begins like that"));
+        return Err(Rejection::Invalid(InvalidReason::SessionPrefix));
     }
     let apps = &token.access.apps;
     if apps.len() > crate::apps::limits::NAME_BYTES || !apps.bytes().all(|byte| fits(byte) || byte == b'.') {
@@ -43,9 +44,7 @@ pub(crate) fn create(tokens: &mut Tokens, name: &TokenName, token: Token) -> Res
         ));
     }
     if token.access.permission == Permission::Admin && token.access.is_limited() {
-        return Err(Rejection::invalid(
-            "whoever may command nodes can do everything with every session: such a token is for all of them",
-        ));
+        return Err(Rejection::Invalid(InvalidReason::LimitedAdmin));
     }
     if tokens.contains_key(name) {
         return Err(Rejection::TokenExists(name.clone()));

@@ -5,6 +5,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::command::{Command, ResumeFrom};
 use rekindle_statemachine::ids::Generation;
+use rekindle_statemachine::reasons::StopReason;
 use rekindle_statemachine::session::Session;
 use rekindle_statemachine::spec::Strategy;
 
@@ -15,8 +16,6 @@ use super::trace::Trace;
 use super::world::{World, session_id};
 use crate::schedule::SeededRng;
 
-/// The prefix of a pause reason that reports a deadlock.
-const DEADLOCK_PREFIX: &str = "deadlock: ";
 /// Steps within which such a session must end or report why it cannot.
 const MAX_STEPS: usize = 60_000;
 /// Steps within which messages in flight arrive.
@@ -75,7 +74,7 @@ pub fn without_protocol(seed: u64) -> Result<SessionOutcome, Violation> {
 
 /// Whether the session is paused because of a deadlock.
 pub(super) fn is_deadlocked(session: &Session) -> bool {
-    session.paused.as_ref().is_some_and(|pause| pause.reason.starts_with(DEADLOCK_PREFIX))
+    session.paused.as_ref().is_some_and(|pause| matches!(pause.reason, StopReason::Deadlock { .. }))
 }
 
 impl World {
@@ -93,9 +92,8 @@ impl World {
 
     /// The roles that are named in a deadlock.
     fn stuck_roles(&self) -> Option<Vec<RoleId>> {
-        let session = self.session();
-        let reason = &session.paused.as_ref().filter(|_| is_deadlocked(session))?.reason;
-        let words: Vec<&str> = reason.split('`').collect();
+        let StopReason::Deadlock { waits, .. } = &self.session().paused.as_ref()?.reason else { return None };
+        let words: Vec<&str> = waits.split('`').collect();
         Some(self.roles().filter(|role| words.contains(&self.role_name(*role).as_str())).collect())
     }
 

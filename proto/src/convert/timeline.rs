@@ -9,6 +9,9 @@ use rekindle_statemachine::apps::timeline::{Entry, Kind, Timeline};
 
 use crate::v1::{self, AppOutcome as Outcome, AppTimelineEntry as Row, AppTimelineKind as RowKind};
 
+/// Workers begin the key of a compensation with this.
+const COMPENSATION_KEY: &str = "undo/";
+
 /// `session` has the roles, recoveries and branches.
 pub fn timeline(recorded: &Timeline, session: &v1::AppSession) -> v1::AppTimeline {
     let mut rows = Rows { roles: &session.roles, rows: Vec::new(), steps: BTreeMap::new(), waits: BTreeMap::new() };
@@ -137,7 +140,7 @@ impl Rows<'_> {
     /// Signals and compensations outlive a rollback.
     fn roll_back(&mut self, role: RoleId, line: &Row) {
         let own = self.rows.iter_mut().filter(|row| row.role == line.role && row.kind() != RowKind::Signal);
-        for row in own.filter(|row| row.undone_ms == 0 && !row.key.starts_with("undo/")) {
+        for row in own.filter(|row| row.undone_ms == 0 && !row.compensation) {
             let is_open_step = row.kind() == RowKind::Step && row.outcome() == Outcome::Running;
             if row.position >= line.position || is_open_step {
                 row.undone_ms = line.time_ms;
@@ -182,7 +185,8 @@ impl Rows<'_> {
             step.undone_ms == 0 && (attempt.number > 1 || step.outcome() == Outcome::Running)
         };
         let at = self.steps.get(&key).copied().filter(continues).unwrap_or_else(|| {
-            self.rows.push(Row { name: attempt.name.clone(), key: key.1.clone(), ..new });
+            let compensation = key.1.starts_with(COMPENSATION_KEY);
+            self.rows.push(Row { name: attempt.name.clone(), key: key.1.clone(), compensation, ..new });
             self.rows.len() - 1
         });
         self.steps.insert(key, at);

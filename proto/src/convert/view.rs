@@ -14,7 +14,6 @@ use super::cause;
 use super::closed::{SessionPhase, WireEnum};
 use crate::v1;
 use crate::v1::session_event::Kind;
-use crate::wording::reword;
 
 /// A protocol in a list.
 pub fn protocol(id: &ProtocolId, image: &Image) -> v1::Protocol {
@@ -49,7 +48,7 @@ pub fn agent_roles(state: &View, session: &Session, image: &Image, agent: &Agent
         role: image.role_name(id).to_owned(),
         incarnation: role.incarnation.0,
         waiting: waiting(state, session, image, id, role),
-        stays: session.spec.why_immovable(id).as_deref().map(reword).unwrap_or_default(),
+        stays: session.spec.why_immovable(id).map(|why| why.to_string()).unwrap_or_default(),
     };
     session.numbered_roles().filter(here).map(shown).collect()
 }
@@ -128,7 +127,7 @@ fn event_kind(session: Option<&Session>, image: &Image, kind: &SessionEventKind)
         }
         SessionEventKind::Ended { outcome, reason } => Kind::Ended(v1::SessionEnded {
             outcome: outcome.to_wire(),
-            reason: reason.as_deref().map(reword).unwrap_or_default(),
+            reason: reason.as_ref().map(ToString::to_string).unwrap_or_default(),
         }),
         SessionEventKind::Held { role, hold } => {
             let cannot_start = matches!(hold, Hold::CannotStart { .. });
@@ -150,7 +149,7 @@ fn event_kind(session: Option<&Session>, image: &Image, kind: &SessionEventKind)
         SessionEventKind::UncleanExit { role, fault } => {
             Kind::EndedBadly(v1::EndedBadly { role: image.role_name(*role).to_owned(), how: cause::sentence(fault) })
         }
-        SessionEventKind::Paused { reason } => Kind::Paused(v1::SessionPaused { reason: reword(reason) }),
+        SessionEventKind::Paused { reason } => Kind::Paused(v1::SessionPaused { reason: reason.to_string() }),
         SessionEventKind::Continued { from } => {
             let role = match from {
                 ResumeFrom::StableOf(role) => image.role_name(*role).to_owned(),
@@ -274,7 +273,7 @@ fn waiting(state: &View, session: &Session, image: &Image, id: RoleId, role: &Ro
     if let Some(hold) = role.hold.as_ref().filter(|hold| !matches!(hold, Hold::Others(_))) {
         let elsewhere = role.restarts.unsuitable.iter().filter(|(agent, _)| role.agent.as_ref() != Some(agent));
         let elsewhere: Vec<String> =
-            elsewhere.map(|(agent, unsuitable)| format!("; on `{agent}` it {}", reword(&unsuitable.why))).collect();
+            elsewhere.map(|(agent, unsuitable)| format!("; on `{agent}` it {}", unsuitable.why)).collect();
         return cause::held(hold, image) + &elsewhere.concat();
     }
     if role.placement.has_pending_restart() {
@@ -303,7 +302,7 @@ fn waiting(state: &View, session: &Session, image: &Image, id: RoleId, role: &Ro
 
 fn phase(state: &View, session: &Session, image: &Image) -> (SessionPhase, String) {
     if let Some(pause) = &session.paused {
-        return (SessionPhase::Paused, reword(&pause.reason));
+        return (SessionPhase::Paused, pause.reason.to_string());
     }
     match &session.phase {
         Phase::Running => (SessionPhase::Running, String::new()),
@@ -311,7 +310,9 @@ fn phase(state: &View, session: &Session, image: &Image) -> (SessionPhase, Strin
             let launching = session.open_recovery().is_none_or(|open| open.opening.number == RecoveryNumber(0));
             (if launching { SessionPhase::Starting } else { SessionPhase::Recovering }, missed(state, session, image))
         }
-        Phase::Ended { outcome, reason, .. } => ((*outcome).into(), reason.as_deref().map(reword).unwrap_or_default()),
+        Phase::Ended { outcome, reason, .. } => {
+            ((*outcome).into(), reason.as_ref().map(ToString::to_string).unwrap_or_default())
+        }
     }
 }
 

@@ -21,6 +21,7 @@ use crate::ids::{
     AgentId, AgentInstance, EntryTime, Epoch, Generation, Incarnation, NodeId, ProtocolId, RecoveryNumber, RequestId,
     SessionId,
 };
+use crate::reasons::StopReason;
 
 /// The version byte of entries and of snapshots.
 pub(super) const VERSION: u8 = 1;
@@ -166,7 +167,7 @@ enum Phase {
     Gathering,
     Restoring,
     Running,
-    Ended { outcome: Outcome, reason: Option<String>, time: EntryTime },
+    Ended { outcome: Outcome, reason: Option<StopReason>, time: EntryTime },
 }
 
 #[derive(Deserialize)]

@@ -26,6 +26,7 @@ use crate::ids::{
     AgentId, AgentInstance, EntryTime, Epoch, Generation, Incarnation, NodeId, ProtocolId, RecoveryNumber, RequestId,
     SessionId, StoreId,
 };
+use crate::reasons::StopReason;
 use crate::shared::Shared;
 use crate::spec;
 use crate::state;
@@ -337,7 +338,7 @@ pub(super) enum Phase {
     Gathering(Gathering),
     Restoring(Restoring),
     Running,
-    Ended { outcome: Outcome, reason: Option<String>, time: EntryTime },
+    Ended { outcome: Outcome, reason: Option<StopReason>, time: EntryTime },
 }
 
 #[derive(Deserialize)]

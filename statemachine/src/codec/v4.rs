@@ -27,6 +27,7 @@ use crate::ids::{
     AgentId, AgentInstance, EntryTime, Epoch, Generation, Incarnation, NodeId, ProtocolId, RequestId, SessionId,
     SessionSecret, StoreId,
 };
+use crate::reasons::StopReason;
 use crate::saved::SavedState;
 use crate::shared::{Shared, SharedMap};
 use crate::spec::{self, ProcessLimits, RestartBudget, Secret, Sizes};
@@ -246,7 +247,7 @@ pub(super) enum Phase {
     Gathering(Box<Gathering>),
     Restoring(Box<Restoring>),
     Running,
-    Ended { outcome: Outcome, reason: Option<String>, time: EntryTime },
+    Ended { outcome: Outcome, reason: Option<StopReason>, time: EntryTime },
 }
 
 #[derive(Deserialize)]

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::apps::command::Refusal;
 use crate::ids::{AgentId, Generation, Incarnation, ProtocolId, RecoveryNumber, SessionId, TokenName};
+use crate::reasons::{InvalidReason, Quantity, StopReason};
 
 /// How a session ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -70,12 +71,12 @@ pub enum Rejection {
     SessionEnded(SessionId),
     /// The command is malformed.
     #[error("invalid: {0}")]
-    Invalid(String),
+    Invalid(InvalidReason),
     /// A limit is reached.
     #[error("limit reached: {what} is limited to {limit}")]
     Limit {
         /// What is limited.
-        what: String,
+        what: Quantity,
         /// The limit.
         limit: u64,
     },
@@ -91,7 +92,7 @@ pub enum Rejection {
         /// How the session ended.
         outcome: Outcome,
         /// Why, if it did not complete.
-        reason: Option<String>,
+        reason: Option<Box<StopReason>>,
     },
     /// The command is about another session with the same name.
     #[error("generation {named} of session `{session}` is stale, generation {current} is current")]
@@ -160,13 +161,13 @@ pub enum Rejection {
 
 impl Rejection {
     /// Rejects a malformed command.
-    pub(crate) fn invalid(reason: impl Into<String>) -> Self {
+    pub(crate) fn invalid(reason: impl Into<InvalidReason>) -> Self {
         Rejection::Invalid(reason.into())
     }
 
     /// A limit is reached.
-    pub(crate) fn limit(what: &str, limit: usize) -> Self {
-        Rejection::Limit { what: what.to_owned(), limit: limit as u64 }
+    pub(crate) fn limit(what: impl Into<Quantity>, limit: usize) -> Self {
+        Rejection::Limit { what: what.into(), limit: limit as u64 }
     }
 
     /// Whether the rejection only means that the state changed while a report was in flight.

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::AgentId;
 use crate::limits;
+use crate::reasons::FailureReason;
 use crate::spec::Rules;
 use crate::waiting::WaitReason;
 
@@ -175,14 +176,31 @@ impl FailureCause {
         }
     }
 
-    /// The text that a session under these rules stores for the cause. Like `Display`, it follows the name of a role.
-    pub(crate) fn describe(&self, rules: Rules) -> String {
-        match (self, rules) {
-            (FailureCause::Signalled { signal }, Rules::Current) => {
-                let name = signal_name(*signal).map(|name| format!(" ({name})"));
-                format!("{self}{}", name.unwrap_or_default())
+    /// The cause as a session under these rules stores it in a reason.
+    pub(crate) fn describe(&self, rules: Rules) -> FailureReason {
+        match self.clone() {
+            FailureCause::Exited { status: 0 } => FailureReason::EndedEarly,
+            FailureCause::Exited { status } => FailureReason::Exited { status },
+            FailureCause::Signalled { signal } => match signal_name(signal).filter(|_| rules == Rules::Current) {
+                Some(name) => FailureReason::NamedSignal { signal, name: name.to_owned() },
+                None => FailureReason::Signalled { signal },
+            },
+            FailureCause::CannotRun { message } => FailureReason::CannotRun { message },
+            FailureCause::Violation { state, expected, got } => {
+                let expected = if expected.is_empty() { "nothing".to_owned() } else { expected.join(" or ") };
+                FailureReason::Violation { state, expected, got }
             }
-            _ => self.to_string(),
+            FailureCause::Stalled { timeout_ms } => FailureReason::Stalled { timeout_ms },
+            FailureCause::SupervisorLost => FailureReason::AgentLost,
+            FailureCause::Unfinished => FailureReason::Unfinished,
+            FailureCause::OutOfMemory => FailureReason::OutOfMemory,
+            FailureCause::Silent { timeout_ms, next } => FailureReason::Silent { timeout_ms, next: next.join(" or ") },
+            FailureCause::Restarted => FailureReason::Restarted,
+            FailureCause::Moved => FailureReason::Moved,
+            FailureCause::Late => FailureReason::Late,
+            FailureCause::CheckpointLost { position, message } => FailureReason::CheckpointLost { position, message },
+            FailureCause::EndedEarly { next } => FailureReason::EndedBefore { next: next.join(" or ") },
+            FailureCause::CodeChanged { position } => FailureReason::CodeChanged { position },
         }
     }
 }
@@ -261,34 +279,6 @@ pub fn truncate_front(text: &str) -> String {
 /// Reads after the name of a role: "role `B` exited with status 1".
 impl fmt::Display for FailureCause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            FailureCause::Exited { status: 0 } => f.write_str("exited with status 0 before it was done"),
-            FailureCause::Exited { status } => write!(f, "exited with status {status}"),
-            FailureCause::Signalled { signal } => write!(f, "was ended by signal {signal}"),
-            FailureCause::CannotRun { message } => write!(f, "cannot run: {message}"),
-            FailureCause::Violation { state, expected, got } => {
-                let expected = if expected.is_empty() { "nothing".to_owned() } else { expected.join(" or ") };
-                write!(f, "left the protocol in state `{state}`: expected {expected}, got {got}")
-            }
-            FailureCause::Stalled { timeout_ms } => write!(f, "made no step within {timeout_ms} ms"),
-            FailureCause::SupervisorLost => f.write_str("lost its local supervisor"),
-            FailureCause::Unfinished => f.write_str("had not come back from the recovery before"),
-            FailureCause::OutOfMemory => f.write_str("was killed because there was no memory left"),
-            FailureCause::Silent { timeout_ms, next } => {
-                write!(f, "was silent for {timeout_ms} ms, and could have done {}", next.join(" or "))
-            }
-            FailureCause::Restarted => f.write_str("was started anew by an operator"),
-            FailureCause::Moved => f.write_str("left its local supervisor"),
-            FailureCause::Late => f.write_str("has a local supervisor that did not answer in time"),
-            FailureCause::CheckpointLost { position, message } => {
-                write!(f, "cannot go on from its checkpoint at {position}: {message}")
-            }
-            FailureCause::EndedEarly { next } => {
-                write!(f, "exited with status 0 before it was done: expected {}", next.join(" or "))
-            }
-            FailureCause::CodeChanged { position } => {
-                write!(f, "runs other code now, which cannot repeat what was done from {position} on")
-            }
-        }
+        self.describe(Rules::Current).fmt(f)
     }
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::command::{FailureCause, Hold, Outcome, ResumeFrom, Warning};
 use crate::ids::{EntryTime, Generation, Incarnation, RecoveryNumber, SessionId};
+use crate::reasons::StopReason;
 use crate::shared::Shared;
 
 /// A session event with the context needed to display it, even after its session is deleted.
@@ -76,7 +77,7 @@ pub enum SessionEventKind {
     Ended {
         outcome: Outcome,
         /// Why, if it did not complete.
-        reason: Option<String>,
+        reason: Option<StopReason>,
     },
     /// A role is blocked by something outside its control.
     Held {
@@ -107,7 +108,7 @@ pub enum SessionEventKind {
     /// The session needs an operator's decision.
     Paused {
         /// Why the session was paused.
-        reason: String,
+        reason: StopReason,
     },
     /// An operator resumed the session.
     Continued {

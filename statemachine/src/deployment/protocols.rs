@@ -114,5 +114,5 @@ fn check_state(image: &Image, role: RoleId, machine: &Machine, state: &State) ->
 }
 
 fn invalid(reason: String) -> Rejection {
-    Rejection::Invalid(reason)
+    Rejection::invalid(reason)
 }

@@ -28,6 +28,7 @@ use crate::ids::{
     AgentId, EntryTime, Epoch, Generation, Incarnation, ProtocolId, RecoveryNumber, SessionId, SessionSecret, TableId,
 };
 use crate::limits;
+use crate::reasons::StopReason;
 use crate::saved::{SavedRole, SavedState};
 use crate::spec::SessionSpec;
 
@@ -88,8 +89,7 @@ pub struct Session {
 /// Why a session waits for an operator.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Pause {
-    /// The reason, as a sentence.
-    pub reason: String,
+    pub reason: StopReason,
     pub since: EntryTime,
 }
 
@@ -106,7 +106,7 @@ pub enum Phase {
     Ended {
         outcome: Outcome,
         /// Why, if it did not complete.
-        reason: Option<String>,
+        reason: Option<StopReason>,
         time: EntryTime,
     },
 }

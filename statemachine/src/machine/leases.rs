@@ -16,6 +16,7 @@ use crate::features::Feature;
 use crate::ids::{AgentId, AgentInstance, SessionId, StoreId};
 use crate::limits;
 use crate::machine::StateMachine;
+use crate::reasons::{InvalidReason, Quantity};
 use crate::traits::AgentProfile;
 
 impl StateMachine {
@@ -30,14 +31,12 @@ impl StateMachine {
     ) -> Result<(), Rejection> {
         check_agent(agent, address, traits)?;
         if let Some(session) = self.stranded_on(agent, traits) {
-            return Err(Rejection::Invalid(format!(
-                "agent `{agent}` has the messages of session `{session}` on its disk, which is of none of its namespaces: \
-                 let that session end first, or give the disk up with `rekindle agent lost {agent}`"
-            )));
+            let (agent, to_discard, session) = (agent.to_string(), agent.to_string(), session.to_string());
+            return Err(Rejection::Invalid(InvalidReason::ForeignSessionOnDisk { agent, session, to_discard }));
         }
         match self.state.agents.get(agent) {
             Some(same) if same.instance == instance && same.address != address => {
-                Err(Rejection::Invalid(format!("this run of agent `{agent}` is reached at {}", same.address)))
+                Err(Rejection::invalid(format!("this run of agent `{agent}` is reached at {}", same.address)))
             }
             None if self.state.agents.len() >= limits::AGENTS => Err(Rejection::limit("agents", limits::AGENTS)),
             _ if instance == AgentInstance::NONE => Err(Rejection::invalid("the run of an agent has a number above 0")),
@@ -186,7 +185,7 @@ impl StateMachine {
             effects.push(Effect::Dismiss { agent: id.clone(), instance, superseded_by: None });
         } else if self.state.agents.get(id).is_none() && self.index.next_at_home(id).is_none() {
             let reason = format!("no agent `{id}` is known: it holds no lease, and nothing waits for it");
-            return Err(Rejection::Invalid(reason));
+            return Err(Rejection::invalid(reason));
         }
         self.give_up(meta, id);
         self.catch_up(meta, effects)
@@ -219,7 +218,7 @@ impl StateMachine {
         } else {
             check_name(id)?;
             if before == Duty::Open && self.state.duties.len() >= limits::CORDONED_AGENTS {
-                return Err(Rejection::limit("agents that take no roles", limits::CORDONED_AGENTS));
+                return Err(Rejection::limit(Quantity::CordonedAgents, limits::CORDONED_AGENTS));
             }
             self.state.duties.insert(id.clone(), duty);
         }
@@ -238,7 +237,7 @@ impl StateMachine {
     /// Sets the lease TTL, unless it is already set.
     pub(super) fn set_lease(&mut self, ttl_ms: u64) -> Result<Reply, Rejection> {
         if ttl_ms == 0 {
-            return Err(Rejection::invalid("a lease runs for some time"));
+            return Err(Rejection::Invalid(InvalidReason::ZeroLease));
         }
         self.state.lease_ttl_ms.get_or_insert(ttl_ms);
         Ok(Reply::Done)

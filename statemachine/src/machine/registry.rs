@@ -12,6 +12,7 @@ use crate::deployment::rules::{placement, start};
 use crate::deployment::tables::table_id;
 use crate::ids::{Generation, ProtocolId, SessionId};
 use crate::limits;
+use crate::reasons::Quantity;
 use crate::shared::Shared;
 
 impl StateMachine {
@@ -21,7 +22,7 @@ impl StateMachine {
             return if **known == *image {
                 Ok(Reply::Protocol(id))
             } else {
-                Err(Rejection::Invalid(format!("another protocol is known as `{id}`")))
+                Err(Rejection::invalid(format!("another protocol is known as `{id}`")))
             };
         }
         if self.state.protocols.len() >= limits::PROTOCOLS {
@@ -72,13 +73,12 @@ impl StateMachine {
             && self.index.waiting.len() >= limits::WAITING_SESSIONS
             && placement::would_wait(&self.index, launch.session.namespace(), launch.spec)
         {
-            let what = "sessions that wait for a local supervisor";
-            return Err(Rejection::limit(what, limits::WAITING_SESSIONS));
+            return Err(Rejection::limit(Quantity::WaitingSessions, limits::WAITING_SESSIONS));
         }
         let table = table_id(launch.table);
         let session = start::new_session(meta, generation, launch, image, table);
         if self.index.checkpoint_bytes + session.checkpoint_bytes() > limits::CHECKPOINT_TOTAL_BYTES {
-            let what = "bytes of all checkpoints".to_owned();
+            let what = "bytes of all checkpoints".into();
             return Err(Rejection::Limit { what, limit: limits::CHECKPOINT_TOTAL_BYTES });
         }
         self.index.add(&session);

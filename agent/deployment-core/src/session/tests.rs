@@ -396,7 +396,7 @@ fn a_role_whose_report_is_refused_pauses_its_session_and_says_why() {
     let now = Instant::now();
     let plan = Plan::launch(fan_in(), Mode::Restart, Retention::Retained, &["here", "there", "there"]);
     let mut session = running(plan, Limits::default(), now);
-    let rejection = Rejection::Invalid("event 0 of role `A` is another one in the log".to_owned());
+    let rejection = Rejection::Invalid("event 0 of role `A` is another one in the log".into());
     session.refused(A, Incarnation(7), &rejection, now);
     assert_eq!(reports(&mut session), [], "that process is another one");
     session.refused(A, ONE, &rejection, now);

@@ -18,8 +18,9 @@ import { Problem, call } from "../calls.js";
  * @typedef {{number: number, time_ms: number, duration_ms: number | null, outcome: string, error: string | null}} Attempt
  * @typedef {{kind: string, time_ms: number, role?: string, name?: string, outcome?: string, duration_ms?: number | null,
  *   arguments?: string | null, payload?: string | null, result?: string | null, error?: string | null, attempts?: Attempt[],
- *   to?: string[], restarted?: string[], session?: string, key?: string, due_ms?: number, undone_ms?: number}} Entry
- * @typedef {{role: string, edges: {from: number, to: number, text: string}[],
+ *   to?: string[], restarted?: string[], session?: string, key?: string, compensation?: boolean, due_ms?: number,
+ *   undone_ms?: number}} Entry
+ * @typedef {{role: string, edges: {from: number, to: number, text: string, parallel: string[]}[],
  *   places: {state: number, roles: string[], next: string[]}[]}} Graph
  * @typedef {{entries: Entry[], omitted: number, graphs: Graph[]}} Timeline
  * @typedef {{number: number, deployed_ms: number, sessions: number, protocol: string, roles: string[]}} Revision

@@ -37,7 +37,8 @@ function card(graph) {
 function picture({ role, edges, places }) {
   const states = Array.from({ length: Math.max(...edges.flatMap(({ from, to }) => [from, to])) + 1 }, (_, state) => state);
   const leaving = states.map((state) => edges.filter(({ from }) => from === state));
-  const lines = (/** @type {Graph["edges"]} */ some) => some.flatMap(({ text }) => text.split(/(?<=;|in parallel:) /));
+  const lines = (/** @type {Graph["edges"]} */ some) =>
+    some.flatMap(({ text, parallel }) => (parallel.length > 0 ? ["in parallel:", ...parallel] : [text]));
   const y = (/** @type {number} */ state) => ROW * (0.6 + state + lines(edges.filter(({ from }) => from < state)).length);
   const here = (/** @type {number} */ state) => foldNames(places.filter((it) => it.state === state).flatMap((it) => it.roles)).join(", ");
   const arrows = states.flatMap((from) =>

@@ -58,8 +58,8 @@ export function fates({ restarted, unaffected }, rollback) {
  * @param {import("./api.js").Entry} entry
  * @param {import("./signal.js").Perform} perform
  */
-export function rewindButtons({ id, finished_ms }, { role, name, key, undone_ms }, perform) {
-  if (!key || key.startsWith("undo/") || undone_ms !== undefined || !may("operate")) return undefined;
+export function rewindButtons({ id, finished_ms }, { role, name, key, compensation, undone_ms }, perform) {
+  if (!key || compensation || undone_ms !== undefined || !may("operate")) return undefined;
   const action = (/** @type {string} */ verb) =>
     button(verb, () =>
       perform(async () => {

@@ -49,7 +49,9 @@ impl Answers {
 /// Whether the rejection only means that the request was a duplicate, or that an operator came too late.
 fn is_over(rejection: &Rejection) -> bool {
     match rejection {
-        Rejection::Invalid(reason) => reason.ends_with("is done") || reason.ends_with("nothing waits for it"),
+        Rejection::Invalid(reason) => {
+            ["is done", "nothing waits for it"].iter().any(|end| reason.to_string().ends_with(end))
+        }
         Rejection::NotPaused(_) => true,
         _ => false,
     }

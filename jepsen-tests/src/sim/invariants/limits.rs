@@ -1,6 +1,7 @@
 //! A session whose roles checkpoint when they are asked to is not stopped by a limit, as long as all agents hear the requests in time.
 
 use rekindle_statemachine::command::{AgentReport, Command};
+use rekindle_statemachine::reasons::StopReason;
 use rekindle_statemachine::session::Session;
 
 use super::broken;
@@ -19,7 +20,7 @@ impl Limits {
     pub(crate) fn check(&mut self, command: &Command, session: &Session) {
         self.requests += u64::from(matches!(command, Command::Report(AgentReport::RequestCheckpoints { .. })));
         if let Some(pause) =
-            session.paused.as_ref().filter(|pause| !self.delayed && pause.reason.starts_with("limit reached"))
+            session.paused.as_ref().filter(|pause| !self.delayed && matches!(pause.reason, StopReason::AtLimit { .. }))
         {
             broken("limits", format!("a healthy session is paused: {}", pause.reason));
         }

@@ -89,7 +89,7 @@ fn fail_roles(
         let is_free = retention != Retention::Durable && session.spec.placement.preferred(id).is_none();
         let again = rules == Rules::Current && is_free && lost_before.contains(&id);
         if let Some(agent) = lost.filter(|lost| again && role.agent.as_ref() == Some(lost)) {
-            crash_loop::mark_unsuitable(role, agent.clone(), cause.to_string(), ctx.meta.time);
+            crash_loop::mark_unsuitable(role, agent.clone(), cause.describe(rules), ctx.meta.time);
         }
         // A role that had already left the lost agent stays on its new one, which may have started to fetch its
         // messages. Otherwise it keeps its agent only if that is asked for its position; the rest are placed with the

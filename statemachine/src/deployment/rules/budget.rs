@@ -16,6 +16,7 @@
 
 use crate::deployment::recovery::{FailedRole, Scope};
 use crate::ids::EntryTime;
+use crate::reasons::StopReason;
 use crate::spec::{RestartBudget, Rules, SessionSpec};
 
 /// Failures within this fraction of the window count as simultaneous: one second by default.
@@ -72,17 +73,14 @@ pub(super) fn scope(budget: RestartBudget, failures: &mut Vec<EntryTime>, now: E
     scope_of(budget, failures)
 }
 
-/// The message for a session whose budget is exhausted.
-pub(super) fn exhausted(spec: &SessionSpec, name: &str, last: &FailedRole, count: usize) -> String {
-    let (budget, cause) = (spec.budget, last.cause.describe(spec.rules));
+/// Why a session whose budget is exhausted stops.
+pub(super) fn exhausted(spec: &SessionSpec, name: &str, last: &FailedRole, count: usize) -> StopReason {
+    let (budget, role, failure) = (spec.budget, name.to_owned(), Box::new(last.cause.describe(spec.rules)));
     if forbids_restarts(budget) {
-        return format!("no worker may run twice (`max_restarts` is 0), and role `{name}` {cause}");
+        return StopReason::RestartsForbidden { role, failure };
     }
-    format!(
-        "restart budget exhausted: {count} failures within {}, {} allowed; the last: role `{name}` {cause}",
-        span(budget.window_ms, spec.rules),
-        budget.max_restarts
-    )
+    let (window, allowed) = (span(budget.window_ms, spec.rules), budget.max_restarts);
+    StopReason::BudgetExhausted { count, window, allowed, role, failure }
 }
 
 /// Formats a duration as a deployment file would spell it.

@@ -48,7 +48,7 @@ pub(crate) fn store_checkpoint(
     let name = ctx.image.role_name(id);
     let mode = session.spec.roles[id.index()].mode;
     if mode == Mode::Restart {
-        return Err(Rejection::Invalid(format!("role `{name}` saves no checkpoints in its recovery mode")));
+        return Err(Rejection::invalid(format!("role `{name}` saves no checkpoints in its recovery mode")));
     }
     let failed = session.open_recovery().is_some_and(|open| open.opening.has_failed(id));
     if role.restarting || failed {
@@ -56,7 +56,7 @@ pub(crate) fn store_checkpoint(
     }
     let is_near = |&(_, border): &(u64, u64)| border <= MAX_POSITION;
     if saved.after > MAX_POSITION || !saved.raised.unwrap_or_default().iter().all(is_near) {
-        return Err(Rejection::Invalid(format!("nobody has done what role `{name}` is said to have")));
+        return Err(Rejection::invalid(format!("nobody has done what role `{name}` is said to have")));
     }
     if saved.after + (saved.steps.len() as u64) < role.progress.stable() {
         // A duplicate of a checkpoint that was stored and has since been garbage-collected.
@@ -112,12 +112,12 @@ fn check_size(ctx: &RuleContext<'_>, session: &Session, id: RoleId, data: &Saved
     }
     let most = session.spec.sizes.checkpoint_bytes;
     if data.blob().is_some_and(|blob| blob.bytes > most) {
-        return Err(Rejection::Limit { what: "bytes of a checkpoint".to_owned(), limit: most });
+        return Err(Rejection::Limit { what: "bytes of a checkpoint".into(), limit: most });
     }
     let total = ctx.index.checkpoint_bytes + session.checkpoint_bytes() + bytes as u64;
     let limit = limits::CHECKPOINT_TOTAL_BYTES;
     if total > limit && !(total <= 2 * limit && frees_space(session, id)) {
-        return Err(Rejection::Limit { what: "bytes of all checkpoints".to_owned(), limit });
+        return Err(Rejection::Limit { what: "bytes of all checkpoints".into(), limit });
     }
     Ok(())
 }
@@ -136,7 +136,7 @@ fn check_name(process: Process, saved: &Saved<'_>) -> Result<(), Rejection> {
     let place = (process.incarnation, saved.after + saved.steps.len() as u64);
     match saved.data.blob() {
         Some(Blob { name, .. }) if (name.incarnation, name.position) != place => {
-            Err(Rejection::Invalid(format!("blob {name} is none of this process at {}", place.1)))
+            Err(Rejection::invalid(format!("blob {name} is none of this process at {}", place.1)))
         }
         _ => Ok(()),
     }
@@ -156,7 +156,7 @@ fn append_events(
     let role = &session.roles[id.index()];
     let within = after..after + steps.len() as u64;
     if !raised.iter().all(|(before, _)| within.contains(before)) || !raised.is_sorted_by(|one, next| one.0 < next.0) {
-        return Err(Rejection::Invalid(format!("role `{name}` takes border numbers over where it does nothing")));
+        return Err(Rejection::invalid(format!("role `{name}` takes border numbers over where it does nothing")));
     }
     if after == role.progress.known() && held_at(session, id, role).is_none() {
         if role.progress.recorded.steps.len() + steps.len() > limits::HISTORY {
@@ -164,7 +164,7 @@ fn append_events(
         }
         let mut reached = role.progress.reached.clone();
         let wrong =
-            |position| Rejection::Invalid(format!("event {position} of role `{name}` is no edge of its machine"));
+            |position| Rejection::invalid(format!("event {position} of role `{name}` is no edge of its machine"));
         reached.append_steps(machine, steps, raised).map_err(wrong)?;
         let (position, role) = (reached.position, &mut session.roles[id.index()]);
         role.progress.recorded.steps.extend_from_slice(steps);
@@ -175,7 +175,7 @@ fn append_events(
     // Either a duplicate, or the log has learned of the role's events from another report since.
     let reached = continued(&role.progress.recorded, saved).ok_or_else(|| {
         let known = role.progress.known();
-        Rejection::Invalid(format!("role `{name}` goes on after event {after}, but the log knows {known}"))
+        Rejection::invalid(format!("role `{name}` goes on after event {after}, but the log knows {known}"))
     })?;
     let recorded = reconcile(ctx, session, id, &reached)?;
     session.roles[id.index()].progress.record(machine, recorded);

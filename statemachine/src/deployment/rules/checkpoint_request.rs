@@ -85,6 +85,6 @@ pub(super) fn save_more_often(
 
 fn with_its_peers(image: &Image, role: RoleId) -> Result<Vec<RoleId>, Rejection> {
     let group = groups(image).into_iter().find(|group| group.contains(&role.index()));
-    let group = group.ok_or_else(|| Rejection::Invalid(format!("the protocol has no role {}", role.0)))?;
+    let group = group.ok_or_else(|| Rejection::invalid(format!("the protocol has no role {}", role.0)))?;
     Ok(image.role_ids().filter(|id| group.contains(&id.index())).collect())
 }

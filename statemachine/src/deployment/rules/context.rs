@@ -95,7 +95,7 @@ pub(crate) fn require_current<'s, 'a>(
     }
     if named > current {
         let name = ctx.image.role_name(role);
-        return Err(Rejection::Invalid(format!("incarnation {named} of role `{name}` does not exist yet")));
+        return Err(Rejection::invalid(format!("incarnation {named} of role `{name}` does not exist yet")));
     }
     Ok((known, machine))
 }
@@ -104,7 +104,7 @@ pub(crate) fn require_current<'s, 'a>(
 /// logs must give the same state as its snapshots.
 pub(crate) fn being_replaced(process: Process, name: &str, before: &str) -> Rejection {
     if process.generation == Generation::UNNAMED {
-        return Rejection::Invalid(format!("role `{name}` {before}"));
+        return Rejection::invalid(format!("role `{name}` {before}"));
     }
     Rejection::BeingReplaced { role: name.to_owned() }
 }
@@ -125,21 +125,21 @@ pub(crate) fn reconcile(
         return Err(Rejection::limit("events of a role since the stable line", limits::HISTORY));
     }
     if !reported.is_plausible() {
-        return Err(Rejection::Invalid(format!("nobody has done what role `{name}` is said to have")));
+        return Err(Rejection::invalid(format!("nobody has done what role `{name}` is said to have")));
     }
     let recorded = &known.progress.recorded;
     let mut reported = since(machine, reported, recorded.base.position).map_err(|position| {
-        Rejection::Invalid(format!("event {position} of role `{name}` is no edge of its machine"))
+        Rejection::invalid(format!("event {position} of role `{name}` is no edge of its machine"))
     })?;
     let differs = recorded.steps.iter().zip(&reported.steps).position(|(log, report)| log != report);
     // Border numbers only guide the choice of checkpoints, so a difference is ignored.
     reported.base.border = recorded.base.border;
     if reported.base != recorded.base || differs.is_some() {
         let position = recorded.base.position + differs.unwrap_or_default() as u64;
-        return Err(Rejection::Invalid(format!("event {position} of role `{name}` is another one in the log")));
+        return Err(Rejection::invalid(format!("event {position} of role `{name}` is another one in the log")));
     }
     if let Some(bound) = held_at(session, role, known).filter(|&bound| reported.position() > bound) {
-        return Err(Rejection::Invalid(format!("role `{name}` is held at {bound} until the session resumes")));
+        return Err(Rejection::invalid(format!("role `{name}` is held at {bound} until the session resumes")));
     }
     Ok(if reported.position() > recorded.position() { reported } else { recorded.clone() })
 }

@@ -18,6 +18,7 @@ use crate::deployment::session::{CrashLoop, Role, Session, UnsuitableAgent};
 use crate::features::Feature;
 use crate::ids::{AgentId, EntryTime};
 use crate::limits;
+use crate::reasons::FailureReason;
 use crate::spec::Backoff;
 
 /// Consecutive failures after which the host is suspected, if the role has completed no event there.
@@ -99,7 +100,7 @@ pub(super) fn leave_host(ctx: &RuleContext<'_>, session: &mut Session, failed: &
 
 /// The agents to which a role should not return when `here` fails to start it because of `why`: they ran out of resources too, and
 /// the move would not even out the load.
-fn equally_exhausted(ctx: &RuleContext<'_>, role: &Role, here: &AgentId, why: &str) -> Vec<AgentId> {
+fn equally_exhausted(ctx: &RuleContext<'_>, role: &Role, here: &AgentId, why: &FailureReason) -> Vec<AgentId> {
     if !ctx.meta.has_feature(Feature::ExhaustedAgents) || !is_exhaustion(why) {
         return Vec::new();
     }
@@ -116,8 +117,8 @@ fn equally_exhausted(ctx: &RuleContext<'_>, role: &Role, here: &AgentId, why: &s
 }
 
 /// Agents report only the text of the system's error: `EMFILE` and `ENFILE`, `EAGAIN`, `ENOMEM`.
-fn is_exhaustion(why: &str) -> bool {
-    let why = why.to_ascii_lowercase();
+fn is_exhaustion(why: &FailureReason) -> bool {
+    let why = why.to_string().to_ascii_lowercase();
     ["too many open files", "resource temporarily unavailable", "cannot allocate memory"]
         .iter()
         .any(|text| why.contains(text))
@@ -131,7 +132,7 @@ pub(super) fn lost_lately(session: &Session, now: EntryTime) -> BTreeSet<RoleId>
     failed.filter(|failed| failed.cause == FailureCause::SupervisorLost).map(|failed| failed.role).collect()
 }
 
-pub(super) fn mark_unsuitable(role: &mut Role, agent: AgentId, why: String, since: EntryTime) {
+pub(super) fn mark_unsuitable(role: &mut Role, agent: AgentId, why: FailureReason, since: EntryTime) {
     role.restarts.unsuitable.insert(agent, UnsuitableAgent { why, since });
     if role.restarts.unsuitable.len() > limits::AVOIDED_AGENTS {
         let oldest = role

@@ -24,6 +24,7 @@ use crate::deployment::recovery::Scope;
 use crate::deployment::rules::context::{Process, RuleContext, require_current};
 use crate::deployment::rules::{directives, garbage_collection, pause, recovery_start, strategy};
 use crate::deployment::session::{BlockedState, Phase, Role, Session};
+use crate::reasons::{DeadlockRemedy, StopReason};
 use crate::spec::{RoleSpec, Strategy};
 use crate::waiting::{Blocked, Limit, WaitReason, names};
 
@@ -154,7 +155,7 @@ fn sent(session: &Session, from: RoleId, to: RoleId) -> u64 {
 }
 
 /// The limit that a role is stuck at, the reason why the stable line does not rise, and the remedy.
-fn describe_limit(session: &Session, image: &Image, id: RoleId) -> Option<String> {
+fn describe_limit(session: &Session, image: &Image, id: RoleId) -> Option<StopReason> {
     let limit = session.role(id)?.waits.as_ref()?.blocked.on.limit()?;
     let group = groups(image).into_iter().find(|group| group.contains(&id.index())).unwrap_or_default();
     let never_saved = |((id, role), spec): &((RoleId, &Role), &RoleSpec)| {
@@ -184,14 +185,12 @@ fn describe_limit(session: &Session, image: &Image, id: RoleId) -> Option<String
         Limit::KeptBytes => ", or restart the agents with a larger `--limit kept_bytes=SIZE` and run `session resume`",
         Limit::History | Limit::Steps | Limit::Outputs => "",
     };
-    let name = image.role_name(id);
-    Some(format!(
-        "limit reached: role `{name}` is at {limit}, and the stable line cannot rise because {cause}; {remedy}{raise}"
-    ))
+    let role = image.role_name(id).to_owned();
+    Some(StopReason::AtLimit { role, limit: limit.to_string(), cause, remedy: format!("{remedy}{raise}") })
 }
 
 /// Describes which role waits for which, starting in the cycle that `id` leads to, and suggests a remedy.
-fn describe_deadlock(session: &Session, image: &Image, id: RoleId) -> String {
+fn describe_deadlock(session: &Session, image: &Image, id: RoleId) -> StopReason {
     let waits = |id: RoleId| session.role(id).and_then(|role| role.waits.as_ref()).map(|waits| &waits.blocked.on);
     let mut listed: Vec<(RoleId, &WaitReason)> = Vec::new();
     let mut next = vec![find_cycle(session, id)];
@@ -206,19 +205,15 @@ fn describe_deadlock(session: &Session, image: &Image, id: RoleId) -> String {
         let follows = place > 0 && hears(role) && hears(&listed[place - 1]);
         clause(session, image, *role, follows)
     });
-    let mut text = format!("deadlock: {}", clauses.collect::<Vec<_>>().join(", "));
+    let mut text = clauses.collect::<Vec<_>>().join(", ");
     if let Some(more) = listed.len().checked_sub(MAX_NAMED_ROLES).filter(|more| *more > 0) {
         text += &format!(", and {more} more wait for them");
     }
-    text + match session.spec.strategy {
-        Strategy::OneForOne | Strategy::RestForOne => {
-            "; `session resume --from stable` starts everybody over, and `recovery = \"protocol\"` would have restarted \
-             whoever has to be"
-        }
-        Strategy::Protocol | Strategy::AllForOne => {
-            "; `session resume --from stable` sends everybody back, and helps if they then do something else"
-        }
-    }
+    let remedy = match session.spec.strategy {
+        Strategy::OneForOne | Strategy::RestForOne => DeadlockRemedy::RestartAll,
+        Strategy::Protocol | Strategy::AllForOne => DeadlockRemedy::RollBackAll,
+    };
+    StopReason::Deadlock { waits: text, remedy }
 }
 
 /// Describes what one role waits for. `follows`: the previous clause was also about waiting for a message.

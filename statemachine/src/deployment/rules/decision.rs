@@ -16,6 +16,7 @@ use crate::deployment::rules::{directives, placement, session_end, strategy, ver
 use crate::deployment::session::{Phase, Role, Session};
 use crate::features::Feature;
 use crate::ids::Incarnation;
+use crate::reasons::StopReason;
 use crate::spec::{RoleSpec, Rules};
 
 /// Computes the recovery line once all positions are known, and issues the directives to carry it out.
@@ -30,7 +31,7 @@ pub(super) fn decide(ctx: &RuleContext<'_>, session: &mut Session, open: Gatheri
         .map_or_else(|| recovery_line_with(&run(ctx, session, &open), reasons), Ok)
         // Messages in transit are already retained by the agents, so the decision need not list them.
         .map(|line| RecoveryLine { in_transit: Vec::new(), ..line })
-        .map_err(|error| format!("the reported positions have no recovery line: {error}"));
+        .map_err(|error| StopReason::NoRecoveryLine { error: error.to_string() });
     let Gathering { opening, positions } = open;
     let line = match line {
         Ok(line) => line,

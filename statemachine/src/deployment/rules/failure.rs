@@ -1,6 +1,7 @@
 //! Handles an agent's report that a worker failed.
 
 use rekindle_protocol::history::History;
+use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::FailureKind;
 
 use crate::command::{FailureCause, Rejection, Reply, truncate_front};
@@ -12,6 +13,7 @@ use crate::deployment::rules::recovery_start::{self, Failure};
 use crate::deployment::rules::{crash_loop, pause, placement, session_end, transfer, version};
 use crate::deployment::session::Session;
 use crate::ids::EntryTime;
+use crate::reasons::StopReason;
 use crate::spec::Rules;
 
 /// A failure as the agent observed it.
@@ -34,7 +36,7 @@ pub(crate) fn report_failure(
     let (role, _) = require_current(ctx, session, process)?;
     let name = ctx.image.role_name(process.role);
     if role.done {
-        return Err(Rejection::Invalid(format!("role `{name}` is done")));
+        return Err(Rejection::invalid(format!("role `{name}` is done")));
     }
     let cause = seen.cause.bounded();
     if role.destination().is_some() {
@@ -44,7 +46,8 @@ pub(crate) fn report_failure(
     if let FailureCause::CannotRun { message } = &cause
         && budget::ends_sessions(session.spec.budget)
     {
-        session_end::fail(ctx, session, format!("role `{name}` cannot run: {message}"), effects);
+        let reason = StopReason::CannotRun { role: name.to_owned(), message: message.clone() };
+        session_end::fail(ctx, session, reason, effects);
         return Ok(Reply::Done);
     }
     let counted = session.open_recovery().is_some_and(|open| open.opening.counts(process.role, process.incarnation));
@@ -112,22 +115,21 @@ fn done_by(
 
 /// Handles a lost checkpoint: the role resumes from an earlier one, or the session pauses. The budget does not count
 /// this, since it is not the worker's fault and the checkpoints are finite.
-fn drop_lost_checkpoint(ctx: &RuleContext<'_>, session: &mut Session, failed: &FailedRole, position: u64) {
-    let role = &mut session.roles[failed.role.index()];
+fn drop_lost_checkpoint(ctx: &RuleContext<'_>, session: &mut Session, id: RoleId, position: u64, message: &str) {
+    let role = &mut session.roles[id.index()];
     if position > role.progress.stable() {
         role.progress.checkpoints.remove(&position);
         return;
     }
-    let name = ctx.image.role_name(failed.role);
-    let why = format!("role `{name}` {}, and there is no earlier one that others can go on with", failed.cause);
-    pause::pause(ctx, session, why);
+    let (role, message) = (ctx.image.role_name(id).to_owned(), message.to_owned());
+    pause::pause(ctx, session, StopReason::LastCheckpointLost { role, position, message });
 }
 
 /// Chooses the scope of the recovery, and pauses the session if it cannot recover. `None` if that ends a session from
 /// before pauses existed.
 fn answer(ctx: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRole, position: u64) -> Option<Scope> {
-    if let FailureCause::CheckpointLost { position, .. } = failed.cause {
-        drop_lost_checkpoint(ctx, session, failed, position);
+    if let FailureCause::CheckpointLost { position, message } = &failed.cause {
+        drop_lost_checkpoint(ctx, session, failed.role, *position, message);
         return Some(Scope::Minimal);
     }
     // A code change is not the worker's fault either, and fails it only once per change.
@@ -152,9 +154,13 @@ fn answer(ctx: &RuleContext<'_>, session: &mut Session, failed: &mut FailedRole,
     if let Some(backoff) = limit.backoff {
         let before = session.roles[failed.role.index()].restarts.crash_loop.as_ref().map(|crash_loop| crash_loop.time);
         let certain = crash_loop::note(&mut session.roles[failed.role.index()], backoff, &failed.cause, position, now);
-        if certain || matches!(failed.cause, FailureCause::CannotRun { .. }) {
-            let again = if certain { ", as it did before" } else { "" };
-            pause::pause(ctx, session, format!("role `{name}` {}{again}", failed.cause));
+        if let FailureCause::CannotRun { message } = &failed.cause {
+            pause::pause(ctx, session, StopReason::CannotRun { role: name.to_owned(), message: message.clone() });
+            return Some(Scope::Minimal);
+        }
+        if certain {
+            let failure = Box::new(failed.cause.describe(session.spec.rules));
+            pause::pause(ctx, session, StopReason::RepeatedViolation { role: name.to_owned(), failure });
             return Some(Scope::Minimal);
         }
         if failed.cause == FailureCause::SupervisorLost && !budget::forbids_restarts(limit) {

@@ -27,7 +27,7 @@ pub(crate) fn finish(
     let history = reconcile(ctx, session, id, report.history)?;
     let last = history.state(machine).ok().and_then(|state| machine.state(state));
     if last.is_none_or(|state| !state.is_final()) {
-        return Err(Rejection::Invalid(format!("role `{name}` is not in a final state")));
+        return Err(Rejection::invalid(format!("role `{name}` is not in a final state")));
     }
     let reached = history.position();
     let role = &mut session.roles[id.index()];

@@ -14,12 +14,13 @@ use crate::deployment::rules::{directives, recovery_start};
 use crate::deployment::session::{Pause, Phase, Session};
 use crate::features::Feature;
 use crate::ids::Generation;
-use crate::printable::{excerpt, verbatim};
+use crate::printable::excerpt;
+use crate::reasons::StopReason;
 
 const MAX_REASON_CHARS: usize = 1_000;
 
 /// Pauses the session: later decisions wait for an operator.
-pub(super) fn pause(ctx: &RuleContext<'_>, session: &mut Session, reason: String) {
+pub(super) fn pause(ctx: &RuleContext<'_>, session: &mut Session, reason: StopReason) {
     if session.paused.is_none() {
         session.record_event(ctx.meta.time, SessionEventKind::Paused { reason: reason.clone() });
         session.paused = Some(Pause { reason, since: ctx.meta.time });
@@ -38,8 +39,9 @@ pub(crate) fn by_operator(
     if session.paused.is_some() {
         return Ok(Reply::Done);
     }
-    let reason = if reason.is_empty() { "paused by an operator".to_owned() } else { excerpt(reason, MAX_REASON_CHARS) };
-    pause(ctx, session, if ctx.meta.has_feature(Feature::Extensions) { verbatim(&reason) } else { reason });
+    let text = if reason.is_empty() { "paused by an operator".to_owned() } else { excerpt(reason, MAX_REASON_CHARS) };
+    let is_marked = ctx.meta.has_feature(Feature::Extensions);
+    pause(ctx, session, if is_marked { StopReason::Operator { text } } else { StopReason::Text { text } });
     match session.phase {
         Phase::Running => recovery_start::open(ctx, session, Vec::new(), Scope::Minimal, ctx.meta.time, effects),
         Phase::Restoring(_) => directives::order_everyone(session, effects),

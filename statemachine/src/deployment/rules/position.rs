@@ -26,7 +26,7 @@ pub(crate) fn report_position(
     let open = open.ok_or(Rejection::StaleRecovery { named: number })?;
     if !open.opening.frozen.contains(&id) {
         let name = ctx.image.role_name(id);
-        return Err(Rejection::Invalid(format!("recovery {number} did not ask role `{name}`")));
+        return Err(Rejection::invalid(format!("recovery {number} did not ask role `{name}`")));
     }
     if !awaits(session, id) {
         return Ok(Reply::Done);

@@ -16,6 +16,7 @@ use crate::deployment::rules::placement;
 use crate::deployment::rules::recovery_start::{self, Failure};
 use crate::deployment::session::Session;
 use crate::ids::{AgentId, Generation};
+use crate::reasons::{FailureReason, InvalidReason};
 
 /// Handles [`AgentReport::ConfirmRelease`](crate::command::AgentReport::ConfirmRelease).
 pub(crate) fn confirm_release(
@@ -58,14 +59,14 @@ pub(crate) fn relieve(
 ) -> Result<Reply, Rejection> {
     let now = ctx.meta.time;
     let Some(first) = roles.first() else {
-        return Err(Rejection::invalid(format!("agent `{agent}` owes nothing that another one could give")));
+        return Err(Rejection::Invalid(InvalidReason::NothingPending { agent: agent.to_string() }));
     };
     debug_assert!(session.role(*first).is_some());
     let mut failures = Vec::new();
     for id in roles {
         let Session { spec, revision, roles, .. } = session;
         let role = &mut roles[id.index()];
-        mark_unsuitable(role, agent.clone(), FailureCause::Late.to_string(), now);
+        mark_unsuitable(role, agent.clone(), FailureReason::Late, now);
         role.agent = None;
         let kind = match role.placement.former.take() {
             None => {

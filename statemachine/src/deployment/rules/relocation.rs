@@ -13,7 +13,8 @@ use crate::deployment::rules::recovery_start::{self, Failure};
 use crate::deployment::rules::{directives, placement};
 use crate::deployment::session::{PendingMove, Phase, Session};
 use crate::ids::{AgentId, Generation};
-use crate::spec::{Rules, STAYS_ON_DISK};
+use crate::reasons::{Immovable, InvalidReason};
+use crate::spec::Rules;
 
 /// Handles [`Command::RestartRole`](crate::command::Command::RestartRole). A second request does not wait for a
 /// suitable position, and restarts the role at once.
@@ -28,7 +29,7 @@ pub(crate) fn restart_role(
     require_live(session)?;
     let role = session.role(id).ok_or_else(|| Rejection::UnknownRole { session: session.id.clone(), role: id.0 })?;
     if role.done {
-        return Err(Rejection::Invalid(format!("role `{}` is done", ctx.image.role_name(id))));
+        return Err(Rejection::invalid(format!("role `{}` is done", ctx.image.role_name(id))));
     }
     let can_wait = session.spec.rules == Rules::Current
         && session.spec.roles.get(id.index()).is_some_and(|spec| spec.mode != Mode::Restart);
@@ -61,22 +62,23 @@ pub(crate) fn move_role(
     let unknown = || Rejection::UnknownRole { session: session.id.clone(), role: id.0 };
     let role = session.role(id).ok_or_else(unknown)?;
     let name = ctx.image.role_name(id);
-    let refused = |why: String| Err(Rejection::Invalid(format!("role `{name}` {why}")));
+    let refused = |why| Err(Rejection::Invalid(InvalidReason::Immovable { role: name.to_owned(), why }));
     if role.done {
-        return refused("is done".to_owned());
+        return Err(Rejection::invalid(format!("role `{name}` is done")));
     }
     if role.agent.is_some() && role.agent.as_ref() == to {
         return Ok(Reply::Done);
     }
     if placement::is_tied_to_disk(ctx, &session.spec) {
-        return refused(STAYS_ON_DISK.to_owned());
+        return refused(Immovable::OnDisk);
     }
     if let Some(why) = session.spec.why_immovable(id) {
         return refused(why);
     }
     match to {
         Some(to) if !placement::may_go_to(ctx, &session.spec, id, to) => {
-            return refused(format!("cannot go to `{to}`, which is not there or does not take it: see `agent list`"));
+            let (role, agent) = (name.to_owned(), to.to_string());
+            return Err(Rejection::Invalid(InvalidReason::Destination { role, agent }));
         }
         None if !placement::can_go_elsewhere(ctx, &session.spec, &session.roles, id) => {
             return Err(Rejection::NoOtherAgent { role: name.to_owned() });
@@ -128,7 +130,7 @@ pub(crate) fn leave_role(
     require_quiet(session)?;
     let name = ctx.image.role_name(id).to_owned();
     if role.done {
-        return Err(Rejection::Invalid(format!("role `{name}` is done")));
+        return Err(Rejection::invalid(format!("role `{name}` is done")));
     }
     if role.placement.has_pending_restart() {
         let (kind, cause, incarnation) = (FailureKind::Worker, FailureCause::Restarted, role.incarnation);

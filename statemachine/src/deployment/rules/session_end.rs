@@ -10,13 +10,14 @@ use crate::deployment::rules::context::RuleContext;
 use crate::deployment::rules::{directives, garbage_collection};
 use crate::deployment::session::{Phase, RoleExtension, Session};
 use crate::deployment::steps::Steps;
+use crate::reasons::StopReason;
 
 /// Ends the session, and drops what only a live one needs.
 pub(super) fn end(
     ctx: &RuleContext<'_>,
     session: &mut Session,
     outcome: Outcome,
-    reason: Option<String>,
+    reason: Option<StopReason>,
     effects: &mut Vec<Effect>,
 ) {
     if outcome != Outcome::Completed {
@@ -56,6 +57,6 @@ pub(super) fn end(
 }
 
 /// Ends the session as failed.
-pub(super) fn fail(ctx: &RuleContext<'_>, session: &mut Session, reason: String, effects: &mut Vec<Effect>) {
+pub(super) fn fail(ctx: &RuleContext<'_>, session: &mut Session, reason: StopReason, effects: &mut Vec<Effect>) {
     end(ctx, session, Outcome::Failed, Some(reason), effects);
 }

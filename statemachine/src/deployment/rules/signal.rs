@@ -16,6 +16,7 @@ use crate::deployment::rules::context::{Process, RuleContext, require_current, r
 use crate::deployment::session::Session;
 use crate::ids::Generation;
 use crate::limits;
+use crate::reasons::{InvalidReason, Quantity};
 use crate::shared::Shared;
 
 /// Handles [`Command::SendSignal`](crate::command::Command::SendSignal), and
@@ -37,39 +38,35 @@ pub(crate) fn send(
     let mut actions = machine.states.iter().flat_map(|state| &state.edges).map(|edge| &edge.action);
     if !actions.any(|it| it.direction == Direction::Send && it.peer == signal.to && it.label == signal.label) {
         let (name, peer) = (ctx.image.role_name(id), ctx.image.role_name(signal.to));
-        return Err(Rejection::Invalid(format!("role `{name}` never sends `{}` to `{peer}`", signal.label)));
+        return Err(Rejection::invalid(format!("role `{name}` never sends `{}` to `{peer}`", signal.label)));
     }
     if signal.payload.len() > limits::SIGNAL_BYTES {
-        return Err(Rejection::limit("bytes of what a role is to say", limits::SIGNAL_BYTES));
+        return Err(Rejection::limit(Quantity::SignalBytes, limits::SIGNAL_BYTES));
     }
     let total = ctx.index.checkpoint_bytes + session.checkpoint_bytes() + signal.payload.len() as u64;
     let role = &mut session.roles[id.index()];
     if role.done {
-        return Err(Rejection::Invalid(format!("role `{}` is done", ctx.image.role_name(id))));
+        return Err(Rejection::invalid(format!("role `{}` is done", ctx.image.role_name(id))));
     }
     let given = role.signal_count() + role.skipped_questions();
     if after.is_some_and(|after| (role.signal_count()..given).contains(&after)) {
-        return Err(Rejection::Invalid(format!(
+        return Err(Rejection::invalid(format!(
             "role `{}` was asked a different question after a recovery: read it in `session logs`, and answer with `--after {given}`",
             ctx.image.role_name(id)
         )));
     }
-    if after.is_some_and(|after| after != given) {
-        let name = ctx.image.role_name(id);
-        return Err(Rejection::Invalid(format!(
-            "role `{name}` has something else to say there: it was given {given} messages so far, and this one is meant to come \
-             after {}",
-            after.unwrap_or_default()
-        )));
+    if let Some(after) = after.filter(|after| *after != given) {
+        let role = ctx.image.role_name(id).to_owned();
+        return Err(Rejection::Invalid(InvalidReason::SignalPosition { role, given, after }));
     }
     if role.signals.len() >= limits::SIGNALS {
-        return Err(Rejection::limit("messages that a role is to say", limits::SIGNALS));
+        return Err(Rejection::limit(Quantity::PendingSignals, limits::SIGNALS));
     }
     if role.signal_bytes() + signal.payload.len() > limits::SIGNALS_BYTES {
-        return Err(Rejection::limit("bytes of all that a role is to say", limits::SIGNALS_BYTES));
+        return Err(Rejection::limit(Quantity::PendingSignalBytes, limits::SIGNALS_BYTES));
     }
     if total > limits::CHECKPOINT_TOTAL_BYTES {
-        let what = "bytes of all checkpoints".to_owned();
+        let what = "bytes of all checkpoints".into();
         return Err(Rejection::Limit { what, limit: limits::CHECKPOINT_TOTAL_BYTES });
     }
     role.signals.push_back(Shared::new(signal.clone()));

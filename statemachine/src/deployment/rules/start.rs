@@ -19,6 +19,7 @@ use crate::deployment::rules::{directives, placement, strategy};
 use crate::deployment::session::{Phase, Role, RoleProgress, Session};
 use crate::ids::{Epoch, Generation, Incarnation, ProtocolId, RecoveryNumber, SessionId, SessionSecret, TableId};
 use crate::limits;
+use crate::reasons::{InvalidReason, Quantity};
 use crate::saved::{BlobName, SavedRole, SavedState};
 use crate::spec::{RoleSpec, Secret, SessionSpec};
 
@@ -42,7 +43,7 @@ pub(crate) fn name_is_taken(existing: &Session, launch: &Launch<'_>) -> Result<R
         return if same { Ok(Reply::Done) } else { Err(Rejection::SessionExists(session)) };
     }
     if let Phase::Ended { outcome, reason, .. } = &existing.phase {
-        return Err(Rejection::NameTaken { session, outcome: *outcome, reason: reason.clone() });
+        return Err(Rejection::NameTaken { session, outcome: *outcome, reason: reason.clone().map(Box::new) });
     }
     if same { Ok(Reply::AlreadyRunning) } else { Err(Rejection::SessionExists(session)) }
 }
@@ -189,10 +190,7 @@ fn check_beginning(launch: &Launch<'_>, image: &Image) -> Result<(), Rejection> 
             Mode::Checkpoint | Mode::Replay => state.is_some() || fresh,
         };
         if base.position > 0 && !can {
-            return invalid(format!(
-                "role `{name}` would go on after {} events, and has no state for that in its recovery mode",
-                base.position
-            ));
+            return invalid(InvalidReason::NoState { role: name.to_owned(), position: base.position });
         }
     }
     let role_run = |(SavedRole { base, .. }, role): (&SavedRole, &RoleSpec)| RoleRun {
@@ -205,7 +203,9 @@ fn check_beginning(launch: &Launch<'_>, image: &Image) -> Result<(), Rejection> 
     };
     let roles = from.iter().zip(&spec.roles).map(|role| Some(role_run(role))).collect();
     let together = stable_line(Run { image, retention: spec.retention, roles });
-    together.map(|_| ()).map_err(|error| Rejection::Invalid(format!("the roles cannot go on from there: {error}")))
+    together
+        .map(|_| ())
+        .map_err(|error| Rejection::Invalid(InvalidReason::InconsistentStart { error: error.to_string() }))
 }
 
 /// Whether a session of `image` can be started with this spec. Clients use it to check a deployment beforehand.
@@ -220,21 +220,21 @@ pub fn check_spec(spec: &SessionSpec, image: &Image) -> Result<(), Rejection> {
         return Err(Rejection::limit("bytes of the commands and environments of a session", limits::COMMAND_BYTES));
     }
     if spec.folder.len() > limits::DIRECTORY_BYTES {
-        return Err(Rejection::limit("bytes of a session's folder", limits::DIRECTORY_BYTES));
+        return Err(Rejection::limit(Quantity::DirectoryBytes, limits::DIRECTORY_BYTES));
     }
     if spec.checkpoint_every == 0 {
-        return invalid("checkpoints are saved at every first border or less often, not at every 0th".to_owned());
+        return invalid(InvalidReason::ZeroCheckpointInterval);
     }
     if spec.max_rollback.is_some() && !strategy::follows_the_line(spec.strategy) {
-        return invalid("how far roles go back is bounded only where the protocol says who does".to_owned());
+        return invalid(InvalidReason::MaxRollback);
     }
     if !(1..=limits::LINE_BYTES as u64).contains(&spec.sizes.line_bytes) {
-        return Err(Rejection::limit("bytes that a session allows a line", limits::LINE_BYTES));
+        return Err(Rejection::limit(Quantity::LineBytes, limits::LINE_BYTES));
     }
     let labels = spec.placement.labels.values().map(|constraint| &constraint.label);
     labels.chain(&spec.placement.spread).try_for_each(|label| check_label(label))?;
     if spec.budget.max_restarts > limits::RESTARTS {
-        return Err(Rejection::limit("restarts of a budget", limits::RESTARTS as usize));
+        return Err(Rejection::limit(Quantity::Restarts, limits::RESTARTS as usize));
     }
     Ok(())
 }
@@ -277,6 +277,6 @@ fn check_table(table: &RecoveryTable, image: &Image) -> Result<(), Rejection> {
     Ok(())
 }
 
-fn invalid(reason: String) -> Result<(), Rejection> {
-    Err(Rejection::Invalid(reason))
+fn invalid(reason: impl Into<InvalidReason>) -> Result<(), Rejection> {
+    Err(Rejection::invalid(reason))
 }

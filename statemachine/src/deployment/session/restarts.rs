@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::FailureCause;
 use crate::ids::{AgentId, EntryTime};
 use crate::limits;
+use crate::reasons::FailureReason;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartState {
@@ -43,8 +44,7 @@ pub struct CrashLoop {
 /// Why an agent could not run a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct UnsuitableAgent {
-    /// The reason, worded to follow the role's name.
-    pub why: String,
+    pub why: FailureReason,
     /// When the failure last occurred.
     pub since: EntryTime,
 }

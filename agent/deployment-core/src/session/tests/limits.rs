@@ -85,10 +85,10 @@ fn what_the_cluster_has_no_room_for_is_asked_for_again_and_the_worker_waits_and_
     let save = r#"{"type":"checkpoint","data":7}"#;
     write(&mut session, A, &[SEND, save, SEND, save], now);
     assert_eq!(stored(&reports(&mut session)), [1, 2]);
-    let full = Reply::Rejected(Rejection::Limit { what: "bytes".to_owned(), limit: 1 });
+    let full = Reply::Rejected(Rejection::Limit { what: "bytes".into(), limit: 1 });
     session.answered(A, ONE, 1, &full, now);
     // There was room for the first one a moment later, but the second one comes after it.
-    session.answered(A, ONE, 2, &Reply::Rejected(Rejection::Invalid("a gap".to_owned())), now);
+    session.answered(A, ONE, 2, &Reply::Rejected(Rejection::Invalid("a gap".into())), now);
     let told = reports(&mut session);
     assert!(matches!(warned(&told)[..], [Warning::NotStored { .. }]), "{told:?}");
     assert_eq!(stored(&told), [0; 0], "not at once");

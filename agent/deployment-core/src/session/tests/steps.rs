@@ -96,7 +96,7 @@ fn where_no_more_steps_can_be_remembered_the_worker_waits_for_the_stable_line() 
     let (mut plan, mut session) = fan_in_here(Mode::Stateless, now);
     write(&mut session, A, &[SEND, STEP], now);
     session.take_effects();
-    let full = Rejection::Limit { what: "steps".to_owned(), limit: 1 };
+    let full = Rejection::Limit { what: "steps".into(), limit: 1 };
     session.step_answered(A, ONE, Reply::Rejected(full), now);
     let held = reports(&mut session);
     assert!(
