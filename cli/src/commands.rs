@@ -8,6 +8,7 @@ mod config;
 pub(crate) mod debug;
 pub(crate) mod health;
 pub(crate) mod init;
+mod lookup;
 pub(crate) mod mcp;
 pub(crate) mod node;
 pub(crate) mod protocol;

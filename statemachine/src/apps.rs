@@ -16,6 +16,7 @@ mod confinement;
 mod control;
 mod cursors;
 pub mod directive;
+pub mod events;
 pub mod extensions;
 pub mod flow;
 pub mod history;
@@ -26,6 +27,7 @@ pub mod journal;
 pub mod limits;
 pub mod measurements;
 pub mod payload;
+pub mod relocation;
 mod replication;
 mod reports;
 mod reruns;
@@ -227,10 +229,11 @@ impl ApplyContext<'_> {
                 reshaping::request(self, generation, *revision, network)
             }
             AppCommand::Rewind(request) => rollback::rewind::request(self, request),
+            AppCommand::Relocate(request) => relocation::request(self, request),
             AppCommand::Report(report) => reports::apply(self, report),
             AppCommand::Place(place) => spread::place(self, place),
             AppCommand::Delegation(id, stage) => spread::advance(self, id, *stage),
-            AppCommand::Vacated(session) => flow::remnants::clear(self, *session),
+            AppCommand::Vacated(session, host) => flow::remnants::clear(self, *session, host),
             AppCommand::Expire => {
                 self.state.history.expire(self.now, self.effects);
                 Ok(AppReply::Done)
@@ -249,12 +252,14 @@ impl ApplyContext<'_> {
         let spec = &revisions.get(&session.revision).ok_or(Refusal::Stale)?.spec;
         let spec = spec.workflow(&session.extension.workflow).ok_or(Refusal::Stale)?;
         self.index.remove(session, &spec.app);
-        let before = measurements::Before::of(session);
+        let (counters, before) = (measurements::Before::of(session), events::Before::of(session));
         let facts = invariants::Facts::before_change(session);
         let reservations = Reservations::of(session, &spec.app);
         let result = rule(session, spec, self.effects);
         session.drop_idle_permits();
-        before.compare(session, &spec.app, self.now, self.effects);
+        let recoveries = counters.compare(session, &spec.app, self.now, self.effects);
+        let changes = before.changes(session, spec, recoveries);
+        self.effects.extend(changes.into_iter().map(|kind| events::event(session, spec, self.now, kind)));
         self.index.add(session, &spec.app);
         reservations.ended_in(session).spend(self);
         self.effects.push(AppEffect::Changed(generation));

@@ -2,6 +2,7 @@
 
 mod copies;
 mod inheritance;
+mod relocations;
 mod remnants;
 mod remote;
 mod stalls;
@@ -113,6 +114,12 @@ struct Placement {
     isolation: Option<u64>,
     /// The isolation of a role with `hosting = "process"`.
     own: Option<u64>,
+    /// The number of the last request for a restart.
+    last_restart: u64,
+    /// Its next instance follows such a request, so it must not return to a process of the pool.
+    needs_new_process: bool,
+    /// The isolation of that instance.
+    new_process: Option<u64>,
 }
 
 #[derive(Debug)]
@@ -163,6 +170,9 @@ impl Engine {
             ToAgent::Vacate(session) => self.remnants.await_end(session),
             ToAgent::Trial(assignment) => self.begin_trial(*assignment, now),
             ToAgent::Notify { session, epoch, notices } => self.notify((session, epoch), notices, now),
+            ToAgent::Relocate { session, epoch, relocations } => {
+                self.follow_relocations((session, epoch), &relocations, now);
+            }
             // Workers for the sessions of other agents do not pass through the engine.
             ToAgent::Delegation(..) => {}
             ToAgent::Acknowledge { session, epoch, sequence } => {
@@ -315,6 +325,9 @@ impl Engine {
         if self.stalls.accept(process, instance, &header) {
             return;
         }
+        if matches!(header, FromWorker::Aborted) {
+            self.remnants.note_aborted(process, instance);
+        }
         let Some(placed) = self.instances.get(&instance).filter(|placed| placed.process == process) else { return };
         let is_aborted = placed.abort_deadline.is_some();
         match header {
@@ -329,13 +342,11 @@ impl Engine {
                 self.lose(instance, Some(Failure::Exception { error, traceback: traceback.unwrap_or_default() }), now);
             }
             // An instance confirms `abort` only after it has compensated its late successes.
-            _ if is_aborted
-                && !matches!(header, FromWorker::Log { undone: Some(_), .. })
-                && !Mutant::AbortedInstanceHeard.is_injected() => {}
+            _ if is_aborted && !header.is_undo_notice() && !Mutant::AbortedInstanceHeard.is_injected() => {}
             header => {
                 let Some(hosted) = self.sessions.get_mut(&placed.session) else { return };
                 match (placed.seat, hosted.copies.get_mut(&placed.role)) {
-                    (None, _) => match hosted.spread.survivors.get_mut(&instance) {
+                    (None, _) => match hosted.spread.survivors.get_mut(&instance).filter(|_| !is_aborted) {
                         Some(survivor) => survivor.accept(header, body),
                         None => hosted.session.accept(placed.role, header, body, now),
                     },
@@ -365,6 +376,7 @@ impl Engine {
     }
 
     fn lose(&mut self, id: InstanceId, failure: Option<Failure>, now: EntryTime) {
+        self.drain_survivor(id, now);
         let Some(PlacedInstance { process, session, role, seat, .. }) = self.forget(id) else { return };
         if let Some(seat) = seat {
             self.lose_copy((session, role, seat), process, failure, now);
@@ -462,7 +474,7 @@ impl Engine {
             return self.pools.kill(process);
         }
         self.forget(id);
-        self.remnants.note_overdue(process, session);
+        self.remnants.note_overdue(process, id, session);
         self.pools.vacate(process, "a role of an ended session still runs in its process".to_owned(), now);
     }
 
@@ -494,6 +506,9 @@ impl Engine {
         let timeout_ms = hosted.spec.abort_timeout_ms;
         match output {
             Output::Launch(role) => {
+                let placement = &mut hosted.roles[role.index()];
+                placement.new_process =
+                    std::mem::take(&mut placement.needs_new_process).then(|| self.pools.new_isolation());
                 let settings = hosted.spec.settings(hosted.session.network().role_name(role))?;
                 if let Some(replicas @ 2..) = settings.replicas.filter(|_| !hosted.session.is_trial()) {
                     hosted.copies.insert(role, Copies::new(usize::from(replicas)));
@@ -577,8 +592,8 @@ impl Engine {
         let pool = hosted.spec.pool_of(at);
         let members =
             network.family(declared).map_or(1, |family| family.members.len().clamp(1, DEFAULT_MAX_FAMILY_PROCESSES));
-        let (isolation, pool_size) = match (settings.hosting, placement.isolation) {
-            (Hosting::Shared { .. }, Some(suspects)) => (Some(suspects), 1),
+        let (isolation, pool_size) = match (settings.hosting, placement.new_process.or(placement.isolation)) {
+            (Hosting::Shared { .. }, Some(isolation)) => (Some(isolation), 1),
             (Hosting::Shared { processes }, None) => (None, processes.map_or(members, usize::from)),
             (Hosting::Process | Hosting::External, _) => {
                 (Some(*placement.own.get_or_insert_with(|| self.pools.new_isolation())), 1)

@@ -342,6 +342,13 @@ pub enum FromWorker {
     Aborted,
 }
 
+impl FromWorker {
+    /// Whether it reports that a step's late success was compensated. That counts even if the instance's other frames do not.
+    pub(crate) fn is_undo_notice(&self) -> bool {
+        matches!(self, FromWorker::Log { undone: Some(_), .. })
+    }
+}
+
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FamilyInfo {
     pub size: usize,

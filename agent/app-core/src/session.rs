@@ -427,6 +427,20 @@ impl Session {
         }
     }
 
+    /// An operator wants the role's instance replaced as soon as that repeats no step and rolls nothing back.
+    pub(crate) fn restart(&mut self, id: RoleId, now: EntryTime) {
+        let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
+        if role.has_returned() {
+            self.log(id, "info", "is not restarted, because it has returned".to_owned(), now);
+        } else if role.lifecycle == Lifecycle::Running && role.instance.compensation.is_none() {
+            if track.is_nondeterministic() {
+                role.instance.awaits_restart = true;
+            } else {
+                self.evacuate(id, relocation::requested(), now);
+            }
+        }
+    }
+
     pub(crate) fn log(&mut self, role: RoleId, level: &str, text: String, now: EntryTime) {
         self.context.now = now;
         // Nothing may follow the last record.
@@ -564,7 +578,7 @@ impl Session {
                             inheritance::send_marks(role, track, &self.context, out);
                             out.push(Output::Ended(id));
                         }
-                        Ok(()) => {}
+                        Ok(()) => relocation::restart_at_checkpoint(slot, &mut self.context),
                         Err(violation) => self.reject(id, violation),
                     }
                 }

@@ -11,6 +11,7 @@ use rekindle_proto::v1::WorkerLaunch;
 use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
+use rekindle_statemachine::apps::spread::Stage;
 use rekindle_statemachine::ids::EntryTime;
 use tokio::sync::{mpsc, watch};
 
@@ -18,7 +19,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::task::TaskTracker;
 
 use super::code::CodeDir;
-use super::delegated::Delegations;
+use super::delegated::{Delegations, Exit};
 use super::process::{self, Event, Process};
 use super::remote::{Handover, RemoteWorkers};
 use super::shared::{BufferId, SharedBodies};
@@ -104,7 +105,7 @@ impl Actor {
                 Some(ready) = self.values.next() => self.resume(ready),
                 Some(buffer) = self.shared.1.recv() => self.release(buffer),
                 Some(handover) = self.remote.next_handover() => self.inherit(handover),
-                Some(confirmation) = self.delegations.next() => self.send_to_leader(confirmation),
+                Some(exit) = self.delegations.next() => self.confirm(exit),
                 Ok(()) = draining.changed() => self.set_draining(*draining.borrow()),
                 () = &mut timer, if armed.is_some() => armed = None,
             }
@@ -136,7 +137,11 @@ impl Actor {
                 for directive in directives {
                     self.observe(&directive);
                     self.values.observe(&directive);
-                    self.engine.handle_directive(directive, now);
+                    match directive {
+                        // The engine knows only the instances of its own sessions, so it answers last.
+                        ToAgent::Vacate(session) => self.delegations.vacate(session),
+                        directive => self.engine.handle_directive(directive, now),
+                    }
                 }
                 self.leave_if_draining();
             }
@@ -156,6 +161,13 @@ impl Actor {
                 }
             }
             _ => {}
+        }
+    }
+
+    fn confirm(&mut self, exit: Exit) {
+        match exit {
+            Exit::Delegation(id) => self.send_to_leader(ToLeader::Delegation(id, Stage::Ended)),
+            Exit::Session(session) => self.engine.handle_directive(ToAgent::Vacate(session), self.now()),
         }
     }
 

@@ -3,7 +3,7 @@
 //! Invariants
 //! * a worker starts only for a caller with the token of a delegation that the leader has sent to this agent;
 //! * it is killed when its delegation or this agent's lease ends, and when its stream ends unless a new home agent can take it over;
-//! * the end of a delegation is confirmed only after all its workers have exited.
+//! * the end of a delegation is confirmed only after all its workers have exited, and so is the end of a terminated session.
 
 mod relay;
 
@@ -61,12 +61,21 @@ pub(super) struct Delegations {
     agent: AgentId,
     grants: Grants,
     tasks: TaskTracker,
-    closing: FuturesUnordered<BoxFuture<'static, ToLeader>>,
+    /// The workers of revoked delegations, of which some may not have exited yet.
+    revoked: Vec<(Generation, TaskTracker)>,
+    closing: FuturesUnordered<BoxFuture<'static, Exit>>,
+}
+
+/// All workers that the leader has asked about have exited.
+pub(super) enum Exit {
+    Delegation(DelegationId),
+    /// Answers [`Delegations::vacate`].
+    Session(Generation),
 }
 
 impl Delegations {
     pub(super) fn new(agent: AgentId, grants: Grants, tasks: TaskTracker) -> Self {
-        Delegations { agent, grants, tasks, closing: FuturesUnordered::new() }
+        Delegations { agent, grants, tasks, revoked: Vec::new(), closing: FuturesUnordered::new() }
     }
 
     pub(super) fn count(&self) -> usize {
@@ -85,34 +94,52 @@ impl Delegations {
             let (workers, id) = (workers.clone(), self.id(session, &permit));
             self.closing.push(Box::pin(async move {
                 workers.wait().await;
-                ToLeader::Delegation(id, Stage::Ended)
+                Exit::Delegation(id)
             }));
         }
         let grant = Grant { permit, code, site, stop, workers, tasks: self.tasks.clone() };
         self.grants.send_modify(|grants| drop(grants.insert(session, grant)));
     }
 
-    pub(super) fn revoke(&self, session: Generation) {
+    pub(super) fn revoke(&mut self, session: Generation) {
         if self.grants.borrow().contains_key(&session) {
             self.remove(|known, _| known == session);
         }
     }
 
+    /// Waits for the exit of a terminated session's workers.
+    pub(super) fn vacate(&mut self, session: Generation) {
+        self.revoke(session);
+        let revoked = self.revoked.iter().filter(|(its, _)| *its == session);
+        let workers: Vec<_> = revoked.map(|(_, workers)| workers.clone()).collect();
+        self.closing.push(Box::pin(async move {
+            for workers in workers {
+                workers.wait().await;
+            }
+            Exit::Session(session)
+        }));
+    }
+
     /// This agent is the session's home. It keeps a delegation only if that is from before it became the home.
-    pub(super) fn follow_assignment(&self, assignment: &Assignment) {
+    pub(super) fn follow_assignment(&mut self, assignment: &Assignment) {
         let mut delegations = assignment.notices.layout.iter().flat_map(|layout| &layout.delegations);
         if !delegations.any(|delegation| delegation.share.host.agent == self.agent) {
             self.revoke(assignment.generation);
         }
     }
 
-    pub(super) fn retain(&self, sessions: &BTreeSet<Generation>) {
+    pub(super) fn retain(&mut self, sessions: &BTreeSet<Generation>) {
         self.remove(|known, _| !sessions.contains(&known));
     }
 
-    fn remove(&self, is_over: impl Fn(Generation, &Grant) -> bool) {
+    fn remove(&mut self, is_over: impl Fn(Generation, &Grant) -> bool) {
+        self.revoked.retain(|(_, workers)| !workers.is_empty());
         self.grants.send_if_modified(|grants| {
-            grants.extract_if(.., |session, grant| is_over(*session, grant)).for_each(|(_, grant)| grant.stop.cancel());
+            for (session, grant) in grants.extract_if(.., |session, grant| is_over(*session, grant)) {
+                grant.stop.cancel();
+                grant.workers.close();
+                self.revoked.push((session, grant.workers));
+            }
             // Callers wait only for new grants.
             false
         });
@@ -129,8 +156,8 @@ impl Delegations {
         open.map(|(session, grant)| ToLeader::Delegation(self.id(*session, &grant.permit), Stage::Leaving)).collect()
     }
 
-    /// The next confirmation for the leader. Returns `None` at once if no delegation is closing. Cancel-safe.
-    pub(super) async fn next(&mut self) -> Option<ToLeader> {
+    /// Returns `None` at once if the leader waits for no exit. Cancel-safe.
+    pub(super) async fn next(&mut self) -> Option<Exit> {
         self.closing.next().await
     }
 }

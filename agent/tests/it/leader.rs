@@ -256,7 +256,7 @@ impl State {
             AgentMessageKind::Command(command) => {
                 let Ok(Command::Report(report)) = decode_command(&command.command) else { panic!("not a report") };
                 received.commands.push((command.request_id.clone(), report));
-                let no = || Reply::Rejected(Rejection::Invalid("the test says so".to_owned()));
+                let no = || Reply::Rejected(Rejection::Invalid("the test says so".into()));
                 let rejects = self.rejects.load(Ordering::SeqCst);
                 let reply = encode_reply(&if rejects { no() } else { Reply::Done });
                 let answers = self.replies.load(Ordering::SeqCst);

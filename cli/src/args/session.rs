@@ -186,7 +186,8 @@ pub(crate) enum Session {
     },
     /// Restart a role gracefully, for example after its program changed or when it misbehaves
     ///
-    /// The role first runs to the next point from which no work is repeated. Run the command again to restart it without waiting.
+    /// The role first runs to the next point from which no work is repeated. In a session of a deployment file, run the
+    /// command again to restart it without waiting. An app's role gets a new process with the same code, and the other roles continue.
     Restart {
         /// Id of the session
         session: String,
@@ -198,6 +199,8 @@ pub(crate) enum Session {
         generation: Option<u64>,
     },
     /// Move a role to another agent at the next border from which it can resume, without repeating work
+    ///
+    /// All roles of an app's session restart at their next checkpoints. Unless the app is spread, they all move.
     Move {
         /// Id of the session
         session: String,

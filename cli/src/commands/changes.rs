@@ -9,6 +9,7 @@ use rekindle_client::terminal::output::Output;
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_client::watch::change_line;
 use rekindle_proto::v1::session_event::Kind;
+use rekindle_proto::v1::{self, AppEventKind};
 
 use super::{Interrupts, block_on, client};
 use crate::args::{Global, WatchFlags};
@@ -16,14 +17,14 @@ use crate::args::{Global, WatchFlags};
 /// Prints the matching events until interrupted, or until standard output is closed.
 pub(super) fn watch(
     many: &WatchFlags,
-    is_wanted: fn(&Kind) -> bool,
+    is_wanted: fn(&v1::Change) -> bool,
     global: &Global,
     output: &Output,
 ) -> Result<ExitCode> {
     block_on(async {
         let mut interrupts = Interrupts::new()?;
         let prefix = many.prefix.as_deref().unwrap_or_default();
-        let mut stream = Box::pin(client(global)?.watch_sessions(prefix, many.after));
+        let mut stream = Box::pin(client(global)?.watch_all_sessions(prefix, many.after));
         let mut told = None;
         while !output.is_closed() {
             let changes = tokio::select! {
@@ -39,7 +40,7 @@ pub(super) fn watch(
                 say(&format!("watching after revision {}", changes.revision));
             }
             for change in &changes.changes {
-                if change.event.as_ref().and_then(|event| event.kind.as_ref()).is_some_and(is_wanted)
+                if is_wanted(change)
                     && let Some(line) = change_line(change, output)?
                 {
                     output.line(line)?;
@@ -50,7 +51,13 @@ pub(super) fn watch(
     })
 }
 
-pub(super) fn is_recovery(kind: &Kind) -> bool {
+pub(super) fn is_recovery(change: &v1::Change) -> bool {
+    let of_app = change.app_event.as_ref().map(v1::AppEvent::kind);
+    matches!(of_app, Some(AppEventKind::Recovery | AppEventKind::Paused | AppEventKind::Continued))
+        || change.event.as_ref().and_then(|event| event.kind.as_ref()).is_some_and(is_recovery_of_deployment)
+}
+
+fn is_recovery_of_deployment(kind: &Kind) -> bool {
     match kind {
         Kind::RoleFailed(_)
         | Kind::LastWords(_)

@@ -11,39 +11,34 @@ use rekindle_proto::v1;
 use rekindle_statemachine::recovery::Stage;
 use serde::Serialize;
 
-use super::{apps, block_on, changes, client};
+use super::{apps, block_on, changes, client, lookup};
 use crate::args::{Global, Recovery};
 
 pub(crate) fn run(recovery: &Recovery, global: &Global, output: &Output) -> Result<ExitCode> {
-    let (id, number, outcome) = match recovery {
+    let (id, number) = match recovery {
         Recovery::Watch(many) => return changes::watch(many, changes::is_recovery, global, output),
-        Recovery::List { session } => (session, None, recoveries(session, global).and_then(|all| list(&all, output))),
-        Recovery::Show { session, number } => {
-            (session, Some(*number), find(session, *number, global).and_then(|(recovery, _)| show(&recovery, output)))
-        }
-        Recovery::Explain { session, number } => {
-            let found = find(session, *number, global);
-            (session, Some(*number), found.and_then(|(recovery, session)| explain(&recovery, &session, output)))
-        }
+        Recovery::List { session } => (session, None),
+        Recovery::Show { session, number } | Recovery::Explain { session, number } => (session, Some(*number)),
     };
-    outcome.or_else(|error| apps::recoveries::instead_of(error, (id, number), global, output))?;
+    if lookup::find(id, false, global)?.is_some() {
+        return apps::recoveries::show(id, number, global, output).and(Ok(ExitCode::SUCCESS));
+    }
+    let session = block_on(async { Ok(client(global)?.get_session(id, false).await?) })?;
+    let numbered = |number: u32| {
+        let (found, count) = (session.recoveries.iter().find(|it| it.number == number), session.recoveries.len());
+        found.with_context(|| format!("session `{id}` has no recovery {number}; it has {count}"))
+    };
+    match (recovery, number) {
+        (_, None) => list(&session.recoveries, output)?,
+        (Recovery::Explain { .. }, Some(number)) => explain(numbered(number)?, &session, output)?,
+        (_, Some(number)) => show(numbered(number)?, output)?,
+    }
     Ok(ExitCode::SUCCESS)
 }
 
 fn show(recovery: &v1::Recovery, output: &Output) -> Result<()> {
     let text = watch::recovery_text(recovery, output)?;
     output.value(&RecoverySummary::new(recovery)?, |_| text)
-}
-
-fn recoveries(session: &str, global: &Global) -> Result<Vec<v1::Recovery>> {
-    block_on(async { Ok(client(global)?.get_session(session, false).await?.recoveries) })
-}
-
-fn find(name: &str, number: u32, global: &Global) -> Result<(v1::Recovery, v1::Session)> {
-    let session = block_on(async { Ok(client(global)?.get_session(name, false).await?) })?;
-    let count = session.recoveries.len();
-    let found = session.recoveries.iter().find(|recovery| recovery.number == number).cloned();
-    Ok((found.with_context(|| format!("session `{name}` has no recovery {number}; it has {count}"))?, session))
 }
 
 fn list(recoveries: &[v1::Recovery], output: &Output) -> Result<()> {

@@ -9,7 +9,7 @@ mod signal;
 mod snapshot;
 
 use std::process::ExitCode;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
 use rekindle_client::apps::app_file::is_app_file;
@@ -25,21 +25,17 @@ use rekindle_client::terminal::output::{Output, Tone, columns, shown};
 use rekindle_client::terminal::stderr_log::say;
 use rekindle_client::views::session::{LiveStatus, SessionView};
 use rekindle_client::watch::{self, WatchOutcome};
-use rekindle_net::backoff::Backoff;
-use rekindle_proto::status::RECOVERING;
 use rekindle_proto::v1;
-use rekindle_rpc::{Client, ClientError};
+use rekindle_rpc::Client;
 use rekindle_statemachine::spec::DEADLINE_VARIABLE;
 use serde::Serialize;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
-use super::{Interrupts, apps, block_on, changes, client};
+use super::{Interrupts, apps, block_on, changes, client, lookup};
 use crate::args::{Global, ResumeFrom, Session, check_session_name};
 
 /// How long to wait for worker logs after the session has ended.
 const LOG_DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Delay before retrying a request to a recovering session; it grows to ten times this.
-const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 /// Matches whichever session has the name.
 const ANY_GENERATION: u64 = 0;
 
@@ -47,10 +43,38 @@ pub(crate) fn run(session: &Session, global: &Global, output: &Output) -> Result
     if let Some(outcome) = apps::bulk::control(session, global, output) {
         return outcome;
     }
-    apps::session::with_fallback(session, global, output, || dispatch(session.clone(), global, output))
+    let stale = matches!(session, Session::Show { stale: true, .. });
+    let app = subject(session).map(|id| lookup::find(id, stale, global)).transpose()?.flatten();
+    match app {
+        Some(app) if !matches!(session, Session::Restart { .. } | Session::Move { .. }) => {
+            apps::session::shared(session, &app, global, output)
+        }
+        app => dispatch(session.clone(), app, global, output),
+    }
 }
 
-fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCode> {
+/// The id in a command that is for one existing session of either kind.
+fn subject(command: &Session) -> Option<&str> {
+    match command {
+        Session::Show { session, .. }
+        | Session::Watch { session: Some(session), .. }
+        | Session::Signal { session, .. }
+        | Session::Checkpoint { session, .. }
+        | Session::Snapshot { session, .. }
+        | Session::Query { session, .. }
+        | Session::Restart { session, .. }
+        | Session::Move { session, .. } => Some(session),
+        Session::Resume { session, .. } | Session::Cancel { session, .. } | Session::Delete { session, .. } => {
+            session.as_deref()
+        }
+        Session::Logs(args) => Some(&args.session),
+        Session::Output(args) => Some(&args.session),
+        Session::Start { .. } | Session::List { .. } | Session::Watch { session: None, .. } | Session::App(_) => None,
+    }
+}
+
+/// `app` is set for an app's session in a command that sends the same request for both kinds.
+fn dispatch(session: Session, app: Option<lookup::FoundApp>, global: &Global, output: &Output) -> Result<ExitCode> {
     match session {
         Session::App(command) => apps::session::run(&command, global, output),
         Session::Start { file: None, .. } => apps::start::run(&session, global, output),
@@ -78,7 +102,14 @@ fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCo
             start(&prepared, session, watch.then_some(plain), global, output)
         }
         Session::List { stale, filter } => apps::list::run(stale, &filter, global, output),
-        Session::Show { session, stale, steps } => show(&session, stale, steps, global, output),
+        Session::Show { steps: true, .. } => Err(exit::usage(
+            "--steps applies only to apps\nhint: `rekindle session watch` prints this session's events",
+        )),
+        Session::Signal { question: Some(_), .. } => {
+            Err(exit::usage("--question applies only to apps\nhint: use --after for a session of a deployment file"))
+        }
+        Session::Resume { rollback: true, .. } => Err(exit::usage("--rollback applies only to apps")),
+        Session::Show { session, stale, .. } => show(&session, stale, global, output),
         Session::Watch { session: None, many, .. } => changes::watch(&many, |_| true, global, output),
         Session::Watch { session: Some(session), plain, .. } => block_on(follow(&session, plain, global, output)),
         Session::Logs(asked) => logs::logs(asked, global, output),
@@ -96,9 +127,11 @@ fn dispatch(session: Session, global: &Global, output: &Output) -> Result<ExitCo
         Session::Resume { session, from, role, generation, .. } => {
             resume(&session.unwrap_or_default(), (from, role), generation, global, output)
         }
-        Session::Restart { session, role, generation } => restart(&session, &role, generation, global, output),
+        Session::Restart { session, role, generation } => {
+            relocate::Target { session, role, generation, app }.restart(global, output)
+        }
         Session::Move { session, role, to, generation } => {
-            relocate::move_role(&session, &role, to.as_deref(), generation, global, output)
+            relocate::Target { session, role, generation, app }.move_to(to.as_deref(), global, output)
         }
         Session::Cancel { session, generation, .. } => cancel(&session.unwrap_or_default(), generation, global, output),
         Session::Delete { session, generation, .. } => delete(&session.unwrap_or_default(), generation, global, output),
@@ -236,48 +269,6 @@ fn resume(
     })
 }
 
-fn restart(session: &str, role: &str, generation: Option<u64>, global: &Global, output: &Output) -> Result<ExitCode> {
-    #[derive(Serialize)]
-    struct Restarted<'a> {
-        session: &'a str,
-        role: &'a str,
-        restarted: bool,
-    }
-    block_on(async {
-        let (session_id, generation) = (session.to_owned(), generation.unwrap_or(ANY_GENERATION));
-        let request =
-            v1::RestartRoleRequest { session: session_id, generation, role: role.to_owned(), ..Default::default() };
-        let client = client(global)?;
-        once_it_runs(global.timeout, || client.restart_role(request.clone())).await?;
-        let restarted = Restarted { session, role, restarted: true };
-        output.value(&restarted, |_| {
-            format!(
-                "role {role} of session {session} restarts at the next position where no work is repeated; repeat \
-                 the command to restart it now"
-            )
-        })?;
-        Ok(ExitCode::SUCCESS)
-    })
-}
-
-/// Retries for up to `limit` while the session is recovering, which an earlier command of the same script may have
-/// caused.
-async fn once_it_runs<T, F: Future<Output = Result<T, ClientError>>>(
-    limit: Duration,
-    ask: impl Fn() -> F,
-) -> Result<T, ClientError> {
-    let end = Instant::now() + limit;
-    let mut backoff = Backoff::new(INITIAL_BACKOFF, 10 * INITIAL_BACKOFF);
-    loop {
-        match ask().await {
-            Err(ClientError::Refused { reason, .. }) if reason == RECOVERING && Instant::now() < end => {
-                sleep(backoff.next_wait()).await;
-            }
-            answer => return answer,
-        }
-    }
-}
-
 fn cancel(session: &str, generation: Option<u64>, global: &Global, output: &Output) -> Result<ExitCode> {
     #[derive(Serialize)]
     struct Cancelled<'a> {
@@ -309,13 +300,8 @@ fn delete(session: &str, generation: Option<u64>, global: &Global, output: &Outp
     })
 }
 
-fn show(session: &str, stale: bool, steps: bool, global: &Global, output: &Output) -> Result<ExitCode> {
+fn show(session: &str, stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
     let session = block_on(async { Ok(client(global)?.get_session(session, stale).await?) })?;
-    if steps {
-        return Err(exit::usage(
-            "--steps applies only to apps\nhint: `rekindle session watch` prints this session's events",
-        ));
-    }
     output.value(&SessionView::try_from(session)?, |shown| text(shown, output))?;
     Ok(ExitCode::SUCCESS)
 }

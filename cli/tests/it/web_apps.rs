@@ -175,6 +175,7 @@ fn app_sessions_are_found_inspected_and_controlled() {
         ["grad ×50"],
         ["Recovery 1: out of memory", "unaffected", "unaffected", "restarted"],
         ["ps", "trainer[1..6,8..1000]"],
+        ["in parallel:", "send weights", "receive gradient"],
     ]);
     assert_eq!(browser.value(FAMILIES), folded);
     // The browser also reports the requests that lacked a token.

@@ -41,6 +41,7 @@ def _dispatch(arguments: list[str]) -> None:
     describe = commands.add_parser("describe", help="print the manifest of an app")
     describe.add_argument("file")
     describe.add_argument("--out", metavar="PATH", help="write to this file instead of standard output")
+    describe.add_argument("--schemas", action="store_true", help="add the JSON schemas of inputs and messages")
     worker = commands.add_parser("worker", help="host the roles of an app; agents run this")
     worker.add_argument("file")
     test = commands.add_parser("test", help="run an app in this process and crash each role at each event")
@@ -69,12 +70,12 @@ def _dispatch(arguments: list[str]) -> None:
     options = parser.parse_args(arguments)
 
     if options.command == "describe":
-        from . import interface
-
         with _stdout_to_stderr():
             app = load(options.file, options.module, options.variable)
             manifest = app.manifest(options.file)
-            if os.environ.get("REKINDLE_DESCRIBE_SCHEMAS"):
+            if options.schemas:
+                from . import interface
+
                 manifest["schemas"] = interface.describe(app)
         _write(json.dumps(manifest, indent=2) + "\n", options.out)
     elif options.command == "codegen":

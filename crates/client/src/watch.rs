@@ -1,5 +1,6 @@
 //! Prints a session's events as they happen, and its summary at the end.
 
+mod app_event;
 mod cause;
 mod text;
 
@@ -418,14 +419,19 @@ pub fn change_line(change: &v1::Change, output: &Output) -> anyhow::Result<Optio
         #[serde(flatten)]
         event: EventLine,
     }
-    let v1::Change { revision, session, event: Some(event) } = change else { return Ok(None) };
-    if !output.is_text() {
-        let line = Line { revision: *revision, session, generation: event.generation, event: EventLine::new(event)? };
-        return Ok(Some(serde_json::to_string(&line)?));
-    }
-    let text = match Watcher::new(session).take(event)? {
-        Some(end) => Some(text::summary(&end, output)),
-        None => text::event(event, output)?,
+    let v1::Change { revision, session, event, app_event } = change;
+    let text = match (event, app_event) {
+        (Some(event), _) if !output.is_text() => {
+            let (generation, event) = (event.generation, EventLine::new(event)?);
+            return Ok(Some(serde_json::to_string(&Line { revision: *revision, session, generation, event })?));
+        }
+        (Some(event), _) => match Watcher::new(session).take(event)? {
+            Some(end) => Some(text::summary(&end, output)),
+            None => text::event(event, output)?,
+        },
+        (None, Some(event)) if !output.is_text() => return Ok(Some(app_event::json(change, event).to_string())),
+        (None, Some(event)) => app_event::text(event, output),
+        (None, None) => None,
     };
     let front = format!("{}  {}", output.paint(Tone::Dim, revision), output.paint(Tone::Strong, shown(session)));
     Ok(text.map(|text| text.lines().map(|line| format!("{front} {line}")).collect::<Vec<_>>().join("\n")))

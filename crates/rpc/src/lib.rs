@@ -10,6 +10,7 @@ mod changes;
 mod dial;
 mod discovery;
 mod error;
+mod lookup;
 mod members;
 mod reads;
 mod retry;
@@ -184,7 +185,8 @@ impl Client {
         watch::follow(self.clone(), v1::WatchSessionRequest { session: session.to_owned(), from, generation: 0 })
     }
 
-    /// Events of all sessions whose names begin with `prefix`, after a revision or from now on. The first item says where it begins.
+    /// Events of the sessions of deployment files whose names begin with `prefix`, after a revision or from now on. The first item
+    /// says where it begins.
     ///
     /// Survives the death of any node like [`watch_session`](Client::watch_session). Ends with a refusal
     /// [`COMPACTED`](rekindle_proto::status::COMPACTED) if events are forgotten that it has not handed out.
@@ -193,7 +195,16 @@ impl Client {
         prefix: &str,
         after: Option<u64>,
     ) -> impl Stream<Item = Result<v1::Changes, ClientError>> + Send + use<> {
-        watch::follow(self.clone(), v1::WatchSessionsRequest { prefix: prefix.to_owned(), after })
+        watch::follow(self.clone(), v1::WatchSessionsRequest { prefix: prefix.to_owned(), after, apps: false })
+    }
+
+    /// The same, with the sessions of apps. A node of release 0.2.0 leaves those out.
+    pub fn watch_all_sessions(
+        &self,
+        prefix: &str,
+        after: Option<u64>,
+    ) -> impl Stream<Item = Result<v1::Changes, ClientError>> + Send + use<> {
+        watch::follow(self.clone(), v1::WatchSessionsRequest { prefix: prefix.to_owned(), after, apps: true })
     }
 
     /// The index of the entry that answered the last start or cancellation, by this client or a clone of it; given once. `None` if it

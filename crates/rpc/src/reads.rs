@@ -21,14 +21,14 @@ impl Client {
         Ok(reply.await?.protocols)
     }
 
-    /// All sessions.
+    /// All sessions of deployment files.
     pub async fn list_sessions(&self, stale: bool) -> Result<Vec<v1::SessionSummary>, ClientError> {
         Ok(self.list_all_sessions(stale).await?.sessions)
     }
 
     /// The same, with the identity of the cluster that answers.
     pub async fn list_all_sessions(&self, stale: bool) -> Result<v1::ListSessionsReply, ClientError> {
-        let request = v1::ListSessionsRequest { stale };
+        let request = v1::ListSessionsRequest { stale, apps: None };
         self.read(stale, request, |mut node, request| async move { node.list_sessions(request).await }).await
     }
 

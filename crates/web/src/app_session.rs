@@ -42,7 +42,7 @@ pub(super) async fn show(
     json(&SessionView { session: views::Session::of(&session), omitted_input_bytes, omitted_result_bytes })
 }
 
-pub(super) async fn without_values(client: &Client, id: &str) -> Result<v1::AppSession, ClientError> {
+async fn without_values(client: &Client, id: &str) -> Result<v1::AppSession, ClientError> {
     let first = async { client.watch_app_session(id).await?.try_next().await };
     match timeout(REQUEST_TIMEOUT, first).await {
         Ok(Ok(Some(session))) => Ok(session),

@@ -5,12 +5,13 @@ use std::cmp::Reverse;
 use axum::extract::Query;
 use rekindle_client::apps::views::Summary;
 use rekindle_client::views::session::Row;
+use rekindle_proto::v1::found_session::Kind;
 use rekindle_rpc::ClientError;
 use serde::Deserialize;
 use serde_json::json;
+use tonic::Code::{InvalidArgument, NotFound, PermissionDenied};
 
 use crate::UserClient;
-use crate::app_session::without_values;
 use crate::responses::{WebResult, json};
 
 const MAX_PAGE: usize = 500;
@@ -51,19 +52,13 @@ pub(super) struct IdQuery {
 
 /// The session with this id, under the key of its kind. An id that is unknown or outside the token's prefix finds nothing.
 pub(super) async fn find(UserClient(client): UserClient, Query(IdQuery { id }): Query<IdQuery>) -> WebResult {
-    if let Some(session) = found(without_values(&client, &id).await)? {
-        return json(&json!({"app": Summary::of(&session)}));
-    }
-    let summary = found(client.get_session(&id, false).await)?.and_then(|session| session.summary);
-    json(&json!({"deployment": summary.map(Row::try_from).transpose()?}))
-}
-
-fn found<T>(reply: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
-    use tonic::Code::{InvalidArgument, NotFound, PermissionDenied, Unimplemented};
-    match reply {
-        Err(ClientError::Refused { code: NotFound | InvalidArgument | PermissionDenied | Unimplemented, .. }) => {
-            Ok(None)
-        }
-        reply => reply.map(Some),
-    }
+    let kind = match client.find_session(&id, false).await {
+        Err(ClientError::Refused { code: NotFound | InvalidArgument | PermissionDenied, .. }) => None,
+        found => found?.kind,
+    };
+    json(&match kind {
+        Some(Kind::App(session)) => json!({"app": Summary::of(&session)}),
+        Some(Kind::Deployment(summary)) => json!({"deployment": Row::try_from(summary)?}),
+        None => json!({"deployment": null}),
+    })
 }

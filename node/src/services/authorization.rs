@@ -91,6 +91,7 @@ asked! {
     Read GetMetricsRequest None, |_asked| named("metrics");
     Read WatchSessionsRequest None, |_asked| named("sessions");
     Read GetAgentRequest None, |asked| named(&asked.agent);
+    Read FindSessionRequest None, |asked| Resource::Session(&asked.session);
     Read GetSessionRequest None, |asked| Resource::Session(&asked.session);
     Read GetSavedSessionRequest None, |asked| Resource::Session(&asked.session);
     Read ListSayingsRequest None, |asked| Resource::Session(&asked.session);

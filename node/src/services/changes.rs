@@ -8,16 +8,17 @@
 use std::time::Duration;
 
 use futures::{Stream, StreamExt, stream};
-use rekindle_proto::convert::view;
+use rekindle_proto::convert::{apps, view};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
+use rekindle_statemachine::ids::SessionId;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Status;
 
 use super::authorization::Caller;
 use super::cluster::ClusterService;
-use crate::state::journal::{Compacted, IndexedEvent, Journal};
+use crate::state::journal::{Compacted, Event, IndexedEvent, Journal};
 
 /// After this long without events, the watcher is sent the current log index, so that it can resume at a node that has
 /// started from a later snapshot.
@@ -30,6 +31,7 @@ struct Watch {
     caller: Caller,
     journal: watch::Receiver<Journal>,
     prefix: String,
+    has_apps: bool,
     /// All events up to this index have been sent.
     revision: u64,
 }
@@ -37,7 +39,7 @@ struct Watch {
 pub(super) async fn watch(
     service: &ClusterService,
     caller: Caller,
-    v1::WatchSessionsRequest { prefix, after }: v1::WatchSessionsRequest,
+    v1::WatchSessionsRequest { prefix, after, apps: has_apps }: v1::WatchSessionsRequest,
 ) -> Result<impl Stream<Item = Result<v1::Changes, Status>> + Send + use<>, RequestError> {
     let own = caller.access()?.sessions;
     if !own.starts_with(&prefix) {
@@ -59,7 +61,8 @@ pub(super) async fn watch(
         let message = format!("there is no revision {revision}: this cluster is at {now}");
         return Err(RequestError::Unfit { reason: "FUTURE_REVISION", message });
     }
-    let watch = Watch { service: service.clone(), caller, journal: service.replica.journal(), prefix, revision };
+    let journal = service.replica.journal();
+    let watch = Watch { service: service.clone(), caller, journal, prefix, has_apps, revision };
     let later = stream::unfold(Some(watch), async |watch| {
         let mut watch = watch?;
         let next = watch.next().await.map_err(Status::from);
@@ -77,7 +80,7 @@ impl Watch {
         let (began_at, end) = (applied(), Instant::now() + KEEPALIVE_INTERVAL);
         loop {
             let reached = applied();
-            let events = match self.journal.borrow_and_update().after(self.revision) {
+            let events = match self.journal.borrow_and_update().after(self.revision, self.has_apps) {
                 Ok(events) => events,
                 Err(Compacted(revision)) => return Ok(v1::Changes { revision, changes: Vec::new(), compacted: true }),
             };
@@ -103,13 +106,16 @@ impl Watch {
 
     fn to_changes(&self, events: &[IndexedEvent]) -> Result<v1::Changes, RequestError> {
         let (access, state) = (self.caller.access()?, self.service.replica.view());
-        let is_wanted =
-            |(_, it): &&IndexedEvent| it.session.0.starts_with(&self.prefix) && access.covers(&it.session.0);
-        let changes = events.iter().filter(is_wanted).map(|(revision, emitted)| v1::Change {
-            revision: *revision,
-            session: emitted.session.0.clone(),
-            event: Some(view::emitted(&state, emitted)),
-        });
+        let change = |(revision, event): &IndexedEvent| {
+            let of = |id: &SessionId| v1::Change { revision: *revision, session: id.0.clone(), ..<_>::default() };
+            match event {
+                Event::Deployment(it) => (it.session.0.starts_with(&self.prefix) && access.covers(&it.session.0))
+                    .then(|| v1::Change { event: Some(view::emitted(&state, it)), ..of(&it.session) }),
+                Event::App(it) => (it.id.0.starts_with(&self.prefix) && access.covers_app_session(&it.app, &it.id.0))
+                    .then(|| v1::Change { app_event: Some(apps::event(it)), ..of(&it.id) }),
+            }
+        };
+        let changes = events.iter().filter_map(change);
         Ok(v1::Changes { revision: self.revision, changes: changes.collect(), compacted: false })
     }
 }

@@ -15,10 +15,11 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::agents::exit::before_uncordon;
+use super::apps::relocation::NamedRole;
 use super::apps::sizes::CompiledNetwork;
 use super::authorization::{Admission, Caller};
 use super::prepare::{Compiled, Prepared, cancel_session, delete_protocol, delete_session};
-use super::{backup, changes, commands, describe, logs, members, status, tokens, watch};
+use super::{backup, changes, commands, describe, logs, lookup, members, status, tokens, watch};
 use crate::admission::blocking_pool::{BlockingPool, WorkLimiter};
 use crate::leases::Leases;
 use crate::membership::feature_level::Levels;
@@ -27,6 +28,7 @@ use crate::membership::participation::ClusterIdentity;
 use crate::raft::consensus::Consensus;
 use crate::raft::submission::Committed;
 use crate::services::observer::Observer;
+use crate::state::history_budget::HistoryBudget;
 use crate::state::hub::Hub;
 use crate::state::replica::Replica;
 
@@ -62,7 +64,7 @@ pub(crate) struct ClusterService {
     pub(crate) admission: Arc<Admission>,
     pub(crate) observer: Observer,
     /// New sessions are rejected while the history is larger.
-    pub(crate) history_budget: u64,
+    pub(crate) history_budget: HistoryBudget,
     /// The base of callback URLs; empty if it is not known.
     pub(crate) public_url: String,
     pub(crate) stop: CancellationToken,
@@ -189,10 +191,13 @@ impl v1::cluster_server::Cluster for ClusterService {
         let (caller, request) = self.admission.admit(request).await?;
         let id = request::request_id(&request.request_id)?;
         self.before_reading(false).await?;
-        let state = self.replica.view();
-        let (_, image) =
-            state.session_with_protocol(&SessionId(request.session.clone())).map_err(RequestError::from)?;
-        let command = request::restart_role(&request, image);
+        let session = SessionId(request.session.clone());
+        let command = if lookup::is_of_app(self, &session) {
+            NamedRole { id: session, generation: request.generation, role: &request.role }.restart(self)
+        } else {
+            let state = self.replica.view();
+            request::restart_role(&request, state.session_with_protocol(&session).map_err(RequestError::from)?.1)
+        };
         self.change(&caller, command.map(|command| (id, command))).await?;
         Ok(Response::new(v1::RestartRoleReply {}))
     }
@@ -201,10 +206,13 @@ impl v1::cluster_server::Cluster for ClusterService {
         let (caller, request) = self.admission.admit(request).await?;
         let id = request::request_id(&request.request_id)?;
         self.before_reading(false).await?;
-        let state = self.replica.view();
-        let (_, image) =
-            state.session_with_protocol(&SessionId(request.session.clone())).map_err(RequestError::from)?;
-        let command = request::move_role(&request, image);
+        let session = SessionId(request.session.clone());
+        let command = if lookup::is_of_app(self, &session) {
+            NamedRole { id: session, generation: request.generation, role: &request.role }.move_to(self, &request.agent)
+        } else {
+            let state = self.replica.view();
+            request::move_role(&request, state.session_with_protocol(&session).map_err(RequestError::from)?.1)
+        };
         self.change(&caller, command.map(|command| (id, command))).await?;
         Ok(Response::new(v1::MoveRoleReply {}))
     }
@@ -282,12 +290,17 @@ impl v1::cluster_server::Cluster for ClusterService {
     ) -> Result<Response<v1::ListSessionsReply>, Status> {
         let (caller, request) = self.admission.admit(request).await?;
         self.before_reading(request.stale).await?;
-        let access = caller.access()?;
-        let (state, revision) = self.replica.with_state(|state, applied| (state.view(), applied));
-        let summary = |session: &Session| Some(view::summary(&state, session, state.protocol(&session.protocol)?));
-        let sessions = state.sessions().filter(|session| access.covers(&session.id.0)).filter_map(summary).collect();
-        let cluster = self.identity();
-        Ok(Response::new(v1::ListSessionsReply { sessions, cluster, revision }))
+        let reply = lookup::list(self, caller.access()?, request.apps).await?;
+        Ok(Response::new(v1::ListSessionsReply { cluster: self.identity(), ..reply }))
+    }
+
+    async fn find_session(
+        &self,
+        request: Request<v1::FindSessionRequest>,
+    ) -> Result<Response<v1::FoundSession>, Status> {
+        let (_, request) = self.admission.admit(request).await?;
+        self.before_reading(request.stale).await?;
+        Ok(Response::new(lookup::find(self, &SessionId(request.session))?))
     }
 
     async fn get_session(&self, request: Request<v1::GetSessionRequest>) -> Result<Response<v1::Session>, Status> {

@@ -11,6 +11,7 @@ mod commands;
 mod describe;
 pub(crate) mod identity;
 mod logs;
+mod lookup;
 mod members;
 pub(crate) mod observer;
 mod prepare;

@@ -94,6 +94,9 @@ impl ServedBy {
             "GetStatus" => ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::GetStatusRequest| asked.stale)),
             "GetAgent" => ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::GetAgentRequest| asked.stale)),
             "GetSession" => ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::GetSessionRequest| asked.stale)),
+            "FindSession" => {
+                ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::FindSessionRequest| asked.stale))
+            }
             "ListSessions" => {
                 ServedBy::AnyNodeIf(|question| stale(question, |asked: v1::ListSessionsRequest| asked.stale))
             }

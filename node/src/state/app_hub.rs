@@ -122,7 +122,7 @@ impl AppHub {
                     self.stores.deletions.send_replace(());
                 }
                 AppEffect::Changed(session) => self.touch(session),
-                AppEffect::Measured { .. } => {}
+                AppEffect::Measured { .. } | AppEffect::Event(_) => {}
                 AppEffect::History(write) => {
                     if matches!(write, HistoryWrite::Delete { .. }) {
                         self.stores.deletions.send_replace(());

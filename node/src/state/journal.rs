@@ -3,28 +3,40 @@
 //! The journal is not replicated, but is the same on all nodes as far back as it reaches, because each records the
 //! events of the entries that it applies. A node that starts from a snapshot has no earlier events.
 //!
-//! Invariant: it holds every event of every entry after `complete_after`.
+//! Each kind of session has its own window, so that the many events of apps do not displace those of deployment files.
+//!
+//! Invariant: a window holds every event of its kind of every entry after `complete_after`.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use rekindle_statemachine::apps::events::AppEvent;
 use rekindle_statemachine::events::EmittedEvent;
 use rekindle_statemachine::limits::PROTOCOLS;
 
-/// The most events that are kept.
+/// The most events that a window keeps.
 const MAX_EVENTS: usize = 16_384;
 /// Events per read. A read is extended to include all events of its last entry.
 const BATCH_SIZE: usize = 64;
 
-/// An event with the index of its entry.
-pub(crate) type IndexedEvent = (u64, Arc<EmittedEvent>);
+pub(crate) enum Event {
+    Deployment(Arc<EmittedEvent>),
+    App(Arc<AppEvent>),
+}
 
-#[derive(Default)]
+/// An event with the index of its entry.
+pub(crate) type IndexedEvent = (u64, Event);
+
 pub(crate) struct Journal {
-    events: VecDeque<IndexedEvent>,
+    deployments: Window<EmittedEvent>,
+    apps: Window<AppEvent>,
     /// The number of events that keep each protocol image in memory, even if the protocol has been deleted.
     images: BTreeMap<usize, usize>,
+}
+
+struct Window<T> {
+    events: VecDeque<(u64, Arc<T>)>,
     complete_after: u64,
 }
 
@@ -37,20 +49,41 @@ fn image_of(event: &EmittedEvent) -> usize {
     std::ptr::from_ref(event.image()).addr()
 }
 
+impl<T> Window<T> {
+    fn beginning_after(index: u64) -> Self {
+        Window { events: VecDeque::new(), complete_after: index }
+    }
+
+    fn discard_oldest(&mut self) -> Option<Arc<T>> {
+        let (index, event) = self.events.pop_front()?;
+        self.complete_after = index;
+        Some(event)
+    }
+
+    fn after(&self, index: u64) -> impl Iterator<Item = (u64, &Arc<T>)> {
+        self.events.range(self.events.partition_point(|(at, _)| *at <= index)..).map(|(at, event)| (*at, event))
+    }
+
+    /// The last entry of the batch that follows the entry at `index`.
+    fn batch_end(&self, index: u64) -> u64 {
+        self.after(index).nth(BATCH_SIZE).map_or(u64::MAX, |(at, _)| at)
+    }
+}
+
 impl Journal {
     /// An empty journal for a state that includes the entries up to `index`.
     pub(crate) fn beginning_after(index: u64) -> Self {
-        Journal { complete_after: index, ..Journal::default() }
+        let (deployments, apps) = (Window::beginning_after(index), Window::beginning_after(index));
+        Journal { deployments, apps, images: BTreeMap::new() }
     }
 
-    pub(crate) fn note(&mut self, index: u64, emitted: Vec<EmittedEvent>) {
+    pub(crate) fn note(&mut self, index: u64, emitted: Vec<EmittedEvent>, of_apps: Vec<Arc<AppEvent>>) {
         for event in emitted {
             *self.images.entry(image_of(&event)).or_default() += 1;
-            self.events.push_back((index, Arc::new(event)));
+            self.deployments.events.push_back((index, Arc::new(event)));
         }
-        while self.events.len() > MAX_EVENTS || self.images.len() > PROTOCOLS {
-            let Some((index, event)) = self.events.pop_front() else { break };
-            self.complete_after = index;
+        while self.deployments.events.len() > MAX_EVENTS || self.images.len() > PROTOCOLS {
+            let Some(event) = self.deployments.discard_oldest() else { break };
             if let Entry::Occupied(mut events) = self.images.entry(image_of(&event)) {
                 *events.get_mut() -= 1;
                 if *events.get() == 0 {
@@ -58,15 +91,47 @@ impl Journal {
                 }
             }
         }
+        self.apps.events.extend(of_apps.into_iter().map(|event| (index, event)));
+        while self.apps.events.len() > MAX_EVENTS {
+            self.apps.discard_oldest();
+        }
     }
 
     /// The next batch of events after the entry at `index`.
-    pub(crate) fn after(&self, index: u64) -> Result<Vec<IndexedEvent>, Compacted> {
-        if index < self.complete_after {
-            return Err(Compacted(self.complete_after));
+    pub(crate) fn after(&self, index: u64, with_apps: bool) -> Result<Vec<IndexedEvent>, Compacted> {
+        let apps = Some(&self.apps).filter(|_| with_apps);
+        let complete_after = self.deployments.complete_after.max(apps.map_or(0, |apps| apps.complete_after));
+        if index < complete_after {
+            return Err(Compacted(complete_after));
         }
-        let first = self.events.partition_point(|(at, _)| *at <= index);
-        let last = self.events.get(first + BATCH_SIZE).map_or(u64::MAX, |(at, _)| *at);
-        Ok(self.events.range(first..).take_while(|(at, _)| *at <= last).cloned().collect())
+        let last = self.deployments.batch_end(index).min(apps.map_or(u64::MAX, |apps| apps.batch_end(index)));
+        let deployments = self.deployments.after(index).take_while(|(at, _)| *at <= last);
+        let apps = apps.into_iter().flat_map(|apps| apps.after(index)).take_while(|(at, _)| *at <= last);
+        let mut events: Vec<_> = deployments.map(|(at, event)| (at, Event::Deployment(Arc::clone(event)))).collect();
+        events.extend(apps.map(|(at, event)| (at, Event::App(Arc::clone(event)))));
+        events.sort_by_key(|(at, _)| *at);
+        Ok(events)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use rekindle_statemachine::apps::events::Kind;
+    use rekindle_statemachine::ids::{Generation, SessionId};
+
+    use super::*;
+
+    #[test]
+    fn the_events_of_apps_compact_only_the_watches_that_include_them() {
+        let (id, generation) = (SessionId("s".to_owned()), Generation(1));
+        let event = Arc::new(AppEvent { id, generation, app: "shop".to_owned(), at_ms: 0, kind: Kind::Started });
+        let mut journal = Journal::beginning_after(0);
+        for index in 1..=MAX_EVENTS as u64 {
+            journal.note(index, Vec::new(), vec![Arc::clone(&event); 2]);
+        }
+        let (oldest, count) = (MAX_EVENTS as u64 / 2, |index, apps| journal.after(index, apps).map(|it| it.len()));
+        assert_eq!(count(0, false), Ok(0));
+        assert_eq!(count(oldest - 1, true), Err(Compacted(oldest)));
+        assert_eq!(count(oldest, true), Ok(BATCH_SIZE + 2), "a batch ends with a whole entry");
     }
 }

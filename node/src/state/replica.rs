@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError};
 use std::time::Instant;
 
+use rekindle_statemachine::apps::command::AppEffect;
 use rekindle_statemachine::command::{AgentReport, Command, Entry, Reply};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{EntryTime, NodeId, RecoveryNumber, SessionId};
@@ -56,7 +57,7 @@ impl Replica {
             state: RwLock::default(),
             nodes: Mutex::default(),
             applied,
-            journal: watch::Sender::default(),
+            journal: watch::Sender::new(Journal::beginning_after(0)),
             behind,
             clock,
             time: ClusterTime::new(),
@@ -141,6 +142,9 @@ impl Replica {
         }
         // Still under the lock: an agent that attaches sees either the effect or the state after it.
         self.hub.deliver(applied.effects);
+        let app_event =
+            |effect: &AppEffect| if let AppEffect::Event(it) = effect { Some(Arc::clone(it)) } else { None };
+        let app_events: Vec<_> = applied.app_effects.iter().filter_map(app_event).collect();
         // Entries about agents concern application sessions too.
         let has_work = state.apps().unfinished() > 0 || state.apps().remnants().next().is_some();
         if !applied.app_effects.is_empty() || has_work {
@@ -148,9 +152,9 @@ impl Replica {
             self.apps.deliver(applied.app_effects, |summary| self.metrics.app_finished(summary));
             self.apps.work.notify_one();
         }
-        if !applied.emitted.is_empty() {
+        if !applied.emitted.is_empty() || !app_events.is_empty() {
             self.metrics.emitted(&applied.emitted);
-            self.journal.send_modify(|journal| journal.note(index, applied.emitted));
+            self.journal.send_modify(|journal| journal.note(index, applied.emitted, app_events));
         }
         self.time.applied(state.time(), self.clock.as_ref());
         self.set_behind(state.is_behind());

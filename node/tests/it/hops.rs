@@ -56,7 +56,7 @@ async fn a_request_keeps_its_deadline_and_its_name_at_each_hop() {
     node.delete_session(request).await.expect("the same answer, though there is no such session any more");
 
     // A rejection says when to retry.
-    let mut itself = Request::new(v1::ListSessionsRequest { stale: false });
+    let mut itself = Request::new(v1::ListSessionsRequest::default());
     disable_relay(&mut itself);
     let refused = node.list_sessions(itself).await.expect_err("it does not lead");
     match verdict(&refused) {

@@ -19,6 +19,7 @@ mod identity;
 mod invalid_peers;
 mod large_state;
 mod levels;
+mod lookup;
 mod members;
 mod partition;
 mod permissions;

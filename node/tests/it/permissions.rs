@@ -21,12 +21,12 @@ use crate::harness::{Cluster, TEST_TIMEOUT, ping, session, wait_until};
 
 const SERVICE: &str = include_str!("../../../proto/proto/rekindle/v1/cluster.proto");
 
-fn guarded(nodes: u64) -> Cluster {
+pub(crate) fn guarded(nodes: u64) -> Cluster {
     let secret = ClusterSecret::generate();
     Cluster::start(nodes, move |config| NodeConfig { secret: Some(secret.clone()), ..config })
 }
 
-async fn token(cluster: &Cluster, name: &str, right: v1::Right, sessions: &str) -> Token {
+pub(crate) async fn token(cluster: &Cluster, name: &str, right: v1::Right, sessions: &str) -> Token {
     let token = Token::generate(TokenName(name.to_owned()));
     let request = v1::CreateTokenRequest {
         name: name.to_owned(),
@@ -39,7 +39,7 @@ async fn token(cluster: &Cluster, name: &str, right: v1::Right, sessions: &str) 
     token
 }
 
-fn client(cluster: &Cluster, token: &Token) -> Client {
+pub(crate) fn client(cluster: &Cluster, token: &Token) -> Client {
     let client = Client::connect(cluster.endpoints()).expect("good endpoints").with_timeout(TEST_TIMEOUT);
     client.with_credential(Credential::bearer(token))
 }
@@ -184,7 +184,7 @@ async fn a_watch_at_any_node_ends_when_its_token_is_revoked() {
     let follower = cluster.follower().await;
     let mut node = ClusterClient::with_interceptor(channel(&cluster, follower).await, Credential::bearer(&token));
     // A call that only the leader can answer is relayed with the token.
-    node.list_sessions(v1::ListSessionsRequest { stale: false }).await.expect("the leader's answer");
+    node.list_sessions(v1::ListSessionsRequest::default()).await.expect("the leader's answer");
     let watched = wait_until("the follower to know the token and the session", async || {
         let mut request = Request::new(v1::WatchSessionRequest { session: "s".to_owned(), from: 1, generation: 0 });
         disable_relay(&mut request);
@@ -244,7 +244,7 @@ async fn rate_limiting_one_token_does_not_affect_others() {
     // Use a new connection each time.
     let ask = async |token: &Token| {
         let mut node = ClusterClient::with_interceptor(channel(&cluster, 1).await, Credential::bearer(token));
-        node.list_sessions(v1::ListSessionsRequest { stale: true }).await
+        node.list_sessions(v1::ListSessionsRequest { stale: true, apps: None }).await
     };
     let refusal = wait_until("a refusal", async || ask(&loud).await.err()).await;
     assert!(refusal.code() == Code::ResourceExhausted && refusal.message().contains("--token-rate"), "{refusal}");

@@ -2,6 +2,7 @@
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::command::Action;
+use rekindle_statemachine::apps::events::{AppEvent, Kind};
 use rekindle_statemachine::apps::inbox::Wait;
 use rekindle_statemachine::apps::journal::{Question, Recovery, Verdict};
 use rekindle_statemachine::apps::payload::Payload;
@@ -27,6 +28,13 @@ impl v1::AppSession {
     /// The open questions of all roles, each with the name of its role.
     pub fn questions(&self) -> impl Iterator<Item = (&str, &v1::AppQuestion)> {
         self.roles.iter().flat_map(|role| role.question.iter().chain(&role.waits).map(|it| (role.name.as_str(), it)))
+    }
+}
+
+impl v1::AppListRequest {
+    /// Whether a list with this filter has no sessions of deployment files. Those are all on the first page.
+    pub fn is_only_for_apps(&self) -> bool {
+        !self.app.is_empty() || !self.labels.is_empty() || !self.page_token.is_empty()
     }
 }
 
@@ -59,6 +67,24 @@ pub fn status(status: Status) -> v1::AppStatus {
         Status::Cancelled => v1::AppStatus::Cancelled,
         Status::TimedOut => v1::AppStatus::TimedOut,
         Status::Terminated => v1::AppStatus::Terminated,
+    }
+}
+
+pub fn event(event: &AppEvent) -> v1::AppEvent {
+    let (app, generation, at_ms) = (event.app.clone(), event.generation.0, event.at_ms);
+    let of = |kind: v1::AppEventKind| v1::AppEvent { kind: kind.into(), app, generation, at_ms, ..<_>::default() };
+    match event.kind.clone() {
+        Kind::Started => of(v1::AppEventKind::Started),
+        Kind::Running(agent) => v1::AppEvent { agent: agent.0, ..of(v1::AppEventKind::Running) },
+        Kind::Waiting => of(v1::AppEventKind::Waiting),
+        Kind::Recovery { cause, role } => {
+            v1::AppEvent { reason: cause, role: role.unwrap_or_default(), ..of(v1::AppEventKind::Recovery) }
+        }
+        Kind::Paused { reason } => v1::AppEvent { reason, ..of(v1::AppEventKind::Paused) },
+        Kind::Continued => of(v1::AppEventKind::Continued),
+        Kind::Ended { status: outcome, reason } => {
+            v1::AppEvent { reason, outcome: status(outcome).into(), ..of(v1::AppEventKind::Ended) }
+        }
     }
 }
 

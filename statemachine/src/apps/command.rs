@@ -6,11 +6,13 @@ use std::sync::Arc;
 use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
+use super::events::AppEvent;
 use super::extensions::{RevisionExtension, SavedExtension, StartExtension};
 use super::inbox::Delivery;
 use super::journal::{Record, Report};
 use super::measurements::Measurement;
 use super::payload::Payload;
+use super::relocation::RelocationRequest;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
 use super::rollback::rewind::RewindRequest;
 use super::saved::Restore;
@@ -74,8 +76,10 @@ pub enum AppCommand {
     },
     /// From clients.
     Schedule(#[serde(with = "crate::tagged::whole")] Box<ScheduleControl>),
-    /// From agents, or from the leader once the agent's lease has ended: no code of this terminated session runs any more.
-    Vacated(Generation),
+    /// From agents, or from the leader once the agent's lease has ended: no code of this terminated session runs there any more.
+    Vacated(Generation, Host),
+    /// From clients, once the leader has chosen the agent of a move.
+    Relocate(#[serde(with = "crate::tagged::whole")] Box<RelocationRequest>),
 }
 
 impl AppCommand {
@@ -91,8 +95,9 @@ impl AppCommand {
             AppCommand::Send { .. }
             | AppCommand::Callback { .. }
             | AppCommand::Schedule(_)
-            | AppCommand::Vacated(_)
+            | AppCommand::Vacated(..)
             | AppCommand::Rewind(_)
+            | AppCommand::Relocate(_)
             | AppCommand::Control { action: Action::ResumeWithRollback, .. } => true,
             AppCommand::Report(report) => report.records.iter().any(Record::is_extended),
             _ => false,
@@ -232,6 +237,7 @@ pub enum AppEffect {
         session: Generation,
     },
     Changed(Generation),
+    Event(Arc<AppEvent>),
     RevisionsChanged,
     History(HistoryWrite),
     Measured {

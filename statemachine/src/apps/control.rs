@@ -11,13 +11,17 @@ use super::revision::{RevisionSpec, unknown_app, unknown_role};
 use super::scheduling::{cancel, finish};
 use super::session::{AppSession, Pause, Phase, Timer};
 use super::summary::Status;
-use super::{ApplyContext, limits, reshaping};
+use super::{ApplyContext, Apps, limits, reshaping};
 use crate::features::Feature;
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::printable::excerpt;
 
 pub(super) fn unfinished<'a>(context: &'a ApplyContext<'_>, id: &SessionId) -> Result<&'a AppSession, Refusal> {
-    context.state.find(id).ok_or_else(|| match context.state.history.get(id) {
+    unfinished_in(context.state, id)
+}
+
+pub(super) fn unfinished_in<'a>(apps: &'a Apps, id: &SessionId) -> Result<&'a AppSession, Refusal> {
+    apps.find(id).ok_or_else(|| match apps.history.get(id) {
         Some(_) => Refusal::Finished(id.clone()),
         None => Refusal::UnknownSession(SessionId(excerpt(&id.0, limits::ID_BYTES))),
     })

@@ -12,6 +12,7 @@ use super::command::Host;
 use super::extensions::AssignmentExtension;
 use super::journal::{FiredTimer, Journal, Report, Signal};
 use super::payload::Payload;
+use super::relocation::Relocations;
 use super::resources::Resources;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
 use super::session::{AppSession, Reshape};
@@ -53,6 +54,12 @@ pub enum ToAgent {
     Trial(Box<Assignment>),
     /// From level 6. The session was terminated, and keeps its key and permits until the agent sends [`ToLeader::Vacated`].
     Vacate(Generation),
+    /// From level 6. The restarts and moves that operators have asked for in this epoch.
+    Relocate {
+        session: Generation,
+        epoch: Epoch,
+        relocations: Box<Relocations>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

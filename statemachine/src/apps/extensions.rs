@@ -18,6 +18,7 @@ use super::flow::{Debounce, Flow, SessionFlow};
 use super::inbox::{Delivery, Exchange, Inbox, Wait};
 use super::journal::ChildRequest;
 use super::payload::Payload;
+use super::relocation::Relocations;
 use super::reruns::Reruns;
 use super::revision::RevisionSpec;
 use super::roles::RoleSettings;
@@ -150,6 +151,8 @@ pub struct SessionExtension {
     pub traces: Option<Box<Traces>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) flow: Option<Box<SessionFlow>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) relocations: Option<Box<Relocations>>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

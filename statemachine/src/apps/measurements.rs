@@ -68,7 +68,14 @@ impl Before {
         }
     }
 
-    pub(super) fn compare(self, session: &AppSession, app: &str, now: EntryTime, effects: &mut Vec<AppEffect>) {
+    /// Returns the number of new recoveries.
+    pub(super) fn compare(
+        self,
+        session: &AppSession,
+        app: &str,
+        now: EntryTime,
+        effects: &mut Vec<AppEffect>,
+    ) -> usize {
         if self.epoch.0 == 0 && session.epoch.0 > 0 {
             emit(effects, app, Measurement::Dequeued { wait_ms: now.0.saturating_sub(session.not_before.0) });
         }
@@ -78,5 +85,6 @@ impl Before {
         if new > 0 {
             emit(effects, app, Measurement::Recoveries(new as u64));
         }
+        new
     }
 }

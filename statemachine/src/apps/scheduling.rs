@@ -20,7 +20,7 @@ use super::saved::Saved;
 use super::session::{AppSession, Phase};
 use super::summary::{Details, Status, Summary};
 use super::workflows::qualified;
-use super::{ApplyContext, children, flow, inbox, limits, roles};
+use super::{ApplyContext, children, events, flow, inbox, limits, roles};
 use crate::features::Feature;
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::printable::excerpt;
@@ -84,6 +84,7 @@ pub(super) fn start_from(
         delivery.check_for(&session, spec)?;
     }
     context.index.add(&session, &spec.app);
+    context.effects.push(events::event(&session, spec, context.now, events::Kind::Started));
     if is_reused {
         context.state.history.delete(&start.id, context.effects);
     }
@@ -279,6 +280,8 @@ pub(super) fn finish(
     context.state.ids.remove(&session.id);
     context.index.remove(&session, &revision.spec.app);
     Reservations::of(&session, &revision.spec.app).spend(context);
+    let ended = events::Kind::Ended { status, reason: reason.clone() };
+    context.effects.push(events::event(&session, &revision.spec, context.now, ended));
     let finished = Some(context.now);
     let summary = Summary { status, reason, finished, agent: None, ..Summary::of(&session, &revision) };
     let mut details = Details { result, ..Details::of(&session, &revision) };

@@ -269,6 +269,7 @@ impl AppSession {
     pub(super) fn assign(&mut self, host: &Host, level: Level) {
         self.epoch.0 += 1;
         (self.phase, self.sequence) = (Phase::Running(host.clone()), 0);
+        self.extension.relocations = None;
         if level.has(Feature::Extensions) {
             (self.extension.rollbacks, self.extension.level) = (self.rollbacks(), level);
         }

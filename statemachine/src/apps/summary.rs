@@ -186,6 +186,9 @@ impl Summary {
             }
             (_, _, Phase::Ready) => resources::waiting_reason(&revision.spec, session.network(&revision.spec)),
             _ if session.unplaced().next().is_some() => "some of its roles are waiting for an agent".to_owned(),
+            (_, _, Phase::Running(_)) if session.destinations().next().is_some() => {
+                "moving: waiting for its roles' running steps and checkpoints".to_owned()
+            }
             _ if session.full_queue().is_some() => {
                 format!(
                     "a child session waits for space in the queue of app `{}`",

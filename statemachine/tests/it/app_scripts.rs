@@ -40,6 +40,8 @@ struct Script {
     instances: BTreeMap<AgentId, AgentInstance>,
     /// Of every session so far.
     names: BTreeMap<Generation, SessionId>,
+    /// Set by the directive `watch`: the traces include the events for watchers.
+    watches: bool,
 }
 
 impl Script {
@@ -48,6 +50,9 @@ impl Script {
         let mut arguments = Arguments(case);
         let text = if directive == "show" {
             self.show(&arguments.session())
+        } else if directive == "watch" {
+            self.watches = true;
+            "watching\n".to_owned()
         } else {
             self.fixture.time = arguments.number("time").unwrap_or(self.fixture.time + 10);
             let command = match directive.as_str() {

@@ -5,10 +5,11 @@ use std::path::Path;
 use crate::layers::{check, uses};
 
 /// Lowest layer first.
-const LAYERS: [&str; 36] = [
+const LAYERS: [&str; 37] = [
     "cost",
     "features",
     "printable",
+    "reasons",
     "ids",
     "bytes",
     "tagged",

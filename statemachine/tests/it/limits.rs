@@ -44,7 +44,7 @@ impl Harness {
 
     fn refused(&mut self, command: Command, what: &str) {
         match self.apply(command, None) {
-            Reply::Rejected(Rejection::Limit { what: found, .. }) => assert_eq!(found, what),
+            Reply::Rejected(Rejection::Limit { what: found, .. }) => assert_eq!(found.to_string(), what),
             other => panic!("{other:?}"),
         }
     }
@@ -183,18 +183,18 @@ fn sessions_that_cannot_start_do_not_fill_the_table() {
     harness.done(Command::ExpireAgent { agent: AgentId("a0".to_owned()), instance: AgentInstance(1) });
     (0..limits::WAITING_SESSIONS).for_each(|number| harness.done(start(number)));
     let next = limits::WAITING_SESSIONS;
-    harness.refused(start(next), "sessions that wait for a local supervisor");
+    harness.refused(start(next), "sessions that wait for an agent");
     // Cancelling one makes room.
     harness.done(cancel(0));
     harness.done(start(next));
-    harness.refused(start(next + 1), "sessions that wait for a local supervisor");
+    harness.refused(start(next + 1), "sessions that wait for an agent");
     assert_eq!(StateMachine::restore(&harness.machine.snapshot()).as_ref(), Ok(&harness.machine));
     // Once an agent registers, they are all placed, and so is a new one.
     harness.done(register(1));
     harness.done(start(next + 1));
     // Running sessions that lose their agents also wait, regardless of the limit. Only new ones are rejected.
     harness.done(Command::ExpireAgent { agent: AgentId("a1".to_owned()), instance: AgentInstance(1) });
-    harness.refused(start(next + 2), "sessions that wait for a local supervisor");
+    harness.refused(start(next + 2), "sessions that wait for an agent");
     harness.done(register(2));
     harness.done(start(next + 2));
 }
@@ -263,7 +263,7 @@ fn no_recovery_has_to_look_at_more_than_the_limit() {
     harness.done(failure(1, history(limits::HISTORY)));
     acknowledge_all(&mut harness);
     let refused =
-        Rejection::Limit { what: "events of a role since the stable line".to_owned(), limit: limits::HISTORY as u64 };
+        Rejection::Limit { what: "events of a role since the stable line".into(), limit: limits::HISTORY as u64 };
     assert_eq!(harness.apply(failure(2, history(limits::HISTORY + 1)), None), Reply::Rejected(refused));
     assert_eq!(harness.machine.session(&session(0)).expect("the session").phase, Phase::Running);
 }

@@ -10,6 +10,7 @@ mod layering;
 mod layers;
 mod levels;
 mod limits;
+mod reasons;
 mod releases;
 mod scale;
 mod scripts;

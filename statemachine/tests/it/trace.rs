@@ -12,7 +12,6 @@ use rekindle_statemachine::command::{Hold, Reply, Step};
 use rekindle_statemachine::effect::{Effect, Goal, Order, Place, Restore, RoleOrder};
 use rekindle_statemachine::events::SessionEventKind;
 use rekindle_statemachine::ids::{EntryTime, NodeId};
-use rekindle_statemachine::printable::as_verbatim;
 use rekindle_statemachine::recovery::Record;
 use rekindle_statemachine::session::{Phase, Session};
 
@@ -170,11 +169,7 @@ pub(crate) fn names(roles: &[RoleId], image: Option<&Image>) -> String {
 }
 
 pub(crate) fn phase(session: &Session) -> String {
-    let paused = session
-        .paused
-        .as_ref()
-        .map(|pause| format!(", paused: {}", as_verbatim(&pause.reason).unwrap_or(&pause.reason)))
-        .unwrap_or_default();
+    let paused = session.paused.as_ref().map(|pause| format!(", paused: {}", pause.reason)).unwrap_or_default();
     phase_alone(&session.phase) + &paused
 }
 
@@ -230,7 +225,9 @@ pub(crate) fn events(session: &Session, image: &Image) -> String {
             SessionEventKind::Decided { recovery } => format!("recovery {recovery} decided"),
             SessionEventKind::Resumed { recovery } => format!("resumed after recovery {recovery}"),
             SessionEventKind::RoleDone { role, position } => format!("{} done at {position}", image.role_name(*role)),
-            SessionEventKind::Ended { outcome, reason } => format!("ended {outcome:?} {reason:?}"),
+            SessionEventKind::Ended { outcome, reason } => {
+                format!("ended {outcome:?} {:?}", reason.as_ref().map(ToString::to_string))
+            }
             SessionEventKind::Held { role, hold: Hold::Others(awaits) } => {
                 format!("{} {}", image.role_name(*role), awaits.sentence(image))
             }
@@ -242,7 +239,7 @@ pub(crate) fn events(session: &Session, image: &Image) -> String {
                 format!("{} (incarnation {incarnation}) said last: {words}", image.role_name(*role))
             }
             SessionEventKind::UncleanExit { role, fault } => format!("{} {fault} after that", image.role_name(*role)),
-            SessionEventKind::Paused { reason } => format!("paused: {}", as_verbatim(reason).unwrap_or(reason)),
+            SessionEventKind::Paused { reason } => format!("paused: {reason}"),
             SessionEventKind::Continued { from } => format!("continued from the {from:?}").to_lowercase(),
             SessionEventKind::Warned { role, warning } => format!("{} {warning:?}", image.role_name(*role)),
             SessionEventKind::Released { role } => format!("{} waits no longer", image.role_name(*role)),

@@ -10,7 +10,7 @@ use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 use super::remote::NO_PROCESS;
 use super::{Effect, Engine, PlacedInstance};
 use crate::frames::{Frame, InstanceId};
-use crate::handover::{self, Heir, Item, Survivor, WorkerInfo};
+use crate::handover::{self, Heir, Item, Line, Survivor, WorkerInfo};
 use crate::pools::{Group, ProcessId};
 
 impl Engine {
@@ -73,6 +73,14 @@ impl Engine {
         now: EntryTime,
     ) -> Option<()> {
         let (hosted, role) = (self.sessions.get_mut(&session)?, ledger.role);
+        // These count even if the instance does not continue. A repetition only changes a key that no attempt has used yet.
+        for (line, body) in segments.iter().flat_map(|segment| &segment.lines) {
+            if let Line::Output(header) = line
+                && header.is_undo_notice()
+            {
+                hosted.session.accept(role, header.clone(), body.clone(), now);
+            }
+        }
         let fits = |stamp| ledger.may_continue && hosted.session.continues_from(role, stamp);
         let start = segments.iter().position(|segment| segment.stamp.is_some_and(fits));
         let continued = start.and_then(|at| {
@@ -91,6 +99,16 @@ impl Engine {
             hosted.session.await_abort(role, now);
             let timeout_ms = hosted.spec.abort_timeout_ms;
             self.abort(id, timeout_ms, now);
+        }
+        Some(())
+    }
+
+    /// Passes on what an inherited instance wrote just before its end.
+    pub(super) fn drain_survivor(&mut self, id: InstanceId, now: EntryTime) -> Option<()> {
+        let placed = self.instances.get(&id).filter(|placed| placed.abort_deadline.is_none())?;
+        let hosted = self.sessions.get_mut(&placed.session)?;
+        for (header, body) in hosted.spread.survivors.get_mut(&id)?.to_session.drain(..) {
+            hosted.session.accept(placed.role, header, body, now);
         }
         Some(())
     }

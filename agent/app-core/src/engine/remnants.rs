@@ -1,18 +1,19 @@
 //! Tells the leader when no code of a terminated session runs any more, which frees the session's key and permits.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_statemachine::apps::directive::ToLeader;
 use rekindle_statemachine::ids::Generation;
 
+use crate::frames::InstanceId;
 use crate::pools::ProcessId;
 
 #[derive(Debug, Default)]
 pub(super) struct Remnants {
     /// The sessions about which the leader has asked.
     awaited: BTreeSet<Generation>,
-    /// The processes with an instance that never confirmed its `abort`, and its session.
-    overdue: BTreeSet<(ProcessId, Generation)>,
+    /// The instances that did not confirm their `abort` in time and may still run, with their sessions.
+    overdue: BTreeMap<(ProcessId, InstanceId), Generation>,
 }
 
 impl Remnants {
@@ -20,12 +21,17 @@ impl Remnants {
         self.awaited.insert(session);
     }
 
-    pub(super) fn note_overdue(&mut self, process: ProcessId, session: Generation) {
-        self.overdue.insert((process, session));
+    pub(super) fn note_overdue(&mut self, process: ProcessId, instance: InstanceId, session: Generation) {
+        self.overdue.insert((process, instance), session);
+    }
+
+    /// The process of an overdue instance may serve other sessions for a long time yet.
+    pub(super) fn note_aborted(&mut self, process: ProcessId, instance: InstanceId) {
+        self.overdue.remove(&(process, instance));
     }
 
     pub(super) fn note_exit(&mut self, process: ProcessId) {
-        self.overdue.retain(|(its, _)| *its != process);
+        self.overdue.retain(|(its, _), _| *its != process);
     }
 
     /// The answers that are due. `running` has the session of each instance.
@@ -33,7 +39,7 @@ impl Remnants {
         if self.awaited.is_empty() {
             return Vec::new();
         }
-        let running = running.chain(self.overdue.iter().map(|(_, session)| *session));
+        let running = running.chain(self.overdue.values().copied());
         let mut ended = std::mem::take(&mut self.awaited);
         self.awaited = running.filter(|session| ended.remove(session)).collect();
         ended.into_iter().map(ToLeader::Vacated).collect()

@@ -99,6 +99,7 @@ impl Survivor {
         };
         match step.and_then(|request| self.steps.get_mut(&request)) {
             Some(step) => step.held.push((header, body)),
+            None if header.is_undo_notice() => self.emit(header, body),
             None if self.is_dropped && step.is_none() => {}
             None if self.script.is_empty() => self.emit(header, body),
             None => self.script.push_back((Line::Output(header), body)),

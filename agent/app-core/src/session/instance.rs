@@ -49,6 +49,8 @@ pub(super) struct Instance {
     pub(super) is_abandoned: bool,
     /// Set if it has to leave its process.
     pub(super) relocation: Option<Relocation>,
+    /// An operator has asked to restart its role, which is nondeterministic. It is held at its next checkpoint for that.
+    pub(super) awaits_restart: bool,
     /// A role that it relies on is down, so neither it nor its steps start.
     pub(super) awaits_provider: bool,
     pub(super) outage_state: OutageState,

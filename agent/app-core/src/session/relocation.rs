@@ -3,10 +3,11 @@
 use rekindle_statemachine::ids::EntryTime;
 
 use super::context::Context;
-use super::role::{Lifecycle, NEVER};
+use super::role::{Lifecycle, NEVER, Role};
 use super::slot::Slot;
+use super::stability;
 use super::track::Track;
-use crate::frames::Restart;
+use crate::frames::{Restart, RestartKind};
 
 /// A worker that does not support `stop` is moved at this checkpoint, counted from the request.
 const MAX_CHECKPOINTS_BEFORE_MOVE: u8 = 8;
@@ -66,8 +67,32 @@ pub(super) fn complete(slot: &mut Slot, context: &mut Context) {
     }
     let must_leave = is_stopping && instance.evacuation_deadline().is_some();
     if let Some(Relocation { restart, .. }) = instance.relocation.take_if(|_| may_leave || must_leave) {
-        context.log(slot.track.role, "info", format!("moves to a new process: {}", restart.cause));
-        role.restart = Some(restart);
-        role.restart_at(if slot.track.was_ended() && !is_stopping { NEVER } else { context.now });
+        replace(role, &slot.track, context, restart);
     }
+}
+
+/// What the next instance is told of a restart that an operator has asked for.
+pub(super) fn requested() -> Restart {
+    Restart::new(RestartKind::Rejuvenation, "a client asked for a restart")
+}
+
+/// Ends the instance of a nondeterministic role for such a restart, if that rolls nothing back.
+///
+/// A session that is about to leave its agent gets new instances anyway.
+pub(super) fn restart_at_checkpoint(slot: &mut Slot, context: &mut Context) {
+    let is_due = slot.role.as_ref().is_some_and(|role| role.instance.awaits_restart && !role.has_returned())
+        && context.stop.is_none()
+        && context.borders.is_empty()
+        && !context.rollback.is_leaving
+        && stability::is_at_checkpoint(slot, context);
+    if let Some(role) = slot.role.as_mut().filter(|role| is_due && role.lifecycle == Lifecycle::Running) {
+        role.instance.held = false;
+        replace(role, &slot.track, context, requested());
+    }
+}
+
+fn replace(role: &mut Role, track: &Track, context: &mut Context, restart: Restart) {
+    context.log(track.role, "info", format!("moves to a new process: {}", restart.cause));
+    role.restart = Some(restart);
+    role.restart_at(if track.was_ended() && context.stop.is_none() { NEVER } else { context.now });
 }

@@ -338,7 +338,7 @@ impl Role {
         match (candidate, need) {
             _ if !context.borders.is_empty() || instance.relocation.is_some() => true,
             // A role that cannot replay loses whatever it has computed since its checkpoint, also without an event.
-            _ if track.is_nondeterministic() && context.rollback.is_leaving => true,
+            _ if track.is_nondeterministic() && (context.rollback.is_leaving || instance.awaits_restart) => true,
             _ if track.len() == 0 && !track.is_nondeterministic() => false,
             _ if track.policy != Policy::Replay
                 && context.rollback.schedule.is_catching_up

@@ -254,6 +254,7 @@ impl Runner<'_> {
         self.instance.held = context.borders.iter().any(|border| machine.loops.get(border).copied() == node);
         if context.rollback.has_stable_line {
             self.instance.held |= context.rollback.is_leaving && self.track.is_nondeterministic();
+            self.instance.held |= self.instance.awaits_restart && context.borders.is_empty();
             self.context.keep_tentative(self.track, Checkpoint { progress: self.track.progress.clone(), state });
         } else if self.candidate.is_none() || was_requested || self.instance.held || self.instance.has_stopped() {
             let checkpoint = Checkpoint { progress: self.track.progress.clone(), state };

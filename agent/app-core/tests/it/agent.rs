@@ -62,10 +62,11 @@ impl<W: Workers> Agent<W> {
     fn direct(&mut self, cluster: &Cluster, generation: Generation) {
         let apps = cluster.machine.apps();
         match apps.session(generation).filter(|session| session.host() == Some(&self.host)) {
-            Some(session) => self.from_leader.extend([
-                ToAgent::Revision(session.revision, Arc::clone(apps.spec_of(session))),
-                ToAgent::Assign(Box::new(session.into())),
-            ]),
+            Some(session) => {
+                self.from_leader.push_back(ToAgent::Revision(session.revision, Arc::clone(apps.spec_of(session))));
+                self.from_leader.push_back(ToAgent::Assign(Box::new(session.into())));
+                self.from_leader.extend(session.relocation_directive());
+            }
             None => self.from_leader.push_back(ToAgent::Revoke { session: generation, epoch: None }),
         }
     }

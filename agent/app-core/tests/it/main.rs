@@ -4,6 +4,7 @@ mod agent;
 mod audit;
 mod delegates;
 mod jobs;
+mod remnants;
 mod replication;
 mod rollbacks;
 mod rules;

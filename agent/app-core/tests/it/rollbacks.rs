@@ -1,4 +1,4 @@
-//! Deterministic and nondeterministic roles together, under crashes of workers, agents and leaders, pauses and drains.
+//! Deterministic and nondeterministic roles together, under crashes of workers, agents and leaders, and planned changes.
 //! `SEEDS=N` runs more seeds; a failure names its seed.
 
 mod exhaustive;
@@ -117,7 +117,7 @@ impl Workers for Processes {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Faults {
     All,
-    /// Pauses, drains and changes of leader, none of which may roll a role back.
+    /// Pauses, drains, moves, restarts and changes of leader, none of which may roll a role back.
     Planned,
     /// Crashes of this role's worker.
     Of(&'static str),
@@ -252,6 +252,11 @@ impl World {
                 assert_eq!(restored, self.cluster.machine);
             }
             (16..20, Faults::All) => self.search(),
+            (20..23, _) => self.cluster.relocate(SESSION, None, &mut self.random),
+            (23, _) => {
+                let to = self.agents[(at + 1) % self.agents.len()].host.clone();
+                self.cluster.relocate(SESSION, Some(to), &mut self.random);
+            }
             _ => {}
         }
     }
@@ -332,12 +337,18 @@ fn every_rollback_mutant_is_caught() {
 }
 
 #[test]
-fn pauses_and_drains_roll_nothing_back() {
-    let specs = specs();
+fn pauses_drains_moves_and_restarts_roll_nothing_back() {
+    let (specs, mut restarted) = (specs(), BTreeSet::new());
     for seed in seeds(60) {
-        let rollbacks = World::mixed(seed, &specs).run(Faults::Planned);
-        assert_eq!(rollbacks, Ok(Vec::new()), "seed {seed}");
+        let mut world = World::mixed(seed, &specs);
+        assert_eq!(world.run(Faults::Planned), Ok(Vec::new()), "seed {seed}");
+        let (_, details) = world.cluster.get(SESSION).expect("in the history");
+        assert_eq!(details.recoveries, [], "seed {seed}");
+        let restarts = details.log.after(0).filter(|(_, line)| line.text.ends_with("a client asked for a restart"));
+        let policy = |role| world.spec.policy(world.spec.network.role_name(role));
+        restarted.extend(restarts.map(|(_, line)| policy(line.role) == Policy::Checkpoint));
     }
+    assert_eq!(restarted.len(), 2, "deterministic and nondeterministic roles were restarted");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Random schedules with crashes of workers and agents, broken streams, drains, pauses, cancellations and repeated starts.
+//! Random schedules with crashes of workers and agents, broken streams, drains, moves, restarts, pauses, cancellations and repeated starts.
 //! `SEEDS=N` runs more seeds; a failure names its seed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -217,7 +217,7 @@ impl World {
 
     fn fault(&mut self, at: usize) {
         let name = SESSIONS[self.random.random_range(0..SESSIONS.len())];
-        let fault = self.random.random_range(0..40);
+        let fault = self.random.random_range(0..44);
         if let Some(delegates) = self.delegates.as_mut().filter(|_| (10..13).contains(&fault)) {
             delegates.lose_agent(&mut self.agents, at);
         }
@@ -238,6 +238,8 @@ impl World {
             31 => drop(self.cluster.control(name, Action::Cancel)),
             32..34 => agent.engine.set_draining(true),
             34..39 => agent.engine.set_draining(false),
+            39..42 => self.cluster.relocate(name, None, &mut self.random),
+            42 => self.cluster.relocate(name, Some(agent.host.clone()), &mut self.random),
             _ => {
                 let restored = StateMachine::restore(&self.cluster.machine.snapshot()).expect("its own snapshot");
                 assert_eq!(restored, self.cluster.machine);

@@ -2,13 +2,16 @@
 
 use std::sync::Arc;
 
+use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
+use rekindle_apps::handover::{Custody, WorkerId};
 use rekindle_apps::{Effect, Engine, ProcessId};
-use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, Host, Refusal};
+use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, Host, Refusal, Start};
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::session::{AppSession, Phase};
 use rekindle_statemachine::apps::spread::{self, DelegationId, Place, Seat, Share, Stage};
 use rekindle_statemachine::ids::SessionSecret;
+use serde_json::{Value, json};
 
 use crate::seeds::seeds;
 use crate::simulation::simulate;
@@ -25,11 +28,22 @@ struct World {
     seats: Vec<Seat>,
     /// The process of `far`.
     remote: ProcessId,
+    /// Of the other agent, with that agent's id for the process.
+    custody: (Custody, WorkerId),
+    /// What the process has been sent.
+    received: Vec<Frame<ToWorker>>,
+}
+
+fn keyed(name: &str) -> Start {
+    let mut start = start(name);
+    start.extension.flow.key = "ann".to_owned();
+    start
 }
 
 impl World {
     fn new() -> Self {
         let mut spec = RevisionSpec { spread: Some("host".to_owned()), ..spec_of(PROTOCOL, &[], &[]) };
+        spec.extension.max_concurrent_per_key = Some(1);
         // A role with its own command takes no spare process, so each of its starts is a spawn.
         for role in &mut spec.roles {
             role.command = vec!["worker".to_owned()];
@@ -37,14 +51,16 @@ impl World {
         let seats: Vec<_> = spread::seats(&spec, &spec.network).map(|(seat, _)| seat).collect();
         let mut cluster = Cluster::with(spec.clone());
         let (home, other) = (cluster.register("home", 1), cluster.register("other", 1));
-        cluster.start(start("s")).expect("started");
+        cluster.start(keyed("s")).expect("started");
         let (engine, shares) = (Engine::default(), [(home.clone(), seats[0]), (other.clone(), seats[1])]);
-        let mut world = World { cluster, engine, home, other, seats, remote: ProcessId(0) };
+        let (remote, custody, received) = (ProcessId(0), (Custody::default(), WorkerId(0)), Vec::new());
+        let mut world = World { cluster, engine, home, other, seats, remote, custody, received };
         world.place(&shares).expect("placed");
         world.engine.handle_directive(ToAgent::Revision(world.session().revision, Arc::new(spec)), world.cluster.now);
         let spawned = world.settle();
         assert_eq!(spawned.iter().map(|(_, agent)| agent).collect::<Vec<_>>(), ["home", "other"]);
-        World { remote: spawned[1].0, ..world }
+        world.say(json!({"type": "hello", "protocol": VERSION}));
+        world
     }
 
     fn session(&self) -> &AppSession {
@@ -69,6 +85,29 @@ impl World {
         self.cluster.apply(AppCommand::Wake { session: self.session().generation, host: None }).expect("woken");
     }
 
+    /// The first instance of `far` writes a frame.
+    fn say(&mut self, header: Value) {
+        let header: FromWorker = serde_json::from_value(header).expect("a header");
+        let instance =
+            if matches!(header, FromWorker::Hello { .. }) { InstanceId(0) } else { self.received[0].instance };
+        let mut frame = Frame { instance, header, body: "".into() };
+        self.custody.0.output(self.custody.1, &mut frame);
+        self.engine.accept(self.remote, frame, self.cluster.now);
+    }
+
+    /// The home agent restarts, and has neither its memory nor the session.
+    fn lose_home(&mut self) {
+        (self.home, self.engine) = (self.cluster.register("home", 2), Engine::default());
+        self.wake();
+    }
+
+    fn hand_over(&mut self) {
+        self.place(&[(self.home.clone(), self.seats[0])]).expect("placed");
+        let spec = Arc::clone(self.cluster.machine.apps().spec_of(self.session()));
+        self.engine.handle_directive(ToAgent::Revision(self.session().revision, spec), self.cluster.now);
+        self.settle();
+    }
+
     /// Lets the engine and the cluster exchange all they have. Returns the processes that start for roles, with their agents.
     fn settle(&mut self) -> Vec<(ProcessId, String)> {
         let (now, mut spawned) = (self.cluster.now, Vec::new());
@@ -80,7 +119,10 @@ impl World {
             }
             for effect in effects {
                 match effect {
-                    Effect::Spawn { process, remote, role: Some(_), .. } => {
+                    Effect::Spawn { process, remote, role: Some(pool), .. } => {
+                        if remote.is_some() {
+                            (self.remote, self.custody.1) = (process, self.custody.0.launch(pool));
+                        }
                         spawned
                             .push((process, remote.map_or(self.home.clone(), |it| it.delegation.share.host).agent.0));
                     }
@@ -92,9 +134,20 @@ impl World {
                         self.cluster.apply(AppCommand::Report(report)).expect("applied");
                         self.engine.handle_directive(ToAgent::Acknowledge { session, epoch, sequence }, now);
                     }
-                    Effect::Write(process, frame)
-                        if matches!(frame.header, rekindle_apps::frames::ToWorker::Abort { .. }) =>
-                    {
+                    Effect::Inherit(remote) => {
+                        let (id, epoch) = (remote.delegation.id(remote.session), remote.epoch.expect("an assignment"));
+                        self.engine.inherit((&id, epoch), Ok(self.custody.0.hand_over().0), now);
+                    }
+                    Effect::Attach { process, worker, aliases, .. } => {
+                        self.remote = process;
+                        self.custody.0.attach(worker, &aliases);
+                    }
+                    Effect::Mark(_, instance, mark) => self.custody.0.mark(self.custody.1, instance, mark),
+                    Effect::Write(process, mut frame) if process == self.remote => {
+                        self.custody.0.input(self.custody.1, &mut frame);
+                        self.received.push(frame);
+                    }
+                    Effect::Write(process, Frame { header: ToWorker::Abort { .. }, .. }) => {
                         self.engine.exited(process, "exited", now);
                     }
                     _ => {}
@@ -152,6 +205,79 @@ fn a_session_that_is_paused_without_a_home_waits_for_the_end_of_its_workers() {
     world.wake();
     world.place(&all).expect("placed");
     assert_eq!(world.session().host(), Some(&world.home));
+}
+
+#[test]
+fn what_an_inherited_instance_did_just_before_its_failure_counts() {
+    let mut world = World::new();
+    world.lose_home();
+    world.hand_over();
+    world.say(json!({"type": "output"}));
+    world.say(json!({"type": "failed", "error": "boom"}));
+    world.settle();
+    assert_eq!(world.session().roles[1].outputs.count, 1);
+}
+
+#[test]
+fn a_step_whose_late_success_was_compensated_gets_a_new_idempotency_key_across_a_handover() {
+    let orders = [
+        ["lose", "compensate", "hand over"].as_slice(),
+        &["lose", "compensate", "cancel", "hand over"],
+        &["lose", "hand over", "compensate"],
+        &["lose", "hand over", "pause", "compensate"],
+    ];
+    for order in orders {
+        let mut world = World::new();
+        world.say(json!({"type": "step", "request": 1, "key": "pay/1", "name": "pay", "attempt": 1, "begin": true}));
+        world.settle();
+        world.say(json!({"type": "complete", "request": 1, "outcome": "error", "error": "timed out"}));
+        world.settle();
+        let call = |world: &World| {
+            let effects =
+                world.session().extension.rollbacks.as_ref().and_then(|it| it.effects_of(world.seats[1].role));
+            let (key, call) = effects.and_then(|it| it.calls.first_key_value()).expect("a recorded call");
+            (key.clone(), call.execution.clone())
+        };
+        let (key, before) = call(&world);
+        for event in order {
+            match *event {
+                "lose" => world.lose_home(),
+                "hand over" => world.hand_over(),
+                "cancel" => _ = world.cluster.control("s", Action::Cancel).expect("accepted"),
+                "pause" => _ = world.cluster.control("s", Action::Pause).expect("accepted"),
+                _ => world.say(json!({"type": "log", "level": "info", "text": "compensated", "undone": key})),
+            }
+            world.settle();
+        }
+        let is_aborted = world.received.iter().any(|frame| matches!(frame.header, ToWorker::Abort { .. }));
+        assert_eq!(is_aborted, order.len() == 4, "{order:?}");
+        assert_ne!(call(&world).1, before, "{order:?}");
+    }
+}
+
+#[test]
+fn a_terminated_session_keeps_its_key_until_each_of_its_agents_has_stopped_it() {
+    for has_home in [true, false] {
+        let mut world = World::new();
+        let (session, mut hosts) = (world.session().generation, vec![world.home.clone(), world.other.clone()]);
+        if !has_home {
+            world.lose_home();
+            hosts.remove(0);
+        }
+        world.cluster.control("s", Action::Terminate).expect("terminated");
+        world.cluster.start(keyed("next")).expect("started");
+        let phase = |cluster: &mut Cluster| {
+            let session = cluster.machine.apps().find(&id("next")).expect("unfinished").generation;
+            cluster.apply(AppCommand::Wake { session, host: None }).expect("woken");
+            cluster.machine.apps().session(session).expect("unfinished").phase.clone()
+        };
+        for host in hosts {
+            assert_eq!(phase(&mut world.cluster), Phase::Queued);
+            world.cluster.apply(AppCommand::Vacated(session, host.clone())).expect("a remnant");
+            assert_eq!(world.cluster.apply(AppCommand::Vacated(session, host)), Err(Refusal::Stale));
+        }
+        assert_eq!(phase(&mut world.cluster), Phase::Ready);
+    }
 }
 
 #[test]

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use rand::Rng;
+use rand::rngs::StdRng;
 use rekindle_protocol::diagnostics::Report;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{
@@ -10,6 +12,7 @@ use rekindle_statemachine::apps::command::{
 };
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::relocation::RelocationRequest;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
 use rekindle_statemachine::apps::roles::{Hosting, ProtocolSource, RoleSettings};
 use rekindle_statemachine::apps::summary::{Details, Summary};
@@ -113,7 +116,10 @@ impl Cluster {
             match effect {
                 AppEffect::Direct { host, session } => self.directives.push((host, session)),
                 AppEffect::History(write) => self.write(write),
-                AppEffect::Changed(_) | AppEffect::RevisionsChanged | AppEffect::Measured { .. } => {}
+                AppEffect::Changed(_)
+                | AppEffect::Event(_)
+                | AppEffect::RevisionsChanged
+                | AppEffect::Measured { .. } => {}
             }
         }
         applied.reply
@@ -146,6 +152,15 @@ impl Cluster {
 
     pub(crate) fn control(&mut self, name: &str, action: Action) -> Result<AppReply, Refusal> {
         self.apply(AppCommand::Control { id: id(name), action, reason: String::new() })
+    }
+
+    /// Asks to restart one of the session's roles, or to move it. The request may be refused.
+    pub(crate) fn relocate(&mut self, name: &str, to: Option<Host>, random: &mut StdRng) {
+        let Some(session) = self.machine.apps().find(&id(name)) else { return };
+        let roles = &session.network(self.machine.apps().spec_of(session)).roles;
+        let role = roles[random.random_range(0..roles.len())].name.clone();
+        let request = RelocationRequest { id: id(name), generation: session.generation, role, to };
+        drop(self.apply(AppCommand::Relocate(Box::new(request))));
     }
 
     pub(crate) fn approve(&mut self, name: &str, payload: Payload, question: Option<u64>) -> Result<AppReply, Refusal> {

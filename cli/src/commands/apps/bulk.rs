@@ -191,29 +191,23 @@ async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> R
         let possible = scope.statuses.iter().map(|status| status_name(*status)).collect::<Vec<_>>().join(", ");
         return Err(exit::usage(format!("no session with that status can be {}\nhint: use {possible}", scope.done)));
     }
-    let mut selected = Vec::new();
-    if scope.deployments && !list::is_only_for_apps(filter) {
-        // A deployment file's session has phases that no app session has, such as `recovering`.
-        let counts_as = |phase: &str| {
-            let mut known = UNFINISHED.into_iter().chain(FINISHED);
-            known.find(|status| status_name(*status) == phase).unwrap_or(AppStatus::Running)
-        };
-        let rows = list::deployment_rows(client.list_all_sessions(false).await?.sessions, filter)?;
-        selected.extend(rows.into_iter().filter(|row| status.contains(&counts_as(row.phase))).map(|row| Selected {
-            session: row.session,
-            app: None,
-            status: row.phase,
-            generation: row.generation,
-        }));
-    }
+    let limit = filter.limit.unwrap_or(u32::MAX);
+    // Sessions that are up to date must not use up the limit.
+    let matches = list::matches(client, filter, &status, if scope.only_outdated { u32::MAX } else { limit }).await?;
+    // A deployment file's session has phases that no app session has, such as `recovering`.
+    let counts_as = |phase: &str| {
+        let mut known = UNFINISHED.into_iter().chain(FINISHED);
+        known.find(|status| status_name(*status) == phase).unwrap_or(AppStatus::Running)
+    };
+    let rows =
+        matches.deployments.into_iter().filter(|row| scope.deployments && status.contains(&counts_as(row.phase)));
+    let mut selected: Vec<_> = rows
+        .map(|row| Selected { session: row.session, app: None, status: row.phase, generation: row.generation })
+        .collect();
     let apps = if scope.only_outdated { client.list_apps().await? } else { Vec::new() };
     let latest: BTreeMap<&str, u64> =
         apps.iter().filter_map(|app| Some((&*app.name, app.revisions.last()?.number))).collect();
-    let limit = filter.limit.unwrap_or(u32::MAX);
-    // Sessions that are up to date must not use up the limit.
-    let listed =
-        SessionFilter { status, limit: Some(if scope.only_outdated { u32::MAX } else { limit }), ..filter.clone() };
-    let mut sessions = list::app_sessions(client, &listed).await?.sessions;
+    let mut sessions = matches.apps.sessions;
     sessions.retain(|session| latest.get(&*session.app) != Some(&session.revision));
     selected.truncate(limit as usize);
     sessions.truncate(limit as usize - selected.len());

@@ -57,7 +57,9 @@ pub(crate) fn run(args: &Demo, global: &Global, output: &Output) -> Result<ExitC
                 let served = Site::new(&web, site.client()?, Access::OwnUser, None)?;
                 rekindle_web::serve(web, served)?;
             }
-            conclude(&play(&site, directory.path(), global, output).await?, output)
+            let client = embedded::client(&site, global)?;
+            let session = play(&site, &client, directory.path(), global, output).await?;
+            conclude(&client, &session, output).await
         };
         let (outcome, is_over) = tokio::select! {
             signal = interrupts.next() => (Ok(signalled(signal)), false),
@@ -85,8 +87,14 @@ fn revision(directory: &Path) -> Result<v1::DeployRequest> {
     Ok(v1::DeployRequest { manifest: manifest.to_string(), sources, directory: text(directory)?, ..Default::default() })
 }
 
-async fn play(site: &LocalSite, directory: &Path, global: &Global, output: &Output) -> Result<v1::AppSession> {
-    let (client, pid_file, has_booked) = (embedded::client(site, global)?, directory.join("bank.pid"), Notify::new());
+async fn play(
+    site: &LocalSite,
+    client: &Client,
+    directory: &Path,
+    global: &Global,
+    output: &Output,
+) -> Result<v1::AppSession> {
+    let (pid_file, has_booked) = (directory.join("bank.pid"), Notify::new());
     let app = embedded::deploy(site, global, revision(directory)?).await?.app;
     let input = Some(Payload::json(json!(pid_file).to_string()).into());
     client.start_app_session(v1::AppStartRequest { app, id: SESSION.to_owned(), input, ..Default::default() }).await?;
@@ -101,11 +109,11 @@ async fn play(site: &LocalSite, directory: &Path, global: &Global, output: &Outp
     };
     let crash = async {
         has_booked.notified().await;
-        crash(site, &client, &pid_file, output).await?;
+        crash(site, client, &pid_file, output).await?;
         std::future::pending().await
     };
     tokio::select! {
-        session = watch::follow(&client, SESSION, report) => session,
+        session = watch::follow(client, SESSION, report) => session,
         failure = crash => failure,
     }
 }
@@ -121,9 +129,11 @@ async fn crash(site: &LocalSite, client: &Client, pid_file: &Path, output: &Outp
     Ok(())
 }
 
-fn conclude(session: &v1::AppSession, output: &Output) -> Result<ExitCode> {
+async fn conclude(client: &Client, session: &v1::AppSession, output: &Output) -> Result<ExitCode> {
     if !output.is_text() {
-        output.value(&summary::json(session)?, |_| String::new())?;
+        let timeline = client.app_session_timeline(SESSION).await?.entries;
+        let leader = client.get_status(v1::GetStatusRequest::default()).await?.leader_id;
+        output.value(&summary::json(session, &timeline, leader)?, |_| String::new())?;
         return Ok(if session.status() == v1::AppStatus::Completed { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
     for rollback in &session.rollbacks {

@@ -6,23 +6,13 @@ use rekindle_client::terminal::output::{Output, shown};
 use rekindle_proto::v1;
 use serde_json::{Value, json};
 
-use super::session::is_unknown_session;
 use super::text;
 use crate::args::Global;
 use crate::commands::{block_on, client};
 
-/// If `error` says that no session of a deployment file has this id, prints the recoveries of the app session that has it: all of
-/// them, or the one with this number. Numbers count from 1 within those that the session keeps.
-pub(in crate::commands) fn instead_of(
-    error: anyhow::Error,
-    (id, number): (&str, Option<u32>),
-    global: &Global,
-    output: &Output,
-) -> Result<()> {
-    if !is_unknown_session(&error) {
-        return Err(error);
-    }
-    let session = block_on(async { client(global)?.get_app_session(id).await.map_err(|_| error) })?;
+/// Prints all recoveries of a session, or the one with this number. Numbers count from 1 within those that the session keeps.
+pub(in crate::commands) fn show(id: &str, number: Option<u32>, global: &Global, output: &Output) -> Result<()> {
+    let session = block_on(async { Ok(client(global)?.get_app_session(id).await?) })?;
     let numbered: Vec<(u32, &v1::AppRecovery)> = (1..).zip(&session.recoveries).collect();
     let Some(number) = number else {
         let lines: Vec<String> = numbered.iter().map(line).collect();

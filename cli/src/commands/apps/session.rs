@@ -2,21 +2,21 @@
 
 use std::process::ExitCode;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, ensure};
 use rekindle_client::apps::snapshot;
 use rekindle_client::apps::views::{self, status_name};
 use rekindle_client::runtime::signalled;
 use rekindle_client::terminal::output::{Output, Tone, shell_word, shown};
 use rekindle_client::terminal::stderr_log::say;
-use rekindle_proto::convert::request::session_id;
 use rekindle_proto::v1::{self, AppAction};
-use rekindle_rpc::{Client, ClientError};
+use rekindle_rpc::Client;
 use serde::Serialize;
 use serde_json::json;
 
 use super::{feeds, read_payload, refuse_flags, rewind, signals, text, timeline, watch};
 use crate::args::apps::{AppSession, Stop};
 use crate::args::{Global, ResumeFrom, Session};
+use crate::commands::lookup::FoundApp;
 use crate::commands::{Interrupts, block_on, client};
 
 /// A view of an app session with the keys that scripts read from the sessions of deployment files.
@@ -26,6 +26,8 @@ pub(super) struct Keyed<'a, T> {
     protocol: &'a str,
     phase: &'static str,
     started_at_ms: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    generation: Option<u64>,
     #[serde(flatten)]
     view: T,
 }
@@ -33,19 +35,15 @@ pub(super) struct Keyed<'a, T> {
 impl<'a, T> Keyed<'a, T> {
     pub(super) fn new(of: &'a v1::AppSession, view: T) -> Self {
         let phase = status_name(of.status());
-        Keyed { session: &of.id, protocol: &of.app, phase, started_at_ms: of.started_ms, view }
+        Keyed { session: &of.id, protocol: &of.app, phase, started_at_ms: of.started_ms, generation: None, view }
     }
-}
-
-fn print(session: &v1::AppSession, output: &Output, text: impl FnOnce() -> String) -> Result<()> {
-    output.value(&Keyed::new(session, views::Session::of(session)), |_| text())
 }
 
 /// Prints the result of a session that has finished or paused, or the reason why it has none.
 pub(super) fn conclude(session: &v1::AppSession, output: &Output) -> Result<ExitCode> {
     let is_completed = session.status() == v1::AppStatus::Completed;
     if is_completed || !output.is_text() {
-        print(session, output, || text::value(session.result.as_ref()))?;
+        output.value(&Keyed::new(session, views::Session::of(session)), |_| text::value(session.result.as_ref()))?;
     }
     if is_completed {
         return Ok(ExitCode::SUCCESS);
@@ -129,71 +127,33 @@ pub(in crate::commands) fn run(command: &AppSession, global: &Global, output: &O
     })
 }
 
-/// Runs a command that exists for both kinds of session: first with `for_deployment`, and on an app session if the id is not that
-/// of a deployment file's session.
-pub(in crate::commands) fn with_fallback(
+/// Runs a command that exists for both kinds of session.
+pub(in crate::commands) fn shared(
     command: &Session,
+    found: &FoundApp,
     global: &Global,
     output: &Output,
-    for_deployment: impl FnOnce() -> Result<ExitCode>,
 ) -> Result<ExitCode> {
-    let Some(id) = subject(command) else { return for_deployment() };
-    let is_for_apps = session_id(id).is_err()
-        || matches!(command, Session::Signal { question: Some(_), .. } | Session::Resume { rollback: true, .. });
-    let lacks_role = matches!(command, Session::Signal { role: None, .. } | Session::Query { role: None, .. });
-    let is_for_apps = is_for_apps || lacks_role;
-    let unknown = match (!is_for_apps).then(for_deployment) {
-        None => None,
-        Some(Err(error)) if is_unknown_session(&error) => Some(error),
-        Some(outcome) => return outcome,
-    };
-    block_on(async {
-        let client = client(global)?;
-        match client.get_app_session(id).await {
-            Ok(session) => shared(command, &session, &client, output).await,
-            Err(ClientError::Refused { reason, .. }) if lacks_role && reason == "UNKNOWN_SESSION" => {
-                bail!("no app session `{}`\nhint: a session of a deployment file needs --role", shown(id))
-            }
-            Err(error) => Err(unknown.unwrap_or_else(|| error.into())),
-        }
-    })
+    block_on(async { run_shared(command, found, &client(global)?, output).await })
 }
 
-fn subject(command: &Session) -> Option<&str> {
+async fn run_shared(command: &Session, found: &FoundApp, client: &Client, output: &Output) -> Result<ExitCode> {
+    let (id, app) = (found.summary.id.as_str(), &found.summary.app);
+    let details = || client.get_app_session(id);
+    let refuse = |flags: &[(&str, bool)]| refuse_flags(flags, &format!("{id} is a session of app {app}"));
     match command {
-        Session::Show { session, .. }
-        | Session::Watch { session: Some(session), .. }
-        | Session::Signal { session, .. }
-        | Session::Checkpoint { session, .. }
-        | Session::Snapshot { session, .. }
-        | Session::Query { session, .. }
-        | Session::Restart { session, .. }
-        | Session::Move { session, .. } => Some(session),
-        Session::Resume { session, .. } | Session::Cancel { session, .. } | Session::Delete { session, .. } => {
-            session.as_deref()
+        Session::Show { steps: true, .. } => timeline::show(client, &details().await?, output).await?,
+        Session::Show { .. } => {
+            let session = details().await?;
+            let generation = Some(found.generation).filter(|generation| *generation > 0);
+            let keyed = Keyed { generation, ..Keyed::new(&session, views::Session::of(&session)) };
+            output.value(&keyed, |_| text::session(&session, output))?;
         }
-        Session::Logs(args) => Some(&args.session),
-        Session::Output(args) => Some(&args.session),
-        Session::Start { .. } | Session::List { .. } | Session::Watch { session: None, .. } | Session::App(_) => None,
-    }
-}
-
-pub(super) fn is_unknown_session(error: &anyhow::Error) -> bool {
-    let refusal = error.chain().find_map(|cause| cause.downcast_ref::<ClientError>());
-    matches!(refusal, Some(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_SESSION")
-}
-
-async fn shared(command: &Session, session: &v1::AppSession, client: &Client, output: &Output) -> Result<ExitCode> {
-    let id = session.id.as_str();
-    let refuse = |flags: &[(&str, bool)]| refuse_flags(flags, &format!("{id} is a session of app {}", session.app));
-    match command {
-        Session::Show { steps: true, .. } => timeline::show(client, session, output).await?,
-        Session::Show { .. } => print(session, output, || text::session(session, output))?,
         Session::Watch { .. } => return await_result(client, id, true, output).await,
-        Session::Output(args) => feeds::outputs(client, session, args, output).await?,
+        Session::Output(args) => feeds::outputs(client, &details().await?, args, output).await?,
         Session::Logs(args) => {
             refuse(&[("--previous", args.previous)])?;
-            feeds::logs(client, session, args, output).await?;
+            feeds::logs(client, &details().await?, args, output).await?;
         }
         Session::Signal { role, to, after, question, label, payload, .. } => {
             refuse(&[("--to", to.is_some()), ("--after", after.is_some())])?;

@@ -677,7 +677,7 @@ class AppTimeline(_message.Message):
     def __init__(self, entries: _Optional[_Iterable[_Union[AppTimelineEntry, _Mapping]]] = ..., omitted: _Optional[int] = ..., graphs: _Optional[_Iterable[_Union[AppRoleGraph, _Mapping]]] = ...) -> None: ...
 
 class AppTimelineEntry(_message.Message):
-    __slots__ = ("kind", "time_ms", "role", "name", "outcome", "duration_ms", "input", "result", "error", "roles", "attempts", "session", "due_ms", "position", "key", "undone_ms")
+    __slots__ = ("kind", "time_ms", "role", "name", "outcome", "duration_ms", "input", "result", "error", "roles", "attempts", "session", "due_ms", "position", "key", "undone_ms", "compensation")
     KIND_FIELD_NUMBER: _ClassVar[int]
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     ROLE_FIELD_NUMBER: _ClassVar[int]
@@ -694,6 +694,7 @@ class AppTimelineEntry(_message.Message):
     POSITION_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     UNDONE_MS_FIELD_NUMBER: _ClassVar[int]
+    COMPENSATION_FIELD_NUMBER: _ClassVar[int]
     kind: AppTimelineKind
     time_ms: int
     role: str
@@ -710,7 +711,8 @@ class AppTimelineEntry(_message.Message):
     position: int
     key: str
     undone_ms: int
-    def __init__(self, kind: _Optional[_Union[AppTimelineKind, str]] = ..., time_ms: _Optional[int] = ..., role: _Optional[str] = ..., name: _Optional[str] = ..., outcome: _Optional[_Union[AppOutcome, str]] = ..., duration_ms: _Optional[int] = ..., input: _Optional[str] = ..., result: _Optional[str] = ..., error: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., attempts: _Optional[_Iterable[_Union[AppAttempt, _Mapping]]] = ..., session: _Optional[str] = ..., due_ms: _Optional[int] = ..., position: _Optional[int] = ..., key: _Optional[str] = ..., undone_ms: _Optional[int] = ...) -> None: ...
+    compensation: bool
+    def __init__(self, kind: _Optional[_Union[AppTimelineKind, str]] = ..., time_ms: _Optional[int] = ..., role: _Optional[str] = ..., name: _Optional[str] = ..., outcome: _Optional[_Union[AppOutcome, str]] = ..., duration_ms: _Optional[int] = ..., input: _Optional[str] = ..., result: _Optional[str] = ..., error: _Optional[str] = ..., roles: _Optional[_Iterable[str]] = ..., attempts: _Optional[_Iterable[_Union[AppAttempt, _Mapping]]] = ..., session: _Optional[str] = ..., due_ms: _Optional[int] = ..., position: _Optional[int] = ..., key: _Optional[str] = ..., undone_ms: _Optional[int] = ..., compensation: _Optional[bool] = ...) -> None: ...
 
 class AppAttempt(_message.Message):
     __slots__ = ("number", "time_ms", "duration_ms", "outcome", "error")
@@ -737,13 +739,15 @@ class AppRoleGraph(_message.Message):
     def __init__(self, role: _Optional[str] = ..., edges: _Optional[_Iterable[_Union[AppGraphEdge, _Mapping]]] = ..., places: _Optional[_Iterable[_Union[AppRolePlace, _Mapping]]] = ...) -> None: ...
 
 class AppGraphEdge(_message.Message):
-    __slots__ = ("to", "text")
+    __slots__ = ("to", "text", "parallel")
     FROM_FIELD_NUMBER: _ClassVar[int]
     TO_FIELD_NUMBER: _ClassVar[int]
     TEXT_FIELD_NUMBER: _ClassVar[int]
+    PARALLEL_FIELD_NUMBER: _ClassVar[int]
     to: int
     text: str
-    def __init__(self, to: _Optional[int] = ..., text: _Optional[str] = ..., **kwargs) -> None: ...
+    parallel: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, to: _Optional[int] = ..., text: _Optional[str] = ..., parallel: _Optional[_Iterable[str]] = ..., **kwargs) -> None: ...
 
 class AppRolePlace(_message.Message):
     __slots__ = ("state", "roles", "next", "sends")

@@ -1,5 +1,7 @@
 """Resource limits and secrets of an app's roles."""
 
+import contextlib
+import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -14,7 +16,13 @@ TOKEN = "sk-4f1c9a7e2b8d6035"
 
 
 def files_with_the_token(directory):
-    return [file for file in directory.rglob("*") if file.is_file() and TOKEN.encode() in file.read_bytes()]
+    files = []
+    for file in (Path(parent, name) for parent, _, names in os.walk(directory) for name in names):
+        # The cluster may delete a file meanwhile.
+        with contextlib.suppress(FileNotFoundError):
+            if file.is_file() and TOKEN.encode() in file.read_bytes():
+                files.append(file)
+    return files
 
 
 def paused(handle):

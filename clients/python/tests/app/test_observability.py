@@ -133,6 +133,15 @@ def test_the_graph_shows_where_each_role_is(waiting):
     assert [edge["text"] for edge in graphs["shop"]["edges"] if edge["to"] == here] == ["send review to manager"]
 
 
+def test_an_edge_lists_the_actions_of_parallel_branches(cluster):
+    cluster.deploy(HERE / "observed" / "survey.py")
+    with cluster.client() as client:
+        client.start("survey", id="survey")
+    graphs = {graph["role"]: graph for graph in timeline(cluster, "survey")["graphs"]}
+    assert [edge["parallel"] for edge in graphs["main"]["edges"]] == [["receive no from right", "receive yes from left"]]
+    assert [edge["parallel"] for edge in graphs["left"]["edges"]] == [[]]
+
+
 def test_one_trace_leads_from_the_request_through_a_crash_to_the_childs_step(collector, waiting):
     [request] = [span for span in collector.spans if span.name == "POST /orders"]
     spans = {span.span_id: span for span in collector.spans if span.trace_id == request.trace_id}
@@ -209,7 +218,8 @@ def test_what_a_rollback_undoes_is_marked(cluster, tmp_path):
     assert [int(it["payload"]) for it in tasks if "undone_ms" not in it] == plans
     assert {it["undone_ms"] for it in tasks if "undone_ms" in it} == {recovery["time_ms"]}
     undone = [it["result"] for it in entries if it.get("name") == "reserve" and "undone_ms" in it]
-    compensations = [it for it in entries if it.get("name") == "compensate reserve"]
+    compensations = [it for it in entries if it.get("compensation")]
+    assert {it["name"] for it in compensations} == {"compensate reserve"}
     assert [(it["arguments"].split(",")[0], it["outcome"]) for it in compensations] == [
         (plan, "succeeded") for plan in reversed(undone)
     ]

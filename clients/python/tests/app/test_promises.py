@@ -7,7 +7,8 @@ import sys
 from pathlib import Path
 
 import pytest
-from cluster import TIMEOUT, Cluster, until
+from cluster import TIMEOUT, until
+from test_operations import Monitored
 
 from rekindle import ClientError, InvalidRequest
 from rekindle.loader import load
@@ -17,7 +18,7 @@ PROGRAMS = Path(__file__).parent / "workflows"
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with Cluster(tmp_path_factory.mktemp("promises"), nodes=1) as cluster, cluster.client() as cluster.admin:
+    with Monitored(tmp_path_factory.mktemp("promises"), nodes=1) as cluster, cluster.client() as cluster.admin:
         (cluster.directory / "app").mkdir()
         deploy(cluster)
         yield cluster
@@ -76,7 +77,7 @@ def test_no_rollback_undoes_a_reply_that_a_client_has(cluster, tmp_path):
 
 def test_the_dead_letters_of_a_map_are_counted(cluster):
     assert len(cluster.admin.start("promises.invert", [0, 1, 0, 0, 2]).result(TIMEOUT)["dead_letters"]) == 3
-    assert cluster.metrics(1)['rekindle_app_dead_letters_total{app="promises"}'] == 3
+    until(lambda: cluster.metrics(1).get('rekindle_app_dead_letters_total{app="promises"}') == 3)
 
 
 def test_an_upgrade_without_a_replay_says_so(cluster, tmp_path, caplog):

@@ -36,10 +36,10 @@ class Hosts(Cluster):
 
 
 class Job:
-    def __init__(self, client, directory, trainers):
+    def __init__(self, client, directory, trainers, key=None):
         directory.mkdir()
         self.directory, self.trainers = directory, range(1, trainers + 1)
-        self.session = client.start("rounds", directory, id=directory.name, sizes={"trainer": trainers})
+        self.session = client.start("rounds", directory, id=directory.name, sizes={"trainer": trainers}, key=key)
 
     def starts(self, trainer, count=1):
         """Waits until a trainer has started so many times."""
@@ -157,6 +157,19 @@ def test_a_draining_agent_gives_up_its_roles_after_their_steps(running):
     assert hosts.processes["b"].wait(TIMEOUT) == 0
     job.finish()
     assert (len(job.starts(local)), job.session.status().recoveries) == (1, [])
+
+
+def test_the_key_of_a_terminated_session_is_freed_by_all_its_agents(tmp_path):
+    with Hosts(tmp_path) as hosts, hosts.client() as client:
+        hosts.add("a", "--resource", "gpu=1", "--label", "head")
+        hosts.add("b", "--resource", "gpu=1")
+        hosts.deploy(variant(tmp_path, "spread=True", "spread=True, max_concurrent_per_key=1"))
+        first, second = (Job(client, tmp_path / name, 2, key="ann") for name in ("first", "second"))
+        remote = first.starts(first.trainer_on("b"))[0]
+        first.session.terminate()
+        until(lambda: second.session.status() == "running")
+        assert not Path("/proc", remote.pid).exists()
+        second.finish()
 
 
 def test_voting_copies_run_on_different_agents(tmp_path):

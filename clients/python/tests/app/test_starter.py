@@ -1,12 +1,13 @@
 """`rekindle demo` and `rekindle init`, with nothing installed but the binary."""
 
 import json
+import shutil
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
-from dev_cluster import binary, cli, environment
+from dev_cluster import PACKAGE, binary, cli, environment
 
 TEMPLATES = Path(__file__).resolve().parents[4] / "cli/templates"
 
@@ -18,6 +19,14 @@ def test_the_demo_recovers_without_python(tmp_path):
     [recovery] = summary["recoveries"]
     assert recovery["restarted"] == sorted(recovery["line"]) == ["bank", "ledger"]
     assert recovery["untouched"] == recovery["unaffected"] == ["shop", "warehouse"]
+    # Each of the four channels carries 12 orders and a last message.
+    assert {role: done["events"] for role, done in summary["done"].items()} == dict.fromkeys(
+        ["shop", "warehouse", "bank", "ledger"], 26
+    )
+    assert 0 < recovery["detected_ms"] <= recovery["decided_ms"] <= recovery["resumed_ms"] <= summary["duration_ms"]
+    assert {recovery["opened_by"], recovery["decided_by"], recovery["resumed_by"]} <= {1, 2, 3}
+    assert [undone["checkpoints"] for undone in recovery["undone"].values()] == [0, 0]
+    assert [failed["last_words"] for failed in recovery["failed"]] == [""]
     assert not list(tmp_path.iterdir())
 
 
@@ -32,6 +41,13 @@ def test_a_new_project_runs_without_the_package_and_passes_its_tests(tmp_path, t
     pytest_command = [sys.executable, "-m", "pytest", project]
     tested = subprocess.run(pytest_command, env=environment(REKINDLE=binary()), capture_output=True, text=True)
     assert tested.returncode == 0, tested.stdout
+
+
+def test_an_installed_package_without_schemas_is_not_asked_for_them(tmp_path):
+    earlier = tmp_path / "packages"
+    shutil.copytree(PACKAGE / "rekindle", earlier / "rekindle", ignore=shutil.ignore_patterns("interface.py"))
+    created = json.loads(cli("init", tmp_path / "hello", "-o", "json").stdout)
+    assert json.loads(cli("run", created["file"], PYTHONPATH=str(earlier)).stdout)
 
 
 @pytest.mark.parametrize("template", ["agent-team", "support-chat"])

@@ -191,8 +191,7 @@ async fn describe_python(target: &Target, out: &Path, variables: &Variables) -> 
     let mut command =
         python.command(&[OsStr::new("describe"), target.file.as_os_str(), OsStr::new("--out"), out.as_os_str()])?;
     command.args(target.flags()).current_dir(target.working_directory());
-    // A variable, unlike a flag, does no harm to an earlier release of the package.
-    command.env("REKINDLE_DESCRIBE_SCHEMAS", "1");
+    command.args(python.describes_schemas().then_some("--schemas"));
     python.output(command).await.map(drop)
 }
 

@@ -58,6 +58,11 @@ impl Python {
         Python { variables: variables.clone(), ..self }
     }
 
+    /// Whether `describe` takes `--schemas`.
+    pub(super) fn describes_schemas(&self) -> bool {
+        self.interpreter.describes_schemas()
+    }
+
     /// `python -m rekindle ARGUMENTS`, which calls this executable to read protocols.
     pub fn command(&self, arguments: &[&OsStr]) -> Result<Command> {
         let executable = std::env::current_exe().context("cannot find this executable")?;

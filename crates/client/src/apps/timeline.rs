@@ -36,6 +36,7 @@ fn entry(it: &v1::AppTimelineEntry) -> Json {
         v1::AppTimelineKind::Step => json!({
             "role": it.role, "name": it.name, "outcome": outcome, "duration_ms": it.duration_ms, "arguments": input, "key": it.key,
             "result": result, "error": error, "attempts": it.attempts.iter().map(attempt).collect::<Vec<_>>(),
+            "compensation": it.compensation,
         }),
         v1::AppTimelineKind::Message => json!({"role": it.role, "name": it.name, "to": it.roles, "payload": input}),
         v1::AppTimelineKind::Signal => json!({"role": it.role, "name": it.name, "payload": input}),
@@ -57,7 +58,8 @@ fn entry(it: &v1::AppTimelineEntry) -> Json {
 }
 
 fn graph(it: &v1::AppRoleGraph) -> Json {
-    let edges = it.edges.iter().map(|it| json!({"from": it.from, "to": it.to, "text": it.text}));
+    let edges =
+        it.edges.iter().map(|it| json!({"from": it.from, "to": it.to, "text": it.text, "parallel": it.parallel}));
     let places =
         it.places.iter().map(|it| json!({"state": it.state, "roles": it.roles, "next": it.next, "sends": it.sends}));
     json!({"role": it.role, "edges": edges.collect::<Vec<_>>(), "places": places.collect::<Vec<_>>()})

@@ -75,7 +75,7 @@ pub(super) fn last_words(words: &str) -> Option<impl Iterator<Item = String> + '
     (lines > 0).then(|| newest.map(|line| format!("              | {}", shown(line))))
 }
 
-fn seconds(ms: u64) -> String {
+pub(super) fn seconds(ms: u64) -> String {
     format!("{:>4}.{:03} s", ms / 1000, ms % 1000)
 }
 

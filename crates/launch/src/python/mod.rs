@@ -35,10 +35,12 @@ const METADATA: (&str, &str) = (
 const PROBE_SCRIPT: &str = "\
 import sys
 sys.path = [entry for entry in sys.path if entry]
-import importlib.util
+import importlib.machinery, importlib.util
 spec = importlib.util.find_spec('rekindle')
 base = getattr(sys, '_base_executable', sys.executable)
-print('', base, sys.version_info[0], sys.version_info[1], int(bool(spec and spec.origin)), sep='\\n')";
+has_package = bool(spec and spec.origin)
+has_schemas = not has_package or importlib.machinery.PathFinder.find_spec('interface', spec.submodule_search_locations or [])
+print('', base, sys.version_info[0], sys.version_info[1], int(has_package), int(bool(has_schemas)), sep='\\n')";
 const MIN_PYTHON_VERSION: (u32, u32) = (3, 10);
 
 /// Registers the files of the `rekindle` package. The binary embeds them, so that an edit of the package recompiles no library.
@@ -55,6 +57,7 @@ pub struct Interpreter {
     version: (u32, u32),
     /// The carried package, if the interpreter has none.
     package: Option<Entry>,
+    describes_schemas: bool,
     /// The virtual environment, if it is one of the cache.
     environment: Option<Entry>,
     /// The directories from which the project's own packages are imported.
@@ -71,8 +74,9 @@ impl Interpreter {
         let output = output.map_err(|error| io::Error::new(error.kind(), format!("cannot run {name}: {error}")))?;
         let printed = String::from_utf8_lossy(&output.stdout);
         // `sitecustomize` may print before the probe does.
-        let lines: Vec<&str> = printed.lines().rev().take(4).collect();
-        let (true, &[has_package, minor, major, base]) = (output.status.success(), lines.as_slice()) else {
+        let lines: Vec<&str> = printed.lines().rev().take(5).collect();
+        let (true, &[has_schemas, has_package, minor, major, base]) = (output.status.success(), lines.as_slice())
+        else {
             let stderr = String::from_utf8_lossy(&output.stderr);
             return Err(io::Error::other(format!("{name} is not a working Python 3: {}", stderr.trim())));
         };
@@ -81,8 +85,16 @@ impl Interpreter {
             return Err(io::Error::other(format!("{name} is Python {major}.{minor}, and apps need 3.10 or later")));
         }
         let package = (has_package != "1").then(|| package(cache)).transpose()?;
-        let (program, base) = (program.to_owned(), base.into());
-        Ok(Interpreter { program, base, version, package, environment: None, sources: Vec::new(), _metadata: None })
+        Ok(Interpreter {
+            program: program.to_owned(),
+            base: base.into(),
+            version,
+            package,
+            describes_schemas: has_schemas == "1",
+            environment: None,
+            sources: Vec::new(),
+            _metadata: None,
+        })
     }
 
     /// Makes the project importable, as an editable installation would. That needs no build backend, and revisions that differ
@@ -109,6 +121,11 @@ impl Interpreter {
 
     pub fn program(&self) -> &Path {
         &self.program
+    }
+
+    /// False if its installed `rekindle` package is of a release that cannot describe an app's schemas.
+    pub fn describes_schemas(&self) -> bool {
+        self.describes_schemas
     }
 
     /// What its processes need besides `variables`.

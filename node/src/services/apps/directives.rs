@@ -64,6 +64,7 @@ impl Directives {
                     ToAgent::Assign(assignment)
                 },
             );
+            directives.extend(session.relocation_directive());
         }
         directives
     }

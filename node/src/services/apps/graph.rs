@@ -61,11 +61,12 @@ fn edges(network: &Network, role: &Participant, states: &[StateId]) -> Vec<v1::A
             if let Some(fallback) = node.fallbacks.iter().find(|it| it.sends.first() == Some(&edge.action)) {
                 text = format!("{}: {text}", fallback.trigger.source());
             }
-            edges.push(v1::AppGraphEdge { from, to: number(states, edge.to), text });
+            edges.push(v1::AppGraphEdge { from, to: number(states, edge.to), text, parallel: Vec::new() });
         }
         for fork in &node.forks {
-            let text = format!("in parallel: {}", describe(network, actions_in(role, fork)).join("; "));
-            edges.push(v1::AppGraphEdge { from, to: number(states, fork.join), text });
+            let parallel = describe(network, actions_in(role, fork));
+            let text = format!("in parallel: {}", parallel.join("; "));
+            edges.push(v1::AppGraphEdge { from, to: number(states, fork.join), text, parallel });
         }
     }
     edges

@@ -145,7 +145,7 @@ impl AgentStream {
                     replica.apps().streams.push(session, event, replica.now());
                     replica.apps().touch(session);
                 }
-                ToLeader::Vacated(session) => commands.push(AppCommand::Vacated(session)),
+                ToLeader::Vacated(session) => commands.push(AppCommand::Vacated(session, self.host.clone())),
                 ToLeader::Resources(resources) => self.mailbox.declare(resources),
                 ToLeader::Draining(draining) => replica.apps().set_draining(&self.mailbox, draining),
                 ToLeader::Finding { revision, session, finding } => {

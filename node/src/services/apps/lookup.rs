@@ -19,13 +19,17 @@ use super::graph;
 use crate::services::archived::unreadable;
 use crate::services::cluster::ClusterService;
 
-pub(super) enum Found {
+pub(in crate::services) enum Found {
     Unfinished(SessionRef, Revision),
     Finished(Box<(Summary, Details)>),
 }
 
 /// With a generation, a later session of the same id does not count.
-pub(super) fn find(cluster: &ClusterService, id: &SessionId, only: Option<Generation>) -> Result<Found, RequestError> {
+pub(in crate::services) fn find(
+    cluster: &ClusterService,
+    id: &SessionId,
+    only: Option<Generation>,
+) -> Result<Found, RequestError> {
     let unknown = || RequestError::from(Refusal::UnknownSession(SessionId(excerpt(&id.0, limits::ID_BYTES))));
     let is_meant = |generation: Generation| only.is_none_or(|only| only == generation);
     let generation = {
@@ -73,7 +77,7 @@ impl Found {
         }
     }
 
-    pub(super) fn summary(&self) -> Summary {
+    pub(in crate::services) fn summary(&self) -> Summary {
         match self {
             Found::Unfinished(session, revision) => Summary::of(session, revision),
             Found::Finished(record) => record.0.clone(),

@@ -8,14 +8,15 @@ mod graph;
 pub(crate) mod hosts;
 mod interface;
 mod listing;
-mod lookup;
+pub(super) mod lookup;
 pub(crate) mod manifest;
 mod placement;
+pub(super) mod relocation;
 mod rewinds;
 mod schedule_control;
 pub(crate) mod scheduler;
 mod schedules;
-mod search;
+pub(super) mod search;
 mod signals;
 pub(crate) mod sizes;
 mod snapshots;
@@ -35,6 +36,7 @@ use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, SignalR
 use rekindle_statemachine::apps::extensions::StartExtension;
 use rekindle_statemachine::apps::flow::{Debounce, Flow};
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::saved::Restore;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::command::{Command, Reply};
@@ -105,7 +107,11 @@ impl v1::applications_server::Applications for AppsService {
         let mut spec = manifest::revision(&self.cluster, &caller, request).await?;
         interface::attach(&self.cluster, &mut spec, schemas)?;
         let app = spec.app.clone();
-        let commit = |spec| self.commit(&caller, None, AppCommand::Deploy(Arc::new(spec)));
+        // A rejected entry stays in the log, and this one's environment may hold the value of a secret.
+        let commit = |spec: RevisionSpec| async {
+            spec.check()?;
+            self.commit(&caller, None, AppCommand::Deploy(Arc::new(spec))).await
+        };
         match values::commit_revision(&self.cluster, spec, commit).await? {
             AppReply::Deployed { revision, created } => Ok(Response::new(v1::DeployReply { app, revision, created })),
             other => Err(Status::internal(format!("unexpected reply to a deployment: {other:?}"))),

@@ -12,7 +12,7 @@ use rekindle_statemachine::apps::resources::{self, Resources};
 use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::apps::spread::{self, Place, Seat, Share};
-use rekindle_statemachine::ids::{SessionId, SessionSecret};
+use rekindle_statemachine::ids::{AgentId, SessionId, SessionSecret};
 
 use super::spreading::{Target, distribute, subtract};
 use crate::state::app_hub::Offer;
@@ -60,6 +60,10 @@ impl Candidate {
         self.free(state).is_none_or(|free| demand.iter().all(|(name, count)| free.get(name) >= Some(count)))
     }
 
+    fn is(&self, agent: Option<&AgentId>) -> bool {
+        Some(&self.offer.host.agent) == agent
+    }
+
     /// An agent that accepts every demand also ignores labels.
     fn has_labels(&self, state: &StateMachine, roles: &[RoleSettings]) -> bool {
         let has = |label| state.agent(&self.offer.host.agent).is_some_and(|agent| agent.traits.labels.contains(label));
@@ -85,24 +89,46 @@ impl<'a> Placement<'a> {
 
     /// The least loaded agent that accepts a session without resources.
     pub(super) fn choose(&mut self, session: &SessionId) -> Option<Host> {
-        self.choose_for(session, &[])
+        self.choose_for(session, &[], None)
     }
 
-    fn choose_for(&mut self, session: &SessionId, roles: &[RoleSettings]) -> Option<Host> {
+    fn choose_for(&mut self, session: &SessionId, roles: &[RoleSettings], wanted: Option<&AgentId>) -> Option<Host> {
         let state = self.state;
-        let able =
-            self.agents.iter_mut().filter(|it| state.accepts(&it.offer.host, session) && it.has_labels(state, roles));
-        let agent = able.min_by_key(|agent| agent.load).filter(|agent| agent.load < SESSIONS_PER_AGENT)?;
+        let able = self.agents.iter_mut().filter(|it| it.load < SESSIONS_PER_AGENT);
+        let able = able.filter(|it| state.accepts(&it.offer.host, session) && it.has_labels(state, roles));
+        let agent = able.min_by_key(|agent| (!agent.is(wanted), agent.load))?;
         agent.load += 1;
         Some(agent.offer.host.clone())
     }
 
+    /// The least loaded agent that could take a role now, with the rest of its session unless that is spread.
+    pub(super) fn destination(
+        mut self,
+        session: &AppSession,
+        role: &str,
+        is_allowed: impl Fn(&Host) -> bool,
+    ) -> Option<Host> {
+        let (state, spec) = (self.state, self.state.apps().spec_of(session));
+        let (roles, demand) = match spec.settings(role).filter(|_| spec.spread.is_some()) {
+            Some(settings) => (std::slice::from_ref(settings), settings.resources.clone()),
+            None => (&spec.roles[..], demand_of(state, session)),
+        };
+        self.agents.retain_mut(|it| {
+            let accepts = is_allowed(&it.offer.host) && state.accepts(&it.offer.host, &session.id);
+            accepts && it.has_labels(state, roles) && it.fits(state, &demand)
+        });
+        let load = |agent: &Candidate| agent.load + state.app_index().delegations(&agent.offer.host);
+        self.agents.into_iter().min_by_key(load).map(|agent| agent.offer.host)
+    }
+
     /// A session with resources goes to the fullest agent on which it fits, which keeps the others free for larger ones.
+    /// The destination of a move comes first, if it can still take the session.
     pub(super) fn place(&mut self, session: &AppSession) -> Option<Host> {
         let (state, demand) = (self.state, demand_of(self.state, session));
         let roles = &state.apps().spec_of(session).roles;
+        let wanted = session.destinations().next().map(|(_, agent)| agent);
         if demand.is_empty() {
-            return self.choose_for(&session.id, roles);
+            return self.choose_for(&session.id, roles, wanted);
         }
         if self.unmet.contains(&demand) {
             return None;
@@ -118,7 +144,8 @@ impl<'a> Placement<'a> {
         };
         let able =
             fitting.into_iter().filter(|it| it.load < SESSIONS_PER_AGENT && state.accepts(&it.offer.host, &session.id));
-        let agent = able.filter(|it| it.has_labels(state, roles)).min_by_key(|agent| (spare(agent), agent.load))?;
+        let able = able.filter(|it| it.has_labels(state, roles));
+        let agent = able.min_by_key(|agent| (!agent.is(wanted), spare(agent), agent.load))?;
         agent.load += 1;
         if let Some(free) = &mut agent.free {
             subtract(free, &demand);
@@ -145,11 +172,15 @@ impl<'a> Placement<'a> {
             agents.push((candidate, &agent.address));
         }
         let target_of = |host: &Host| agents.iter().position(|(candidate, _)| candidate.offer.host == *host);
+        let wanted: BTreeMap<_, _> = session.destinations().filter(|_| is_new).collect();
         let (mut placed, mut open) = (Vec::new(), Vec::new());
         for (seat, role) in spread::seats(spec, session.network(spec)) {
             match session.host_of(seat) {
                 Some(host) => placed.push((seat, role, target_of(host))),
-                None => open.push((seat, role, None)),
+                None => {
+                    let agent = wanted.get(&seat.role);
+                    open.push((seat, role, agent.and_then(|it| agents.iter().position(|(to, _)| to.is(Some(it))))));
+                }
             }
         }
         let chosen = distribute(&targets, label, &placed, &open);

@@ -26,7 +26,7 @@ const MAX_EXAMINED: usize = 200_000;
 /// Summaries that a scan reads at once.
 const SCAN_BATCH_SIZE: usize = 1_000;
 
-pub(super) async fn sessions(
+pub(in crate::services) async fn sessions(
     cluster: &ClusterService,
     access: Access,
     mut request: v1::AppListRequest,

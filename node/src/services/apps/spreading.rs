@@ -70,7 +70,8 @@ impl<'a> DomainCounts<'a> {
     }
 }
 
-/// Gives a target to each of the `open` seats that fits somewhere. `placed` are the session's other seats.
+/// Gives a target to each of the `open` seats that fits somewhere. `placed` are the session's other seats. An open seat that has a
+/// target prefers that one.
 ///
 /// An even distribution can leave no agent with enough for a seat that a tight one has room for, so that is tried next.
 pub(super) fn distribute<'a>(
@@ -103,16 +104,24 @@ fn attempt<'a>(
     }
     // The most constrained seats choose first.
     let amount = |role: &RoleSettings| role.resources.values().map(|count| u64::from(*count)).sum::<u64>();
-    open.sort_by_key(|(_, role, _)| Reverse((role.labels.len(), amount(role))));
+    open.sort_by_key(|(_, role, wanted)| Reverse((wanted.is_some() && !is_tight, role.labels.len(), amount(role))));
     let mut full: Option<&str> = None;
     for (seat, role, chosen) in &mut open {
-        let (seat, role) = (*seat, *role);
+        let (seat, role, wanted) = (*seat, *role, chosen.take().filter(|_| !is_tight));
         if full == Some(&role.name) {
             continue;
         }
         let rank = |(at, target): &(usize, &Target<'_>)| {
             let [[copies, rest @ ..], on_agent] = levels.each_ref().map(|level| level.near(*at, seat, role));
-            (is_tight.then(|| target.spare(role)), copies, on_agent[0], rest, on_agent, target.load)
+            (
+                wanted != Some(*at),
+                is_tight.then(|| target.spare(role)),
+                copies,
+                on_agent[0],
+                rest,
+                on_agent,
+                target.load,
+            )
         };
         *chosen = targets.iter().enumerate().filter(|(_, target)| target.fits(role)).min_by_key(rank).map(|(at, _)| at);
         let Some(at) = *chosen else {
@@ -182,6 +191,15 @@ mod tests {
         let (any, fast) = (role("any", 1, ""), role("fast", 1, "ssd"));
         assert_eq!(chosen(&[(1, "ssd"), (1, "")], "host", &[(0, 0, &any), (1, 0, &fast)]), [Some(1), Some(0)]);
         assert_eq!(chosen(&[(1, "")], "host", &[(0, 0, &fast)]), [None]);
+    }
+
+    #[test]
+    fn a_seat_goes_to_the_agent_that_it_prefers_if_it_fits_there() {
+        let (none, trainer) = (labels(""), role("trainer", 1, ""));
+        let target = |gpus| Target { labels: &none, free: Some([("gpu".to_owned(), gpus)].into()), load: 0 };
+        let open = [0, 1, 2].map(|id| (Seat { role: RoleId(id), copy: 0 }, &trainer, Some(1)));
+        let chosen = distribute(&[target(3), target(2)], "host", &[], &open);
+        assert_eq!(chosen.into_iter().map(|(_, _, target)| target).collect::<Vec<_>>(), [Some(1), Some(1), Some(0)]);
     }
 
     #[test]

@@ -1,7 +1,9 @@
 //! A terminated session keeps its key and its permits while its steps may still run.
 //!
-//! Termination finishes a session at once, and its agent learns of that later. The remnant lasts until the agent confirms that no code
-//! of the session runs, or loses its lease.
+//! Termination finishes a session at once, and its agents learn of that later. The remnant lasts until each of them has confirmed that no
+//! code of the session runs, or has lost its lease.
+
+use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
@@ -12,7 +14,8 @@ use crate::ids::Generation;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Remnant {
-    host: Host,
+    /// The agents that have yet to confirm. Never empty.
+    hosts: BTreeSet<Host>,
     app: String,
     workflow: String,
     /// Set if `max_concurrent_per_key` applies to it.
@@ -33,38 +36,50 @@ impl Remnant {
 }
 
 impl Apps {
-    /// The terminated sessions that still hold a key or a permit, with the agents that ran them.
+    /// The terminated sessions that still hold a key or a permit, once for each agent that may still run their code.
     pub fn remnants(&self) -> impl Iterator<Item = (Generation, &Host)> {
-        self.extension.remnants.iter().map(|(session, remnant)| (*session, &remnant.host))
+        self.extension.remnants.iter().flat_map(|(session, remnant)| remnant.hosts.iter().map(|host| (*session, host)))
     }
 
     /// Whether a terminated session holds a key or a permit until this agent has stopped it.
     pub fn has_remnant(&self, session: Generation, host: &Host) -> bool {
-        self.extension.remnants.get(&session).is_some_and(|remnant| remnant.host == *host)
+        self.extension.remnants.get(&session).is_some_and(|remnant| remnant.hosts.contains(host))
     }
 }
 
 /// Precedes the termination of a session.
 pub(in crate::apps) fn leave(context: &mut ApplyContext<'_>, generation: Generation) {
     let Some(session) = context.state.session(generation) else { return };
-    let Some((host, flow)) = session.host().zip(session.extension.flow.as_deref()) else { return };
+    let Some(flow) = session.extension.flow.as_deref() else { return };
+    let delegates = session.delegations().iter().map(|delegation| &delegation.share.host);
     let held = flow.permits.iter().filter(|permit| permit.stage != Stage::Waiting);
     let remnant = Remnant {
-        host: host.clone(),
+        hosts: session.host().into_iter().chain(delegates).cloned().collect(),
         app: context.state.spec_of(session).app.clone(),
         workflow: session.extension.workflow.clone(),
         key: flow.max_concurrent_per_key.map(|_| session.lane()),
         limits: held.map(|permit| permit.limit.clone()).collect(),
     };
-    if remnant.key.is_some() || !remnant.limits.is_empty() {
+    if !remnant.hosts.is_empty() && (remnant.key.is_some() || !remnant.limits.is_empty()) {
         remnant.count(context.index, true);
         context.state.extension.remnants.insert(generation, remnant);
     }
 }
 
-/// No code of the session runs any more.
-pub(in crate::apps) fn clear(context: &mut ApplyContext<'_>, generation: Generation) -> Result<AppReply, Refusal> {
-    let remnant = context.state.extension.remnants.remove(&generation).ok_or(Refusal::Stale)?;
-    remnant.count(context.index, false);
+/// No code of the session runs on this agent any more.
+pub(in crate::apps) fn clear(
+    context: &mut ApplyContext<'_>,
+    generation: Generation,
+    host: &Host,
+) -> Result<AppReply, Refusal> {
+    let remnants = &mut context.state.extension.remnants;
+    let remnant = remnants.get_mut(&generation).ok_or(Refusal::Stale)?;
+    if !remnant.hosts.remove(host) {
+        return Err(Refusal::Stale);
+    }
+    if remnant.hosts.is_empty() {
+        remnant.count(context.index, false);
+        remnants.remove(&generation);
+    }
     Ok(AppReply::Done)
 }

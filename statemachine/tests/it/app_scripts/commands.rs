@@ -9,13 +9,14 @@ use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::inbox::{Delivery, callback_name};
 use rekindle_statemachine::apps::journal::Report;
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::relocation::RelocationRequest;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec, Schedule};
 use rekindle_statemachine::apps::roles::{Hosting, ProtocolSource, RoleSettings};
 use rekindle_statemachine::apps::rollback::rewind::{Rewind, RewindRequest, Target};
 use rekindle_statemachine::apps::saved::{Restore, Saved};
 use rekindle_statemachine::apps::schedules::{ScheduleAction, ScheduleControl};
 use rekindle_statemachine::apps::spread::{Place, Seat, Share, Stage};
-use rekindle_statemachine::ids::{EntryTime, Epoch, SessionId, SessionSecret};
+use rekindle_statemachine::ids::{EntryTime, Epoch, Generation, SessionId, SessionSecret};
 use rekindle_statemachine::shared::Shared;
 
 use super::Script;
@@ -115,7 +116,16 @@ impl Script {
                 };
                 AppCommand::Schedule(Box::new(ScheduleControl { app: app(arguments), schedule: String::new(), action }))
             }
-            "vacated" => AppCommand::Vacated(*self.names.iter().rfind(|(_, name)| **name == id).expect("a session").0),
+            "vacated" => {
+                let last = *self.names.iter().rfind(|(_, name)| **name == id).expect("a session").0;
+                AppCommand::Vacated(last, self.host(required(arguments, "on")))
+            }
+            "restart" | "move" => {
+                let last = *self.names.iter().rfind(|(_, name)| **name == id).expect("a session").0;
+                let generation = arguments.number("generation").map_or(last, Generation);
+                let (role, to) = (required(arguments, "role"), arguments.word("to").map(|agent| self.host(agent)));
+                AppCommand::Relocate(Box::new(RelocationRequest { id, generation, role, to }))
+            }
             _ => self.about_unfinished(directive, input, &id, arguments),
         }
     }

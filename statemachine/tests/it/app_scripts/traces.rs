@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rekindle_statemachine::Applied;
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
-use rekindle_statemachine::apps::directive::Assignment;
+use rekindle_statemachine::apps::directive::{Assignment, ToAgent};
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::summary::{Details, Summary};
@@ -52,6 +52,7 @@ impl Script {
             AppEffect::Direct { host, session } => {
                 Some(format!("{} <- {} {}\n", host.agent, self.names[session], self.directive(host, *session)))
             }
+            AppEffect::Event(event) if self.watches => Some(format!("event: {} {:?}\n", event.id, event.kind)),
             AppEffect::History(HistoryWrite::Put { key, value }) => {
                 let summary: Summary = history::summary_generation(key).and_then(|_| history::decode(value).ok())?;
                 Some(format!("history: {} is {}\n", summary.id, status(&summary)))
@@ -84,6 +85,11 @@ impl Script {
             Some(child) => format!("child({} {})", child.id, child.status.name()),
             None => format!("fired({})", timer.key),
         }));
+        if let Some(ToAgent::Relocate { relocations, .. }) = session.relocation_directive() {
+            let name = |role| self.network(&session.id).role_name(role);
+            words.extend(relocations.restarts.iter().map(|(role, entry)| format!("restart({} #{entry})", name(*role))));
+            words.extend(relocations.destinations.iter().map(|(role, to)| format!("move({} to {to})", name(*role))));
+        }
         words.join(" ")
     }
 

@@ -137,8 +137,9 @@ impl Cluster {
     }
 
     pub(super) fn vacate(&mut self) {
-        for session in self.machine.apps().remnants().map(|(session, _)| session).collect::<Vec<_>>() {
-            self.apply(AppCommand::Vacated(session)).expect("a remnant");
+        let remnants = self.machine.apps().remnants();
+        for command in remnants.map(|(session, host)| AppCommand::Vacated(session, host.clone())).collect::<Vec<_>>() {
+            self.apply(command).expect("a remnant");
         }
     }
 

@@ -1,0 +1,24 @@
+//! The lookup with which every command for one session of either kind begins.
+
+use anyhow::Result;
+use rekindle_proto::v1;
+use rekindle_proto::v1::found_session::Kind;
+
+use super::{block_on, client};
+use crate::args::Global;
+
+/// The summary of an app's session.
+pub(super) struct FoundApp {
+    pub(super) summary: v1::AppSession,
+    /// 0 if the node is older than 0.3.0.
+    pub(super) generation: u64,
+}
+
+/// Fails if no session has the id, and returns `None` for that of a deployment file.
+pub(super) fn find(id: &str, stale: bool, global: &Global) -> Result<Option<FoundApp>> {
+    let found = block_on(async { Ok(client(global)?.find_session(id, stale).await?) })?;
+    Ok(match found.kind {
+        Some(Kind::App(summary)) => Some(FoundApp { summary, generation: found.generation }),
+        Some(Kind::Deployment(_)) | None => None,
+    })
+}

@@ -1,0 +1,50 @@
+//! An app session's event in a watch of many sessions. It has the keys of a deployment file's event of the same name.
+
+use rekindle_proto::v1::{self, AppEventKind};
+use serde_json::{Value, json};
+
+use super::text::seconds;
+use crate::apps::views::status_name;
+use crate::terminal::output::{Output, Tone, shown};
+
+pub(super) fn json(change: &v1::Change, event: &v1::AppEvent) -> Value {
+    let v1::AppEvent { app, generation, at_ms, agent, role, reason, .. } = event;
+    let mut line = match event.kind() {
+        AppEventKind::Started => json!({"event": "started"}),
+        AppEventKind::Running => json!({"event": "running", "agent": agent}),
+        AppEventKind::Waiting => json!({"event": "waiting"}),
+        AppEventKind::Recovery => {
+            json!({"event": "recovery", "cause": reason, "role": (!role.is_empty()).then_some(role)})
+        }
+        AppEventKind::Paused => json!({"event": "paused", "reason": reason}),
+        AppEventKind::Continued => json!({"event": "continued", "from_stable": false}),
+        AppEventKind::Ended => json!({"event": "ended", "outcome": status_name(event.outcome()), "reason": reason}),
+        AppEventKind::Unspecified => json!({"event": "unknown"}),
+    };
+    // App sessions do not number their events.
+    let numbers = [("revision", change.revision), ("generation", *generation), ("number", 0), ("at_ms", *at_ms)];
+    for (key, number) in numbers {
+        line[key] = number.into();
+    }
+    (line["session"], line["app"]) = (change.session.as_str().into(), app.as_str().into());
+    line
+}
+
+/// `None` for an event of a newer release.
+pub(super) fn text(event: &v1::AppEvent, output: &Output) -> Option<String> {
+    let reason = if event.reason.is_empty() { String::new() } else { format!(": {}", shown(&event.reason)) };
+    let body = match event.kind() {
+        AppEventKind::Started => format!("starting {}", shown(&event.app)),
+        AppEventKind::Running => format!("{} on {}", output.paint(Tone::Good, "running"), shown(&event.agent)),
+        AppEventKind::Waiting => "waiting".to_owned(),
+        AppEventKind::Recovery => output.paint(Tone::Change, "recovery") + &reason,
+        AppEventKind::Paused => output.paint(Tone::Bad, "paused") + &reason,
+        AppEventKind::Continued => "resumed".to_owned(),
+        AppEventKind::Ended => {
+            let tone = if event.outcome() == v1::AppStatus::Completed { Tone::Good } else { Tone::Bad };
+            output.paint(tone, status_name(event.outcome())) + &reason
+        }
+        AppEventKind::Unspecified => return None,
+    };
+    Some(format!("{}  {body}", output.paint(Tone::Dim, seconds(event.at_ms))))
+}

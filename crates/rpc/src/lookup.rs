@@ -1,0 +1,48 @@
+//! Finds and lists the sessions of both kinds. Only here does a client ask two services, and only of a node older than 0.3.0.
+
+use rekindle_proto::v1;
+use rekindle_proto::v1::found_session::Kind;
+use tonic::Code;
+
+use super::{Client, ClientError};
+
+fn has_code<T>(reply: &Result<T, ClientError>, expected: Code) -> bool {
+    matches!(reply, Err(ClientError::Refused { code, .. }) if *code == expected)
+}
+
+impl Client {
+    /// The summary of the session that has this id. A node older than 0.3.0 reports generation 0 for that of an app.
+    pub async fn find_session(&self, id: &str, stale: bool) -> Result<v1::FoundSession, ClientError> {
+        let request = v1::FindSessionRequest { session: id.to_owned(), stale };
+        let found =
+            self.read(stale, request, |mut node, request| async move { node.find_session(request).await }).await;
+        if has_code(&found, Code::Unimplemented) { self.find_at_older_node(id, stale).await } else { found }
+    }
+
+    async fn find_at_older_node(&self, id: &str, stale: bool) -> Result<v1::FoundSession, ClientError> {
+        let deployment = self.get_session(id, stale).await;
+        if has_code(&deployment, Code::NotFound) {
+            let app = self.get_app_session(id).await;
+            // Release 0.1.0 has no apps.
+            if !has_code(&app, Code::Unimplemented) {
+                return Ok(v1::FoundSession { kind: Some(Kind::App(app?)), generation: 0 });
+            }
+        }
+        let summary = deployment?.summary.unwrap_or_default();
+        Ok(v1::FoundSession { generation: summary.generation, kind: Some(Kind::Deployment(summary)) })
+    }
+
+    /// A page of app sessions, and the sessions of deployment files unless the filter is only for apps.
+    pub async fn list_sessions_with(&self, apps: v1::AppListRequest) -> Result<v1::ListSessionsReply, ClientError> {
+        let request = v1::ListSessionsRequest { stale: false, apps: Some(apps.clone()) };
+        let reply = self.read(false, request, |mut node, request| async move { node.list_sessions(request).await });
+        let mut reply = reply.await?;
+        if reply.apps.is_none() {
+            // An older node has ignored the field.
+            reply.sessions.retain(|_| !apps.is_only_for_apps());
+            let page = self.list_app_sessions(apps).await;
+            reply.apps = if has_code(&page, Code::Unimplemented) { None } else { Some(page?) };
+        }
+        Ok(reply)
+    }
+}

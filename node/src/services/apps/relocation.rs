@@ -1,0 +1,66 @@
+//! `RestartRole` and `MoveRole` for app sessions. The leader chooses the agent of a move, because only it knows the agents' resources.
+
+use rekindle_proto::status::RequestError;
+use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::command::{AppCommand, Host, Refusal};
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::relocation::RelocationRequest;
+use rekindle_statemachine::command::{Command, Rejection};
+use rekindle_statemachine::ids::{Generation, SessionId};
+use rekindle_statemachine::printable::excerpt;
+
+use super::placement::Placement;
+use crate::services::cluster::ClusterService;
+
+/// A role as a request names it.
+pub(in crate::services) struct NamedRole<'a> {
+    pub(in crate::services) id: SessionId,
+    /// 0 matches the session that has the id.
+    pub(in crate::services) generation: u64,
+    pub(in crate::services) role: &'a str,
+}
+
+impl NamedRole<'_> {
+    pub(in crate::services) fn restart(&self, cluster: &ClusterService) -> Result<Command, RequestError> {
+        self.command(&cluster.replica.state(), None)
+    }
+
+    /// An empty `agent` stands for any other one.
+    pub(in crate::services) fn move_to(&self, cluster: &ClusterService, agent: &str) -> Result<Command, RequestError> {
+        let (offers, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
+        let (session, role) = state.apps().role_to_relocate(&self.id, self.role)?;
+        let current = session.host_of_role(role);
+        if current.map_or("", |host| &host.agent.0) == agent {
+            // It is there already. Or it is on no agent, and then a restart changes nothing either.
+            return self.command(&state, current.cloned());
+        }
+        let is_allowed = |host: &Host| if agent.is_empty() { Some(host) != current } else { host.agent.0 == agent };
+        match Placement::new(&state, offers).destination(session, self.role, is_allowed) {
+            Some(to) => self.command(&state, Some(to)),
+            None if agent.is_empty() => Err(Rejection::NoOtherAgent { role: self.role.to_owned() }.into()),
+            None => Err(unfit(&state, self.role, agent).into()),
+        }
+    }
+
+    fn command(&self, state: &StateMachine, to: Option<Host>) -> Result<Command, RequestError> {
+        let (id, named) = (self.id.clone(), Generation(self.generation));
+        let generation = state.apps().role_to_relocate(&id, self.role)?.0.generation;
+        if ![Generation::UNNAMED, generation].contains(&named) {
+            return Err(Rejection::StaleGeneration { session: id, current: generation, named }.into());
+        }
+        let request = RelocationRequest { id, generation, role: self.role.to_owned(), to };
+        Ok(Command::App(AppCommand::Relocate(Box::new(request))))
+    }
+}
+
+fn unfit(state: &StateMachine, role: &str, agent: &str) -> Refusal {
+    let why = if state.agents().any(|known| known.id.0 == agent) {
+        "it takes no new sessions, or lacks the namespace, the labels or free resources"
+    } else {
+        "no such agent is running"
+    };
+    let agent = excerpt(agent, limits::NAME_BYTES);
+    Refusal::Invalid(format!(
+        "role `{role}` cannot move to `{agent}`: {why}\nhint: `rekindle agent list` shows the agents"
+    ))
+}
