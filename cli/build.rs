@@ -26,10 +26,10 @@ fn main() {
     write("python_package.rs", &embed(Path::new("../clients/python"), Path::new("../clients/python/rekindle")));
 }
 
-/// An expression for the files below `directory`, with their paths from `root`.
+/// A Rust expression that embeds the files below `directory`, with their paths relative to `root`.
 fn embed(root: &Path, directory: &Path) -> String {
     let row = |file: &PathBuf| {
-        // Not the directory, where bytecode appears. A new module changes the file that imports it.
+        // Watch each file, not the directory, where Python writes bytecode. A new module is noticed through the file that imports it.
         println!("cargo::rerun-if-changed={}", file.display());
         let relative = file.strip_prefix(root).expect("below the root").to_string_lossy();
         let path = format!("/{}", file.display());
@@ -70,7 +70,7 @@ fn checked_out_commit() -> Option<String> {
         return None;
     }
     let branch = git(&["symbolic-ref", "--quiet", "HEAD"]);
-    // A packed branch has no file until its next commit, which the reflog shows too.
+    // A packed branch has no ref file until its next commit, so watch the reflog too, which records that commit.
     for name in ["HEAD", "logs/HEAD"].into_iter().chain(branch.as_deref()) {
         // Cargo would rerun this script in every build for a path that does not exist.
         if let Some(path) = git(&["rev-parse", "--git-path", name]).filter(|path| Path::new(path).exists()) {

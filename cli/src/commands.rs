@@ -29,7 +29,7 @@ fn client(global: &Global) -> Result<Client> {
     client_of(&global.endpoints, global)
 }
 
-/// The same, for these nodes.
+/// Like [`client`], for the nodes at `endpoints`.
 fn client_of<S: AsRef<str>>(endpoints: impl IntoIterator<Item = S>, global: &Global) -> Result<Client> {
     Ok(Client::connect(endpoints)?.with_timeout(global.timeout).with_dialer(global.dialer()?))
 }

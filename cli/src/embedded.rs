@@ -1,8 +1,8 @@
-//! Files of the repository that the binary carries. `build.rs` lists them.
+//! Files of the repository that are embedded in the binary. `build.rs` lists them.
 
 use rekindle_agent::python::Files;
 
-/// For interpreters in which the package is not installed.
+/// The Python package, for interpreters in which it is not installed.
 pub(crate) static PYTHON_PACKAGE: Files = include!(concat!(env!("OUT_DIR"), "/python_package.rs"));
 
 /// The directories of `cli/templates` and some examples, by name.

@@ -22,7 +22,7 @@ use crate::args::{Cli, Command, Global, settings};
 /// Never returns: that would run C++ static destructors while other threads may still use a database.
 fn main() {
     let code = run();
-    // Commands flush their own output. A flush here would wait for a thread that is blocked on a reader who does not read.
+    // Commands flush their own output. A flush here could wait for a thread that is blocked on a stalled reader.
     // `ExitCode` does not reveal its number.
     rekindle_os::exit((0..=u8::MAX).find(|status| ExitCode::from(*status) == code).unwrap_or(1))
 }

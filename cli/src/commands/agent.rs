@@ -61,9 +61,9 @@ fn show(agent: &str, stale: bool, global: &Global, output: &Output) -> Result<Ex
         session: String,
         role: String,
         incarnation: u64,
-        /// What it waits for; empty if it can continue.
+        /// Why the role is blocked; empty if it can continue.
         waiting: String,
-        /// Why a drain does not move it.
+        /// Why a drain does not move the role.
         #[serde(skip_serializing_if = "String::is_empty")]
         stays: String,
     }

@@ -86,7 +86,7 @@ fn read_payload(what: &str, argument: Option<&str>) -> Result<Option<v1::Payload
     payload::from_json(Some(parse_json(what, &text, "; a file is @FILE")?), None)
 }
 
-/// `more` continues the hint for an error that has no better one.
+/// Parses the argument named `what`. `more` is appended to the default hint, used when the syntax error has no hint of its own.
 pub(super) fn parse_json<'a>(what: &str, text: &'a str, more: &str) -> Result<&'a RawValue> {
     serde_json::from_str(text).map_err(|error| {
         let problem = payload::syntax_error(text, &error);

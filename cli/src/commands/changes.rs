@@ -1,4 +1,4 @@
-//! `session watch --all` and `recovery watch`: what happens in many sessions, in the order of the log.
+//! `session watch --all` and `recovery watch`: the events of many sessions, in Raft log order.
 
 use std::process::ExitCode;
 

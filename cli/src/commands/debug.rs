@@ -1,4 +1,4 @@
-//! `rekindle debug bundle`: the answers of other commands, in one archive.
+//! `rekindle debug bundle`: the output of other commands, in one archive.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

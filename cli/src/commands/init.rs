@@ -26,7 +26,7 @@ pub(crate) fn run(Init { directory, template }: &Init, output: &Output) -> Resul
     }
     fs::create_dir_all(directory).with_context(|| format!("cannot create the directory {}", directory.display()))?;
     let app = app_name(&directory.canonicalize()?);
-    // A template that is also an example has its own name instead.
+    // A template that is also an example uses its own name in place of the placeholder.
     let has_placeholder = files.iter().any(|(_, content)| String::from_utf8_lossy(content).contains(PLACEHOLDER));
     let placeholder = if has_placeholder { PLACEHOLDER } else { template };
     let mut written: Vec<PathBuf> = Vec::new();
@@ -51,7 +51,7 @@ pub(crate) fn run(Init { directory, template }: &Init, output: &Output) -> Resul
     Ok(ExitCode::SUCCESS)
 }
 
-/// The directory's name, reduced to what names of apps and of packages allow.
+/// The directory's name, reduced to the characters that are valid in app and package names.
 fn app_name(directory: &Path) -> String {
     let name = directory.file_name().unwrap_or_default().to_string_lossy().to_ascii_lowercase();
     let words = name.split(|it: char| !it.is_ascii_alphanumeric() && it != '_').filter(|word| !word.is_empty());

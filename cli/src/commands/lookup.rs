@@ -1,4 +1,4 @@
-//! The lookup with which every command for one session of either kind begins.
+//! Looks up a session by id, so that a command can tell an app's session from a deployment file's.
 
 use anyhow::Result;
 use rekindle_proto::v1;
@@ -14,7 +14,7 @@ pub(super) struct FoundApp {
     pub(super) generation: u64,
 }
 
-/// Fails if no session has the id, and returns `None` for that of a deployment file.
+/// Fails if no session has the id, and returns `None` for the session of a deployment file.
 pub(super) fn find(id: &str, stale: bool, global: &Global) -> Result<Option<FoundApp>> {
     let found = block_on(async { Ok(client(global)?.find_session(id, stale).await?) })?;
     Ok(match found.kind {

@@ -142,7 +142,7 @@ fn shown(page: TcpListener, config: &NodeConfig, guarded: bool) -> Result<(TcpLi
     Ok((page, site))
 }
 
-/// A listener on all addresses is reached at the host of the node's endpoint.
+/// The web UI's URL. If it listens on all addresses, the URL uses the host of the node's endpoint.
 fn web_url(page: &TcpListener, endpoint: &str) -> Result<String> {
     let address = page.local_addr()?;
     Ok(match endpoint.rsplit_once(':').filter(|_| address.ip().is_unspecified()) {
@@ -151,7 +151,7 @@ fn web_url(page: &TcpListener, endpoint: &str) -> Result<String> {
     })
 }
 
-/// Who the node is: what it is told, or what the cluster says that it joins.
+/// Determines the node's identity: from `--id` and `--peers`, or else from the cluster that it joins.
 async fn identify(
     start: &NodeStart,
     address: SocketAddr,

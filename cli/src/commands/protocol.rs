@@ -43,7 +43,7 @@ pub(crate) fn run(protocol: Protocol, global: &Global, output: &Output) -> Resul
     Ok(ExitCode::SUCCESS)
 }
 
-/// Reads a module in order to show a protocol of it. A family without a size gets a small one, and a note says so.
+/// Reads a module to display one of its protocols. A family without a size gets a small default, which is reported in a note.
 pub(super) fn read(file: &Path, include: &[PathBuf], protocol: Option<&str>, sizes: &Sizes) -> Result<Program> {
     let program = protocols::read(file, include)?.map_err(protocols::invalid)?.with_sizes(sizes.by_family());
     let Some(typical) = program.typical_sizes(protocol) else { return Ok(program) };

@@ -86,7 +86,7 @@ fn explain(recovery: &v1::Recovery, session: &v1::Session, output: &Output) -> R
         reasons: Vec<Line<'a>>,
         /// The time from the crash until all roles resumed.
         took_ms: Option<u64>,
-        /// What it cost, and what fixed rules would have cost.
+        /// The cost of this recovery, and what fixed strategies such as all-for-one would have cost.
         strategies: Vec<Cost>,
     }
     #[derive(Serialize)]

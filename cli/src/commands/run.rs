@@ -3,8 +3,8 @@
 //! It starts a cluster of three nodes as child processes, and the agent in this process, with the workers below it. All
 //! of them exit when this process does, however it ends.
 //!
-//! The job does not depend on the reader of its output. A stalled reader misses lines and is told how many, a closed
-//! one stops nothing, and the exit status is the job's.
+//! The job does not depend on the reader of its output. A stalled reader misses lines, whose number is reported, and a closed
+//! pipe does not stop the job. The exit status is the job's.
 
 pub(super) mod data_dir;
 mod outputs;
@@ -150,7 +150,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
     }
 }
 
-/// Writes the summary after a signal, without waiting long for a reader that does not read.
+/// Writes the summary after a signal, waiting only briefly for a stalled reader.
 async fn abandon(summary: &Summary, (output, lines): (&Output, &Queue), signal: i32) -> Result<ExitCode> {
     lines.force_push(text_of(summary, output)?);
     drop(tokio::time::timeout(FLUSH_TIMEOUT, lines.flushed()).await);

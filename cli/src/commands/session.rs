@@ -53,7 +53,7 @@ pub(crate) fn run(session: &Session, global: &Global, output: &Output) -> Result
     }
 }
 
-/// The id in a command that is for one existing session of either kind.
+/// The session id, if the command targets one existing session of either kind.
 fn subject(command: &Session) -> Option<&str> {
     match command {
         Session::Show { session, .. }

@@ -99,7 +99,7 @@ fn nodes(hosts: &[String]) -> Vec<String> {
     }
 }
 
-/// The command of a further node: on loopback a fourth one, otherwise one on the host that was named last.
+/// The command that starts an additional node: on loopback a fourth one, otherwise one on the host that was named last.
 fn join_line(token: &Path, hosts: &[String]) -> String {
     let listen = match nodes(hosts).pop().filter(|_| !is_loopback(hosts)) {
         Some(last) => format!("0.0.0.0:7101 --advertise {last}"),

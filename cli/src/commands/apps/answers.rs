@@ -78,7 +78,7 @@ impl Answers {
         Ok(Answers { scripted: flags.iter().map(|text| Scripted::parse(text)).collect::<Result<_>>()?, has_web })
     }
 
-    /// Answers each question by its number, so that an answer never counts for a later one.
+    /// Answers each question by its number, so that an answer is never applied to a later question.
     pub(super) async fn serve(
         mut self,
         client: &Client,

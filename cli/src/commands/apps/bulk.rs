@@ -1,6 +1,6 @@
 //! One action on every session that matches the filters of `session list`.
 //!
-//! The sessions are listed first and then changed one by one, so a token reaches exactly the sessions that it could name.
+//! The sessions are listed first and then changed one by one, so a token has the same permissions as in single-session commands.
 
 use std::collections::BTreeMap;
 use std::process::ExitCode;
@@ -21,7 +21,7 @@ use crate::args::apps::{AppSession, Bulk, SessionFilter, Stop};
 use crate::args::{Global, ResumeFrom, Session};
 use crate::commands::{Interrupts, block_on, client};
 
-/// Requests in flight.
+/// Maximum number of requests in flight.
 const CONCURRENCY: usize = 32;
 const UNFINISHED: [AppStatus; 5] =
     [AppStatus::Delayed, AppStatus::Queued, AppStatus::Running, AppStatus::Waiting, AppStatus::Paused];
@@ -35,7 +35,7 @@ struct Scope<'a> {
     /// Completes "sessions were …".
     done: &'a str,
     statuses: &'a [AppStatus],
-    /// Whether the sessions of deployment files are among them.
+    /// Whether the sessions of deployment files are included.
     deployments: bool,
     /// Whether sessions on their app's latest revision are left out.
     only_outdated: bool,
@@ -48,7 +48,7 @@ struct Selected {
     #[serde(skip_serializing_if = "Option::is_none")]
     app: Option<String>,
     status: &'static str,
-    /// Of the session of a deployment file.
+    /// Set only for the session of a deployment file.
     #[serde(skip)]
     generation: u64,
 }
@@ -58,7 +58,7 @@ struct Report<'a> {
     outcome: &'a str,
     dry_run: bool,
     matched: usize,
-    /// Those that were changed, or would be.
+    /// The sessions that were changed, or would be in a dry run.
     sessions: Vec<&'a Selected>,
     skipped: Vec<&'a str>,
     failed: Vec<Failed<'a>>,
@@ -221,7 +221,7 @@ async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> R
 }
 
 impl<'a> Report<'a> {
-    /// Fails if the remaining sessions would fare no better.
+    /// Records the result for one session. Fails on an error that would affect the remaining sessions too.
     fn add(&mut self, target: &'a Selected, answer: Result<String, ClientError>) -> Result<()> {
         let session = target.session.as_str();
         match answer {

@@ -98,7 +98,7 @@ fn report_check(checked: &v1::DeployCheckReply, output: &Output) -> Result<ExitC
     Ok(if *incompatible == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// It comes before the app is loaded, because a missing variable may be why that fails.
+/// Warns that `.env` files are left out. Called before the app is loaded, because a missing variable may make loading fail.
 fn note_env_files(target: &Target) {
     for file in target.env_files() {
         say(&format!(

@@ -29,7 +29,7 @@ use crate::commands::run::data_dir::DataFolder;
 use crate::commands::{Interrupts, block_on_agent};
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);
-/// Other files, such as logs and databases, may change all the time.
+/// Only these files trigger a deployment, because others, such as logs and databases, may change constantly.
 const WATCHED_EXTENSIONS: [&str; 11] = ["py", "ts", "mts", "cts", "js", "mjs", "cjs", "scr", "toml", "yaml", "yml"];
 const ERROR_CHARS: usize = 20_000;
 
@@ -40,7 +40,7 @@ pub(crate) fn run(args: &Dev, global: &Global, output: &Output) -> Result<ExitCo
             "`dev` does not support TLS\nhint: leave out the --tls flags, and unset REKINDLE_TLS_*",
         ));
     }
-    // A mistyped path is an error, and not the place for a new secret.
+    // Read the secret file first, so that a mistyped path fails instead of getting a new secret.
     global.secret_file.as_deref().map(ClusterSecret::read).transpose()?;
     block_on_agent(async {
         let loaded = SystemTime::now();
@@ -97,7 +97,7 @@ impl Server<'_> {
         self.announce(&deployed, web)?;
         let now = SystemTime::now();
         if seen.iter().any(|(_, _, modified)| modified.is_some_and(|time| (loaded..now).contains(&time))) {
-            // A file was saved during the start.
+            // A file was saved during startup, so force another deployment.
             seen.clear();
         }
         loop {

@@ -14,16 +14,16 @@ use tokio::sync::mpsc;
 use crate::args::Global;
 use crate::commands::run::EMBEDDED_TIMEOUT;
 
-/// A worker that stands at a breakpoint confirms no abort.
+/// Very long, because a worker that is stopped at a breakpoint cannot acknowledge an abort.
 const DEBUG_ABORT_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;
-/// The variable that tells workers where a debugger's stream is, the link that it names, and our descriptor behind that.
+/// For each debugger stream: the workers' environment variable, the symlink that it names, and the descriptor that the link targets.
 const DEBUG_STREAMS: [(&str, &str, u8); 2] =
     [("REKINDLE_DEBUG_STDIN", "debug-stdin", 0), ("REKINDLE_DEBUG_STDOUT", "debug-stdout", 2)];
 
 pub(super) async fn start(config: SiteConfig) -> Result<LocalSite> {
     let directory = config.folder.clone();
     let site = LocalSite::start(config, mpsc::unbounded_channel().0).await?;
-    // Revisions name these links and not our process id, because they outlive this process in a data directory.
+    // Revisions refer to these symlinks instead of our pid, because a revision in a data directory outlives this process.
     for (_, name, descriptor) in DEBUG_STREAMS {
         let link = directory.join(name);
         let removed =
@@ -48,7 +48,7 @@ pub(super) fn allow_debugging(app: &mut AppFile, data_dir: &Path) -> Result<()> 
     app.set("abort_timeout_ms", &DEBUG_ABORT_TIMEOUT_MS)
 }
 
-/// Where callbacks reach the HTTP API.
+/// The base URL of the HTTP API, for callbacks.
 pub(super) fn public_url(web: &TcpListener) -> Result<String> {
     Ok(format!("http://{}", web.local_addr()?))
 }
@@ -56,7 +56,7 @@ pub(super) fn public_url(web: &TcpListener) -> Result<String> {
 /// Deploys once the agent is attached and the cluster has the feature level for it.
 pub(super) async fn deploy(site: &LocalSite, global: &Global, request: v1::DeployRequest) -> Result<v1::DeployReply> {
     let deployed = app_file::deploy(&client(site, global)?, request, EMBEDDED_TIMEOUT).await?;
-    // If the agent takes longer, sessions are queued with that reason.
+    // If the agent takes longer to attach, sessions are queued and report that as the reason.
     let _ = tokio::time::timeout(global.timeout, site.attached()).await;
     Ok(deployed)
 }

@@ -38,7 +38,7 @@ pub(super) async fn outputs(
         output.value(&views::output(&role, &item), |_| prefix + text::value(item.payload.as_ref()).as_str())?;
     }
     if args.follow && !output.is_closed() {
-        // A script must not take a part of the outputs for all of them.
+        // Fail if the session did not complete, so that a script does not mistake partial output for the whole.
         let session = client.get_app_session(&session.id).await?;
         let is_completed = session.status() == v1::AppStatus::Completed;
         ensure!(is_completed, "session {} did not complete: {}", session.id, text::status(&session));

@@ -22,7 +22,7 @@ const DEFAULT_LIMIT: u32 = 100;
 #[derive(Serialize)]
 struct List<'a> {
     sessions: Vec<Listed<'a>>,
-    /// For `session watch --after`.
+    /// The revision to pass to `session watch --after`.
     revision: u64,
     #[serde(skip_serializing_if = "str::is_empty")]
     next_page_token: &'a str,
@@ -66,7 +66,7 @@ pub(in crate::commands) fn run(
 }
 
 impl Matches {
-    /// The node has applied the filter to the sessions of apps.
+    /// Filters the sessions of deployment files. The node has already filtered those of apps.
     fn of(reply: v1::ListSessionsReply, filter: &SessionFilter) -> Result<Self> {
         let mut rows = reply.sessions.into_iter().map(Row::try_from).collect::<Result<Vec<_>, _>>()?;
         let search = filter.search.as_deref().unwrap_or_default().to_ascii_lowercase();

@@ -11,7 +11,7 @@ use tokio::time::sleep;
 
 const BAR_CHARACTERS: u64 = 24;
 const REDRAW_INTERVAL: Duration = Duration::from_millis(200);
-/// Without a terminal, each update is a line of its own.
+/// The interval between updates without a terminal, where each update is printed on a new line.
 const LINE_INTERVAL: Duration = Duration::from_secs(2);
 
 #[derive(Deserialize)]
@@ -52,7 +52,7 @@ impl Drop for Bar {
     }
 }
 
-/// Shows the progress until it is dropped.
+/// Shows the progress until the future is dropped.
 pub(super) async fn show(client: &Client, id: &str) -> Infallible {
     let (_bar, mut shown, redraws) = (Bar, String::new(), has_status_line());
     loop {
@@ -65,7 +65,7 @@ pub(super) async fn show(client: &Client, id: &str) -> Infallible {
     }
 }
 
-/// Prints the last progress as a line that stays.
+/// Prints the final progress as a permanent line.
 pub(super) async fn conclude(client: &Client, id: &str) {
     if let Some(progress) = Progress::of(client, id).await {
         say(&progress.text());

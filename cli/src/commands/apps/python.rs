@@ -25,13 +25,13 @@ pub(in crate::commands) fn test(args: &Test, output: &Output) -> Result<ExitCode
     }
     let flags = [("--role", args.role.is_some()), ("--at", !args.at.is_empty())];
     refuse_flags(&flags, "each role of an app is crashed at each event; `rekindle.testing.run` can narrow that")?;
-    // A file has no length limit, unlike an argument.
+    // Pass the input in a file, which has no length limit, unlike an argument.
     let input = tempfile::NamedTempFile::new()?;
     std::fs::write(input.path(), read_payload("--input", args.input.as_deref())?.unwrap_or_default().data)?;
     block_on(async {
         let target = Target::resolve(&args.file)?;
         let python = Python::for_target(&target)?.able_to_import(&target).await?;
-        // Messages name a file as it was typed.
+        // Keep the path as the user typed it, because it appears in messages.
         let file = if args.file.is_file() { &args.file } else { &target.file };
         let mut command = python.command(&[OsStr::new("test"), file.as_os_str()])?;
         command.args(target.flags());

@@ -35,7 +35,7 @@ pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> 
         let mut interrupts = Interrupts::new()?;
         let web = args.web.map(rekindle_web::listen).transpose()?;
         let data = DataFolder::new(args.data_dir.clone())?;
-        // Only the session that was asked for runs.
+        // Disable the app's schedules, so that only the requested session runs.
         app.set("schedules", &[(); 0])?;
         if std::io::stdin().is_terminal() {
             embedded::allow_debugging(&mut app, data.path())?;
@@ -120,7 +120,7 @@ fn with_workflow_hint(error: anyhow::Error) -> anyhow::Error {
     }
 }
 
-/// A role that restarts usually fails in the same way again. `last` has the last traceback of each role.
+/// Shortens a repeated traceback, since a restarted role usually fails in the same way. `last` has each role's previous traceback.
 fn shorten_repeated_traceback(line: &mut v1::AppLogLine, last: &mut BTreeMap<String, String>) {
     let is_traceback = line.level == "error" && line.text.trim_end().contains('\n');
     if is_traceback && last.insert(line.role.clone(), line.text.clone()).is_some_and(|last| last == line.text) {

@@ -12,7 +12,7 @@ use crate::args::apps::Request;
 /// How long a query waits for the first value of a busy session.
 const QUERY_WAIT_MS: u64 = 5_000;
 
-/// Returns whether the signal is buffered. With a role it uses the call that every release has.
+/// Sends a signal and returns whether it was buffered. A signal for a named role uses the older RPC, which every release supports.
 pub(super) async fn send(client: &Client, request: v1::AppSendRequest) -> Result<bool> {
     if request.role.is_empty() {
         return Ok(client.send_to_app_session(request).await?.buffered);

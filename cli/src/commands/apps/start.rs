@@ -20,7 +20,7 @@ use super::{read_payload, refuse_flags};
 use crate::args::{Global, Session, Sizes};
 use crate::commands::{block_on, client};
 
-/// A start whose files have been read.
+/// A start request whose input files have been read.
 pub(super) struct Launch {
     pub(super) request: v1::AppStartRequest,
     snapshot: Option<Vec<u8>>,
@@ -42,7 +42,7 @@ impl Launch {
         Ok(Launch { request, snapshot: from.map(snapshot::read).transpose()? })
     }
 
-    /// Returns the session's id, and false if that session existed.
+    /// Returns the session's id and whether the session was created (false if it already existed).
     pub(super) async fn start(self, client: &Client) -> Result<(String, bool)> {
         let (id, signals) = (self.request.id.clone(), !self.request.signal.is_empty());
         let created = if let Some(state) = self.snapshot {
@@ -63,7 +63,7 @@ impl Launch {
     }
 }
 
-/// The name of a workflow, which may already begin with that of its app.
+/// The qualified name of a workflow. `workflow` may already have the `app.` prefix.
 pub(super) fn with_workflow(app: &str, workflow: Option<&str>) -> String {
     let workflow = workflow.unwrap_or_default();
     qualified(app, workflow.strip_prefix(&format!("{app}.")).unwrap_or(workflow))

@@ -11,7 +11,7 @@ use rekindle_proto::v1;
 use rekindle_statemachine::apps::limits::SUMMARY_ENTRIES;
 use rekindle_statemachine::printable::{excerpt, printable};
 
-/// Characters of a value in `session show`; `-o json` prints all of it.
+/// Maximum characters of a value in `session show`; `-o json` prints the whole value.
 const VALUE_CHARS: usize = 2_000;
 /// The end of the year 9999, the last time that RFC 3339 can express.
 const MAX_TIME_MS: u64 = 253_402_300_799_000;
@@ -33,7 +33,7 @@ pub(super) fn value(payload: Option<&v1::Payload>) -> String {
     Value::of(payload).standalone()
 }
 
-/// Further lines are indented, so that they cannot pass for lines of ours.
+/// Indents continuation lines, so that user text cannot be mistaken for the CLI's own output.
 fn indented(text: &str) -> String {
     text.trim_end().split('\n').map(printable).collect::<Vec<_>>().join("\n    ")
 }
@@ -140,7 +140,7 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
     lines.join("\n")
 }
 
-/// The roles on each agent, if the session is spread.
+/// The roles on each agent, if the session runs on several agents.
 fn placement(session: &v1::AppSession) -> Vec<String> {
     let mut roles: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for role in &session.roles {

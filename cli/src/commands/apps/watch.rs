@@ -85,7 +85,7 @@ impl Progress {
         event
     }
 
-    /// The events between the last details and these.
+    /// Stores the session's new details, and returns the events since the previous ones.
     fn update(&mut self, now: v1::AppSession) -> Vec<Event> {
         let before = std::mem::replace(&mut self.details, now);
         let now = &self.details;

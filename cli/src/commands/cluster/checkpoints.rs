@@ -1,4 +1,4 @@
-//! The checkpoints and apps' values of a cluster backup that are too large for the log. They follow the cluster's state in the same file.
+//! The blob section of a cluster backup: checkpoints and app values too large for the log. It follows the cluster's state in the file.
 //!
 //! Layout: [`CHECKPOINTS`]; for each blob that the state refers to, in its order, the length of the store's URL (2 bytes, little-endian),
 //! the URL and the blob; then BLAKE3 of all that. A blob that could not be copied has an empty URL and no data. A state without blobs
@@ -19,20 +19,20 @@ use rekindle_files::Links;
 use rekindle_node::backup::{CHECKPOINTS, Contents, StoredBlob};
 use rekindle_statemachine::ids::{Generation, SessionId};
 
-/// A small part of a hold's lifetime.
+/// How often to renew the hold that suspends deletion in a store. Much shorter than a hold's lifetime.
 const RENEW_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The blob stores that a backup reads.
 pub(super) struct Stores {
     open: Vec<(String, BlobStore)>,
-    /// Why the others cannot be used.
+    /// The errors of the stores that could not be opened.
     unusable: Vec<String>,
 }
 
 /// Why a checkpoint is not in a backup.
 pub(super) struct Missing {
     pub(super) message: String,
-    /// Its store does not have it, as opposed to being unreachable.
+    /// True if the store was reached and lacks the checkpoint; false if it was unreachable.
     pub(super) is_gone: bool,
 }
 
@@ -48,7 +48,7 @@ impl Stores {
         stores
     }
 
-    /// Runs `work` while agents delete nothing in these stores.
+    /// Runs `work` with a hold on these stores, which keeps agents from deleting blobs in them.
     pub(super) async fn while_held<T>(&self, work: impl Future<Output = T>) -> T {
         self.hold().await;
         let outcome = tokio::select! {

@@ -13,9 +13,9 @@ use crate::commands::{block_on, client};
 
 #[derive(Serialize)]
 struct Level {
-    /// The level in force.
+    /// The cluster's current feature level.
     level: u32,
-    /// What keeps it from being raised.
+    /// The reasons why the level cannot be raised yet.
     waits_for: Vec<String>,
 }
 

@@ -1,4 +1,4 @@
-//! `rekindle cluster members` and what changes them.
+//! `rekindle cluster members`, and the commands that change the membership.
 
 use std::process::ExitCode;
 use std::time::Duration;

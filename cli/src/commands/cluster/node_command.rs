@@ -34,7 +34,7 @@ pub(super) fn bootstrap(
     format!("rekindle node start --id {node} --peers {peers}{bind}{name} --data-dir {}{security}", shell_word(data_dir))
 }
 
-/// `--listen` takes no host name, and a name may resolve to the loopback address on its own host.
+/// The `--listen` address for an endpoint. The flag takes no host name, and a name may resolve to loopback on its own host.
 fn listen_address(endpoint: &str) -> SocketAddr {
     endpoint.parse().unwrap_or_else(|_| {
         let (host, port) = endpoint.rsplit_once(':').unwrap_or_default();

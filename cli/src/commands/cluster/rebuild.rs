@@ -30,7 +30,7 @@ pub(super) fn run(args: &Rebuild, global: &Global, output: &Output) -> Result<Ex
             "nothing was rebuilt\nhint: if the other nodes cannot be recovered, add --accept-data-loss",
         ));
     }
-    // First, so that the command can be repeated after a failure.
+    // Copy the checkpoints before rebuilding, so that the command can be retried after a failure.
     let (stores, missing) = block_on(copy_checkpoints(&survivor, args))?;
     let restored = survivor.rebuild(&endpoint)?;
     let notes = about_checkpoints(&restored, &stores, missing);
@@ -38,7 +38,7 @@ pub(super) fn run(args: &Rebuild, global: &Global, output: &Output) -> Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-/// Rejects a rebuild beside a cluster that works or could, and one from a node that knows less than another survivor.
+/// Rejects a rebuild if a quorum of voters is still available, or if another survivor has applied entries that this node lacks.
 async fn check_quorum_is_lost(survivor: &Survivor, global: &Global) -> Result<()> {
     let others: Vec<_> = survivor.voters.iter().filter(|(id, _)| **id != survivor.node).map(|(_, it)| it).collect();
     let answers = match Client::connect(others) {
@@ -112,7 +112,7 @@ async fn copy_checkpoints(survivor: &Survivor, args: &Rebuild) -> Result<(Vec<St
             "{}\nhint: correct --blobs, or leave it out and copy the checkpoints yourself",
             missing.message
         );
-        // Agents delete a checkpoint once a later one is committed, which the survivor may not know of.
+        // Agents delete a checkpoint once a later one is committed, and the survivor's log may lack that commit.
         say(&format!("warning: {}", missing.message));
     }
     restore_checkpoints(file.path(), cluster, None).await

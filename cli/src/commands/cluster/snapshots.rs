@@ -22,7 +22,7 @@ use super::checkpoints::{self, Missing, Stores};
 use crate::args::{Global, SnapshotCommand};
 use crate::commands::{block_on, client};
 
-/// An agent of an earlier release ignores holds, and may delete a checkpoint before it is copied.
+/// A backup is retried because an agent of an earlier release ignores holds, and may delete a checkpoint before it is copied.
 const ATTEMPTS: u32 = 3;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ pub(super) fn run(command: &SnapshotCommand, global: &Global, output: &Output) -
         SnapshotCommand::Restore { file, data_dir, at, blobs, cluster } => {
             let endpoint = normalise(at)?;
             let restoration = Restoration::prepare(file, data_dir, cluster.as_deref())?;
-            // First, so that the command can be repeated after a failure.
+            // Restore the checkpoints before the state, so that the command can be retried after a failure.
             let (stores, missing) = block_on(restore_checkpoints(file, restoration.cluster(), blobs.as_deref()))?;
             let restored = restoration.write(&endpoint)?;
             let notes = about_checkpoints(&restored, &stores, missing);

@@ -45,7 +45,7 @@ pub(super) fn run(args: &ProtocolAnalyze, output: &Output) -> Result<()> {
 struct Report {
     #[serde(flatten)]
     analysis: NamedAnalysis,
-    /// Why the history cannot be garbage-collected, if so.
+    /// The reasons, if any, why the history cannot be garbage-collected.
     warnings: Vec<Warning>,
 }
 

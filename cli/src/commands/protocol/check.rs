@@ -43,7 +43,7 @@ struct FileVerdict {
     errors: Vec<Located>,
     /// Warnings and notes.
     warnings: Vec<Located>,
-    /// The protocols found valid, and how.
+    /// The valid protocols, each with the method that validated it.
     accepted: Vec<Accepted>,
     /// The valid protocols that exceed a cluster's limits, with the reason.
     not_run: Vec<NotRun>,
@@ -53,7 +53,7 @@ struct FileVerdict {
     more_warnings: usize,
 }
 
-/// A valid protocol that is past the limits of a cluster.
+/// A valid protocol that exceeds a cluster's limits.
 #[derive(Serialize)]
 struct NotRun {
     protocol: String,

@@ -16,7 +16,7 @@ use serde::Serialize;
 
 use crate::args::{CodeLanguage, ProtocolCodegen};
 
-/// What the code is made from.
+/// The input of the code generator.
 struct Source {
     image: Image,
     types: Types,

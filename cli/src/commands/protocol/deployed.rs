@@ -1,4 +1,4 @@
-//! A protocol with what recovery depends on: from a deployment file, or from a module and flags.
+//! Loads a protocol and its recovery settings, from a deployment file or from a module and flags.
 
 use std::path::Path;
 
@@ -67,7 +67,7 @@ fn from_module(args: &ProtocolTable) -> Result<Subject> {
     of_app(&program, args.protocol.as_deref())
 }
 
-/// Every role of an app replays.
+/// Loads a protocol that runs as an app, where every role recovers by replay.
 fn of_app(program: &Program, name: Option<&str>) -> Result<Subject> {
     match program.compile_for_analysis(name) {
         Ok(image) => {

@@ -1,4 +1,4 @@
-//! `rekindle protocol project`: the machine of a role.
+//! `rekindle protocol project`: the state machine of a role.
 
 use std::collections::BTreeMap;
 
@@ -58,6 +58,6 @@ fn roles(program: &Program, protocol: Option<&str>) -> Vec<String> {
         Some(name) => summary.name == name,
         None => !summary.aux,
     });
-    // Without a protocol, projecting to any role gives the error that says so.
+    // If there is no such protocol, return a dummy role: projecting to it reports the missing protocol.
     meant.map_or_else(|| vec![String::new()], |summary| summary.roles)
 }

@@ -23,7 +23,7 @@ use crate::args::Run;
 const TEMP_PREFIX: &str = "rekindle-";
 /// Exists in every temporary directory, and in no other.
 const MARKER_FILE: &str = "temporary";
-/// A run has locked its new directory within this time, so an older unlocked one is a leftover.
+/// A run locks its new directory within this time, so an older unlocked one is a leftover.
 const MIN_LEFTOVER_AGE: Duration = Duration::from_secs(30);
 
 /// Where the nodes and the agent keep their data.

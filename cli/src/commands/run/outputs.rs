@@ -20,9 +20,9 @@ pub(super) struct Follower<'a> {
     reader: Reader,
     /// Where text goes; `None` if the outputs are collected.
     lines: Option<&'a Queue>,
-    /// Outputs that are read and not printed.
+    /// Outputs that have been read but not yet printed.
     pending: VecDeque<RoleOutput>,
-    /// Whether the session had outputs before this run. An earlier run has printed the deleted ones.
+    /// Whether the session had outputs before this run. If so, an earlier run has printed those that are already deleted.
     is_resumed: Option<bool>,
     roles_seen: BTreeSet<String>,
     missed: u64,
@@ -34,7 +34,7 @@ impl<'a> Follower<'a> {
         Follower { reader, lines, pending: VecDeque::new(), is_resumed: None, roles_seen: BTreeSet::new(), missed: 0 }
     }
 
-    /// Never returns, and loses nothing when it is cancelled. The session's watch reports an unreachable cluster.
+    /// Never returns, and is cancel-safe. Ignores errors, because the session's watch reports an unreachable cluster.
     pub(super) async fn follow(&mut self, client: &Client) {
         let mut collected_bytes = 0;
         while collected_bytes < COLLECTED_BYTES {

@@ -81,7 +81,7 @@ impl Target {
         Ok((self.session.clone(), self.role.clone(), self.generation.unwrap_or(ANY_GENERATION)))
     }
 
-    /// `idle` is for an app's session that is on no agent.
+    /// The confirmation message. It uses `idle` for an app session that is not running on any agent, and `running` otherwise.
     fn text(&self, idle: &str, running: &str) -> String {
         let subject = format!("role {} of session {}", shown(&self.role), shown(&self.session));
         match self.app.as_ref().map(|app| app.summary.status()).filter(|it| *it != v1::AppStatus::Running) {

@@ -107,7 +107,7 @@ pub(super) fn say(
     })
 }
 
-/// How many signals a role has been given so far. A node of an earlier release only knows how many it has sent.
+/// How many signals have been submitted for a role. A node of an earlier release only reports how many the role has sent.
 fn given(role: &v1::Role) -> Option<u64> {
     role.given.or_else(|| role.now.as_ref().map(|now| now.sent))
 }

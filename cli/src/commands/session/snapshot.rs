@@ -46,8 +46,8 @@ pub(super) fn snapshot(
     Ok(ExitCode::SUCCESS)
 }
 
-/// Writes the snapshot. The session keeps running, so a state may be deleted before it is copied; the later states are
-/// used then.
+/// Writes the snapshot. The session keeps running, so a checkpoint may be deleted before it is copied; the copy is then
+/// retried with the newer checkpoints.
 async fn write(client: &Client, session: &str, file: &Path, blobs: Option<&str>) -> Result<v1::SavedSession> {
     let mut saved = client.get_saved_session(session).await?;
     // Recorded steps are worth keeping even at the start: a new session does not run them again.

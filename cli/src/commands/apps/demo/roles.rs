@@ -72,13 +72,13 @@ async fn bank(ctx: Context, pid_file: PathBuf) -> Result {
         }
         ctx.send("ledger", "paid", &order).await?;
         if is_fatal {
-            // Unlike a pending future, a timer does not look like a role that waits for the agent.
+            // Sleep, because a future that is pending without a timer would make the role appear to be waiting for the agent.
             tokio::time::sleep(Duration::MAX).await;
         }
     }
 }
 
-/// Fails if an order is missing or repeated, or if the bank has charged another sum.
+/// Fails if an order is missing or repeated, or if the bank has charged a different total.
 async fn ledger(ctx: Context) -> Result<Books> {
     let mut books = Books::default();
     loop {

@@ -1,4 +1,4 @@
-//! The demo's JSON: the view of an app session, and the keys of a deployment file's run, which scripts read too.
+//! The demo's JSON: the view of an app session, plus the keys that `run` prints for a deployment file, because scripts read them.
 
 use anyhow::Result;
 use rekindle_client::apps::views::{self, status_name};
@@ -42,7 +42,7 @@ fn recovery_keys(session: &v1::AppSession, timeline: &[v1::AppTimelineEntry], re
     let undone: Map<_, _> = cuts.iter().map(|cut| (cut.role.clone(), lost(cut))).collect();
     let reasons: Vec<_> =
         cuts.iter().map(|cut| json!({"role": cut.role, "to": cut.to_position, "because": cut.reason})).collect();
-    // The agent detects a failure and decides its line in one step. Work resumes with the first event past the line.
+    // The agent detects a failure and decides the recovery line in one step. Work resumes with the first event past that line.
     let is_past_line = |it: &&v1::AppTimelineEntry| {
         it.undone_ms == 0 && cuts.iter().any(|cut| cut.role == it.role && it.position >= cut.to_position)
     };

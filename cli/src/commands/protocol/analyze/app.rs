@@ -15,10 +15,10 @@ struct Report<'a> {
 #[derive(Serialize)]
 struct Role<'a> {
     role: &'a str,
-    /// False if its peers take their `crash` branches instead.
+    /// False if the role stays down after a crash, and its peers take their `crash` branches.
     restarts: bool,
     on_demand: bool,
-    /// The fewest failures after which the runtime takes one of its branches.
+    /// The fewest failures after which the runtime takes one of the role's `on failure` branches.
     on_failure: Option<u32>,
 }
 
