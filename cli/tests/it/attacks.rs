@@ -171,14 +171,14 @@ impl SingleNode {
         line.trim_matches([':', '\t', ' ']).split(' ').next().expect("a value").parse().expect("a number")
     }
 
-    /// Its CPU time, in hundredths of a second.
+    /// The node's CPU time, in hundredths of a second.
     fn ticks(&self) -> u64 {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.node.pid())).expect("it runs");
         let (_, fields) = stat.rsplit_once(')').expect("a name");
         fields.split_ascii_whitespace().skip(11).take(2).map(|field| field.parse::<u64>().expect("a number")).sum()
     }
 
-    /// Changes its limit on open files.
+    /// Changes the node's limit on open files.
     fn allow_files(&self, files: usize) {
         let pid = self.node.pid().to_string();
         let limited = finish(Command::new("prlimit").args(["--pid", &pid, &format!("--nofile={files}:")]));
@@ -214,7 +214,7 @@ fn silent_and_slow_connections_are_closed() {
         b"",
         b"PRI * HTTP/2.0",
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
-        // Settings, and the beginning of a request that never ends.
+        // An HTTP/2 SETTINGS frame, and the beginning of a request that never ends.
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\x00\x00\x00\x04\x00\x00\x00\x00\x00\x00\x00\x09\x01\x00\x00\x00\x00\x01\x82",
     ];
     let mut silent: Vec<TcpStream> = Vec::new();

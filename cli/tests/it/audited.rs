@@ -66,9 +66,9 @@ enum Fault {
     /// Nothing can be committed for a while.
     FreezeAllNodes,
     KillAllNodes,
-    /// An agent reaches no node.
+    /// Partitions an agent from all nodes.
     CutFromNodes,
-    /// Agents do not reach each other.
+    /// Partitions the agents from each other.
     CutFromEachOther,
 }
 
@@ -131,7 +131,7 @@ fn harm(cluster: &mut Cluster, fault: Fault, session: &str, random: &mut StdRng)
         tell(pids, Signal::SIGCONT);
     };
     let mut cut = |cut: Cut| {
-        // Some last longer than a lease.
+        // Some partitions last longer than a lease.
         let lasts = Duration::from_millis(random.random_range(50..4_000));
         cluster.network.set(Some(cut));
         std::thread::park_timeout(lasts);

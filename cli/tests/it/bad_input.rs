@@ -111,7 +111,7 @@ fn a_broken_protocol_is_shown_with_its_location() {
 }
 
 #[test]
-fn each_file_that_is_checked_gets_an_answer() {
+fn each_checked_file_gets_its_own_verdict() {
     let site = Site::new();
     site.write("bad.scr", "global protocol Bad(role A, role B) { order() from A to Z; }");
     std::fs::write(site.path("binary.scr"), [0xff, 0xfe, 0x00]).expect("written");
@@ -129,7 +129,7 @@ fn each_file_that_is_checked_gets_an_answer() {
 }
 
 #[test]
-fn the_complete_check_is_asked_for() {
+fn the_complete_flag_accepts_a_protocol_that_projection_rejects() {
     let site = Site::new();
     let text = "global protocol P(role A, role B, role C) {
         choice at A { x() from A to B; m() from B to C; one() from A to C; }
@@ -182,7 +182,7 @@ fn a_missing_worker_binary_says_where_it_was_looked_for() {
 }
 
 #[test]
-fn a_worker_that_leaves_the_protocol_is_stopped_and_named() {
+fn a_worker_that_violates_the_protocol_is_stopped_and_named() {
     let site = Site::new();
     site.script(
         "shop",
@@ -211,7 +211,7 @@ fn a_port_in_use_is_named() {
 }
 
 #[test]
-fn a_node_that_its_peers_do_not_name_is_refused() {
+fn a_node_missing_from_its_peer_list_is_refused() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut node = rekindle(["node", "start", "--id", "7", "--peers", "1=127.0.0.1:1", "--data-dir"]);
     refused(&finish(node.arg(folder.path())), 2, &["node 7"]);
@@ -232,7 +232,7 @@ fn node_flags_that_cannot_work_are_refused() {
 }
 
 #[test]
-fn a_pinned_role_runs_all_the_same() {
+fn run_ignores_the_agent_that_a_role_is_pinned_to() {
     let site = Site::new();
     site.script("shop", "#!/bin/sh\nread -r start\necho '{\"type\":\"receive\"}'\nread -r order\necho '{\"type\":\"send\",\"to\":\"A\",\"label\":\"price\"}'\n");
     site.write("pair.toml", &DEPLOYMENT.replace("[roles.B]", "[roles.B]\nagent = \"mars\""));

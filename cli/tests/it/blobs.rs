@@ -199,7 +199,7 @@ fn the_blobs_of_an_ended_session_are_removed() {
 }
 
 #[test]
-fn a_session_that_has_no_other_checkpoint_pauses_and_says_so() {
+fn a_session_without_another_checkpoint_pauses_with_the_reason() {
     let site = Site::new();
     let output = site.run("checkpoint", &["--env", "SAVES=1", "--env", "SPOIL=all"]);
     let summary = last_json(&output);

@@ -118,7 +118,7 @@ impl Browser {
         });
     }
 
-    /// Waits for a text on the page.
+    /// Waits until the page contains `text`.
     pub(crate) fn reads(&mut self, text: &str) {
         self.wait_for(&format!("document.body?.innerText.includes({})", json!(text)));
     }

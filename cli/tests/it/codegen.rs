@@ -33,7 +33,7 @@ fn says(tool: &mut Command) -> Option<(bool, String)> {
     }
 }
 
-/// Avoids `eprintln!`, whose output is only shown if a test fails.
+/// Prints a skip notice. Avoids `eprintln!`, whose output is only shown if a test fails.
 fn skipped(why: &str) {
     let _ = writeln!(io::stderr(), "skipped: {why}");
 }
@@ -58,7 +58,7 @@ fn mypy_accepts_correct_workers_and_rejects_wrong_ones() {
     generate(folder.path(), "B", "python");
     let mut runs = 0;
     let mut mypy = |program: &str| {
-        // mypy's cache takes a file of the same size, written in the same second, to be unchanged.
+        // Vary the size, because mypy's cache treats a file of the same size, written in the same second, as unchanged.
         runs += 1;
         fs::write(folder.path().join("shop.py"), program.to_owned() + &"\n".repeat(100 * runs)).expect("writable");
         let mut command = Command::new("python3");

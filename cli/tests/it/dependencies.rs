@@ -235,7 +235,7 @@ fn sources() -> Vec<(PathBuf, String)> {
 }
 
 #[test]
-fn only_the_raft_folder_names_openraft() {
+fn only_the_raft_directory_names_openraft() {
     let elsewhere = |path: &Path| !path.starts_with("node/src/raft");
     for (path, code) in sources().into_iter().filter(|(path, _)| elsewhere(path)) {
         assert!(!code.contains("openraft"), "{} names openraft", path.display());

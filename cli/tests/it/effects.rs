@@ -59,7 +59,7 @@ done
 /// A only sends `done`. This script, for B, saves its start line to a file.
 const READER_SCRIPT: &str = "read start; echo \"$start\" > start; echo '{\"type\":\"receive\"}'; read message";
 
-/// The last hop of a deadline. See `node/tests/it/hops.rs` for the earlier ones.
+/// Covers the last hop of deadline propagation. See `node/tests/it/hops.rs` for the earlier hops.
 #[test]
 fn a_worker_is_told_by_when_its_work_is_wanted() {
     let a = r#"echo '{"type":"send","to":"B","label":"done"}'"#;

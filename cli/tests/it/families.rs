@@ -27,7 +27,7 @@ fn the_index_of_a_crawl_does_not_depend_on_the_size_or_on_a_crash() {
 }
 
 #[test]
-fn a_check_names_its_sizes() {
+fn a_check_reports_the_family_sizes_that_it_used() {
     let file = "map-reduce/map_reduce_sized.scr";
     assert!(text(&protocol("check", file, &[])).contains("checked with R=1 W=1, R=2 W=2, R=3 W=3, R=4 W=4"));
     let verdict = last_json(&protocol("check", file, &["--size", "W=100", "--size", "K=2", "-o", "json"]));
@@ -39,7 +39,7 @@ fn a_check_names_its_sizes() {
 }
 
 #[test]
-fn displays_fold_a_family() {
+fn graph_and_project_abbreviate_a_family() {
     for (verb, folded) in [("graph", "M, F[1..5], P[1..5], I"), ("project", "F[*]!fetch(Job)")] {
         let printed = text(&protocol(verb, "crawler/crawler_sized.scr", &["--size", "F=5"]));
         assert!(printed.contains(folded), "{printed}");

@@ -73,7 +73,7 @@ fn a_machine_is_printed_for_graphviz() {
 }
 
 #[test]
-fn a_format_that_a_command_does_not_have_is_wrong_usage() {
+fn an_unsupported_output_format_is_a_usage_error() {
     for (arguments, formats) in [
         (&["protocol", "project", "shop.scr", "-o", "svg"][..], "`text`, `json`, `dot`;"),
         (&["protocol", "check", "shop.scr", "-o", "dot"], "`text`, `json`;"),

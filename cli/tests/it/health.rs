@@ -39,7 +39,7 @@ fn health_reports_which_nodes_are_serving() {
     assert_eq!(health(&endpoint, &["--agent", "east"]).status.code(), Some(4), "no leader is there");
 }
 
-/// Whether the survivor was the leader or a follower.
+/// This holds whether the survivor was the leader or a follower.
 #[test]
 fn a_node_without_a_quorum_is_not_healthy() {
     for leader_survives in [true, false] {

@@ -1,4 +1,4 @@
-//! `docs/reference/limits.md` against the code.
+//! Checks `docs/reference/limits.md` against the code.
 
 use std::collections::BTreeMap;
 

@@ -38,7 +38,7 @@ echo '{"type":"send","to":"A","label":"pong"}'
 secrets = { TOKEN = { file = "SECRET" } }
 "#;
 
-/// A cluster, its one agent, and what the session `s` needs.
+/// A cluster with one agent, and the files for the session `s`.
 struct Job {
     site: Site,
     agent: Running,

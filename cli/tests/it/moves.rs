@@ -60,13 +60,13 @@ fn a_replayed_role_leaves_a_drained_agent_and_continues() {
 }
 
 #[test]
-fn a_role_that_saves_its_state_leaves_a_drained_agent_and_does_nothing_twice() {
+fn a_checkpointing_role_leaves_a_drained_agent_and_repeats_no_work() {
     b_moves("checkpoint", CHECKPOINTING_WORKER);
 }
 
 /// A role moves to the requested agent, and its old agent keeps running its other roles.
 #[test]
-fn a_role_goes_where_an_operator_sends_it_and_does_nothing_twice() {
+fn a_role_moves_to_the_requested_agent_and_repeats_no_work() {
     let site = Site::start(&deployment("checkpoint"), CHECKPOINTING_WORKER);
     let _agents = [site.agent("east"), site.agent("west")];
     site.run();
@@ -128,7 +128,7 @@ fn a_durable_role_moves_with_its_checkpoint_when_its_agent_shuts_down() {
 
 /// With no other agent available, the role stays and continues.
 #[test]
-fn a_role_that_can_go_nowhere_stays() {
+fn a_role_stays_if_no_other_agent_is_available() {
     let site = Site::start(
         &deployment("checkpoint").replace("}\nroles.B", ", agent = \"west\" }\nroles.B"),
         CHECKPOINTING_WORKER,
@@ -160,7 +160,7 @@ fn an_agent_exits_completely_while_peers_are_connected() {
     drop(west);
 }
 
-/// Leases last for ten minutes here, so only the agent's notice can end this one.
+/// Leases last for ten minutes here, so only the agent's shutdown notice can end its lease.
 #[test]
 fn an_agent_that_has_shut_down_gets_no_roles_after_an_uncordon() {
     let site = Site::start(&deployment("checkpoint"), CHECKPOINTING_WORKER);
@@ -175,7 +175,7 @@ fn an_agent_that_has_shut_down_gets_no_roles_after_an_uncordon() {
     assert_eq!(incarnations(&site.completed()), [1, 1]);
 }
 
-/// An agent of the previous release gives no notice either.
+/// Also covers agents of the previous release, which send no shutdown notice.
 #[test]
 fn an_uncordon_waits_for_an_agent_that_exited_without_notice() {
     let site = Site::start(&deployment("checkpoint"), CHECKPOINTING_WORKER);
@@ -192,7 +192,7 @@ fn an_uncordon_waits_for_an_agent_that_exited_without_notice() {
 }
 
 #[test]
-fn only_an_agent_that_is_there_can_be_drained_or_given_up_alive() {
+fn draining_an_unknown_agent_and_declaring_a_live_one_lost_are_refused() {
     let site = Site::start(&deployment("replay"), RECEIVER_SCRIPT);
     let _agents = [site.agent("east"), site.agent("west")];
     site.run();

@@ -68,7 +68,7 @@ fn a_crash_is_explained_by_name_and_a_restart_loses_nothing() {
 }
 
 #[test]
-fn a_cordoned_host_is_given_no_role_until_that_is_taken_back() {
+fn a_cordoned_agent_gets_no_role_until_it_is_uncordoned() {
     let site = Site::with(&DEPLOYMENT.replace("\"checkpoint\"", "\"restart\""), A, B);
     let _agents = [site.agent("east"), site.agent("west")];
     site.wait_for_agents();
@@ -119,7 +119,7 @@ fn a_dead_node_is_shown_as_unreachable_and_the_others_report_their_own_status() 
 }
 
 #[test]
-fn workers_leave_their_agent_some_descriptors() {
+fn an_agent_reserves_file_descriptors_for_itself() {
     const MAX_OPEN_FILES: usize = 128;
     let sleeps = "exec sleep 1000";
     let site = Site::with(&DEPLOYMENT.replace("west", "east"), sleeps, sleeps);

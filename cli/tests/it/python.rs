@@ -56,7 +56,7 @@ fn write_files(page: &str, folder: &Path) {
 }
 
 #[test]
-fn the_page_for_python_does_what_it_says() {
+fn the_example_in_the_python_docs_works() {
     if !has_python() {
         return;
     }

@@ -35,14 +35,14 @@ fn a_hundred_rounds_of_kills_under_load() {
 }
 
 #[test]
-fn a_majority_that_is_back_serves_again() {
+fn a_restarted_majority_serves_requests_again() {
     absences(&[Duration::from_secs(2)]);
 }
 
 /// Only prints the times, because they depend on the machine.
 #[test]
 #[ignore = "five minutes of measuring; run with --ignored --nocapture"]
-fn how_soon_a_majority_that_is_back_serves_again() {
+fn time_until_a_restarted_majority_serves_requests() {
     absences(&[2, 5, 10, 20].map(Duration::from_secs).repeat(5));
 }
 

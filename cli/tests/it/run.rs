@@ -1,4 +1,4 @@
-//! `rekindle run`: the main use case, and that it leaves nothing behind.
+//! `rekindle run`: the main use case, and cleanup of its processes and files.
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
@@ -113,7 +113,7 @@ fn a_worker_and_the_leader_die_at_once_and_the_index_is_the_same() {
 }
 
 #[test]
-fn text_output_tells_who_where_and_why() {
+fn text_output_reports_the_crash_and_its_recovery() {
     let crawl = Crawl::new();
     let output = finish(&mut crawl.command("index.json", &["--crash", "F1@20", "--kill-leader", "--color", "never"]));
     let text = String::from_utf8_lossy(&output.stdout);
@@ -228,7 +228,7 @@ fn every_example_runs_to_its_end_through_a_crash() {
     }
 }
 
-/// As when a timer runs the same command every night, with a data directory and a session name.
+/// This happens when a nightly job runs the same command with the same data directory and session name.
 #[test]
 fn reusing_the_name_of_an_ended_session_is_refused_with_its_outcome() {
     let crawl = Crawl::new();

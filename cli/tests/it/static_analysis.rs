@@ -68,7 +68,7 @@ fn a_protocol_that_prevents_garbage_collection_gets_a_warning() {
 }
 
 #[test]
-fn a_valid_protocol_that_no_cluster_runs_is_named() {
+fn a_valid_protocol_that_exceeds_cluster_limits_is_reported() {
     let site = Site::new();
     let long = |number: usize| format!("  l{number}_{}(N) from A to B;\n", "x".repeat(200));
     let text =
@@ -81,7 +81,7 @@ fn a_valid_protocol_that_no_cluster_runs_is_named() {
 
 /// The check allows as many roles as the cluster accepts.
 #[test]
-fn a_protocol_may_have_a_thousand_roles_and_some_more() {
+fn a_protocol_may_have_roles_up_to_the_cluster_limit() {
     let site = Site::new();
     let wide = |roles: usize| {
         let names: Vec<String> = (0..roles).map(|number| format!("role R{number}")).collect();
@@ -95,7 +95,7 @@ fn a_protocol_may_have_a_thousand_roles_and_some_more() {
 
 /// A state's name is the same in every round, so it is ambiguous on its own.
 #[test]
-fn the_table_of_a_looping_protocol_says_how_far_back_roles_go() {
+fn the_table_of_a_looping_protocol_shows_how_far_roles_roll_back() {
     let site = Site::new();
     let ping = "global protocol Ping(role A, role B) {\n  rec L { ask(N) from A to B; answer(N) from B to A; continue L; }\n}\n";
     let path = site.write("m.scr", &format!("{HEAD}{ping}"));

@@ -56,7 +56,7 @@ pub(crate) struct Site {
 }
 
 impl Site {
-    /// With a script for B. A slows down until [`Site::completed`], so that the session outlasts the commands of a test.
+    /// Starts a site with this script for B. A slows down until [`Site::completed`], so that the session outlasts a test's commands.
     pub(crate) fn start(deployment: &str, b: &str) -> Self {
         Self::with(deployment, &A.replace("ITEMS", &ITEMS.to_string()), b)
     }
@@ -85,7 +85,7 @@ impl Site {
         self.folder.path().join(name)
     }
 
-    /// A command for its cluster.
+    /// A command for the site's cluster.
     pub(crate) fn client(&self, arguments: &[&str]) -> Command {
         let mut command = rekindle(arguments);
         command.env("REKINDLE_ENDPOINTS", &self.endpoint);

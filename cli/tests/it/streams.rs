@@ -134,7 +134,7 @@ fn an_interrupted_run_says_how_to_resume() {
 }
 
 #[test]
-fn output_that_cannot_be_written_is_an_error_and_a_reader_that_went_away_is_not() {
+fn unwritable_output_is_an_error_but_a_closed_pipe_is_not() {
     let folder = deployment("");
     let good = folder.path().join("ping.scr");
     let bad = folder.path().join("bad.scr");

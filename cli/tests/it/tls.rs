@@ -175,7 +175,7 @@ fn a_running_node_reloads_its_certificates() {
 }
 
 #[test]
-fn the_commands_that_come_with_certificates_start_a_cluster() {
+fn the_commands_printed_by_tls_create_start_a_cluster() {
     let folder = tempfile::tempdir().expect("a folder");
     let made = finish(rekindle(["tls", "create", "tls", "-o", "json"]).current_dir(folder.path()));
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));

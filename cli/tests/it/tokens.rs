@@ -15,7 +15,7 @@ const DEPLOYMENT: &str = "protocol = \"talk.scr\"\n\
      roles.A = { command = [\"sh\", \"-c\", \"env > environment; exec sleep 1000\"] }\n\
      roles.B = { command = [\"sleep\", \"1000\"] }\n";
 
-/// A node and an agent that know a secret.
+/// A node and an agent that share a cluster secret.
 pub(crate) struct Site {
     folder: TempDir,
     endpoint: String,

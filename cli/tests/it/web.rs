@@ -27,7 +27,7 @@ const CHART: &str = "[document.querySelectorAll('.head').length, document.queryS
 pub(crate) const COUNT_UNLABELLED: &str = "[...document.querySelectorAll('a, button, input, select')].filter((element) => \
                         !element.innerText && !element.ariaLabel && !element.labels?.length).length";
 
-/// The status, the headers and the body.
+/// Sends an HTTP request, and returns the response's status, headers and body.
 pub(crate) fn call(port: u16, request: &str, headers: &[&str], body: &str) -> (u16, String, String) {
     let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the page is there");
     let headers: String = headers.iter().map(|header| format!("{header}\r\n")).collect();
@@ -166,7 +166,7 @@ fn node(folder: &TempDir, web: &str) -> Command {
 
 /// The sessions and their observations come from `testdata/sequence.js`.
 #[test]
-fn the_chart_is_in_order_whatever_was_seen() {
+fn the_chart_is_ordered_for_any_sequence_of_observations() {
     let Some(mut browser) = Browser::start() else { return };
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_port());
     let _node = Running::start(&mut node(&folder, &format!("127.0.0.1:{port}")));
@@ -177,7 +177,7 @@ fn the_chart_is_in_order_whatever_was_seen() {
 }
 
 #[test]
-fn without_a_secret_only_addresses_of_this_machine_are_answered() {
+fn without_a_secret_the_web_ui_serves_only_local_addresses() {
     let (folder, port) = (tempfile::tempdir().expect("a folder"), free_port());
     let exposed = finish(node(&folder, "0.0.0.0:0").stderr(Stdio::piped()));
     assert_eq!(exposed.status.code(), Some(2));

@@ -48,7 +48,7 @@ impl Shop {
         fs::read_to_string(self.directory.path().join(name)).expect("a token").trim().to_owned()
     }
 
-    /// Starts a session, and with `wait` lets it finish or pause.
+    /// Starts a session. With `wait`, waits until it finishes or pauses.
     fn order(&self, id: &str, input: &Value, wait: bool) {
         let request = format!("POST /api/v1/apps/shop/sessions?wait={wait}&or_paused=true");
         let headers = ["Host: localhost", &format!("Authorization: Bearer {}", self.token("operate"))];
@@ -163,7 +163,7 @@ fn app_sessions_are_found_inspected_and_controlled() {
     click(&mut browser, "Send");
     shows(&mut browser, "#result pre", &[&format!("[\"approve\",{{\"limit\":{LARGE_INTEGER}}}]")]);
 
-    // The address of a deployment file's session also finds an app session.
+    // The URL form for a deployment file's session also opens an app session.
     browser.value("location.hash = '#/sessions/stuck'");
     shows(&mut browser, ".title .phase", &["paused"]);
     click(&mut browser, "Terminate");

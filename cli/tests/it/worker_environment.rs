@@ -45,7 +45,7 @@ fn nodes(folder: &Path) -> Vec<Pid> {
 }
 
 #[test]
-fn a_node_is_started_again_though_the_program_was_replaced() {
+fn a_node_restarts_after_the_binary_was_replaced() {
     let go = "until [ -e go ]; do sleep 0.02; done";
     let folder = deployment(&format!("touch here; {go}; {ASK}"), ANSWER);
     let program: PathBuf = Path::new(REKINDLE).with_file_name(format!("rekindle-replaced-{}", std::process::id()));
