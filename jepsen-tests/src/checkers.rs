@@ -19,7 +19,7 @@ pub mod upgrades;
 pub enum CheckResult {
     /// No violation was found.
     Holds {
-        /// How many observations the judgement rests on.
+        /// The number of observations that were checked.
         examined: usize,
     },
     /// At least one violation was found.
@@ -54,12 +54,12 @@ impl CheckResult {
         }
     }
 
-    /// Violated if there is any finding.
+    /// Returns `Violated` if there is any finding, and `Holds` otherwise.
     pub fn from_findings(findings: Vec<String>, examined: usize) -> Self {
         Self::from_both(findings, Vec::new(), examined)
     }
 
-    /// Violated if there is any finding that the machine's disk does not explain.
+    /// Like [`Self::from_findings`], but returns `Stalled` if the only findings are those `explained` by a disk stall.
     pub fn from_both(findings: Vec<String>, explained: Vec<String>, examined: usize) -> Self {
         match (findings.is_empty(), explained.is_empty()) {
             (true, true) => CheckResult::Holds { examined },
@@ -83,6 +83,7 @@ pub trait Model {
 
     /// The state after a call that got this answer; `None` if the answer is impossible in that state.
     ///
-    /// Without an answer, the outcome is unknown, and the result is the state if the call took effect here.
+    /// `answer` is `None` if the outcome is unknown. The result is then the state after the call, assuming that it took
+    /// effect at this point.
     fn step(&self, state: &Self::State, call: &Self::Call, answer: Option<&Self::Answer>) -> Option<Self::State>;
 }

@@ -1,6 +1,6 @@
-//! The cluster of `docker/compose.yaml`, under the same load and checkers as that in namespaces.
+//! Runs the cluster of `docker/compose.yaml` under the same workload and checkers as the cluster in network namespaces.
 //!
-//! Invariant: containers, volumes and network of a run go with it, unless the harness is killed; then they go with the next run.
+//! Invariant: a run removes its containers, volumes and network when it ends. If the harness is killed, the next run removes them.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -41,12 +41,12 @@ pub const FAULTS: [Fault; 13] = [
     Fault::KillWorker,
 ];
 const PROJECT: &str = "rekindle-jepsen";
-/// Nodes first.
+/// The Compose services: the nodes, then the agents.
 const SERVICES: [&str; 5] = ["node1", "node2", "node3", "east", "west"];
 const NODES: usize = 3;
 const KILL_A_WORKER: &str = "until kill -9 $(pidof -s rekindle-jepsen); do sleep 0.1; done";
 
-/// Why a run is not possible here; `None` if it is.
+/// The reason why this machine cannot perform a run, if any.
 pub fn obstacle() -> Option<&'static str> {
     if docker(&["info"]).is_err() {
         return Some("compose needs a container engine, but `docker info` failed: start Docker");
@@ -67,15 +67,15 @@ fn docker(arguments: &[&str]) -> Result<String> {
     Ok(output(Command::new("docker").args(arguments))?.trim().to_owned())
 }
 
-/// The file, and what a run adds to it.
+/// A Compose project: the given file, plus an override file that the run generates.
 struct Project {
     files: [PathBuf; 2],
     log: PathBuf,
 }
 
 impl Project {
-    /// Lets the containers change their own packet filter, and mounts this program as the worker, with the directory
-    /// that it writes to.
+    /// Writes the override file. It lets the containers change their own packet filter, and mounts this executable (the
+    /// worker) and the directory of the workers' logs.
     fn new(file: &Path, options: &Options) -> Result<Self> {
         let volumes = [std::env::current_exe()?, options.outside()];
         let volumes = volumes.map(|path| json!({ "type": "bind", "source": path, "target": path }));
@@ -124,7 +124,7 @@ impl Drop for Project {
     }
 }
 
-/// Each list is in the order of [`SERVICES`].
+/// The running containers. Each list is in the order of [`SERVICES`].
 struct Containers {
     ids: Vec<String>,
     contact: ClusterAccess,

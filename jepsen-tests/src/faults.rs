@@ -7,13 +7,13 @@ use std::fmt;
 pub enum Fault {
     /// The nodes are partitioned into two groups; the larger one is a majority.
     Halves,
-    /// Each node reaches a majority, no two the same one.
+    /// Each node reaches a majority, but no two nodes reach the same majority.
     MajorityRing,
     /// Two groups that reach each other through one node only; the old leader reaches just that one.
     Bridge,
-    /// Two nodes see only the leader.
+    /// The followers reach only the leader, and not each other.
     TwoLeaves,
-    /// No node receives one node's packets, although it receives theirs.
+    /// One node's outgoing packets are dropped, but it still receives packets.
     OneWay,
     /// The leader reaches no other node.
     IsolatedLeader,
@@ -21,7 +21,7 @@ pub enum Fault {
     AgentCut,
     /// Agents do not reach each other.
     AgentsApart,
-    /// Three of ten packets between nodes are lost.
+    /// 30% of the packets between nodes are dropped.
     Loss,
     /// One node is paused.
     Pause,
@@ -51,7 +51,7 @@ pub enum Fault {
     Delay,
     /// One agent is paused.
     PauseAgent,
-    /// A bit changes in the files of a node while it is down; later another node takes its place.
+    /// A bit is flipped in the files of a stopped node. The node is restarted, and later replaced.
     BitFlip,
     /// One node is removed, which may be the leader, and a new one joins.
     Membership,
@@ -90,7 +90,7 @@ impl Fault {
         Fault::TransferLeader,
     ];
 
-    /// As it is written after `--faults`.
+    /// The fault's name in `--faults`.
     pub fn name(self) -> &'static str {
         match self {
             Fault::Halves => "halves",
@@ -168,7 +168,7 @@ impl Fault {
 /// The kind of file system under a node's or agent's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Disk {
-    /// Anything.
+    /// Any file system.
     Any,
     /// A separate in-memory file system, which can be filled.
     Small,

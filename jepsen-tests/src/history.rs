@@ -11,7 +11,7 @@ use std::time::Instant;
 /// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Outcome<A> {
-    /// It took effect, and this is the answer. A committed refusal is an answer.
+    /// The operation took effect with this response. A committed rejection counts as a response.
     Known(A),
     /// It did not take effect, and never will.
     Failed,
@@ -31,7 +31,7 @@ pub struct Operation<C, A> {
     pub invoked: u64,
     /// When the client stopped waiting.
     pub returned: u64,
-    /// Index of the log entry that answered it, where the answer names one.
+    /// The index of the operation's log entry, if the response includes it.
     pub index: Option<u64>,
 }
 
@@ -58,7 +58,7 @@ impl<C, A> Recorder<C, A> {
         self.operations.lock().unwrap_or_else(PoisonError::into_inner).push(operation);
     }
 
-    /// Everything recorded so far, by time of invocation; the recorder is empty then.
+    /// Removes and returns all recorded operations, sorted by invocation time.
     pub fn take(&self) -> Vec<Operation<C, A>> {
         let mut operations = std::mem::take(&mut *self.operations.lock().unwrap_or_else(PoisonError::into_inner));
         operations.sort_by_key(|operation| (operation.invoked, operation.client));

@@ -16,7 +16,7 @@
 //! * a checker never turns an unknown outcome into a known one;
 //! * a run whose evidence is missing (a fault without effect, a log that is not there, a checker that failed) is not
 //!   valid;
-//! * whatever a run starts ends with it: processes, namespaces and mounts live in namespaces of the run.
+//! * everything that a run creates ends with the run, because its processes and mounts live in its own namespaces.
 
 pub mod checkers;
 pub mod compose;

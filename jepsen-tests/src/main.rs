@@ -1,4 +1,4 @@
-//! `rekindle-jepsen`: breaks a cluster of real processes on purpose and says whether it kept its promises.
+//! `rekindle-jepsen`: injects faults into a cluster of real processes and checks that its guarantees hold.
 
 use std::fmt::Display;
 use std::ops::AddAssign;
@@ -21,7 +21,7 @@ use rekindle_jepsen::verdict::Verdict;
 use rekindle_jepsen::{compose, search};
 use rekindle_statemachine::features::Level;
 
-/// The exit status of a run that is not possible here; automake and others read it as "skipped".
+/// The exit status if this machine cannot perform the run; automake and other tools treat it as "skipped".
 const EXIT_SKIPPED: u8 = 77;
 
 /// Injects faults into a Rekindle cluster and checks that its guarantees hold.
@@ -262,7 +262,7 @@ fn in_namespaces(options: impl FnOnce() -> Result<(Options, Layout)>) -> Result<
     } else {
         runtime.block_on(enter::go_inside(std::env::args_os().skip(1)))
     };
-    // Reading standard input cannot be interrupted.
+    // Do not wait for the task that reads standard input, because that read cannot be interrupted.
     runtime.shutdown_background();
     code
 }
@@ -334,7 +334,7 @@ fn known(what: &ScheduleArgs, nodes: usize) -> Result<Vec<Fault>> {
     Ok(faults)
 }
 
-/// A run with these faults, or with those of the schedule that is named.
+/// The options for a run with these faults, or with the faults in the `--schedule` file.
 fn options(what: &ScheduleArgs, faults: &[Fault], load: &Load) -> Result<Options> {
     Ok(Options { plan: plan(what, faults)?, ..calm(what.seed, what.duration, load)? })
 }
@@ -349,7 +349,7 @@ fn plan(what: &ScheduleArgs, faults: &[Fault]) -> Result<Vec<PlannedFault>> {
     Ok(plan)
 }
 
-/// A run without faults.
+/// The options for a run without faults.
 fn calm(seed: u64, duration: Duration, load: &Load) -> Result<Options> {
     std::fs::create_dir_all(&load.out).with_context(|| format!("cannot create {}", load.out.display()))?;
     let (clients, sessions, out, patience) =

@@ -1,7 +1,8 @@
 //! Real processes in network namespaces of the run.
 //!
-//! The harness re-executes itself under `unshare`, in a network, mount and process namespace of its own: everything it
-//! makes there (namespaces of nodes, bridge, rules, mounts, loop devices, processes) ends with it, whatever ends it.
+//! The harness re-executes itself under `unshare`, in its own network, mount and PID namespaces. Everything that it
+//! creates there (the nodes' namespaces, the bridge, filter rules, mounts, loop devices and processes) is removed when
+//! it exits, even if it is killed.
 
 pub mod cuts;
 pub mod delay;
@@ -40,7 +41,7 @@ pub struct Layout {
     pub upgrade: Option<Upgrade>,
 }
 
-/// Performs one run, unless it is told to stop. Must be called [inside the namespaces](enter).
+/// Performs one run, unless interrupted. Must be called [inside the namespaces](enter).
 pub async fn run(options: &Options, layout: &Layout) -> Result<Verdict> {
     let mounts = tempfile::Builder::new().prefix("rekindle-jepsen-").tempdir()?;
     let outcome = run::unless_interrupted(on_a_new_site(options, layout, mounts.path()), enter::told_to_stop()).await;

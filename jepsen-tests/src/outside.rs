@@ -1,8 +1,8 @@
 //! The workers' external event logs, which no fault touches.
 //!
 //! There is one file per session, with one JSON line per step, appended in a single write. A send is logged *before*
-//! the message leaves, and a receive *after* it has arrived, preceded by an `ask` line. After a crash, the role has
-//! therefore done what is logged, or one send less, or one receive more.
+//! the message leaves, and a receive *after* it has arrived, preceded by an `ask` line. After a crash, the log
+//! therefore differs from the role's real events by at most one extra send or one missing receive.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -27,11 +27,11 @@ pub struct Line {
     pub pid: u32,
     /// The agent that runs it.
     pub host: String,
-    /// What it did.
+    /// The logged action.
     pub what: WorkerAction,
 }
 
-/// What a worker did.
+/// An action of a worker.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "did", rename_all = "lowercase")]
 pub enum WorkerAction {
@@ -41,10 +41,10 @@ pub enum WorkerAction {
         base: u64,
         /// The number of the role's surviving events; more than `base` in a replay.
         position: u64,
-        /// Whether no other process of the role could act: none was there, or it was stopped.
+        /// Whether no other process of the role could act, because none existed or all were stopped.
         alone: bool,
     },
-    /// It asks for a message.
+    /// It requests the next message.
     Ask,
     /// It received a message.
     Receive {
@@ -71,13 +71,13 @@ pub enum WorkerAction {
     },
 }
 
-/// Where the lines of a session go.
+/// The path of a session's event log.
 pub fn path(folder: &Path, session: &str) -> PathBuf {
     folder.join(format!("{session}.log"))
 }
 
-/// Whether a process exists and is not stopped. One whose lease has ended is frozen, and is killed before it can
-/// continue.
+/// Whether a process exists and is neither stopped nor frozen. A worker whose lease has expired is frozen, and is
+/// killed before it can continue.
 fn can_act(pid: &str) -> bool {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap_or_default();
     let state = stat.rsplit_once(") ").and_then(|(_, fields)| fields.chars().next());
@@ -96,7 +96,7 @@ fn is_frozen(pid: &str) -> bool {
 #[derive(Debug)]
 pub struct EventLogWriter {
     file: File,
-    /// Held as long as the process lives, if no other process held it.
+    /// The role's lock file. If the lock was free, this process holds it until it exits.
     _lock: File,
     alone: bool,
     line: Line,

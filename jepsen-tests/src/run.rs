@@ -38,10 +38,10 @@ use crate::verdict::{FaultRecord, Verdict, VerdictKind};
 /// Time allowed for the cluster to start, and for clients to stop.
 const START_STOP_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// The rounds of a session. It lasts for a few faults, yet one whose workers can only restart from the beginning must
-/// be able to finish between those that hit it.
+/// The number of rounds in a session. A session should span a few faults, but one whose workers can only restart from
+/// the beginning must still be able to finish between two faults that hit it.
 const ROUNDS: u64 = 120;
-/// Pause between two rounds of all sessions together, so that many sessions are no more work than a few.
+/// The pause between rounds is this times the number of concurrent sessions, so that the total load stays constant.
 const ROUND_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Exit status of a run that is inconclusive because the machine's disk stalled; `EX_TEMPFAIL` in `sysexits.h`.
@@ -62,7 +62,7 @@ pub struct Options {
     pub sessions: usize,
     /// How many app sessions at a time.
     pub app_sessions: usize,
-    /// Where history, logs, verdict and timeline go.
+    /// The output directory for the history, logs, verdict and timeline.
     pub out: PathBuf,
     /// How long the cluster may take to recover after the last fault.
     pub patience: Duration,
@@ -119,7 +119,7 @@ impl ClusterAccess {
 
 /// A running cluster into which faults can be injected.
 pub trait Testbed: Send + Sync + 'static {
-    /// How it is reached.
+    /// The cluster's endpoints and credentials.
     fn contact(&self) -> &ClusterAccess;
 
     /// How often the node at this index has been started.
@@ -130,7 +130,7 @@ pub trait Testbed: Send + Sync + 'static {
         std::future::ready(Ok(Vec::new()))
     }
 
-    /// Injects one fault and waits for its end. Everything runs again afterwards.
+    /// Injects one fault and waits until it is over. Afterwards, all processes are running again.
     fn strike(&self, planned: &PlannedFault) -> impl Future<Output = Result<FaultOutcome>>;
 
     /// Takes the process exits that no fault caused. Times count from `begin`.
@@ -192,7 +192,7 @@ pub async fn on(bed: Arc<impl Testbed>, options: &Options, disk: &Path) -> Resul
     report(options, &evidence)
 }
 
-/// Waits until there is a leader and every agent is known.
+/// Waits until there is a leader and every agent is live.
 async fn ready(bed: &impl Testbed) -> Result<()> {
     let (client, agents, begin) = (bed.contact().client()?, bed.contact().agents.len(), Instant::now());
     loop {
@@ -339,7 +339,7 @@ async fn settle(sessions: &Sessions, patience: Duration, witness: &DiskStallMoni
             }
             last.entry(name.clone()).or_insert_with(|| "unknown".to_owned());
         }
-        // Long enough for a change to be acknowledged, too.
+        // Wait at least 3 s, so that a client also has time to get a write acknowledged.
         let settled = last.values().all(|phase| phase == "completed") && begin.elapsed() > Duration::from_secs(3);
         if settled || witness.elapsed(begin)? > patience {
             let waited_ms = u64::try_from(begin.elapsed().as_millis()).unwrap_or(u64::MAX);
@@ -362,7 +362,7 @@ async fn settle_apps(ordering: JoinHandle<Result<()>>, patience: Duration, witne
     joined(ordering, "clients of the apps").await
 }
 
-/// Commits end markers until the log's follower has seen one. It may miss a marker in a compacted part.
+/// Commits end markers until the log watcher has received one. The watcher can miss a marker that has been compacted.
 async fn read_to_the_end(
     following: JoinHandle<Result<Log>>,
     clients: &Clients,

@@ -12,7 +12,7 @@ use crate::faults::Fault;
 pub struct SeededRng(u64);
 
 impl SeededRng {
-    /// The sequence of a seed.
+    /// Creates a generator from a seed.
     pub fn new(seed: u64) -> Self {
         SeededRng(seed)
     }
@@ -26,7 +26,7 @@ impl SeededRng {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below `limit`, which is not 0.
+    /// A random number below `limit`, which must not be 0.
     pub fn below(&mut self, limit: usize) -> usize {
         usize::try_from(self.roll() % limit as u64).unwrap_or(0)
     }
@@ -88,7 +88,7 @@ pub fn plan(seed: u64, duration: Duration, faults: &[Fault]) -> Vec<PlannedFault
     }
 }
 
-/// The schedule as text, one fault a line: what `--schedule` reads.
+/// Formats the schedule as `--schedule` expects it, one fault per line.
 pub fn text(plan: &[PlannedFault]) -> String {
     plan.iter()
         .map(|planned| {
@@ -98,7 +98,7 @@ pub fn text(plan: &[PlannedFault]) -> String {
         .collect()
 }
 
-/// Reads what [`text`] wrote. Lines that begin with `#` are notes.
+/// Parses the output of [`text`]. Lines that begin with `#` are comments.
 pub fn read(text: &str) -> Result<Vec<PlannedFault>, String> {
     let lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines

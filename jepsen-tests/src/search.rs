@@ -27,7 +27,8 @@ pub struct SearchResult<C = Coverage> {
 pub struct FaultFilter(Vec<String>);
 
 impl FaultFilter {
-    /// Reads `all`, `none`, or some of the `known` names with commas between them. `kill-worker` is `KillWorker`.
+    /// Parses `all`, `none`, or a comma-separated list of `known` names. Case and hyphens are ignored, so `kill-worker`
+    /// matches `KillWorker`.
     pub fn read(list: &str, known: Vec<String>) -> Result<Self, String> {
         let plain = |name: &str| name.trim().replace('-', "").to_lowercase();
         let find = |name: &str| {

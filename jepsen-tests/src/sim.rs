@@ -13,7 +13,7 @@
 //! * `agent`, `host`, `channels`, `link`, `leader`, `breaking`: its components, and how they fail.
 //! * `costs`: the measured cost of crashes, compared with the prediction.
 //! * `deadlocks`: sessions whose recovery ignores the protocol.
-//! * `truth`, `program`, `outside`, `person`: what workers and external roles really do.
+//! * `truth`, `program`, `outside`, `person`: the ground truth, and models of workers, external systems and external roles.
 //! * `invariants`: the checked invariants, one file each.
 
 mod agent;
@@ -73,7 +73,7 @@ pub struct Case {
 pub struct Outcome<C = Coverage> {
     /// The first invariant that did not hold.
     pub violation: Option<Violation>,
-    /// What the run exercised.
+    /// Counters of the behaviour that the run exercised.
     pub coverage: C,
     /// The end of the trace, if requested.
     pub trace: Vec<String>,
@@ -136,12 +136,12 @@ pub fn run_long(seed: u64, events: usize) -> (Outcome, PeakUsage) {
     (outcome, held)
 }
 
-/// The position of every role after some have crashed at a quiescent moment. `salt` determines the scheduling from then
-/// on.
+/// Crashes some roles while the session is quiescent, and returns every role's position after the recovery. `salt`
+/// determines the scheduling after the crashes.
 pub fn cut_after(seed: u64, salt: u64) -> Result<Vec<u64>, Violation> {
     let mut dice = SeededRng::new(seed);
     let mut setting = Scenario::draw(&mut dice);
-    // Disable the budget, because whether it counts a failure that another one covers depends on their order.
+    // Disable the restart budget: whether it counts a failure that another failure's recovery covers depends on the order of the two.
     (setting.spec.budget.max_restarts, setting.spec.budget.widen) = (1_000, false);
     setting.spec.roles.iter_mut().for_each(|role| role.stall_timeout_ms = None);
     let (before, crashes) = (dice.below(400), 1 + dice.below(2));
@@ -162,7 +162,7 @@ pub fn cut_after(seed: u64, salt: u64) -> Result<Vec<u64>, Violation> {
     Ok(cut)
 }
 
-/// Steps after which nothing is in flight.
+/// Enough steps for all messages in flight to be delivered.
 const QUIESCENCE_STEPS: usize = 1_500;
 
 fn run_in(seed: u64, setting: Scenario, faults: Vec<faults::PlannedFault>, traced: bool) -> Outcome {
@@ -245,7 +245,7 @@ impl fmt::Display for Case {
 }
 
 impl Case {
-    /// Reads a line such as `17 without 2,5`. What follows a `#` is a note.
+    /// Parses a line such as `17 without 2,5`. A `#` starts a comment.
     pub fn read(line: &str) -> Result<Self, String> {
         let malformed = || format!("invalid line `{line}`; expected: SEED [without NUMBERS]");
         let words: Vec<&str> = line.split('#').next().unwrap_or_default().split_whitespace().collect();

@@ -9,7 +9,7 @@ use crate::verdict::{FaultRecord, Verdict};
 /// Pixels per second.
 const SCALE: f64 = 60.0;
 const LANE: u32 = 14;
-/// A page with more would be unreadable; the page states how many are omitted.
+/// The most operations shown, because more would be unreadable. The page states how many are omitted.
 const MAX_OPERATIONS: usize = 20_000;
 
 const STYLE: &str = "body{font:13px sans-serif;margin:16px}pre{background:#f4f4f4;padding:8px}

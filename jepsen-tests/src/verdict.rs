@@ -14,7 +14,7 @@ pub enum VerdictKind {
     Valid,
     /// The only failures are timeouts during which the host's disk accepted no writes, so the run is inconclusive.
     Stalled,
-    /// Something is violated, or the run proves nothing: a fault had no effect, a checker failed, evidence is missing.
+    /// A check failed, or the run proves nothing because a fault had no effect, a checker crashed, or evidence is missing.
     Invalid,
     /// No violation was found, but some check was undecided.
     Unknown,

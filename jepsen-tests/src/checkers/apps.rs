@@ -1,4 +1,4 @@
-//! Checks app sessions, from what their clients were shown and from the ledger of their effects.
+//! Checks app sessions against their clients' observations and the ledger of their side effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 
 use super::CheckResult;
 
-/// The rounds of an order. Each has one charge, one receipt and one output.
+/// The number of rounds in an order. Each round has one charge, one receipt and one output.
 pub const ROUNDS: u64 = 3;
-/// The reason with which an order fails on purpose.
+/// The failure reason of an order that fails on purpose.
 pub const DECLINED: &str = "the order is declined";
-/// Part of the reason for the one pause that is expected: a rollback has crossed a charge whose outcome is unknown.
+/// A substring of the only expected pause reason: a role was rolled back past a charge whose outcome is unknown.
 const INTERRUPTED: &str = "which was interrupted";
 
-/// What a step does.
+/// The side effect of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Effect {
@@ -27,7 +27,7 @@ pub enum Effect {
 }
 
 impl Effect {
-    /// The name of its step.
+    /// The name of the step that has this effect.
     pub fn name(self) -> &'static str {
         match self {
             Effect::Charge => "charge",
@@ -45,18 +45,18 @@ pub struct Entry {
     pub order: String,
     pub round: u64,
     pub amount: u64,
-    /// The step's idempotency key. A refund has that of its charge.
+    /// The step's idempotency key. A refund uses the key of the charge that it compensates.
     pub key: String,
 }
 
-/// How an order is meant to end.
+/// The planned outcome of an order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Plan {
     #[default]
     Complete,
-    /// Its role fails it in this round.
+    /// The `shop` role fails the session in this round.
     FailIn(u64),
-    /// Its client approves no round after this one, and cancels it.
+    /// The client approves the rounds up to this one, and then cancels the session.
     CancelAfter(u64),
 }
 
@@ -67,29 +67,29 @@ pub struct View {
     pub reason: String,
     /// The amount of each round.
     pub result: Option<Vec<u64>>,
-    /// Read after the status.
+    /// The outputs, which the client reads after the status.
     pub outputs: Vec<u64>,
-    /// Steps whose effects it reports as left behind by a rollback.
+    /// The number of steps that the session reports as rolled back but not compensated.
     pub orphaned_steps: usize,
     pub recoveries: usize,
 }
 
-/// What the client of one session has observed.
+/// One client's observations of one session.
 #[derive(Clone, Debug, Default)]
 pub struct Order {
     pub plan: Plan,
     pub is_nondeterministic: bool,
     /// For each acknowledged start, whether it created the session.
     pub starts: Vec<bool>,
-    /// The cluster did not know the session after a start was acknowledged.
+    /// Whether the cluster reported the session as unknown after acknowledging its start.
     pub is_lost: bool,
-    /// In order.
+    /// The observed states, oldest first.
     pub views: Vec<View>,
-    /// Of the last request that failed.
+    /// The error of the last failed request.
     pub last_error: String,
 }
 
-/// What all clients have observed.
+/// The observations of all clients.
 #[derive(Clone, Debug, Default)]
 pub struct Observations {
     /// By session id.
@@ -108,7 +108,7 @@ impl View {
 }
 
 impl Order {
-    /// The distinct reasons for which it was paused: those that are expected, and the others.
+    /// The order's distinct pause reasons, split into expected and unexpected ones.
     fn pauses(&self) -> (BTreeSet<&str>, BTreeSet<&str>) {
         let pauses = self.views.iter().filter(|view| view.status == AppStatus::Paused);
         pauses.map(|view| view.reason.as_str()).partition(|it| self.is_nondeterministic && it.contains(INTERRUPTED))
@@ -147,7 +147,7 @@ impl Observations {
     }
 }
 
-/// Each effect happens at most once, and a charge stays only if it is part of a completed order.
+/// Checks that each effect happens at most once, and that every charge is refunded unless it belongs to a completed order.
 pub fn effects(observations: &Observations, ledger: &[Entry]) -> CheckResult {
     let mut by_order: BTreeMap<&str, Vec<&Entry>> = BTreeMap::new();
     for entry in ledger {
@@ -209,7 +209,7 @@ fn remaining_effects(order: &Order, entries: &[&Entry]) -> Vec<String> {
     findings
 }
 
-/// A session whose start was acknowledged exists, and its id starts no second one.
+/// Checks that a session exists once its start is acknowledged, and that reusing its id does not start a second one.
 pub fn starts(observations: &Observations) -> CheckResult {
     let findings = observations.findings(|_, order| {
         let lost = order.is_lost.then_some("is unknown, although its start was acknowledged");
@@ -219,7 +219,7 @@ pub fn starts(observations: &Observations) -> CheckResult {
     CheckResult::from_findings(findings, observations.orders.values().map(|order| order.starts.len()).sum())
 }
 
-/// An output that was shown stays, a session that has ended does not change, and its result is the list of its outputs.
+/// Checks that no output is retracted, that an ended session does not change, and that its result is the list of its outputs.
 pub fn results(observations: &Observations) -> CheckResult {
     let findings = observations.findings(|_, order| {
         let mut findings = Vec::new();
@@ -240,7 +240,7 @@ pub fn results(observations: &Observations) -> CheckResult {
     CheckResult::from_findings(findings, observations.orders.values().map(|order| order.views.len()).sum())
 }
 
-/// Once the faults are over, every session ends as planned. A fault neither fails a session nor pauses it.
+/// Checks that every session ends as planned once the faults are over. A fault must neither fail nor pause a session.
 pub fn endings(observations: &Observations) -> CheckResult {
     let mut findings = observations.findings(|_, order| {
         let mut findings: Vec<_> = order.pauses().1.iter().map(|reason| format!("was paused: {reason}")).collect();

@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, HashSet};
 use super::{CheckResult, Model};
 use crate::history::{Operation, Outcome};
 
-/// The most states explored per key before the search gives up; about a second.
+/// The most states explored per key before the search gives up, which takes about a second.
 const MAX_STATES_PER_KEY: usize = 2_000_000;
 
 /// An operation on the object of a model.
@@ -70,7 +70,7 @@ impl Bits {
     }
 }
 
-/// One event; `links` of the search put them in order.
+/// The call or the return of an operation. `Search::links` holds their order.
 #[derive(Clone, Copy)]
 struct Event {
     operation: usize,

@@ -3,7 +3,7 @@
 use super::CheckResult;
 use super::stalls::Stalls;
 
-/// What was observed after the faults ended.
+/// Observations from the period after the last fault.
 #[derive(Clone, Debug)]
 pub struct RecoveryObservations {
     /// The sessions that should have completed, each with its last observed phase.
@@ -29,14 +29,14 @@ pub fn check(aftermath: &RecoveryObservations) -> CheckResult {
     CheckResult::from_findings(findings, aftermath.sessions.len() + 1)
 }
 
-/// The duration of a fault that leaves a connected majority.
+/// The time span of a fault that leaves a connected majority.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Span {
     /// The fault's name.
     pub fault: String,
-    /// When it began, in nanoseconds of the run.
+    /// The start, in nanoseconds since the run began.
     pub from: u64,
-    /// When it was over.
+    /// The end, in the same unit.
     pub to: u64,
 }
 
@@ -70,7 +70,7 @@ pub fn progress(successes: &[u64], spans: &[Span], limit: u64, stalls: &Stalls) 
 /// A period without any success.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
-    /// When the last success before it was, in nanoseconds of the run.
+    /// The time of the last success before the gap, in nanoseconds since the run began.
     pub from: u64,
     /// How long it lasted, in nanoseconds.
     pub length: u64,

@@ -16,12 +16,12 @@ pub enum Call {
         /// Selects one of several specifications. A different one under an existing name is rejected.
         variant: u8,
     },
-    /// Cancel it.
+    /// Cancel the session of this name.
     Cancel {
         /// The name.
         name: String,
     },
-    /// Read it.
+    /// Read the session of this name.
     Get {
         /// The name.
         name: String,
@@ -33,11 +33,11 @@ pub enum Call {
 pub enum Answer {
     /// Started, or already running with the same specification.
     Started,
-    /// Cancelled, or cancelled before.
+    /// The session was cancelled, by this request or an earlier one.
     Cancelled,
-    /// Seen, and it has not ended.
+    /// The read found a session that has not ended.
     SeenOpen,
-    /// Seen, and it was cancelled.
+    /// The read found a cancelled session.
     SeenCancelled,
     /// Refused: another session has the name.
     Exists,
@@ -52,7 +52,7 @@ pub enum Answer {
 pub enum Name {
     /// No session has the name.
     Absent,
-    /// A session that waits.
+    /// A session that has not ended. It waits for an agent.
     Open {
         /// Its specification.
         variant: u8,
@@ -69,7 +69,7 @@ pub enum Name {
 pub struct Names;
 
 impl Call {
-    /// The name that it is about.
+    /// The session name that the request refers to.
     pub fn name(&self) -> &str {
         match self {
             Call::Start { name, .. } | Call::Cancel { name } | Call::Get { name } => name,

@@ -75,7 +75,7 @@ pub fn check<M: Model, K: Eq + std::hash::Hash>(
     CheckResult::from_findings(findings, indexed.len())
 }
 
-/// Adds every state to which these calls may lead, in any order. The model has few.
+/// Adds every state that these calls can reach, in any order. This is cheap because the model has few states.
 fn widen<'a, M: Model<Call: 'a>>(
     model: &M,
     states: &mut HashSet<M::State>,

@@ -27,7 +27,7 @@ pub fn check(lines: &[Line]) -> CheckResult {
         }
     }
     for ((session, role), lives) in &by_role {
-        // In order of their starts, compare each process with the one that has lived longest so far.
+        // Go through the processes by start time, and compare each with the earlier one whose last line is latest.
         let mut ordered: Vec<_> =
             lives.iter().map(|((incarnation, pid), (from, to))| (from, to, incarnation, pid)).collect();
         ordered.sort();

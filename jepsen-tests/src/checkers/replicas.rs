@@ -17,15 +17,15 @@ pub struct Observation {
     pub at: u64,
     /// The node.
     pub node: u64,
-    /// How often it had been started by then.
+    /// The number of times that the node had been started, which identifies its process.
     pub run: u32,
     /// Its term.
     pub term: u64,
-    /// Whether it reports that it leads.
+    /// Whether the node reports itself as the leader.
     pub leads: bool,
     /// Its applied index.
     pub applied: u64,
-    /// The digest of the state at that index; empty if it was not asked for.
+    /// The digest of the state at that index; empty if it was not requested.
     pub digest: String,
 }
 
@@ -44,7 +44,7 @@ pub fn check(observations: &[Observation]) -> CheckResult {
         let Observation { node, run, term, .. } = *seen;
         if !seen.digest.is_empty() {
             let (digest, first) = *digests.entry(seen.applied).or_insert((seen.digest.as_str(), node));
-            // Everything after the first difference differs too.
+            // Report only the first divergence, since all later digests differ too.
             if digest != seen.digest && !diverged {
                 diverged = true;
                 findings.push(format!(

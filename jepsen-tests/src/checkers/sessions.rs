@@ -52,7 +52,7 @@ pub struct ObservedSession {
     pub session: String,
     /// Whether the cluster reports it as completed.
     pub completed: bool,
-    /// What its workers wrote.
+    /// Its workers' event log.
     pub lines: Vec<Line>,
 }
 
@@ -95,7 +95,7 @@ pub fn standing(lines: &[Line]) -> (BTreeMap<String, SurvivingHistory>, Vec<Stri
     (roles, findings)
 }
 
-/// Handles a process that resumes after `base` events. `asked`: its predecessor died while waiting for a message.
+/// Handles a process that resumes after `base` events. `asked` is set if its predecessor died while waiting for a message.
 fn begin(stands: &mut SurvivingHistory, base: u64, asked: bool) -> Result<(), String> {
     let base = usize::try_from(base).unwrap_or(usize::MAX);
     let known = stands.events.len();

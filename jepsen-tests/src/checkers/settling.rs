@@ -28,16 +28,16 @@ pub struct Change {
     pub index: u64,
     /// The name.
     pub name: String,
-    /// What it did.
+    /// How the entry changed the name.
     pub deed: ChangeKind,
     /// A time by which it was committed, on the history's clock.
     pub seen: u64,
 }
 
-/// The known part of the committed log, up to after the last operation.
+/// The observed part of the committed log, which extends past the last client operation.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Log {
-    /// In the order in which they were received.
+    /// The changes, in the order in which the watcher received them.
     pub changes: Vec<Change>,
     /// No entry is missing for operations invoked from this time on.
     pub whole_since: u64,
@@ -74,7 +74,7 @@ impl<'a> OperationIndex<'a> {
         OperationIndex(askers)
     }
 
-    /// The operations that may have produced an entry; only the one whose response names it, if there is one.
+    /// The operations that may have produced an entry. If a response carries the entry's index, only that operation is returned.
     fn authors(&self, change: &'a Change) -> Vec<&'a NameOperation> {
         let may_have = |asked: &&NameOperation| {
             let outcome = asked.outcome == Outcome::Unknown || asked.outcome == Outcome::Known(change.deed.answer());
@@ -116,8 +116,8 @@ impl Log {
         operations.iter().map(|asked| settled(asked).unwrap_or_else(|| asked.clone())).collect()
     }
 
-    /// Checks that the log has every acknowledged change, once and in order, and no session that no client started. The
-    /// load also cancels sessions without recording that.
+    /// Checks that the log has every acknowledged change, once and in order, and no session that no client started.
+    /// Extra cancellations are allowed, because the workload also cancels sessions without recording the operation.
     pub fn check(&self, operations: &[NameOperation]) -> CheckResult {
         let (askers, changes) = (OperationIndex::of(operations), self.by_deed());
         let mut findings = Vec::new();

@@ -10,7 +10,7 @@ use super::CheckResult;
 
 /// Exit status of a node whose disk failed or hung.
 const EXIT_DISK_FAILED: i32 = 12;
-/// A node waits longer than this before a write times out.
+/// A lower bound on the time after which a node's disk write times out.
 const MIN_WRITE_TIMEOUT_NS: u64 = 8_000_000_000;
 /// How long after a node's exit the harness may detect it.
 const MAX_DETECTION_DELAY_NS: u64 = 5_000_000_000;
@@ -22,7 +22,7 @@ pub struct Stalls(pub Vec<(u64, u64)>);
 /// A process that exited without being killed by a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct End {
-    /// When it was noticed, in nanoseconds of the run.
+    /// When the exit was detected, in nanoseconds since the run began.
     pub at: u64,
     /// When it was restarted; `u64::MAX` if it was not.
     pub back: u64,
@@ -38,7 +38,8 @@ impl Stalls {
         self.0.iter().map(|stall| stall.1.min(to).saturating_sub(stall.0.max(from))).sum()
     }
 
-    /// Whether a node exited because of a stall: one of the harness's writes waited as long, just before.
+    /// Whether a node exited because of a stall: just before the exit, one of the harness's own writes blocked for at
+    /// least `MIN_WRITE_TIMEOUT_NS`.
     fn ended(&self, end: &End) -> bool {
         let long = |(from, to): &(u64, u64)| {
             to - from >= MIN_WRITE_TIMEOUT_NS && *from < end.at && to + MAX_DETECTION_DELAY_NS >= end.at

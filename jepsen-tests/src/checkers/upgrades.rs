@@ -20,7 +20,7 @@ pub fn requests<C: Debug, A>(operations: &[Operation<C, A>]) -> CheckResult {
 /// Checks that no worker was killed: each process resumes where its predecessor stopped. Each session's lines must be
 /// in order.
 pub fn workers(lines: &[Line]) -> CheckResult {
-    // Events that each role has done.
+    // The number of completed events, by session and role.
     let mut done: BTreeMap<(&str, &str), u64> = BTreeMap::new();
     let (mut findings, mut processes) = (Vec::new(), 0);
     for Line { session, role, incarnation, host, what, .. } in lines {

@@ -1,4 +1,4 @@
-//! A history as Jepsen writes it: one map per event, for Elle, Knossos and porcupine.
+//! Writes a history in Jepsen's EDN format, one map per event, for Elle, Knossos and porcupine.
 
 use std::fmt::Write as _;
 
@@ -12,7 +12,7 @@ pub trait ToEdn {
     fn value(&self) -> String;
 }
 
-/// A text as an EDN string.
+/// Quotes text as an EDN string.
 pub fn string(text: &str) -> String {
     let mut quoted = String::with_capacity(text.len() + 2);
     quoted.push('"');

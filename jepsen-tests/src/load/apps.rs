@@ -1,4 +1,4 @@
-//! Clients that run app sessions: they start orders, approve or cancel them, and record everything that they are shown.
+//! Clients that run app sessions: they start orders, approve or cancel them, and record every state that they observe.
 
 pub mod ledger;
 pub mod revisions;
@@ -24,7 +24,7 @@ use crate::checkers::apps::{Observations, Order, Plan, ROUNDS, View};
 use crate::schedule::SeededRng;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// A stream has no deadline of its own.
+/// The timeout for reading a session's outputs, because a streaming RPC has no deadline of its own.
 const OUTPUTS_TIMEOUT: Duration = Duration::from_secs(5);
 /// About as long as a round takes, so that a cancellation arrives at any point of the next one.
 const MAX_CANCEL_DELAY: Duration = Duration::from_millis(300);
@@ -50,7 +50,7 @@ impl Orders {
         Orders { client, workers, ledger, seed, stop, next, deployed, observations }
     }
 
-    /// What has been observed so far.
+    /// The observations so far.
     pub fn observations(&self) -> MutexGuard<'_, Observations> {
         self.observations.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -97,12 +97,12 @@ impl Orders {
         self.observations().orders.insert(id.clone(), order);
         self.start(&start).await;
         self.follow(&id, plan, &mut dice).await;
-        // An id that has run must start nothing.
+        // Reusing the id of a finished session must not start a new one.
         self.start(&start).await;
         Ok(())
     }
 
-    /// Takes turns among the revisions that the cluster's feature level allows, and deploys each before its first use.
+    /// Picks the revisions that the cluster's feature level allows in round-robin order, and deploys each before its first use.
     async fn choose_revision(&self, number: u64) -> Result<Revision> {
         loop {
             let status = self.client.get_status(v1::GetStatusRequest::default()).await;
@@ -216,7 +216,7 @@ impl Orders {
         self.client.app_outputs(request).await?.try_collect().await
     }
 
-    /// Includes children, of which the clients know nothing else.
+    /// Counts the unfinished sessions. This includes child sessions, which the clients do not otherwise observe.
     async fn count_unfinished(&self) -> Option<u64> {
         let apps = self.client.list_apps().await.ok()?;
         let count = apps.iter().flat_map(|app| &app.revisions).map(|revision| revision.sessions).sum();

@@ -18,7 +18,7 @@ use crate::checkers::names::{Answer, Call};
 use crate::history::{Operation, Outcome, Recorder};
 use crate::schedule::SeededRng;
 
-/// The history of this load.
+/// The recorded history of this workload.
 pub type History = Recorder<Call, Answer>;
 /// One operation of the history.
 pub type NameOperation = Operation<Call, Answer>;
@@ -53,20 +53,20 @@ pub struct Clients {
     pub endpoints: Vec<String>,
     /// The cluster secret.
     pub secret: ClusterSecret,
-    /// How they reach the nodes.
+    /// The transport that connects the clients to the nodes.
     pub transport: Transport,
     /// The seed for their requests.
     pub seed: u64,
     /// The total time over which names are used.
     pub duration: Duration,
-    /// Where they record their operations.
+    /// The history in which the clients record their operations.
     pub history: Arc<History>,
-    /// Set when they are to stop.
+    /// Set to stop the clients.
     pub stop: Arc<AtomicBool>,
 }
 
 impl Clients {
-    /// Runs them until they are stopped.
+    /// Runs `count` clients until they are stopped.
     pub async fn run(self, count: u32) -> Result<()> {
         let protocol = self.client()?.register_protocol(registration("pair.scr", PROTOCOL)).await;
         let protocol = protocol.context("cannot register the clients' protocol")?;
@@ -104,8 +104,8 @@ impl Clients {
         Ok(())
     }
 
-    /// Tries to commit a marker entry after all client requests, from which the log's follower knows that it has seen
-    /// everything.
+    /// Tries to commit a marker entry after all client requests. When the log watcher receives the marker, it has
+    /// received every earlier change.
     pub async fn mark_the_end(&self, attempt: u32) -> Result<()> {
         let client = self.client()?;
         let protocol = client.register_protocol(registration("pair.scr", PROTOCOL)).await?;
@@ -221,7 +221,7 @@ fn heard(answer: Result<Answer, ClientError>, changes: bool) -> Result<Outcome<A
         Err(ClientError::Refused { reason, .. }) if reason == "UNKNOWN_SESSION" => Ok(Outcome::Known(Answer::Absent)),
         Err(ClientError::Refused { reason, .. }) if reason == "SESSION_EXISTS" => Ok(Outcome::Known(Answer::Exists)),
         Err(ClientError::Refused { reason, .. }) if reason == "SESSION_ENDED" => Ok(Outcome::Known(Answer::Ended)),
-        // Started again after its end.
+        // The name belongs to a session that has ended.
         Err(ClientError::Refused { reason, .. }) if reason == "NAME_TAKEN" => Ok(Outcome::Known(Answer::Ended)),
         // The leader rejected the request for lack of capacity, and no earlier attempt had an unknown outcome.
         Err(ClientError::Refused { reason, .. }) if ["LIMIT", "DISK_FULL", "OVERLOADED"].contains(&reason.as_str()) => {

@@ -35,7 +35,7 @@ pub async fn follow(clients: Clients) -> Result<Log> {
                         log.changes.extend(change(told, now));
                     }
                 }
-                // The node that answers now started from a snapshot, and lacks the earlier events.
+                // The node that serves the watch started from a snapshot, and lacks the earlier events.
                 Err(ClientError::Refused { reason, .. }) if reason == COMPACTED => after = None,
                 Err(ClientError::NoLeader { .. }) => tokio::time::sleep(RETRY_DELAY).await,
                 Err(error) => return Err(error).context("cannot watch the log"),

@@ -112,7 +112,7 @@ impl<R: BufRead, W: Write> Player<R, W> {
         }
     }
 
-    /// Needs nothing but the name of its state, so it can play `stateless`.
+    /// Plays role C. It needs only its protocol state, so it can run in `stateless` mode.
     fn third(&mut self) -> Result<Value> {
         // The role had finished, but its host was lost before reporting that.
         if self.worker.next().is_empty() {

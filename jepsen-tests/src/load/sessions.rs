@@ -41,11 +41,11 @@ pub struct Sessions {
     pub pause: Duration,
     /// The seed for their modes and placement.
     pub seed: u64,
-    /// Set when no more are to be started.
+    /// Set to stop starting new sessions.
     pub stop: Arc<AtomicBool>,
     /// The sessions known to have started, each with its observed final phase.
     pub started: Arc<Mutex<BTreeMap<String, Option<SessionPhase>>>>,
-    /// The number of the next one.
+    /// The number of the next session.
     pub next: Arc<AtomicU64>,
     /// Whether every role can move to another host without repeating work.
     pub movable: bool,
@@ -101,7 +101,7 @@ impl Sessions {
             loop {
                 match client.start_session(request.clone()).await {
                     Ok(_) => break,
-                    // An attempt whose outcome was unknown started it, and it has ended since.
+                    // An earlier attempt with an unknown outcome started the session, which has since ended.
                     Err(ClientError::Refused { reason, .. }) if reason == "NAME_TAKEN" => break,
                     // The leader lacks capacity; retry until it, or its successor, has some.
                     Err(ClientError::Refused { reason, .. }) if reason == "DISK_FULL" || reason == "OVERLOADED" => {
@@ -125,7 +125,7 @@ impl Sessions {
                     // Resume it, as an operator would once the fault is over.
                     Some(SessionPhase::Paused) => {
                         let request = v1::ResumeSessionRequest { session: name.clone(), ..Default::default() };
-                        // The request is repeated for as long as the session is paused.
+                        // Ignore errors: the request is retried for as long as the session is paused.
                         drop(client.resume_session(request).await);
                         sleep(POLL_INTERVAL).await;
                     }

@@ -24,7 +24,7 @@ const MAX_DELAY: Duration = Duration::from_millis(50);
 const DUPLICATE_ONE_IN: usize = 20;
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-/// Counts of what was done to packets.
+/// Counts of delayed and reordered packets.
 #[derive(Debug, Default)]
 pub struct DelayStats {
     /// Packets forwarded.

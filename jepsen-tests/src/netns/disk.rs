@@ -13,7 +13,7 @@ use super::process::{done, output};
 use crate::faults::Disk;
 use crate::schedule::SeededRng;
 
-/// Space for a node's data. What is not used takes no space on the machine.
+/// The size of a node's disk. It is allocated lazily, so unused space costs nothing.
 const SIZE: &str = "256m";
 /// How long killed processes may still use a disk.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -76,7 +76,7 @@ impl NodeDisk {
         Ok(written)
     }
 
-    /// Removes what [`fill`](Self::fill) wrote.
+    /// Frees the space that [`fill`](Self::fill) used.
     pub fn unfill(&self) -> Result<()> {
         Ok(std::fs::remove_file(self.filler())?)
     }
@@ -109,7 +109,7 @@ impl NodeDisk {
         self.mount()
     }
 
-    /// The node's data.
+    /// The node's data directory.
     pub fn data(&self) -> PathBuf {
         self.folder.join("data")
     }

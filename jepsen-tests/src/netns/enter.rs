@@ -16,7 +16,7 @@ use crate::faults::Fault;
 const INSIDE_ENV_VAR: &str = "REKINDLE_JEPSEN_INSIDE";
 const TOOLS: [&str; 6] = ["unshare", "nsenter", "ip", "nft", "mount", "sh"];
 
-/// Why a run is not possible here; `None` if it is.
+/// The reason why this machine cannot perform a run, if any.
 pub fn obstacle() -> Option<String> {
     let user = std::fs::metadata("/proc/self").map_or(u32::MAX, |process| process.uid());
     if user != 0 {
@@ -69,7 +69,7 @@ pub fn is_inside() -> bool {
 /// The inner process stops when its standard input closes, so it also stops if this process is killed.
 pub async fn go_inside(arguments: impl Iterator<Item = OsString>) -> Result<ExitCode> {
     let own = std::env::current_exe().context("cannot find this executable")?;
-    // The shell is pid 1 in the namespace, so that it reaps orphans instead of the harness.
+    // The shell is pid 1 in the namespace, so that the harness does not have to reap orphans.
     let mut child = Command::new("unshare")
         .args(["--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc", "--"])
         .args(["sh", "-c", "\"$@\"; exit $?", "sh"])
@@ -102,7 +102,7 @@ pub async fn told_to_stop() {
     let _ = tokio::task::spawn_blocking(|| std::io::stdin().read(&mut [0])).await;
 }
 
-/// Creates what is private to the run: its process session, network namespace names and mount points.
+/// Creates the run's private resources: its process session, its network namespace names and its mount points.
 pub fn prepare(mounts: &Path) -> Result<()> {
     // An unoptimised build of release 9339f13e aborts if its session's leader is outside its PID namespace.
     nix::unistd::setsid().context("cannot start a process session")?;

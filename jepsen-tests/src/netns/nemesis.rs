@@ -43,7 +43,7 @@ struct Frozen<'a>(&'a NodeDisk);
 
 impl Drop for Frozen<'_> {
     fn drop(&mut self) {
-        // Nothing can be done about a failure here; the run's end reports a node that does not come back.
+        // A failure cannot be handled here. If the node does not recover, the final checks report it.
         let _ = self.0.thaw();
     }
 }
@@ -55,7 +55,7 @@ impl Testbed for Nemesis {
 
     fn starts(&self, place: usize) -> Result<u32> {
         let mut process = self.site.nodes[place].process();
-        // Polling records whether it has exited by itself.
+        // Poll the process, so that an unexpected exit is recorded.
         process.is_running()?;
         Ok(process.run)
     }
@@ -326,7 +326,7 @@ async fn freeze(node: &Member, lasts: Duration) -> Result<FaultOutcome> {
 fn cut_power(member: &Member) -> Result<FaultOutcome> {
     member.disk.cut_power()?;
     let gone = !member.disk.takes_writes();
-    // It may have noticed and exited already.
+    // The process may already have exited because of the I/O errors.
     member.process().kill()?;
     member.process().take_ends();
     member.disk.restore_power()?;

@@ -50,7 +50,7 @@ pub fn lose(hosts: &[Host]) -> Result<()> {
     hosts.iter().try_for_each(|host| host.add("lossy", &all))
 }
 
-/// Packets that they have dropped so far.
+/// The total number of packets that the hosts have dropped.
 pub fn dropped(hosts: &[Host]) -> Result<u64> {
     hosts.iter().map(Host::dropped).sum()
 }

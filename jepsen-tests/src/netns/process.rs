@@ -25,7 +25,7 @@ pub fn output(command: &mut Command) -> Result<String> {
 /// An exit that the harness did not cause.
 #[derive(Debug)]
 pub struct UnexpectedExit {
-    /// When it was noticed.
+    /// When the exit was detected.
     pub at: Instant,
     /// When it was started again, if it was.
     pub back: Option<Instant>,
@@ -57,7 +57,7 @@ impl Process {
         Process { name: name.to_owned(), run: 0, log, child: None, dismissed: false, ends: Vec::new(), held: 0 }
     }
 
-    /// Starts it.
+    /// Starts the process.
     pub fn start(&mut self, command: &mut Command) -> Result<()> {
         let log = File::options().create(true).append(true).open(&self.log)?;
         let child = command
@@ -129,7 +129,7 @@ impl Process {
         self.ends.split_off(self.held)
     }
 
-    /// Removes and returns all exits that no fault has claimed.
+    /// Removes and returns all exits that were not attributed to a fault.
     pub fn take_all_ends(&mut self) -> Vec<UnexpectedExit> {
         self.held = 0;
         self.take_ends()
@@ -163,11 +163,11 @@ pub fn thread_states(pid: u32) -> Vec<char> {
 
 fn state(stat: &Path) -> Option<char> {
     let text = std::fs::read_to_string(stat).ok()?;
-    // The name, in parentheses, may hold anything.
+    // The command name is in parentheses and may itself contain any character, so split at the last one.
     text.rsplit_once(')')?.1.trim_start().chars().next()
 }
 
-/// Processes whose command line holds all of these words.
+/// The ids of the processes whose arguments include all of `words`.
 pub fn find(words: &[&str]) -> Vec<u32> {
     let Ok(processes) = std::fs::read_dir("/proc") else { return Vec::new() };
     let pids = processes.flatten().filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok());

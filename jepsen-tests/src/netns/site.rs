@@ -24,9 +24,9 @@ pub const FAKETIME: &str = "/usr/lib/x86_64-linux-gnu/faketime/libfaketime.so.1"
 /// A node or an agent, with its host, disk and process.
 #[derive(Debug)]
 pub struct Member {
-    /// Where it runs.
+    /// The host that it runs on.
     pub host: Host,
-    /// Where it listens.
+    /// The port that it listens on.
     pub port: u16,
     /// Its disk.
     pub disk: NodeDisk,
@@ -46,7 +46,7 @@ pub struct Cluster {
     pub nodes: Vec<Arc<Member>>,
     /// Agents.
     pub agents: Vec<Arc<Member>>,
-    /// How it is reached.
+    /// The cluster's endpoints and credentials.
     pub contact: ClusterAccess,
 }
 
@@ -96,7 +96,7 @@ impl Member {
         command
     }
 
-    /// Starts it, if it does not run.
+    /// Starts the process, unless it is already running.
     pub fn start(&self) -> Result<()> {
         let mut process = self.process();
         if process.is_running()? {
@@ -217,7 +217,7 @@ impl Cluster {
         self.nodes.iter().chain(&self.agents)
     }
 
-    /// Their hosts.
+    /// The hosts of all members, nodes first.
     pub fn hosts(&self) -> Vec<Host> {
         self.members().map(|member| member.host.clone()).collect()
     }

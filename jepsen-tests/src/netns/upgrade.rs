@@ -36,7 +36,7 @@ pub struct Build {
 pub struct Upgrade {
     /// The build that the cluster starts with.
     pub from: Build,
-    /// The one under test.
+    /// The build under test.
     pub to: Build,
 }
 

@@ -20,7 +20,7 @@ use crate::load::commands::{NameOperation, logged};
 use crate::verdict::{FaultRecord, Verdict, guarded};
 use crate::{outside, timeline};
 
-/// A connected majority elects a leader and resumes well within this, even on a busy machine.
+/// A connected majority elects a leader and resumes well within this time, even on a busy machine.
 const MAX_UNAVAILABILITY: Duration = Duration::from_secs(8);
 
 /// Everything that a run has observed.
@@ -134,7 +134,7 @@ fn acknowledged_changes(operations: &[NameOperation]) -> Vec<u64> {
     at
 }
 
-/// The span of a fault during which there must be progress, if this is one.
+/// The time span of a fault, if it had an effect and left a connected majority, which must then make progress.
 fn connected(bite: &FaultRecord) -> Option<Span> {
     let fault = Fault::ALL.into_iter().find(|fault| fault.name() == bite.fault)?;
     let span = Span { fault: bite.fault.clone(), from: bite.from, to: bite.to };

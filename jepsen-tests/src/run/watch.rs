@@ -17,7 +17,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// Digests are expensive, so only one poll in this many asks for one.
 const DIGEST_EVERY: u32 = 4;
 
-/// What was observed.
+/// The status poller and its observations.
 #[derive(Clone, Debug)]
 pub(super) struct Watch {
     begin: Instant,
@@ -52,7 +52,7 @@ impl Watch {
             }
             let run = bed.starts(place)?;
             let asked = client.statuses(round.is_multiple_of(DIGEST_EVERY)).await;
-            // Discard a response if the node restarted meanwhile, since its run is ambiguous.
+            // Discard the response if the node restarted meanwhile, because either process may have sent it.
             if bed.starts(place)? == run {
                 for (_, status) in asked {
                     if let Ok(status) = status {
@@ -81,12 +81,12 @@ impl Watch {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).push(observation);
     }
 
-    /// Ends it.
+    /// Stops polling.
     pub(super) fn stop(&self) {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    /// Everything seen so far.
+    /// All observations so far.
     pub(super) fn seen(&self) -> Vec<Observation> {
         self.seen.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

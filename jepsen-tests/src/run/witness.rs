@@ -15,7 +15,7 @@ use crate::checkers::stalls::Stalls;
 use crate::history::nanos;
 
 const PROBE_INTERVAL: Duration = Duration::from_millis(100);
-/// Shorter waits are normal for any disk.
+/// The shortest write latency that counts as a stall. Shorter waits are normal for any disk.
 const MIN_STALL_NS: u64 = 1_000_000_000;
 
 /// Records when the machine's disk accepts no writes.

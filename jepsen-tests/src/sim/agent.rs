@@ -29,7 +29,7 @@ pub(super) struct Agent {
     pub(super) session: Option<Session>,
     /// The revision of the session's last directive, once the session has ended here.
     pub(super) ended: Option<u64>,
-    /// A directive that waits for handovers, the roles whose data is still missing, and since when.
+    /// A directive that waits for handovers, the roles whose data is still missing, and the time at which the wait began.
     pub(super) awaiting: Option<(Order, Vec<ArrivingRole>, Duration)>,
     /// Pending launches, each with its earliest start time.
     pub(super) launches: BTreeMap<RoleId, (Duration, Launch)>,
@@ -82,7 +82,7 @@ pub(super) struct Link {
     /// Unanswered reports, of which the first `sent` were sent on this stream.
     pub(super) pending: VecDeque<(RequestId, Report)>,
     pub(super) sent: usize,
-    /// During the initial directives of a stream: how many are still to come, and whether one was for the session.
+    /// Set while a new stream delivers its initial directives: how many remain, and whether one was for the session.
     pub(super) roll_call: Option<(usize, bool)>,
     /// Whether the agent considers its workers frozen.
     pub(super) suspended: bool,
@@ -94,7 +94,7 @@ pub(super) struct Link {
 pub(super) enum LeaderMessage {
     Order(Box<Order>),
     Reply(RequestId, Reply),
-    /// Its lease is over.
+    /// The agent's lease has been revoked or has expired.
     Dismissed,
     /// Whether the agent is being drained.
     Drain(bool),

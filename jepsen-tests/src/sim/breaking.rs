@@ -120,7 +120,7 @@ impl World {
         }
     }
 
-    /// Requests a checkpoint at the border that is `ahead` of the last one that any role has passed.
+    /// Requests a checkpoint `ahead` borders after the last border that any role has passed.
     fn save(&mut self, role: Option<RoleId>, ahead: u64) -> bool {
         let sessions = self.agents.iter().filter_map(|agent| agent.session.as_ref());
         let passed = sessions.flat_map(|session| session.describe(self.instant())).map(|now| now.border).max();
@@ -160,7 +160,7 @@ impl World {
         all.get(usize::try_from(draw % all.len().max(1) as u64).ok()?).copied()
     }
 
-    /// The stream of an agent to the leader breaks.
+    /// Breaks an agent's stream to the leader. Returns whether it was connected.
     fn lose_link(&mut self, at: usize) -> bool {
         let now = self.now;
         let link = &mut self.agents[at].link;
@@ -215,7 +215,7 @@ impl World {
     /// Ends fault injection, and heals a random subset of the world. The rest stays as it is, or is permanently lost.
     pub(super) fn heal(&mut self) {
         self.healed = true;
-        // Reset the idle counter, so that what has just healed gets a chance to act.
+        // Reset the idle counter, so that the healed agents get a chance to act.
         self.idle = 0;
         self.trace.tell(self.now, "HEAL", || "fault injection ends".to_owned());
         self.faults.clear();

@@ -12,7 +12,7 @@ use super::world::World;
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl World {
-    /// Whether two agents reach each other, if both listen.
+    /// Whether the network between two agents is not partitioned.
     fn are_connected(&self, one: usize, other: usize) -> bool {
         self.apart.get(&(one.min(other), one.max(other))).is_none_or(|until| *until <= self.now)
     }
@@ -23,7 +23,7 @@ impl World {
         (self.is_awake(there) && self.are_connected(at, there)).then_some(there)
     }
 
-    /// An agent connects to another one.
+    /// Connects one of an agent's disconnected streams. Returns whether there was one with a reachable peer.
     pub(super) fn connect(&mut self, at: usize) -> bool {
         let open = self.agents[at]
             .streams
@@ -39,7 +39,7 @@ impl World {
         true
     }
 
-    /// Messages of an agent arrive at another one.
+    /// Delivers a few of an agent's outgoing messages to another agent. Returns whether any could be delivered.
     pub(super) fn carry(&mut self, at: usize) -> bool {
         let mut full = self.agents[at].streams.0.iter().filter(|(_, stream)| !stream.parcels.is_empty());
         let ready = full.find_map(|(address, _)| {
@@ -85,7 +85,7 @@ impl World {
         }
     }
 
-    /// An agent receives another one's acknowledgements.
+    /// Delivers the pending acknowledgements of one stream to an agent. Returns whether there were any.
     pub(super) fn hear_answers(&mut self, at: usize) -> bool {
         let streams = &mut self.agents[at].streams.0;
         let Some(stream) = streams.values_mut().find(|stream| !stream.answers.is_empty()) else { return false };

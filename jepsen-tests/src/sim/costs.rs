@@ -30,7 +30,7 @@ const ROUNDS: usize = 64;
 /// Steps allowed for one event or one recovery.
 const MAX_STEPS: usize = 40_000;
 
-/// Events that were done again after crashes, and those that restarting all would have done again.
+/// The number of events redone after crashes, and the baseline for comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Redone {
     /// The events actually redone.
@@ -131,7 +131,7 @@ impl World {
         Some(Redone { events, all })
     }
 
-    /// The number of the last recovery, if all are over.
+    /// The number of the last recovery, if it has finished.
     fn last_recovery(&self) -> Option<u32> {
         let is_over = |last: &Record<'_>| last.stage == Stage::Resumed;
         self.session().recoveries().next_back().filter(is_over).map(|last| last.opening.number.0)

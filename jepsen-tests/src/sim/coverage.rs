@@ -1,4 +1,4 @@
-//! Counts what the runs actually exercised.
+//! Coverage counters for simulation runs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,13 +18,13 @@ pub struct Coverage {
     pub recoveries: u64,
     /// Positions that had to be read from a disk.
     pub asked_of_disks: u64,
-    /// Disks that were found to be older copies of themselves.
+    /// Disks that were detected as outdated copies.
     pub older_disks: u64,
     /// Processes that found their checkpoint missing.
     pub lost_states: u64,
-    /// Steps that already had a result when a process asked for them.
+    /// Step requests that returned a recorded result.
     pub steps_remembered: u64,
-    /// Steps whose outcome was unknown when a process asked for them.
+    /// Step requests for which an earlier attempt's outcome was unknown.
     pub steps_unknown: u64,
     /// Times that an external role's answers were withdrawn because its question changed.
     pub withdrawn_answers: u64,

@@ -16,12 +16,12 @@ use super::trace::Trace;
 use super::world::{World, session_id};
 use crate::schedule::SeededRng;
 
-/// Steps within which such a session must end or report why it cannot.
+/// The number of steps within which a session must end, or pause with a reason.
 const MAX_STEPS: usize = 60_000;
 /// Steps within which messages in flight arrive.
 const DELIVERY_STEPS: usize = 1_000;
 
-/// The outcome of such a session.
+/// The outcome of a session whose recovery ignores the protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionOutcome {
     /// The session ended without a deadlock.
@@ -32,7 +32,8 @@ pub enum SessionOutcome {
     Paused,
 }
 
-/// Runs a session in which a failed role starts over alone, or with those that are declared after it.
+/// Runs a session in which a failed role restarts from the beginning, either alone (`OneForOne`) or together with the
+/// roles declared after it (`RestForOne`).
 pub fn without_protocol(seed: u64) -> Result<SessionOutcome, Violation> {
     let mut dice = SeededRng::new(seed);
     let mut setting = Scenario::draw(&mut dice);
@@ -47,7 +48,7 @@ pub fn without_protocol(seed: u64) -> Result<SessionOutcome, Violation> {
     setting.spec.retention = [Retention::Volatile, Retention::Retained][dice.below(2)];
     (setting.blobs, setting.pinned) = (false, true);
     (setting.spec.budget.max_restarts, setting.spec.budget.window_ms) = (5, 3_600_000);
-    // Crashes, and whatever makes messages and reports late.
+    // Inject crashes, and faults that delay messages and reports.
     let kinds = [Fault::KillWorker, Fault::Freeze, Fault::CutOff, Fault::Reconnect, Fault::Slow, Fault::NewLeader];
     let faults = (0..=dice.below(5)).map(|number| PlannedFault {
         number,

@@ -67,7 +67,7 @@ impl Disk {
         self.synced.clone()
     }
 
-    /// How far roles of the session got.
+    /// The incarnation and position of each role, as stored on this disk.
     pub(super) fn reached(&self, session: &SessionId, generation: Generation) -> DiskProgress {
         let reached = |(id, role): (&RoleId, &StoredRole)| {
             let reached = RoleProgress { incarnation: role.incarnation, position: role.history().position() };

@@ -36,7 +36,7 @@ pub(super) enum Fault {
     Slow,
     /// The leader changes, and its unsent messages are lost.
     NewLeader,
-    /// A report reaches the log once more, much later.
+    /// A duplicate of an earlier report is committed much later.
     Echo,
     /// A host cannot start any worker.
     Unfit,
@@ -54,7 +54,7 @@ pub(super) enum Fault {
     OldDisk,
     /// An operator requests a checkpoint at one border, of all roles or of one with its peers.
     Save,
-    /// The report of a failure in an earlier session of this name reaches the log.
+    /// A stale failure report from an earlier session with the same name reaches the log.
     Namesake,
 }
 
@@ -91,7 +91,7 @@ impl Fault {
     /// The faults that are each drawn separately.
     pub(super) const OTHERS: [Fault; 5] = [Fault::Move, Fault::CopyDisk, Fault::OldDisk, Fault::Save, Fault::Namesake];
 
-    /// Whether it can have an effect.
+    /// Whether the fault can have an effect in this scenario.
     fn is_possible(self, setting: &Scenario) -> bool {
         match self {
             Fault::Stall => setting.spec.roles.iter().all(|role| role.stall_timeout_ms.is_some()),
@@ -134,12 +134,12 @@ pub(super) fn plan(
 ) -> Vec<PlannedFault> {
     let possible: Vec<Fault> = Fault::ALL.into_iter().filter(|fault| fault.is_possible(setting)).collect();
     let enough = setting.characters.first().map_or(0, |character| character.enough);
-    // About as long as the session takes without faults.
+    // Roughly the number of steps that the session takes without faults.
     let horizon = (setting.characters.len() * (enough + 6) * 4).min(4_000);
     let count = [0, 1, 2, 3, 4, 6, 8, 12][dice.below(8)];
     let mut faults: Vec<PlannedFault> = (0..count)
         .map(|number| {
-            // Workers crash more often than anything else happens.
+            // Make worker crashes the most frequent fault.
             let fault = if dice.below(3) == 0 { Fault::KillWorker } else { possible[dice.below(possible.len())] };
             let lasts_ms = [1, 50, 1_000, 2_900, 20_000][dice.below(5)];
             PlannedFault { number, step: dice.below(horizon) as u64, fault, draw: dice.roll(), lasts_ms }
@@ -151,7 +151,7 @@ pub(super) fn plan(
             faults[at].step = faults[at - 1].step + dice.below(12) as u64;
         }
     }
-    // Drawn last, so that adding this fault did not change the other faults of existing seeds.
+    // Moves are drawn after the common faults, so that they do not change those faults for a recorded seed.
     let is_durable = setting.spec.retention == Retention::Durable;
     let moves = if Fault::Move.is_possible(setting) && !is_durable { dice.below(3) } else { 0 };
     faults.extend((FIRST_MOVE..).take(moves).map(|number| {
@@ -162,7 +162,7 @@ pub(super) fn plan(
     for number in (FIRST_COPY..).step_by(2).take(copies) {
         let (draw, lasts_ms) = (dice.roll(), [1, 1_000, 20_000][dice.below(3)]);
         let taken = dice.below(horizon);
-        // Two hosts may come back from their copies at about the same time.
+        // Sometimes restore two hosts from their copies at about the same time.
         let last = faults.last().filter(|last| last.fault == Fault::OldDisk && dice.below(2) == 0);
         let used = last.map_or(taken + dice.below(horizon), |last| taken.max(small(last.step) + dice.below(12)));
         let planned = |number, step, fault| PlannedFault { number, step: step as u64, fault, draw, lasts_ms };
@@ -181,7 +181,7 @@ pub(super) fn plan(
     faults
 }
 
-/// Checkpoint requests and stale reports, each shortly before another fault if there is one, which then interrupts it.
+/// Draws checkpoint requests and stale reports. Most are placed shortly before another fault, so that it interrupts them.
 fn strays(dice: &mut SeededRng, others: &[PlannedFault], horizon: usize) -> Vec<PlannedFault> {
     let stray = |(number, fault)| {
         let other = others.get(dice.below(others.len() + 1));
@@ -191,7 +191,7 @@ fn strays(dice: &mut SeededRng, others: &[PlannedFault], horizon: usize) -> Vec<
     (FIRST_STRAY..).zip([Fault::Save, Fault::Save, Fault::Namesake]).map(stray).collect()
 }
 
-/// Moves between disks, each shortly before another fault if there is one, which then interrupts it.
+/// Draws moves of roles under durable retention. Most are placed shortly before another fault, so that it interrupts them.
 fn transfers(dice: &mut SeededRng, others: &[PlannedFault], horizon: usize) -> Vec<PlannedFault> {
     let transfer = |number| {
         let other = others.get(dice.below(others.len() + 1));

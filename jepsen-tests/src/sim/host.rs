@@ -154,7 +154,7 @@ impl World {
         if agent.until.unfit > now {
             launch.failures += 1;
             let again = self.with(at, |session, _| session.cannot_start(&launch, "the program is missing", true));
-            // The directive that removed the role may have been followed by one that brings it back.
+            // Keep an existing launch: a later directive may already have placed the role on this agent again.
             if again == Some(true) {
                 self.agents[at].launches.entry(role).or_insert((now + SPAWN_RETRY_DELAY, launch));
             }
@@ -276,7 +276,7 @@ impl World {
         let (role, incarnation) = (program.role, Incarnation(program.incarnation));
         let lines: Vec<_> = program.output.drain(..).map(|line| (line, 1)).collect();
         self.with(at, |session, now| session.lines(role, incarnation, lines, now));
-        // Its last request may have just been answered.
+        // Remove the process only now, because the core may have just replied to its last request.
         let Some((_, exit)) = self.agents[at].dead.pop_front() else { return false };
         self.with(at, |session, now| session.exited(role, incarnation, exit, "", now));
         true

@@ -26,19 +26,19 @@ pub(super) mod versions;
 /// A violated invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which invariant it breaks; `assert` for those of the product itself.
+    /// The invariant's name; `assert` for the product's own assertions.
     pub invariant: &'static str,
-    /// What was observed.
+    /// A description of the violation.
     pub what: String,
 }
 
-/// Ends the run: an invariant does not hold.
+/// Ends the run with a violation of `invariant`.
 pub(super) fn broken(invariant: &'static str, what: String) -> ! {
     panic::panic_any(Violation { invariant, what })
 }
 
 thread_local! {
-    /// Whether panics of this thread are findings, and the message of the last one.
+    /// Whether this thread's panics are captured as violations. `LAST_PANIC` holds the message of the last one.
     static CAPTURE_PANICS: Cell<bool> = const { Cell::new(false) };
     static LAST_PANIC: RefCell<String> = const { RefCell::new(String::new()) };
 }

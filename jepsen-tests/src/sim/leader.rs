@@ -1,5 +1,5 @@
-//! The leader's background work, mirroring `node/src/leases/leader.rs`: it expires leases where that helps, and
-//! continues deferred work.
+//! The leader's background work, mirroring `node/src/leases/leader.rs`: it expires the leases of unresponsive agents
+//! where that lets a session proceed, and continues deferred work.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub(super) struct Leader {
 }
 
 impl World {
-    /// Whether the leader has not heard from an agent for a whole lease duration.
+    /// Whether an agent has not renewed its lease with this leader for a whole lease duration.
     fn is_silent(&self, name: &AgentId) -> bool {
         let agent = self.agents.iter().enumerate().find(|(_, agent)| agent.name == *name);
         agent.is_none_or(|(at, agent)| {

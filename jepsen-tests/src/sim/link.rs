@@ -114,7 +114,7 @@ impl World {
         true
     }
 
-    /// Once all current directives have arrived, drops a session that has none and resumes the workers.
+    /// Once all initial directives have arrived, drops the session if none was for it, and resumes the workers.
     fn call_roll(&mut self, at: usize) {
         let agent = &mut self.agents[at];
         let Some((_, standing)) = agent.link.roll_call.take_if(|(missing, _)| *missing == 0) else { return };

@@ -13,8 +13,8 @@
 //! * `setting`, `faults`: the scenario that a seed generates;
 //! * `world`, `machine`: time and scheduling; `breaking`: injecting and ending faults;
 //! * `node`, `disk`, `network`: what nodes run on; `clients`, `operator`: the workload;
-//! * `agent`, `roles`: what runs app sessions, if the case has them;
-//! * `invariants`: what must hold, one file each.
+//! * `agent`, `roles`: the agents and model workers for app sessions, if the case has any;
+//! * `invariants`: the checked invariants, one file each.
 
 mod agent;
 mod breaking;
@@ -48,7 +48,7 @@ use crate::schedule::SeededRng;
 use setting::Scenario;
 use world::World;
 
-/// Futures are large in unoptimised builds, and this only reserves address space.
+/// The simulation thread's stack size. Futures are large in unoptimised builds, and this only reserves address space.
 const STACK_BYTES: usize = 256 << 20;
 
 /// Runs each case in a child process.
@@ -110,7 +110,7 @@ impl CaseRunner {
     }
 }
 
-/// Runs a case in this process, which must not have run another one. Gives what [`CaseRunner::run`] reads.
+/// Runs a case in this process, which must not have run another one. Returns the JSON report that [`CaseRunner::run`] parses.
 pub fn one(
     case: &Case,
     (nodes, has_apps): (usize, bool),

@@ -21,19 +21,19 @@ pub(super) struct ExternalSystem {
     /// By role and key, the result that a program has continued with.
     settled: BTreeMap<(RoleId, String), u64>,
     acts: u64,
-    /// How often a process was told that a step was already done, or that its outcome is unknown.
+    /// How often a step request returned a recorded result (`remembered`), or an unknown outcome (`unknown`).
     pub(super) remembered: u64,
     pub(super) unknown: u64,
 }
 
-/// How far a process is with its step.
+/// The progress of a process through its current step.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) enum StepProgress {
     #[default]
     None,
     Ahead(String),
     Asked(String),
-    /// The process must run the step. The flag is set if no one has started it before.
+    /// The process must run the step. The flag is set if this is the first attempt.
     Told(String, bool),
     Done(String, u64),
     Said(String, u64),

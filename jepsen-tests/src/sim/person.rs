@@ -9,8 +9,8 @@ use super::invariants::{broken, questions};
 use super::world::{World, session_id};
 
 impl World {
-    /// The worker of an external role is about to send. It sends the stored answer, or the person gives one. Returns whether either
-    /// happened.
+    /// Called when an external role's worker is about to send. The worker sends the stored answer; if there is none,
+    /// the simulated person submits one. Returns whether either happened.
     pub(super) fn speak(&mut self, at: usize, id: RoleId) -> bool {
         let protocol = self.setting.protocol.clone();
         let (Some(program), Some(role)) = (self.agents[at].programs.get(&id), self.session().role(id)) else {

@@ -15,8 +15,8 @@ use super::truth::{GroundTruth, Payload, RoleEvent};
 
 /// Events between the checkpoints of a program that checkpoints often.
 const FREQUENT_CHECKPOINT_EVENTS: usize = 3;
-/// This many events after it starts heading for its end, a program stops relying on the shortest path: that may need a
-/// choice by a role that in turn relies on this one's.
+/// A program follows the shortest path to its end for at most this many events, and then chooses randomly. The path may
+/// depend on a choice by another role whose own shortest path depends on this role's choice.
 const MAX_SHORTEST_PATH_EVENTS: usize = 400;
 
 /// The behaviour shared by all processes of a role.
@@ -74,7 +74,7 @@ pub(super) struct Program {
     counts: BTreeMap<(Direction, RoleId), u32>,
     asked: PendingRequest,
     errand: StepProgress,
-    /// The position of its last border request, and (`saved`) of its last checkpoint.
+    /// The position of its last border request. `saved` is the position of its last checkpoint.
     border: Option<usize>,
     saved: usize,
     /// Lines that it has written and the agent has not read.
@@ -152,7 +152,7 @@ impl Program {
         self.asked == PendingRequest::Nothing && !self.errand.waits() && !self.stalled && self.output.len() < 8
     }
 
-    /// Writes its next line. With `standing`, only does so while replaying.
+    /// Writes the process's next line. If `standing` is set, the process only replays, and performs no new events.
     pub(super) fn act(
         &mut self,
         protocol: &Protocol,
@@ -315,13 +315,14 @@ impl Program {
         }
     }
 
-    /// The checkpoint contains its position, so that a restore can be verified.
+    /// Creates a checkpoint line. Its state is the position, so that a restore can be verified.
     fn checkpoint(&self) -> WorkerLine {
         let data = RawValue::from_string(self.at.to_string()).expect("a number is JSON");
         WorkerLine::Checkpoint { state: OfferedState::Data(data) }
     }
 
-    /// Distinguishes its messages from those of other processes, unless it has to reproduce them in a replay.
+    /// A tag that distinguishes this process's messages from those of other incarnations. In replay mode it derives
+    /// from the application state instead, so that a replay reproduces it.
     fn mark(&self) -> u32 {
         match self.character.mode {
             Mode::Replay => self.memory,

@@ -24,7 +24,7 @@ use crate::schedule::SeededRng;
 pub(super) struct Scenario {
     pub(super) protocol: Protocol,
     pub(super) spec: SessionSpec,
-    /// One for each role.
+    /// The behaviour of each role.
     pub(super) characters: Vec<RoleBehaviour>,
     pub(super) agents: usize,
     /// Whether each role is pinned to one agent.
@@ -192,7 +192,7 @@ impl Scenario {
     /// The profile that an agent reports for its host.
     pub(super) fn traits(&self, agent: usize) -> AgentProfile {
         let labels = self.labelled.then(|| LABELS[agent % 2].to_owned()).into_iter().collect();
-        // If an agent is lost, each of the others has room for all of its roles.
+        // Give each agent enough capacity for all roles, so that it can take over from a lost agent.
         let capacity = self.labelled.then(|| u32::try_from(self.characters.len()).unwrap_or(u32::MAX));
         AgentProfile { labels, capacity }
     }

@@ -64,7 +64,7 @@ const ACTS: [Act; 32] = [
 const TIMER_CHECK_STEPS: u64 = 16;
 /// Once faults have stopped, a session must end within this many steps for each of its events.
 const MAX_STEPS_PER_EVENT: u64 = 4_000;
-/// The same limit in simulated time, for the whole session.
+/// Once faults have stopped, a session must end within this much simulated time.
 const COMPLETION_TIMEOUT: Duration = Duration::from_secs(4 * 60 * 60);
 
 impl World {

@@ -12,7 +12,7 @@ use super::world::{World, session_id};
 
 /// Workers are stopped when this much of a lease has passed without renewal.
 const LEASE_STOP_AFTER: Duration = Duration::from_millis(2_400);
-/// An operator attends to a paused session after this long.
+/// The simulated operator resumes a paused session after this long.
 const OPERATOR_DELAY: Duration = Duration::from_secs(1);
 /// An agent whose timer fires this late was stalled, and its workers may have been too.
 const STALL_THRESHOLD: Duration = Duration::from_secs(1);
@@ -87,7 +87,7 @@ impl World {
         }
     }
 
-    /// Simulates an operator, who handles what the cluster cannot decide.
+    /// Simulates an operator, who declares agents lost, ends drains and resumes paused sessions.
     fn operate(&mut self) {
         while let Some(at) = self.to_give_up.iter().position(|(due, _)| *due <= self.now) {
             let (_, agent) = self.to_give_up.swap_remove(at);
@@ -99,7 +99,7 @@ impl World {
                 self.apply(None, Command::CordonAgent { agent: self.agents[at].name.clone(), duty: Duty::Open });
             }
         }
-        // With other recovery strategies, the test itself decides.
+        // With other recovery strategies, the test itself decides when to resume.
         if self.session().paused.is_none() || !self.setting.follows_protocol() {
             self.paused = None;
             return;

@@ -10,7 +10,7 @@ use rekindle_statemachine::saved::SavedState;
 /// Only the last lines are kept, because they are the most informative.
 const MAX_LINES: usize = 400;
 
-/// Costs nothing while disabled.
+/// The last lines of a run's trace. It costs nothing while disabled.
 #[derive(Debug, Default)]
 pub(super) struct Trace {
     lines: Option<VecDeque<String>>,

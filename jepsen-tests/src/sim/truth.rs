@@ -1,4 +1,4 @@
-//! The ground truth: what each role's processes have actually done. Deliveries and decisions are checked against it.
+//! The ground truth: the events that each role's processes have actually performed. Deliveries and decisions are checked against it.
 //!
 //! A process inherits the events before its start position, so rolled-back events are dropped here when the next
 //! process starts. A send counts once the process has written it, and a receive once it has been answered.

@@ -15,7 +15,7 @@ fn entry(effect: Effect, round: u64, amount: u64) -> Entry {
     Entry { effect, order: "o".to_owned(), round, amount, key: format!("{step} {round} {amount}") }
 }
 
-/// The charges and receipts of the first rounds, and then `more`.
+/// A ledger with the charges and receipts of the first `rounds` rounds, followed by `more`.
 fn ledger(rounds: usize, more: &[Entry]) -> Vec<Entry> {
     let round = |(round, amount)| [entry(Effect::Charge, round, amount), entry(Effect::Receipt, round, 0)];
     (0..).zip(AMOUNTS).take(rounds).flat_map(round).chain(more.iter().cloned()).collect()
@@ -30,7 +30,7 @@ fn paused(reason: &str) -> View {
     View { reason: reason.to_owned(), ..view(AppStatus::Paused, &[10]) }
 }
 
-/// One order that completes, with a change.
+/// The observations of one completed order, modified by `change`.
 fn observed(change: impl FnOnce(&mut Order)) -> Observations {
     let end = view(AppStatus::Completed, &AMOUNTS);
     let views = vec![view(AppStatus::Running, &[10]), end.clone(), end];
@@ -99,7 +99,7 @@ fn a_rollback_must_refund_a_displaced_charge_or_report_it() {
 fn a_lost_or_repeated_start_is_rejected() {
     rejects(&starts(&observed(|order| order.is_lost = true)), "although its start was acknowledged");
     rejects(&starts(&observed(|order| order.starts = vec![false, true])), "created a second time");
-    // The reply to the attempt that created it was lost.
+    // The reply to the attempt that created the session was lost.
     accepts(&starts(&observed(|order| order.starts = vec![false, false])));
 }
 

@@ -26,7 +26,7 @@ fn halves_leave_one_majority() {
 }
 
 #[test]
-fn in_a_ring_each_sees_another_majority() {
+fn each_node_in_a_ring_reaches_a_different_majority() {
     for seed in 0..50 {
         let seen = neighbours(Fault::MajorityRing, seed);
         assert!(seen.iter().all(|seen| seen.len() == 3), "{seen:?}");
@@ -46,7 +46,7 @@ fn a_bridge_connects_a_majority_without_the_leader() {
 }
 
 #[test]
-fn leaves_see_only_the_leader() {
+fn two_leaves_connects_followers_only_to_the_leader() {
     let seen = neighbours(Fault::TwoLeaves, 1);
     for (place, seen) in seen.iter().enumerate() {
         assert_eq!(seen.len(), if place == 2 { 5 } else { 2 });
@@ -55,7 +55,7 @@ fn leaves_see_only_the_leader() {
 }
 
 #[test]
-fn one_way_is_one_way() {
+fn a_one_way_partition_drops_only_outgoing_packets() {
     let (cut, _) = pairs(Fault::OneWay, FIVE, &mut SeededRng::new(1)).expect("a partition");
     let mute: BTreeSet<_> = cut.iter().map(|(_, from)| from).collect();
     assert_eq!((cut.len(), mute.len()), (4, 1));

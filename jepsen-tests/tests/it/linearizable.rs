@@ -33,7 +33,7 @@ fn an_acknowledged_change_that_vanishes_is_rejected() {
 }
 
 #[test]
-fn a_name_given_twice_is_rejected() {
+fn two_successful_starts_of_one_name_are_rejected() {
     let history = [
         operation(0, start(0), Known(Answer::Started), (0, 50)),
         operation(1, start(1), Known(Answer::Started), (10, 40)),
@@ -42,7 +42,7 @@ fn a_name_given_twice_is_rejected() {
 }
 
 #[test]
-fn a_name_that_ended_and_is_given_again_is_rejected() {
+fn reusing_the_name_of_an_ended_session_is_rejected() {
     let ended = [
         operation(0, start(0), Known(Answer::Started), (0, 10)),
         operation(0, cancel(), Known(Answer::Cancelled), (20, 30)),
@@ -53,8 +53,8 @@ fn a_name_that_ended_and_is_given_again_is_rejected() {
 }
 
 #[test]
-fn an_answer_between_two_reads_of_the_other_is_rejected() {
-    // The cancel overlaps both reads; the first has seen it, the second, later one has not.
+fn non_monotonic_reads_during_a_write_are_rejected() {
+    // The cancel overlaps both reads. The first read observes it, but the later read does not.
     let history = [
         operation(0, start(0), Known(Answer::Started), (0, 10)),
         operation(0, cancel(), Known(Answer::Cancelled), (20, 100)),
@@ -65,14 +65,14 @@ fn an_answer_between_two_reads_of_the_other_is_rejected() {
 }
 
 #[test]
-fn something_that_failed_must_not_be_seen() {
+fn a_read_of_a_failed_write_is_rejected() {
     let history = [operation(0, start(0), Failed, (0, 10)), operation(1, get(), Known(Answer::SeenOpen), (20, 30))];
     rejects(&judge(&history), "not linearizable");
 }
 
 #[test]
-fn an_unknown_outcome_stays_open() {
-    // It may take effect long after its client gave up, or never.
+fn an_unknown_outcome_may_take_effect_later_or_never() {
+    // The start may take effect long after its client gave up, or never.
     let asked = operation(0, start(0), Unknown, (0, 10));
     let absent = operation(1, get(), Known(Answer::Absent), (100, 110));
     let open = operation(1, get(), Known(Answer::SeenOpen), (200, 210));
@@ -133,7 +133,7 @@ fn constructed(seed: u64, count: u64) -> Vec<Operation<Call, Answer>> {
 }
 
 #[test]
-fn histories_with_an_order_are_accepted_and_a_flipped_answer_is_not() {
+fn linearizable_histories_are_accepted_and_flipped_reads_are_rejected() {
     let mut rejected = 0;
     for seed in 0..50 {
         let mut history = constructed(seed, 60);

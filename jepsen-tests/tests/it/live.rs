@@ -19,12 +19,12 @@ fn a_session_that_hangs_is_rejected() {
 }
 
 #[test]
-fn a_cluster_that_takes_no_change_is_rejected() {
+fn a_cluster_that_acknowledges_no_write_is_rejected() {
     rejects(&check(&aftermath("completed", None)), "no change was acknowledged");
 }
 
 #[test]
-fn the_longest_time_without_progress_touches_the_fault() {
+fn the_longest_gap_overlaps_the_fault() {
     let successes = [10, 20, 30, 90, 95, 200];
     assert_eq!(longest_gap(&successes, 25, 40), Gap { from: 30, length: 60 });
     assert_eq!(longest_gap(&successes, 91, 94), Gap { from: 90, length: 5 });

@@ -3,7 +3,7 @@
 use std::process::Command;
 
 #[test]
-fn wrong_arguments_are_refused_before_anything_is_made() {
+fn invalid_arguments_are_rejected_before_setup() {
     if let Some(obstacle) = rekindle_jepsen::netns::enter::obstacle() {
         // On an unsupported machine, that error takes precedence.
         let output = Command::new(env!("CARGO_BIN_EXE_rekindle-jepsen")).arg("netns").output().expect("it runs");

@@ -14,7 +14,7 @@ fn play(nodes: usize, mutant: Option<&str>) -> CaseRunner {
 }
 
 #[test]
-fn the_first_seeds_hold() {
+fn the_first_seeds_pass() {
     for (nodes, has_apps, seeds) in SEEDS {
         let play = CaseRunner { has_apps, ..play(nodes, None) };
         let run = |case: &Case, traced| play.run(case, traced);
@@ -66,7 +66,7 @@ fn the_same_seed_is_the_same_run() {
     }
 }
 
-/// Each line is the number of nodes, and a case.
+/// Each line of the file holds a cluster size and a case.
 #[test]
 fn regression_cases_pass() {
     let lines = include_str!("../../regressions/sim/nodes.txt").lines();

@@ -17,7 +17,7 @@ fn judge(operations: &[Operation<Call, Answer>]) -> CheckResult {
 }
 
 #[test]
-fn an_order_that_explains_all_is_accepted() {
+fn a_log_order_consistent_with_all_responses_is_accepted() {
     accepts(&judge(&[
         at(5, start(0), Known(Answer::Started), (0, 10)),
         at(6, cancel(), Known(Answer::Cancelled), (5, 30)),
@@ -32,8 +32,8 @@ fn an_answer_that_the_log_does_not_explain_is_rejected() {
 }
 
 #[test]
-fn an_order_against_real_time_is_rejected() {
-    // Between different names, which a check per key does not see.
+fn a_log_order_that_contradicts_real_time_is_rejected() {
+    // The operations are on different names, so a per-key check would miss the violation.
     let other = Call::Start { name: "m".to_owned(), variant: 0 };
     let history = [at(7, start(0), Known(Answer::Started), (0, 10)), at(6, other, Known(Answer::Started), (20, 30))];
     rejects(&judge(&history), "requested only at");
@@ -47,7 +47,7 @@ fn two_operations_of_one_entry_are_rejected() {
 }
 
 #[test]
-fn an_unknown_outcome_explains_what_it_may_have_done_and_no_more() {
+fn an_unknown_outcome_allows_only_its_possible_effects() {
     let history = |asked: u64, answer| {
         [operation(1, start(0), Unknown, (asked, asked + 10)), at(6, get(), Known(answer), (20, 30))]
     };
@@ -66,7 +66,7 @@ fn a_read_excuses_nothing() {
 }
 
 #[test]
-fn without_indices_nothing_is_decided() {
+fn a_history_without_log_indexes_is_undecided() {
     let history = [operation(0, start(0), Known(Answer::Started), (0, 10))];
     assert!(matches!(judge(&history), CheckResult::Undecided(_)));
 }

@@ -1,4 +1,4 @@
-//! Two processes of a role at once.
+//! Tests of the checker that detects two concurrent processes of one role.
 
 use rekindle_jepsen::checkers::overlap::check;
 use rekindle_jepsen::outside::{Line, WorkerAction};
@@ -15,7 +15,7 @@ fn begins(alone: bool) -> WorkerAction {
 }
 
 #[test]
-fn one_after_the_other_is_accepted() {
+fn consecutive_processes_are_accepted() {
     accepts(&check(&[
         line(1, 1, 10, begins(true)),
         line(5, 1, 10, WorkerAction::Ask),

@@ -39,7 +39,7 @@ fn a_role_that_begins_after_its_last_event_finishes() {
 }
 
 #[test]
-fn a_line_that_a_kill_cut_off_is_left_out_and_no_other() {
+fn only_a_truncated_last_line_is_skipped() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = outside::path(folder.path(), "s");
     let whole = r#"{"at":1,"session":"s","role":"A","incarnation":1,"pid":2,"host":"h","what":{"did":"ask"}}"#;
@@ -51,7 +51,7 @@ fn a_line_that_a_kill_cut_off_is_left_out_and_no_other() {
 }
 
 #[test]
-fn the_second_process_of_a_role_is_not_alone() {
+fn a_second_process_of_a_role_detects_the_first() {
     let folder = tempfile::tempdir().expect("a folder");
     let first = outside::EventLogWriter::open(folder.path(), "s", "A", 1, "h").expect("a pen");
     assert!(first.alone());

@@ -39,12 +39,12 @@ fn a_leader_that_leads_its_old_term_after_a_restart_is_rejected() {
 }
 
 #[test]
-fn a_single_claim_may_be_a_term_read_a_moment_later() {
+fn a_single_leadership_report_is_ignored() {
     accepts(&check(&[seen(1, 1, 3, true, 5, ""), seen(1, 1, 3, true, 5, ""), seen(2, 1, 3, true, 5, "")]));
 }
 
 #[test]
-fn a_node_that_goes_back_is_rejected() {
+fn a_decreasing_term_or_applied_index_is_rejected() {
     rejects(&check(&[seen(1, 1, 3, false, 5, ""), seen(1, 1, 3, false, 4, "")]), "regressed");
     rejects(&check(&[seen(1, 1, 3, false, 5, ""), seen(1, 1, 2, false, 5, "")]), "regressed");
 }

@@ -14,7 +14,7 @@ fn a_seed_decides_the_schedule() {
 }
 
 #[test]
-fn a_schedule_is_read_as_it_is_written() {
+fn a_schedule_round_trips_through_text() {
     let planned = plan(3, MINUTE, &Fault::ALL);
     assert_eq!(read(&format!("# a note\n\n{}", text(&planned))), Ok(planned));
     assert!(read("1 2 halves").is_err());
@@ -22,7 +22,7 @@ fn a_schedule_is_read_as_it_is_written() {
 }
 
 #[test]
-fn faults_come_one_at_a_time_and_fit_in() {
+fn faults_do_not_overlap_and_end_within_the_run() {
     for seed in 0..100 {
         let planned = plan(seed, MINUTE, &Fault::ALL);
         assert!(planned[0].at >= WARMUP);
@@ -34,7 +34,7 @@ fn faults_come_one_at_a_time_and_fit_in() {
 }
 
 #[test]
-fn every_fault_has_its_turn() {
+fn a_long_schedule_includes_every_fault() {
     let planned = plan(1, 10 * MINUTE, &Fault::ALL);
     for fault in Fault::ALL {
         assert!(planned.iter().any(|planned| planned.fault == fault), "{fault}");
@@ -42,14 +42,14 @@ fn every_fault_has_its_turn() {
 }
 
 #[test]
-fn faults_are_known_by_name() {
+fn faults_are_parsed_by_name() {
     assert_eq!(parse("kill-leader, halves"), Ok(vec![Fault::KillLeader, Fault::Halves]));
     assert_eq!(parse("all").map(|all| all.len()), Ok(Fault::ALL.len()));
     assert!(parse("earthquake").expect_err("no such fault").contains("majority-ring"));
 }
 
 #[test]
-fn schedules_of_known_faults_can_be_read() {
+fn regression_schedules_parse() {
     let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
     let mut count = 0;
     for entry in std::fs::read_dir(folder).expect("the folder is there") {

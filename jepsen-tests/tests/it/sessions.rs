@@ -69,7 +69,7 @@ fn expected() -> BTreeMap<String, rekindle_jepsen::checkers::sessions::Surviving
 }
 
 #[test]
-fn a_run_that_recovers_to_the_same_is_accepted() {
+fn a_recovered_run_that_matches_the_reference_is_accepted() {
     accepts(&with_second(vec![
         (1, begins(0)),
         (1, WorkerAction::Ask),
@@ -86,8 +86,8 @@ fn a_run_that_recovers_to_the_same_is_accepted() {
 }
 
 #[test]
-fn a_receive_that_was_done_but_not_written_stays_open() {
-    // The process died between receiving and recording. Its successor is told that two events are done.
+fn an_unlogged_receive_is_accepted_only_if_requested() {
+    // The process died after receiving a message but before logging it. Its successor resumes after two events.
     let lines = vec![
         (1, begins(0)),
         (1, WorkerAction::Ask),
@@ -128,7 +128,7 @@ fn a_message_delivered_twice_is_rejected() {
 }
 
 #[test]
-fn another_result_is_rejected() {
+fn a_different_result_is_rejected() {
     let lines = vec![(1, begins(0)), (1, receives(1)), (1, receives(2)), (1, receives(3)), (1, finishes(7))];
     rejects(&with_second(lines), "has the result Some(Number(7))");
 }

@@ -22,7 +22,7 @@ fn outcomes(log: &Log, history: &[Asked]) -> Vec<Outcome<Answer>> {
 }
 
 #[test]
-fn an_unknown_outcome_excuses_only_what_the_log_has() {
+fn the_log_resolves_an_unknown_outcome() {
     let history = |seen| [operation(0, start(0), Unknown, (0, 10)), operation(1, get(), Known(seen), (20, 30))];
     let judge = |history: &[Asked]| linearizable::check(&Names, history, |call| call.name().to_owned());
     let (without, with) = (log(&[]), log(&[(5, ChangeKind::Started)]));
@@ -55,7 +55,7 @@ fn nothing_is_concluded_where_the_log_is_incomplete() {
 }
 
 #[test]
-fn a_log_that_does_not_fit_the_answers_is_rejected() {
+fn a_log_that_contradicts_the_responses_is_rejected() {
     let started = |outcome| [operation(0, start(0), outcome, (0, 10))];
     let heard = started(Known(Answer::Started));
     accepts(&log(&[(5, ChangeKind::Started), (6, ChangeKind::Cancelled)]).check(&heard));

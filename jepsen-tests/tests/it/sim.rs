@@ -10,7 +10,7 @@ use rekindle_protocol::mutants::{Mutant, with};
 const SEEDS: u64 = 5_000;
 
 #[test]
-fn thousands_of_seeds_hold() {
+fn thousands_of_seeds_pass() {
     let found = search(1, SEEDS, 2);
     if let Some((seed, _)) = found.failed {
         panic!("{}", tell(&Case::from(seed)));
@@ -76,7 +76,7 @@ fn roles_that_wait_for_each_other_are_found_and_no_others() {
 }
 
 #[test]
-fn only_the_faults_that_are_named_are_left() {
+fn the_fault_filter_keeps_only_the_named_faults() {
     let kinds = FaultFilter::read("kill-worker, Freeze", sim::kinds()).expect("both are known");
     let left = (1..100).map(Case::from).flat_map(|case| sim::planned(&kinds.narrow(&case, sim::planned(&case))));
     assert_eq!(left.map(|(_, kind)| kind).collect::<BTreeSet<_>>(), ["Freeze", "KillWorker"].map(str::to_owned).into());
@@ -109,7 +109,7 @@ fn a_failing_case_is_shrunk() {
 /// Events per role in a long session. `REKINDLE_EVENTS` can raise it; the same bounds must still hold.
 const EVENTS: usize = 40_000;
 
-/// What agents and the replicated state retain of a session does not grow with its length.
+/// The data that agents and the replicated state retain for a session does not grow with the session's length.
 #[test]
 #[expect(clippy::print_stdout, reason = "how much is held is what somebody looks for")]
 fn a_long_session_is_forgotten_on_the_way() {
@@ -126,7 +126,8 @@ fn a_long_session_is_forgotten_on_the_way() {
     assert!(least < events / 40, "each session holds {least} events or more");
 }
 
-/// The same failures in the same run give the same cut, whatever the order of reports, directives and replies.
+/// The same failures in the same run give the same role positions after recovery, regardless of the order of reports,
+/// directives and replies.
 #[test]
 fn any_order_of_events_ends_in_the_same_cut() {
     let mut cuts = BTreeSet::new();

@@ -29,9 +29,9 @@ fn role(processes: &[(u64, usize)]) -> Vec<Line> {
 }
 
 #[test]
-fn a_worker_that_left_is_not_one_that_was_killed() {
+fn a_moved_worker_is_accepted_and_a_killed_one_is_rejected() {
     accepts(&workers(&role(&[(0, 24), (24, 10)])));
-    // Its last recorded event had not been sent.
+    // The first process logged its last send, but exited before sending the message.
     accepts(&workers(&role(&[(0, 25), (24, 10)])));
     rejects(&workers(&role(&[(0, 30), (24, 10)])), "resumes after 24 events, but its predecessor had completed 30");
 }

@@ -13,12 +13,12 @@ fn holds() -> Result<CheckResult, String> {
 }
 
 #[test]
-fn all_well_is_valid() {
+fn passing_checks_and_effective_faults_are_valid() {
     assert_eq!(Verdict::new(vec![("a", holds())], &[bite(Some("3 packets dropped"))]).word, VerdictKind::Valid);
 }
 
 #[test]
-fn a_violation_is_invalid_whatever_else_is_unknown() {
+fn a_violation_outranks_an_undecided_check() {
     let violated = Ok(CheckResult::Violated(vec!["so".to_owned()]));
     let unknown = Ok(CheckResult::Undecided("who knows".to_owned()));
     assert_eq!(Verdict::new(vec![("a", unknown.clone()), ("b", violated)], &[]).word, VerdictKind::Invalid);
@@ -26,7 +26,7 @@ fn a_violation_is_invalid_whatever_else_is_unknown() {
 }
 
 #[test]
-fn a_stall_of_the_disk_excuses_nothing_else() {
+fn a_disk_stall_does_not_hide_a_violation() {
     let stalled = || Ok(CheckResult::Stalled(vec!["so".to_owned()]));
     let verdict = Verdict::new(vec![("a", holds()), ("b", stalled())], &[]);
     assert_eq!(verdict.word, VerdictKind::Stalled);
@@ -56,7 +56,7 @@ fn missing_evidence_is_invalid() {
 }
 
 #[test]
-fn no_part_of_the_evidence_hides_what_another_one_shows() {
+fn combining_results_preserves_violations() {
     let (holds, broken) = (CheckResult::Holds { examined: 2 }, CheckResult::Violated(vec!["lost".to_owned()]));
     assert_eq!(holds.clone().and(holds.clone()), CheckResult::Holds { examined: 4 });
     for other in [holds, CheckResult::Undecided(String::new()), CheckResult::Stalled(Vec::new())] {

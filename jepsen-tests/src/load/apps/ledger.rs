@@ -1,6 +1,6 @@
 //! The external system on which the app's steps act: a file that no fault touches, with one JSON line per effect.
 //!
-//! It never rejects a repeated key, so every effect that runs twice is in it twice.
+//! The ledger does not deduplicate by key, so an effect that runs twice appears twice.
 
 use std::fs::{self, File};
 use std::io::{self, Write};
@@ -20,7 +20,7 @@ pub fn append(ledger: &Path, entry: &Entry) -> io::Result<()> {
     File::options().create(true).append(true).open(ledger)?.write_all(&line)
 }
 
-/// The entries in their order, without a last one that is still being written.
+/// Reads the entries in order, skipping a last line that is still being written.
 pub fn read(ledger: &Path) -> io::Result<Vec<Entry>> {
     let text = match fs::read_to_string(ledger) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),

@@ -1,4 +1,4 @@
-//! The apps of the workload. All but the nondeterministic ones need only what the first release with apps has.
+//! The apps of the workload. Except for the nondeterministic ones, they use only features of the first release that supports apps.
 //!
 //! In each round, `shop` chooses an amount, waits for a timer, has `bank` charge it, runs a child that files a receipt, emits the
 //! amount as an output, and asks the external `manager` for approval. Its result is the list of amounts.
@@ -33,10 +33,10 @@ const RECEIPT_PROTOCOL: &str = "global protocol Receipt(role clerk, role archive
 /// The timer of each round. A session is evicted during the longest one.
 pub const TIMER_MS: [u64; 3] = [20, 300, 20];
 const EVICT_AFTER_MS: u64 = 150;
-/// Longer than any run, even with its clock jumps.
+/// The retention time of finished sessions. It is longer than any run, including its clock jumps.
 const KEEP_MS: u64 = 100 * 365 * 24 * 3_600_000;
 
-/// The input of an order. That of a receipt is a pair of this and the round.
+/// The input of an order. A receipt's input is a pair of this value and the round.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Input {
     /// The order's session id.
@@ -58,7 +58,7 @@ pub struct Revision {
 }
 
 impl Revision {
-    /// The app of the children.
+    /// The app that the child sessions run.
     pub const RECEIPTS: Revision = Revision { app: "receipts", is_nondeterministic: false, is_spread: false };
     const ORDERS: [Revision; 4] = [
         Revision { app: "orders", is_nondeterministic: false, is_spread: false },
@@ -68,7 +68,7 @@ impl Revision {
     ];
 }
 
-/// What plays the roles.
+/// The kind of worker that runs the roles.
 #[derive(Clone, Debug)]
 pub enum Workers {
     /// Processes of the harness's own [`worker`](super::worker).
@@ -78,12 +78,12 @@ pub enum Workers {
         /// Their working directory.
         directory: PathBuf,
     },
-    /// The models of the node simulation, which neither run on another agent nor roll back.
+    /// The model workers of the node simulation, which support neither spreading roles over agents nor rollbacks.
     Models,
 }
 
 impl Workers {
-    /// The apps of orders that they can run at a feature level.
+    /// The order apps that these workers can run at a feature level.
     pub(super) fn revisions(&self, level: Level) -> &'static [Revision] {
         match self {
             _ if !level.has(Feature::Applications) => &[],
@@ -103,7 +103,7 @@ impl Workers {
         let (protocol, roles) = if revision.app == Revision::RECEIPTS.app {
             (RECEIPT_PROTOCOL, json!({"clerk": {}, "archive": {}}))
         } else {
-            // A release without rollbacks rejects the key.
+            // Omit `deterministic` unless it is needed, because a release without rollbacks rejects that key.
             let shop = if revision.is_nondeterministic { json!({"deterministic": false}) } else { json!({}) };
             (ORDER_PROTOCOL, json!({"shop": shop, "bank": {}, "manager": {"external": true}}))
         };

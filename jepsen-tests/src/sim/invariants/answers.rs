@@ -26,8 +26,8 @@ impl Answers {
                 broken("answers", format!("{rejection}: {command:?}"));
             }
         }
-        // Steps and outputs are answered from the current state, however often they are repeated: see `steps` and
-        // `outputs`.
+        // Repeated step and output requests are answered from the current state, so their replies may differ. The
+        // `steps` and `outputs` invariants check them.
         let outside = matches!(
             command,
             Command::Report(

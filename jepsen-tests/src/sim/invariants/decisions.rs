@@ -1,4 +1,4 @@
-//! A decision never changes.
+//! A recovery's decision (its recovery line and failed roles) never changes.
 
 use std::collections::BTreeMap;
 

@@ -1,10 +1,10 @@
-//! A role has one live process: no other one runs when the next one starts, wherever that is.
+//! A role has at most one live process: when a new one starts, no other is running on any agent.
 
 use rekindle_protocol::image::RoleId;
 
 use super::broken;
 
-/// `running`: every process of the role that runs, with its agent.
+/// Checks a process that is starting. `running` yields the agent and incarnation of each running process of the role.
 pub(crate) fn check(role: RoleId, incarnation: u64, newest: u64, running: impl Iterator<Item = (usize, u64)>) {
     let others: Vec<(usize, u64)> = running.collect();
     if !others.is_empty() {

@@ -1,4 +1,4 @@
-//! A session whose roles checkpoint when they are asked to is not stopped by a limit, as long as all agents hear the requests in time.
+//! A session whose roles checkpoint on request is never paused by a limit, provided that all agents receive the requests in time.
 
 use rekindle_statemachine::command::{AgentReport, Command};
 use rekindle_statemachine::reasons::StopReason;
@@ -9,14 +9,14 @@ use super::broken;
 /// The state of this check.
 #[derive(Debug, Default)]
 pub(crate) struct Limits {
-    /// Whether a fault may have kept a request from an agent. A pause at a limit is legitimate then.
+    /// Whether a fault may have delayed a checkpoint request. If so, a pause at a limit is legitimate.
     pub(crate) delayed: bool,
     /// Number of checkpoint requests.
     pub(crate) requests: u64,
 }
 
 impl Limits {
-    /// After each entry.
+    /// Called after each log entry.
     pub(crate) fn check(&mut self, command: &Command, session: &Session) {
         self.requests += u64::from(matches!(command, Command::Report(AgentReport::RequestCheckpoints { .. })));
         if let Some(pause) =

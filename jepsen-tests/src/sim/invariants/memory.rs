@@ -7,13 +7,13 @@ use rekindle_statemachine::session::Session;
 
 use super::broken;
 
-/// Events kept for one role of a session whose roles checkpoint together. A stateless role reports its position at
-/// least every 16,384 events, and what the others did meanwhile is kept too.
+/// The most events that an agent may retain for one role, if the roles checkpoint together. A stateless role reports
+/// its position at least every 16,384 events, and the other roles' events in that interval are retained too.
 const MAX_EVENTS: usize = 40_000;
 /// The most bytes of messages that an agent may retain for a role.
 const MAX_MESSAGE_BYTES: usize = 4 << 20;
 
-/// Bytes of a session in the replicated state, written as JSON.
+/// The maximum size of a session in the replicated state, as JSON.
 const MAX_SESSION_BYTES: usize = 2 << 20;
 
 /// Checks an agent's memory.
@@ -40,7 +40,7 @@ pub(crate) fn check_state(session: &Session) -> usize {
     bytes
 }
 
-/// After each entry.
+/// Checks that the stable line is not reported as stalled. Called after each log entry.
 pub(crate) fn check_warnings(session: &Session) {
     if let Some(SessionEventKind::StableLineStalled { because }) = session.events.back().map(|event| &event.kind) {
         broken(

@@ -6,7 +6,7 @@ use rekindle_protocol::image::{Direction, RoleId};
 use super::broken;
 use crate::sim::truth::{GroundTruth, Payload};
 
-/// `received`: messages of this peer that the process has received before.
+/// Checks a delivered message. `received` is the number of earlier messages that the process has received from this peer.
 pub(crate) fn check(truth: &GroundTruth, from: RoleId, to: RoleId, received: u32, payload: Payload) {
     let next = received + 1;
     if payload.index != next {

@@ -16,7 +16,7 @@ pub(crate) struct Orders {
 }
 
 impl Orders {
-    /// After each entry.
+    /// Checks the directives that a log entry causes. Called after each entry.
     pub(crate) fn check(&mut self, machine: &StateMachine, session: &Session, effects: &[Effect]) {
         let mut told = BTreeSet::new();
         for effect in effects {

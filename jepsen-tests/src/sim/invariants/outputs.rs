@@ -69,8 +69,8 @@ impl Outputs {
             };
             let due: Vec<(usize, u64)> =
                 (1..).zip(deeds).filter_map(|(position, deed)| Some((position, after(deed)?))).collect();
-            // The possible numbers of released outputs that the expected ones so far account for. Values repeat, so
-            // there may be several.
+            // Match the expected outputs against the released ones. `matched` holds each possible length of the matched
+            // prefix; there may be several, because values repeat.
             let mut matched = BTreeSet::from([0]);
             for &(position, output) in &due {
                 let emitted = matched.iter().filter(|count| seen.get(**count) == Some(&output)).map(|count| count + 1);

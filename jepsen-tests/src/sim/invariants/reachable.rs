@@ -6,10 +6,10 @@ use rekindle_protocol::image::{Direction, RoleId};
 use super::broken;
 use crate::sim::truth::GroundTruth;
 
-/// The newest messages of a channel that are compared; earlier ones were compared when they arrived.
+/// Only this many of a channel's newest messages are compared; earlier ones were compared when they arrived.
 const COMPARED_MESSAGES: usize = 8;
 
-/// When a session resumes.
+/// Called when a session resumes after a recovery.
 pub(crate) fn check(truth: &GroundTruth, roles: &(impl Iterator<Item = RoleId> + Clone)) {
     for from in roles.clone() {
         for to in roles.clone() {

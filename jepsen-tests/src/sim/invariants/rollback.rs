@@ -14,7 +14,7 @@ use super::broken;
 #[derive(Debug, Default)]
 pub(crate) struct Rollback {
     checked: Option<RecoveryNumber>,
-    /// Per role, the positions of the checkpoints that did not count before this entry.
+    /// Per role, the positions of the checkpoints that do not count towards the limit, as of the previous log entry.
     between: Vec<Vec<u64>>,
 }
 
@@ -55,7 +55,8 @@ impl Rollback {
     }
 }
 
-/// Positions of the checkpoints that do not count, for a role whose place on the stable line is after border `before`.
+/// The positions of a role's checkpoints that do not count towards the limit. `before` is the last border that the role
+/// passed before the stable line.
 fn between(role: &Role, machine: &Machine, mut before: u64, every: u64) -> Vec<u64> {
     let mut positions = Vec::new();
     role.progress.visit_checkpoints(machine, |place| {

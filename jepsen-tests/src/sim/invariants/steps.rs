@@ -20,7 +20,7 @@ pub(crate) fn check_result(role: RoleId, key: &str, heard: Option<u64>, results:
     }
 }
 
-/// Every process continues with the same result of a step, even of one that may run twice.
+/// Checks that every process continues with the same result of a step, even if the step may run twice.
 pub(crate) fn check_same(role: RoleId, key: &str, before: u64, now: u64) {
     if before != now {
         broken("steps", format!("{role:?} continued with {before} as the result of step {key}, and now with {now}"));

@@ -33,12 +33,12 @@ use crate::checkers::apps::Entry;
 use crate::load::commands::Clients;
 use crate::schedule::SeededRng;
 
-/// Also the time allowed for an answer. Three of these are less than a lease.
+/// The lease renewal interval, and the timeout for the leader's reply. Three intervals are shorter than a lease.
 const RENEW_INTERVAL: Duration = Duration::from_millis(800);
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The longest time for which a worker's frames are in transit.
 const MAX_WORKER_DELAY: Duration = Duration::from_millis(10);
-/// One step in so many crashes its worker after the effect, and one in so many of those crashes the agent too.
+/// One step in this many crashes its worker after the effect. One in `CRASHES_PER_RESTART` of those crashes the agent too.
 const STEPS_PER_CRASH: usize = 6;
 const CRASHES_PER_RESTART: usize = 4;
 
@@ -53,7 +53,7 @@ pub(super) struct Agent {
     has_held_lease: bool,
     engine: Engine,
     processes: BTreeMap<ProcessId, BTreeMap<InstanceId, Instance>>,
-    /// Frames on their way to the engine, and when they arrive.
+    /// Frames in transit to the engine. All are delivered at `arrival`.
     in_transit: Vec<(ProcessId, Frame<FromWorker>)>,
     arrival: Option<Instant>,
 }
@@ -67,7 +67,7 @@ struct Link {
 }
 
 impl Link {
-    /// A message is lost if the stream has broken.
+    /// Sends a message to the leader. It is dropped if the stream has broken.
     fn send(&self, message: ToLeader) {
         for piece in batches::split(&[message]) {
             drop(self.reports.unbounded_send(piece));
@@ -91,7 +91,7 @@ impl Agent {
         }
     }
 
-    /// Continues as a new instance, without its sessions and workers.
+    /// Restarts the agent as a new instance, dropping its sessions and workers.
     fn restart(&mut self) {
         self.host.instance.0 += 1;
         (self.has_held_lease, self.engine, self.processes, self.in_transit) = Default::default();
@@ -191,7 +191,7 @@ impl Agent {
         }
     }
 
-    /// Returns `None` if the agent has crashed.
+    /// Delivers a frame to a worker, which may then crash. Returns `None` if the agent has crashed too.
     fn write(&mut self, process: ProcessId, frame: &Frame<ToWorker>) -> Option<()> {
         if let Err(error) = self.play(process, frame) {
             broken(APPS, format!("a worker cannot handle {frame:?}: {error}"));

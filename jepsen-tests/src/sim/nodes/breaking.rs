@@ -104,7 +104,7 @@ impl World {
             }
             Fault::Damage => {
                 self.nodes[at].may_leave = true;
-                // Most of a disk is only read at startup.
+                // A node reads most of its disk only at startup, so usually restart it to expose the corruption.
                 if dice.below(3) > 0 {
                     self.kill(at, end);
                 }

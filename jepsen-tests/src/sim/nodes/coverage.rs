@@ -28,7 +28,7 @@ pub struct Coverage {
     pub damaged: u64,
     /// App sessions that have ended, not counting children.
     pub app_sessions: u64,
-    /// Their recoveries.
+    /// Recoveries of those app sessions.
     pub app_recoveries: u64,
     /// Runs whose history could not be checked within the checker's limits.
     pub undecided: u64,

@@ -39,7 +39,7 @@ struct State {
     pairs: Pairs,
     /// The contents that are durable.
     synced: Pairs,
-    /// Later writes, each with the time at which its sync completes, if one was requested.
+    /// Writes that are not durable yet, each with the time at which its sync completes, if one was requested.
     journal: VecDeque<(Vec<Op>, Option<Duration>)>,
     /// When the last sync completes.
     busy: Duration,

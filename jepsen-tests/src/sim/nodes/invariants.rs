@@ -52,7 +52,7 @@ pub(super) const ALL: [&str; 14] = [
     states::NAME,
 ];
 
-/// What was observed of one run of a node.
+/// Observations of one run (process) of a node.
 #[derive(Debug, Default)]
 pub(super) struct NodeObservations {
     now: Option<RaftStatus>,

@@ -27,7 +27,7 @@ use crate::schedule::SeededRng;
 
 /// Bytes that may be in flight or unread before a sender has to wait.
 const WINDOW_BYTES: usize = 256 << 10;
-/// Between two attempts to connect to a peer that does not answer.
+/// The interval between connection attempts to a peer that does not respond.
 const CONNECT_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Data delayed by a partition is retransmitted within this time after it heals.
 const RETRANSMIT_DELAY_RANGE: Span = (Duration::ZERO, Duration::from_millis(200));

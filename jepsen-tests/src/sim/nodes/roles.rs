@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::checkers::apps::{DECLINED, Effect, Entry, ROUNDS};
 use crate::load::apps::revisions::{Input, Revision, TIMER_MS};
 
-/// The one request of an instance that is pending.
+/// An instance's pending request. It has at most one.
 #[derive(Clone, Copy, Debug)]
 enum Request {
     Quote,
@@ -28,7 +28,7 @@ pub(super) struct Instance {
     round: u64,
     amount: u64,
     amounts: Vec<u64>,
-    /// The round, amount and `order` of each charge that is not refunded.
+    /// The round, the amount and the `order` field of the step's result, for each charge that is not refunded.
     charges: Vec<(u64, u64, u64)>,
     pending: Option<Request>,
     requests: u64,
@@ -39,7 +39,8 @@ pub(super) struct Instance {
 }
 
 impl Instance {
-    /// Handles a frame, and returns those that it writes. A step acts on `ledger`, or returns `random`.
+    /// Handles a frame, and returns the frames that the worker writes in response. A step appends its effect to
+    /// `ledger`, if it has one, and derives its result from `random`.
     pub(super) fn take(
         &mut self,
         (header, body): (&Value, &Value),

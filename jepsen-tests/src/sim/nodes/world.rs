@@ -26,20 +26,20 @@ use super::node::{Node, NodeState};
 use super::setting::Scenario;
 use crate::schedule::SeededRng;
 
-/// A cluster without faults bootstraps and responds within this.
+/// A cluster without faults must bootstrap and respond within this time.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(10);
-/// A majority that has healed acknowledges a change within this. Clients wait up to 3 s for their earlier requests.
+/// A healed majority must acknowledge a write within this time. Clients may first wait up to 3 s for earlier requests.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the majority then continues alone.
+/// How long the healed majority runs without the other nodes after its first acknowledged write.
 const MAJORITY_ONLY_DURATION: Duration = Duration::from_millis(500);
-/// Once everything has healed, all nodes reach the same entry within this.
+/// Once everything has healed, all nodes must reach the same entry within this time.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of turns without any time passing.
 const MAX_TURNS_PER_INSTANT: usize = 100_000;
 const INITIAL_UPTIME: Duration = Duration::from_secs(24 * 3600);
 /// The wall-clock time at which the simulation starts.
 const INITIAL_WALL_TIME: Duration = Duration::from_secs(56 * 365 * 24 * 3600);
-/// For a process that exited by itself.
+/// The delay before restarting a process that exited by itself.
 const RESTART_DELAY: Duration = Duration::from_millis(50);
 
 pub(super) struct World {
@@ -332,7 +332,7 @@ thread_local! {
     static LINES: RefCell<Vec<String>> = const { RefCell::new(Vec::new()) };
 }
 
-/// Captures what the product logs.
+/// Captures the product's log output.
 struct LogCapture;
 
 impl Write for LogCapture {

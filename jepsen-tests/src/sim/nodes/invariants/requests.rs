@@ -22,7 +22,7 @@ impl Requests {
     pub(crate) fn check(&mut self, entry: &Entry, applied: &Applied) {
         let Some(request) = entry.request else { return };
         let Some(first) = self.given.get(&request) else {
-            // An app's refusal has changed nothing, and a retry is judged again.
+            // A rejected app command changes nothing, so its reply is not cached and a retry is evaluated again.
             if !matches!(applied.reply, Reply::Rejected(Rejection::App(_))) {
                 self.given.insert(request, applied.reply.clone());
             }
