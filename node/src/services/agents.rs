@@ -119,7 +119,7 @@ impl AgentsService {
         }
         let revoked = self.leases.is_revoked(&(agent.clone(), instance));
         if revoked || (hello.held_instance == hello.instance && !self.holds_lease(&agent, instance)) {
-            // Its workers are frozen and must not resume, because other agents may have their roles by now.
+            // The agent's workers are frozen and must not resume, because other agents may have their roles by now.
             return Ok(dismissed(None));
         }
         let token = (!hello.token.is_empty()).then(|| TokenDigest(blake3::derive_key(TOKEN_CONTEXT, &hello.token)));
@@ -228,7 +228,7 @@ impl AgentsService {
             // A holder without a recorded token is identified by its instance or its data directory.
             None => known.instance == instance || (store != StoreId::NONE && known.store == store),
         };
-        // A lease that has run out is kept only until another process asks for it.
+        // An expired lease is kept only until another process requests it.
         if own || self.leases.is_over(&holder, Instant::now()) {
             return Ok(());
         }
@@ -302,7 +302,7 @@ impl AgentsService {
                     .or_else(archived)
                     .is_some_and(|it| it.0 == kept.generation)
             };
-            // A generation is the index of the session's first entry. A node that has not applied it cannot judge.
+            // A generation is the index of the session's first entry. Until that is applied, absence does not prove deletion.
             sessions.retain(|kept| kept.generation <= applied && !stands(kept));
         });
         sessions

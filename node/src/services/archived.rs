@@ -23,12 +23,12 @@ impl ClusterService {
         }
         match self.consensus.history().get(&snapshot_key(&id)).map_err(unreadable)? {
             Some(snapshot) => Ok(StateMachine::restore(&snapshot).map_err(unreadable)?.view()),
-            // It has expired since.
+            // The record has expired since the state was read.
             None => Ok(view),
         }
     }
 
-    /// Rejects a new session while the history is over its budget. `keep` is never shortened to make room.
+    /// Rejects a new session while the history is over its budget. Records are never deleted before `keep` ends to free space.
     pub(super) fn check_history_budget(&self, session: &str) -> Result<(), RequestError> {
         let state = self.replica.state();
         let apps = state.apps();

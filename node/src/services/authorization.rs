@@ -55,7 +55,7 @@ pub(crate) enum Resource<'a> {
     /// A new session, and the name of its app or workflow.
     AppStart(&'a str, &'a str),
     App(&'a str),
-    /// Something that all sessions share, so a token that is limited to some of them may not change it.
+    /// A resource that all sessions share. A token that is limited to some sessions may not change it.
     Shared(&'a str),
     Other(Cow<'a, str>),
 }
@@ -206,7 +206,7 @@ impl Admission {
         token.map(|token| token.access.clone())
     }
 
-    /// Whether a session is known to lie outside a prefix of apps.
+    /// Whether the session exists and lies outside the apps that `access` is limited to.
     fn is_of_another_app(&self, id: &SessionId, access: &Access) -> bool {
         let generation = {
             let state = self.replica.state();
@@ -226,7 +226,7 @@ impl Admission {
         })
     }
 
-    /// Refuses who shows nothing, before a message is waited for.
+    /// Rejects a call with a missing or invalid credential before waiting for its message.
     pub(crate) fn screen(self: &Arc<Self>, request: Request<()>) -> Result<Request<()>, RequestError> {
         if matches!(self.guard.inspect(&request), CallCredential::Invalid(_)) {
             self.look(&request)?;
@@ -371,7 +371,7 @@ impl Caller {
         self.require(&access, access.manages(app), app)
     }
 
-    /// `name` is that of a session or an app.
+    /// Fails unless `is_covered`. `name` identifies the session or app in the error.
     fn require(&self, access: &Access, is_covered: bool, name: &str) -> Result<(), RequestError> {
         if is_covered {
             return Ok(());

@@ -13,9 +13,9 @@ use crate::backup::file::{FileWriter, Header};
 type Pieces = BoxStream<'static, Result<v1::SavedPiece, Status>>;
 
 const PIECE_BYTES: usize = 256 << 10;
-/// A larger history is streamed.
+/// A history up to this size is measured before the header is written; a larger one is streamed.
 const LOOKAHEAD_BYTES: usize = 16 << 20;
-/// The same for a client of an earlier release, which cannot verify a streamed file.
+/// The lookahead for a client of an earlier release, which cannot verify a streamed file.
 const LEGACY_LOOKAHEAD_BYTES: usize = 2 << 30;
 
 pub(super) async fn save(
@@ -28,7 +28,7 @@ pub(super) async fn save(
     Ok(Response::new(pieces.take_until(service.stop.clone().cancelled_owned()).boxed()))
 }
 
-/// The file, as of now. The history is read as fast as the client receives it, and entries are applied meanwhile.
+/// Streams a backup of the current state. The history is read as fast as the client receives it, and entries are applied meanwhile.
 fn pieces(
     service: &ClusterService,
     lookahead_bytes: usize,

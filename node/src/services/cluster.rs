@@ -39,7 +39,7 @@ pub(super) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(1);
 const BATCH: usize = 64;
 /// Maximum number of an external role's messages in one reply.
 const MAX_SIGNALS_PER_REPLY: usize = 16;
-/// Per stream.
+/// Maximum number of batches in flight per stream.
 const MAX_BATCHES_IN_FLIGHT: usize = 16;
 
 /// Serves clients.

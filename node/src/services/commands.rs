@@ -38,7 +38,7 @@ pub(super) async fn execute(
     replies
 }
 
-/// The request's own id field counts; the one inside the command may be empty.
+/// Converts a request to a command. Uses the id of the outer request; the one inside the command may be empty.
 async fn prepare(service: &ClusterService, caller: &Caller, request: v1::CommandRequest) -> CommandRequest {
     let id = request.request_id;
     let (kind, prepared) = match request.command {

@@ -22,7 +22,7 @@ use crate::services::authorization::Admission;
 
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Per connection.
+/// Maximum number of concurrent HTTP/2 streams per connection.
 const MAX_CONCURRENT_STREAMS: u32 = 1024;
 
 /// The transport and the authentication of incoming connections.

@@ -1,4 +1,4 @@
-//! Hands the effects of application entries to those that wait for them: agents' streams, watchers, and the leader's scheduler.
+//! Delivers the effects of application entries to agents' streams, watchers, and the leader's scheduler.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,7 +23,7 @@ use super::history_index::HistoryIndex;
 pub(crate) struct AppHub {
     hosts: Mutex<BTreeMap<Host, Arc<Mailbox>>>,
     watchers: Mutex<BTreeMap<Generation, watch::Sender<()>>>,
-    /// The scheduler may have something to do.
+    /// Notified when the scheduler may have work.
     pub(crate) work: Notify,
     pub(crate) history: HistoryBuffer,
     pub(crate) history_index: HistoryIndex,
@@ -31,7 +31,7 @@ pub(crate) struct AppHub {
     pub(crate) stores: Stores,
 }
 
-/// What has changed for one agent since its stream last read this. It is bounded by the agent's sessions.
+/// The changes for one agent that its stream has not read yet. The size is bounded by the number of the agent's sessions.
 #[derive(Default)]
 pub(crate) struct Mailbox {
     changes: Mutex<Changes>,
@@ -46,7 +46,7 @@ pub(crate) struct Mailbox {
 /// An agent that takes sessions.
 pub(crate) struct Offer {
     pub(crate) host: Host,
-    /// `None` accepts every demand.
+    /// The agent's declared resources; `None` if it accepts every demand.
     pub(crate) resources: Option<Arc<Resources>>,
 }
 
@@ -77,7 +77,7 @@ impl Mailbox {
     }
 }
 
-/// Changes of one session, until it is dropped.
+/// A subscription to the changes of one session. Dropping it unsubscribes.
 pub(crate) struct Subscription {
     hub: Arc<AppHub>,
     session: Generation,
@@ -94,7 +94,7 @@ impl Subscription {
 impl Drop for Subscription {
     fn drop(&mut self) {
         let mut watchers = lock(&self.hub.watchers);
-        // Unsubscribe under the lock, so that of two last subscribers one sees that it is the last.
+        // Unsubscribe under the lock, so that if the last two subscribers leave concurrently, one of them removes the entry.
         self.changes = watch::channel(()).1;
         if watchers.get(&self.session).is_some_and(watch::Sender::is_closed) {
             watchers.remove(&self.session);
@@ -107,7 +107,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl AppHub {
-    /// Called while the state is locked, so that a reader of the state finds what the history has of it.
+    /// Delivers an entry's effects. Called under the state lock, so that readers never see a finished session without its history records.
     pub(super) fn deliver(&self, effects: Vec<AppEffect>, finished: impl Fn(&Summary)) {
         for effect in effects {
             match effect {
@@ -148,7 +148,7 @@ impl AppHub {
         self.history.push(write);
     }
 
-    /// The state was replaced by a snapshot up to `entry`; `obsolete` removes the records that only the old one had.
+    /// Called after installing a snapshot that ends at `entry`. `obsolete` deletes the records that only the old state had.
     pub(super) fn replaced(&self, entry: u64, obsolete: Vec<HistoryWrite>) {
         self.history_index.forget_up_to(entry);
         for write in obsolete {
@@ -180,7 +180,7 @@ impl AppHub {
         finding
     }
 
-    /// Replaces an earlier stream of the agent.
+    /// Creates the mailbox for an agent's stream, replacing that of any earlier stream.
     pub(crate) fn attach(&self, host: Host) -> Arc<Mailbox> {
         let mailbox = Arc::<Mailbox>::default();
         lock(&self.hosts).insert(host, Arc::clone(&mailbox));

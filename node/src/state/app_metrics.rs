@@ -13,7 +13,7 @@ use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::measurements::Measurement;
 
-/// Step names may contain data, such as a URL. An app's further names share the label [`OTHER_STEPS`].
+/// Bounds label cardinality, because step names may contain data such as a URL. An app's further names share the label [`OTHER_STEPS`].
 const MAX_STEP_NAMES: usize = 100;
 const OTHER_STEPS: &str = "(other)";
 const MAX_STEP_NAME_CHARS: usize = 100;
@@ -80,7 +80,7 @@ impl AppMetrics {
     }
 
     fn step_label(&self, app: &str, step: &str) -> String {
-        // The encoder writes label values as they are, so one quote would make the whole page unreadable.
+        // The encoder does not escape label values, so one quote would make the whole scrape unparsable.
         let plain = |char: char| if char.is_control() || matches!(char, '"' | '\\') { '_' } else { char };
         let label: String = step.chars().take(MAX_STEP_NAME_CHARS).map(plain).collect();
         let mut apps = self.step_names.lock().unwrap_or_else(PoisonError::into_inner);
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn step_names_are_bounded_and_cannot_break_the_page() {
+    fn step_names_are_bounded_and_cannot_break_the_scrape() {
         let mut registry = Registry::default();
         let metrics = AppMetrics::new(&mut registry);
         for number in 0..MAX_STEP_NAMES + 7 {

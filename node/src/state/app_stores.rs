@@ -35,14 +35,14 @@ impl Default for Stores {
 }
 
 impl Stores {
-    /// Keeps a blob from garbage collection until [`Stores::settle`].
+    /// Protects a blob from garbage collection until [`Stores::settle`].
     pub(crate) fn protect(&self, name: Name) {
         let (mut uploads, now) = (lock(&self.uploads), Instant::now());
         uploads.retain(|_, expiry| *expiry > now);
         uploads.insert(name, now + UPLOAD_LIFETIME);
     }
 
-    /// The entry that refers to the blob is applied, or will never be.
+    /// Ends a blob's protection, once the entry that refers to it is applied or can never be.
     pub(crate) fn settle(&self, name: Name) {
         lock(&self.uploads).remove(&name);
     }
@@ -65,7 +65,7 @@ impl StoreLink {
         StoreLink { outgoing, requests: 0.into(), unanswered: Mutex::new(Some(BTreeMap::new())) }
     }
 
-    /// Sends a request, given its number. Returns `None` if the stream ends before the answer.
+    /// Sends the request that `message` builds from a new request number. Returns `None` if the stream ends before the response.
     pub(crate) async fn call(
         &self,
         message: impl FnOnce(u64) -> ToStore,

@@ -31,7 +31,7 @@ fn size(event: &StreamEvent) -> usize {
 }
 
 impl Buffer {
-    /// The events to add for one from an agent. Replay may repeat an item, with the same value or with another.
+    /// The events to append for an event from an agent. A replayed item is dropped as a duplicate, or preceded by a retraction.
     fn reconcile(&self, event: StreamEvent) -> Vec<StreamEvent> {
         let earlier = self.events.iter().rev().map(|(_, earlier)| earlier);
         let mut scope = earlier.filter(|earlier| earlier.role == event.role && earlier.scope == event.scope).peekable();
@@ -87,7 +87,7 @@ mod tests {
 
     use super::*;
 
-    /// What a reader sees of these (scope, index, value) from an agent; `-` is a retraction.
+    /// The events that a reader sees after an agent sends these (scope, index, value) items; `-` is a retraction.
     fn seen(events: &[(&str, u64, &str)]) -> String {
         let buffers = StreamBuffers::default();
         for &(scope, index, value) in events {

@@ -1,4 +1,5 @@
-//! The trials that the leader has asked of one agent. They are not in the log, and end with the agent's stream.
+//! The pending trials of one agent: test replays of a session against another revision. They are not in the log, and
+//! end with the agent's stream.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub(crate) struct Trials {
     waiting: BTreeMap<(RevisionId, Generation), Vec<oneshot::Sender<Finding>>>,
-    /// When each revision was last tried, as long as the agent is sure to have its code.
+    /// When each revision was last used in a trial. An entry expires before the agent can discard the revision's code.
     recent: BTreeMap<RevisionId, Instant>,
 }
 
@@ -36,7 +37,7 @@ impl Trials {
         finding
     }
 
-    /// Without a finding, the agent no longer has the code, and the clients have to retry.
+    /// Delivers a trial's result. `None` means that the agent no longer has the code, so the waiting clients have to retry.
     pub(crate) fn answer(&mut self, revision: RevisionId, session: Generation, finding: Option<&Finding>) {
         let waiting = self.waiting.remove(&(revision, session)).unwrap_or_default();
         match finding {

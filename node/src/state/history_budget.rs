@@ -2,14 +2,14 @@
 
 use rekindle_statemachine::apps::history::History;
 
-/// The least default budget. On a smaller disk, `--keep-free` rejects new sessions first.
+/// The lower bound of the default budget. On a smaller disk, `--keep-free` rejects new sessions first.
 const MIN_DEFAULT_BYTES: u64 = 16 << 30;
-/// The index of this many finished sessions takes 1 GB of a snapshot, whose limit leaves no room for more.
+/// The index of this many finished sessions takes 1 GB of a snapshot, which is all that the snapshot size limit allows.
 const INDEXED_SESSIONS: u64 = 16_000_000;
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct HistoryBudget {
-    /// `--history-budget`.
+    /// The value of `--history-budget`, if given.
     pub(crate) configured: Option<u64>,
     pub(crate) disk_bytes: u64,
 }

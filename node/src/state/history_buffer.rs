@@ -24,7 +24,7 @@ pub(crate) struct HistoryBuffer(Mutex<Buffered>);
 struct Buffered {
     ops: Vec<Op>,
     bytes: usize,
-    /// Deletions need no entry here, because the state says which records exist.
+    /// The buffered records by key. Deletions need no tombstone, because the state determines which records exist.
     records: BTreeMap<Vec<u8>, Bytes>,
 }
 
@@ -55,12 +55,12 @@ impl HistoryBuffer {
         self.lock().bytes
     }
 
-    /// The records stay readable here until [`HistoryBuffer::clear`].
+    /// Takes the pending writes. The records stay readable here until [`HistoryBuffer::clear`].
     pub(crate) fn take_ops(&self) -> Vec<Op> {
         std::mem::take(&mut self.lock().ops)
     }
 
-    /// Only the task that applies entries calls this, so nothing was pushed since `take_ops`.
+    /// Empties the buffer after a flush. Only the task that applies entries calls this, so nothing was pushed since `take_ops`.
     pub(crate) fn clear(&self) {
         *self.lock() = Buffered::default();
     }

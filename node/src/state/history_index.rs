@@ -14,19 +14,19 @@ use rekindle_proto::v1;
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::ids::Generation;
 
-/// Consecutive generations that share a vector.
+/// Number of consecutive generations per block.
 const GENERATIONS_PER_BLOCK: u64 = 1 << 12;
-/// Entries that a search visits while it holds the lock, for which apply may be waiting.
+/// Maximum number of entries that a search visits per lock acquisition, because the lock blocks apply.
 const MAX_VISITED: usize = 8_192;
 
-/// The bits that a session has, or that a search requires.
+/// The Bloom filter of a session, or the bits that a search requires.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct Signature {
-    /// One bit per status. A search accepts any of its bits, and every status if it has none.
+    /// One bit per status. A search matches any of its set bits, or every status if none is set.
     status: u16,
     /// Three bits for the app and for each label.
     terms: u64,
-    /// One bit for each three consecutive bytes of the id.
+    /// One bit for each trigram of the id.
     trigrams: [u16; 7],
 }
 
@@ -78,7 +78,7 @@ pub(crate) struct HistoryIndex(Mutex<Entries>);
 
 #[derive(Default)]
 struct Entries {
-    /// Each is sorted.
+    /// The entries of each block, sorted by generation.
     blocks: BTreeMap<u64, Vec<(Generation, Signature)>>,
     floor: u64,
 }
@@ -122,7 +122,7 @@ impl HistoryIndex {
         }
     }
 
-    /// A snapshot up to this entry has brought records that were not written here.
+    /// Raises the floor above `entry` after a snapshot was installed, because the snapshot's records are not indexed.
     pub(super) fn forget_up_to(&self, entry: u64) {
         self.lock().floor = entry.saturating_add(1);
     }
@@ -142,7 +142,8 @@ impl HistoryIndex {
         Some(Candidates { sessions, next })
     }
 
-    /// Adds what a scan from `newest` downwards has read, if it began just below the floor. No summaries mean that it has ended.
+    /// Indexes the summaries that a disk scan read from `newest` downwards, if it began just below the floor, and
+    /// lowers the floor. An empty `summaries` means that the scan reached the oldest record.
     pub(crate) fn extend(&self, newest: Generation, summaries: &[Summary]) {
         let mut entries = self.lock();
         if entries.floor.checked_sub(1) == Some(newest.0) {

@@ -51,7 +51,7 @@ pub(crate) enum Outbound {
     Error(Status),
 }
 
-/// What is sent to an agent for a session in which its order has changed.
+/// The update to send to an agent for a session whose directive has changed.
 pub(crate) enum OrderUpdate {
     Order(Box<Order>),
     /// The agent no longer takes part in the session. That means its lease has ended, and the dismissal follows.
@@ -194,7 +194,8 @@ pub(crate) struct AgentReceiver {
 }
 
 impl AgentReceiver {
-    /// All of it after `first`, but for renewals of the lease, which come at once. `order_update` is what there is to say of a session now.
+    /// The agent's message stream: `first`, then the queued items. Lease grants overtake both. `order_update` builds a
+    /// session's current directive when it is about to be sent.
     pub(crate) fn after(
         self,
         first: impl Stream<Item = Outbound> + Send + 'static,

@@ -1,4 +1,4 @@
-//! Keeps work away from the lease of an agent process that has exited.
+//! Keeps work from being assigned to an agent whose process has exited but still holds a lease.
 
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::command::{Command, Duty};
@@ -14,7 +14,7 @@ use crate::state::replica::Replica;
 pub(super) async fn end_lease(consensus: &Consensus, leases: &Leases, holder: Holder) -> Result<(), RequestError> {
     leases.revoke(holder.clone(), Instant::now());
     let (agent, instance) = holder;
-    // A rejection means that it has ended already.
+    // A rejection means that the lease has already ended.
     consensus.propose(None, Command::ExpireAgent { agent, instance }).await.map(drop)
 }
 

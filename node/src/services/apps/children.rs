@@ -1,4 +1,4 @@
-//! Starts the child sessions that have sizes of their own, for which the leader has to compile a protocol first.
+//! Starts child sessions that specify their own family sizes, for which the leader has to compile the protocol first.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use rekindle_statemachine::shared::Shared;
 use super::sizes::{self, Sizes};
 use crate::services::cluster::ClusterService;
 
-/// Children that are started together.
+/// Maximum number of children that are started together.
 const BATCH: usize = 64;
 
 /// A requested child, with the latest revision of its app.
@@ -28,7 +28,7 @@ pub(super) struct SizedChild {
 }
 
 impl SizedChild {
-    /// The oldest that wait.
+    /// The oldest children that are waiting to start, at most [`BATCH`].
     pub(super) fn pending(state: &StateMachine) -> Vec<Self> {
         let apps = state.apps();
         let parents = state.app_index().sizing().filter_map(|parent| apps.session(parent));
@@ -76,13 +76,13 @@ impl SizedChild {
 
     fn command(self, network: Result<(RevisionId, Shared<Network>), String>) -> AppCommand {
         let SizedChild { parent, id, .. } = self;
-        // The log would refuse the entry, and the parent would wait for ever.
+        // Fail the child if its protocol is too large. Otherwise the entry would be rejected, and the parent would wait forever.
         let network = network.and_then(|it| check_size(&it.1).map(|()| it).map_err(|refusal| refusal.to_string()));
         AppCommand::StartChild(Box::new(StartChild { parent, id, network: network.map_err(truncated) }))
     }
 }
 
-/// A `StartChild` for each of the oldest children that wait for one. Compiles on the caller's thread.
+/// A `StartChild` command for each of the oldest children that are waiting to start. Compiles on the caller's thread.
 pub fn child_starts(state: &StateMachine) -> Vec<AppCommand> {
     SizedChild::pending(state).into_iter().map(SizedChild::compile_here).collect()
 }

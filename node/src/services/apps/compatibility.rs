@@ -1,6 +1,6 @@
-//! Finds out whether sessions could move to other code. The leader compares the protocols, and agents replay the journals.
+//! Checks whether sessions can be upgraded to another revision. The leader compares the protocols, and agents replay the journals.
 //!
-//! The replay runs on an agent because only there are the app's dependencies, settings and large values.
+//! The replay runs on an agent because only agents have the app's dependencies, settings and large values.
 
 use std::sync::Arc;
 
@@ -24,11 +24,11 @@ use super::sizes;
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
 
-/// The reason of a refused upgrade.
+/// The error reason for a rejected upgrade.
 const INCOMPATIBLE: &str = "INCOMPATIBLE";
-/// Sessions that one check replays at a time.
+/// Maximum number of sessions that one check replays concurrently.
 const CONCURRENT_TRIALS: usize = 128;
-/// A reply names this many sessions of each kind, and counts the others.
+/// A reply lists at most this many incompatible and this many unchecked sessions; the rest are only counted.
 const LISTED_SESSIONS: usize = 1_000;
 
 /// Checks the unfinished sessions of an app against a revision that is not deployed.
@@ -40,7 +40,7 @@ pub(super) async fn check_revision(
     spec.check()?;
     cluster.consensus.read_barrier().await?;
     let (apps, access) = (cluster.replica.state().apps().clone(), caller.access()?);
-    // A deployed revision's id is the index of an entry.
+    // A temporary id. The top bit avoids collisions with deployed revisions, whose ids are log indexes.
     let target = (RevisionId(rand::random::<u64>() | (1 << 63)), Arc::new(spec));
     let is_own = |session: &&AppSession| {
         let spec = apps.spec_of(session);
@@ -74,7 +74,7 @@ async fn check(
     let plan = async {
         let workflow = target.successor(session)?;
         let network = sizes::network(cluster, workflow, &[session.network(spec).sizes()]).await?;
-        // A running session that has no loop head to move at can be paused first.
+        // If a running session has no loop head at which to switch revisions, plan as if it were paused first.
         let plan = |may_switch| reshaping::plan(session, (spec, workflow), &network, may_switch);
         Ok::<_, RequestError>(plan(session.host().is_none()).or_else(|_| plan(true))?)
     };
@@ -87,13 +87,13 @@ async fn check(
     Ok((session.id.0.clone(), finding))
 }
 
-/// Refuses an upgrade after which the session's replay would differ. The state machine refuses what else is wrong with it.
+/// Rejects an upgrade after which the session's replay would diverge. The state machine does all other validation.
 ///
-/// Returns why the session cannot be replayed, or an empty string.
+/// Returns the reason if the check could not be run, and otherwise an empty string.
 pub(super) async fn check_upgrade(cluster: &ClusterService, command: &AppCommand) -> Result<String, RequestError> {
     let AppCommand::Reshape { id, revision, network } = command else { return Ok(String::new()) };
     let apps = cluster.replica.state().apps().clone();
-    // A session that is paused because its own code differs has nothing to lose.
+    // Skip the check for a session that is paused because replay already diverges on its current revision.
     let is_broken = |session: &AppSession| {
         session.phase == Phase::Paused && Assignment::from(session).journals.iter().any(|it| it.failures.is_violation)
     };
@@ -109,7 +109,8 @@ pub(super) async fn check_upgrade(cluster: &ClusterService, command: &AppCommand
     check_move(cluster, (session, &[]), *revision, network).await
 }
 
-/// Refuses to move a session to a revision that cannot replay what the cuts leave of its journals. Returns as [`check_upgrade`].
+/// Rejects the move of a session to a revision that cannot replay its journals, truncated at `cuts`. The result is as
+/// for [`check_upgrade`].
 pub(super) async fn check_move(
     cluster: &ClusterService,
     (session, cuts): (&AppSession, &[Cut]),

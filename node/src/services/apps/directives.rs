@@ -1,4 +1,4 @@
-//! Makes one agent's directives from the state, given what its stream has already carried.
+//! Builds one agent's directives from the state, omitting the data that was already sent on its stream.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub struct Directives {
     assigned: BTreeMap<Generation, Epoch>,
     delegated: BTreeSet<Generation>,
     revisions: BTreeSet<RevisionId>,
-    /// For the sessions that have not made a callback URL yet.
+    /// The base of callback URLs, for sessions that have not created one yet.
     public_url: String,
 }
 
@@ -50,7 +50,8 @@ impl Directives {
                 continue;
             };
             directives.extend(self.revision_of(apps, session));
-            // Only an assignment can carry a rewind. An agent that has the session takes the notices and the rewind from it.
+            // `Notify` cannot carry a rewind, so resend the assignment. An agent that already runs the session reads
+            // only the notices and the rewind from it.
             let is_known = self.assigned.insert(generation, session.epoch) == Some(session.epoch);
             directives.push(
                 if is_known && session.extension.rollbacks.as_ref().is_none_or(|it| it.request.is_none()) {
@@ -69,7 +70,7 @@ impl Directives {
         directives
     }
 
-    /// The session's revision, unless the agent has it.
+    /// The directive with the session's revision; `None` if it was already sent.
     fn revision_of(&mut self, apps: &Apps, session: &AppSession) -> Option<ToAgent> {
         let revision = apps.revision(session.revision).filter(|_| self.revisions.insert(session.revision))?;
         Some(ToAgent::Revision(session.revision, Arc::clone(&revision.spec)))
@@ -86,7 +87,7 @@ impl Directives {
         }
     }
 
-    /// Lists the revisions that still exist, and sends those whose standbys load before their first session arrives.
+    /// Lists the revisions that still exist, and sends those that have standbys, which must load before the first session arrives.
     pub(super) fn for_revisions(&mut self, apps: &Apps) -> Vec<ToAgent> {
         let live: BTreeSet<_> = apps.revisions().map(|(id, _)| id).collect();
         self.revisions.retain(|id| live.contains(id));

@@ -1,5 +1,5 @@
-//! Calls that wait for a session: its end, its outputs, its provisional output and its log. Each is woken only by entries of its own
-//! session, and reads from the state when the client is ready, so a slow client holds nothing up.
+//! RPCs that wait for a session's result, outputs, provisional output or log. Each is woken only by entries of its own
+//! session, and reads from the state when the client is ready, so a slow client blocks nothing.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub(super) struct Follower {
 }
 
 impl Follower {
-    /// Without `fresh`, a session that this node knows is followed from what the node has applied; later changes follow anyway.
+    /// Unless `fresh` is set, skips the read barrier for a session that this node already has: later changes are delivered anyway.
     pub(super) async fn new(
         cluster: Arc<ClusterService>,
         caller: Caller,
@@ -59,7 +59,7 @@ impl Follower {
         lookup::find(&self.cluster, &self.id, Some(self.generation))
     }
 
-    /// A node that no longer leads may be cut off, so the client has to find the new leader.
+    /// Waits for the session to change. Fails if this node loses leadership: it may be partitioned, so the client must find the new leader.
     pub(super) async fn changed(&mut self) -> Result<(), RequestError> {
         let deposed = async { drop(self.leadership.wait_for(|now| !matches!(now, Leadership::Leading { .. })).await) };
         tokio::select! {

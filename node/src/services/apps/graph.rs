@@ -1,4 +1,4 @@
-//! Where the roles of an unfinished session are in their state machines, as far as the log has it.
+//! Builds graphs of the state machines of an unfinished session's roles, with each role's current state according to the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,10 @@ use rekindle_proto::v1;
 use rekindle_protocol::image::{Action, Direction, RoleId, StateId};
 use rekindle_protocol::network::{Cursor, Fork, Network, Participant, declared_name, folded};
 
-/// A larger state machine is described only by what its roles may do next.
+/// For a state machine with more states, the graph has no edges and shows only each role's next actions.
 const MAX_STATES: usize = 64;
 
-/// One graph for each role, and one for all members of a family whose machines look alike.
+/// One graph per role. Members of a family share a graph if their state machines have the same edges.
 pub(super) fn graphs(network: &Network, cursors: &[Cursor]) -> Vec<v1::AppRoleGraph> {
     let mut graphs: Vec<v1::AppRoleGraph> = Vec::new();
     for (role, cursor) in network.roles.iter().zip(cursors).filter(|(role, _)| !role.node(role.initial).is_final()) {
@@ -34,7 +34,7 @@ pub(super) fn graphs(network: &Network, cursors: &[Cursor]) -> Vec<v1::AppRoleGr
     graphs
 }
 
-/// The states outside forks, breadth first and with the final ones last. It stops beyond [`MAX_STATES`].
+/// The states outside forks, in breadth-first order with the final ones last. The search stops beyond [`MAX_STATES`].
 fn states(role: &Participant) -> Vec<StateId> {
     let (mut states, mut visited) = (vec![role.initial], 0);
     while let Some(node) = states.get(visited).filter(|_| visited <= MAX_STATES).map(|id| role.node(*id)) {

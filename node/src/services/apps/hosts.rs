@@ -28,7 +28,7 @@ use crate::raft::consensus::{Consensus, Leadership};
 use crate::state::app_hub::{Changes, Mailbox};
 use crate::state::replica::Replica;
 
-/// Pieces that wait for a slow agent.
+/// Capacity of the queue of batch pieces to one agent.
 const OUTGOING_CAPACITY: usize = 16;
 /// Sessions in one batch of directives.
 const BATCH: usize = 64;
@@ -134,7 +134,7 @@ impl AgentStream {
         }
     }
 
-    /// Buffers the stream items, and returns what has to be proposed.
+    /// Handles the messages that need no log entry, such as stream items, and returns commands for the others.
     fn sort(&self, messages: Vec<ToLeader>) -> Vec<AppCommand> {
         let (replica, mut commands) = (&self.service.replica, Vec::new());
         for message in messages {
@@ -160,7 +160,7 @@ impl AgentStream {
     async fn direct(&mut self, changes: Changes) -> Option<()> {
         let sessions: Vec<Generation> = changes.sessions.into_iter().collect();
         for batch in sessions.chunks(BATCH) {
-            // A copy, so that entries are applied while large journals are cloned.
+            // Clone the state, so that the lock does not block apply while large journals are copied.
             let apps = self.service.replica.state().apps().clone();
             let directives = self.directives.for_sessions(&apps, batch);
             self.send(&directives).await?;
@@ -185,7 +185,7 @@ impl AgentStream {
     }
 }
 
-/// The answers to the reports among the commands, or `None` if the outcome of one is unknown.
+/// Proposes the commands. Returns the replies to the reports among them, or `None` if any outcome is unknown.
 async fn propose(consensus: Consensus, commands: Vec<AppCommand>) -> Option<Vec<ToAgent>> {
     let name = |command: &AppCommand| match command {
         AppCommand::Report(report) => Some((report.session, report.epoch, report.sequence)),

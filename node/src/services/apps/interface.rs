@@ -1,4 +1,4 @@
-//! Tells clients such as `rekindle mcp` what they may send, and in which form.
+//! Describes to clients such as `rekindle mcp` which messages they may send to a session, and the schemas of the payloads.
 
 use rekindle_proto::convert::apps as convert;
 use rekindle_proto::status::RequestError;
@@ -12,7 +12,7 @@ use crate::services::cluster::ClusterService;
 
 const MAX_SCHEMAS_BYTES: usize = 1 << 20;
 
-/// The schemas only describe an app, so a cluster that cannot store them still deploys it.
+/// Validates the schemas and adds them to `spec`. They are only descriptive, so they are dropped if the feature level is too low.
 pub(super) fn attach(cluster: &ClusterService, spec: &mut RevisionSpec, schemas: String) -> Result<(), RequestError> {
     if schemas.len() > MAX_SCHEMAS_BYTES {
         return Err(RequestError::invalid(format!("the app's schemas exceed {MAX_SCHEMAS_BYTES} bytes")));
@@ -48,7 +48,7 @@ fn messages(session: &AppSession, revision: &Revision, roles: &[v1::AppRole]) ->
     let mut messages = Vec::new();
     for ((id, role), cursor) in network.role_ids().zip(roles).zip(session.cursors(network)) {
         let actions = || cursor.answers(&network.roles[id.index()]).map(|it| &it.edge.action);
-        // A signal that the role is about to send has used up this state.
+        // If a buffered signal already matches, the role is about to send it and leave this state.
         if !role.external || actions().any(|action| session.has_buffered(id, &action.label)) {
             continue;
         }

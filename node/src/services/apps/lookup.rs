@@ -24,7 +24,7 @@ pub(in crate::services) enum Found {
     Finished(Box<(Summary, Details)>),
 }
 
-/// With a generation, a later session of the same id does not count.
+/// Finds a session by id. If `only` is given, a session with the same id but another generation does not match.
 pub(in crate::services) fn find(
     cluster: &ClusterService,
     id: &SessionId,
@@ -40,13 +40,13 @@ pub(in crate::services) fn find(
         let finished = state.apps().history().get(id).filter(|finished| matches!(finished.kind, Kind::App { .. }));
         finished.map(|finished| finished.generation).filter(|it| is_meant(*it)).ok_or_else(unknown)?
     };
-    // It may have expired since.
+    // The records may have expired since the state was read.
     let summary = read(cluster, &history::summary_key(generation))?.ok_or_else(unknown)?;
     let details = read(cluster, &history::details_key(generation))?.ok_or_else(unknown)?;
     Ok(Found::Finished(Box::new((summary, details))))
 }
 
-/// The journals that a finished session had, unless the history has none.
+/// The journals of a finished session; `None` if the history has none.
 pub(super) fn journals(cluster: &ClusterService, session: Generation) -> Result<Option<Saved>, RequestError> {
     read(cluster, &history::journals_key(session))
 }
@@ -56,7 +56,7 @@ fn read<T: DeserializeOwned>(cluster: &ClusterService, key: &[u8]) -> Result<Opt
     value.map(|value| history::decode(&value).map_err(unreadable)).transpose()
 }
 
-/// The state keeps a question until the agent has taken its answer, but a client can no longer answer it.
+/// The session's details without questions that already have an answer. The state keeps those until the agent consumes the answer.
 fn shown_details(session: &AppSession, revision: &Revision) -> Details {
     let mut details = Details::of(session, revision);
     for (role, shown) in (0..).map(RoleId).zip(&mut details.roles) {
@@ -119,7 +119,7 @@ impl Found {
         }
     }
 
-    /// The role of that name; without a name, the one whose return value is the result.
+    /// Looks up a role by name. An empty name selects the role whose return value is the session's result.
     pub(super) fn role(&self, name: &str) -> Result<RoleId, RequestError> {
         let names = self.role_names();
         match self {

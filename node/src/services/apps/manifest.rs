@@ -284,7 +284,7 @@ impl RoleManifest {
     }
 }
 
-/// The revision for a manifest whose protocols `read` returns by their paths. Its workers are never started.
+/// Builds a revision whose workers are never started. `read` returns the text of a protocol file, given its path.
 pub fn local_revision(manifest: &str, read: impl Fn(&str) -> Option<String>) -> Result<RevisionSpec, String> {
     let parts = Parts::parse(manifest)?;
     let compile = |manifest: &Manifest| {

@@ -107,7 +107,7 @@ impl v1::applications_server::Applications for AppsService {
         let mut spec = manifest::revision(&self.cluster, &caller, request).await?;
         interface::attach(&self.cluster, &mut spec, schemas)?;
         let app = spec.app.clone();
-        // A rejected entry stays in the log, and this one's environment may hold the value of a secret.
+        // Validate before proposing: a rejected entry stays in the log, and an invalid environment may contain a secret's value.
         let commit = |spec: RevisionSpec| async {
             spec.check()?;
             self.commit(&caller, None, AppCommand::Deploy(Arc::new(spec))).await
@@ -167,7 +167,7 @@ impl v1::applications_server::Applications for AppsService {
             let (hosts, state) = (self.cluster.replica.apps().hosts(), self.cluster.replica.state());
             Placement::new(&state, hosts).choose(&id)
         };
-        // A trace is no reason to reject a start during a rolling upgrade.
+        // During a rolling upgrade, drop a trace context that the cluster cannot store rather than reject the start.
         let trace = TraceContext::parse(&request.traceparent, &request.tracestate)
             .filter(|_| self.cluster.replica.state().level().has(Feature::Extensions));
         let flow = Flow { key: request.key, priority: request.priority };
@@ -198,7 +198,7 @@ impl v1::applications_server::Applications for AppsService {
         self.cluster.consensus.read_barrier().await?;
         let found = lookup::find(&self.cluster, &SessionId(request.id), None)?;
         let mut session = convert::session(found.summary(), found.into_details());
-        // A store that is down must not hide the status.
+        // Ignore errors, so that the status is available even if the blob store is down.
         drop(values::resolve(&self.cluster, session.result.as_mut()).await);
         drop(values::resolve(&self.cluster, session.input.as_mut()).await);
         Ok(Response::new(session))

@@ -1,7 +1,7 @@
-//! The leader's choice of an agent for a session. The state machine checks it, and never has to look at all agents.
+//! Chooses agents for sessions, on the leader. The state machine only validates the choice, so it never has to scan all agents.
 //!
-//! Invariant: only the scheduler places sessions that request resources, and it plans a round after the previous one is applied. So no
-//! two choices count on the same free resources.
+//! Invariant: only the scheduler places sessions that request resources, and it plans a round only after the previous
+//! one is applied. So the same free resources are never allocated twice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,21 +25,21 @@ pub(super) struct Placement<'a> {
     unmet: BTreeSet<Resources>,
 }
 
-/// Its figures include the choices so far.
+/// An agent that may receive sessions. Its load and free resources include the placements made so far in this round.
 struct Candidate {
     offer: Offer,
     load: usize,
-    /// Computed for the first session that requests resources.
+    /// Computed lazily, when the first session requests resources.
     free: Option<Resources>,
 }
 
 impl Candidate {
-    /// `None` if it accepts every demand.
+    /// The agent's free resources; `None` if it accepts every demand.
     fn free(&mut self, state: &StateMachine) -> Option<&Resources> {
         let (declared, host) = (self.offer.resources.as_ref()?, &self.offer.host);
         Some(self.free.get_or_insert_with(|| {
             let mut free = Resources::clone(declared);
-            // An agent without resources may host thousands of sessions.
+            // Skip the scan for an agent that declares no resources, which may host thousands of sessions.
             let involved = state.app_index().involving(host).take_while(|_| !declared.is_empty());
             for session in involved.filter_map(|generation| state.apps().session(generation)) {
                 let spec = state.apps().spec_of(session);
@@ -64,7 +64,7 @@ impl Candidate {
         Some(&self.offer.host.agent) == agent
     }
 
-    /// An agent that accepts every demand also ignores labels.
+    /// Whether the agent has all labels that these roles require. An agent that accepts every demand also matches every label.
     fn has_labels(&self, state: &StateMachine, roles: &[RoleSettings]) -> bool {
         let has = |label| state.agent(&self.offer.host.agent).is_some_and(|agent| agent.traits.labels.contains(label));
         self.offer.resources.is_none() || roles.iter().flat_map(|role| &role.labels).all(has)
@@ -101,7 +101,7 @@ impl<'a> Placement<'a> {
         Some(agent.offer.host.clone())
     }
 
-    /// The least loaded agent that could take a role now, with the rest of its session unless that is spread.
+    /// The least loaded agent to which a role can move now. Unless the session is spread over agents, all its roles must fit there.
     pub(super) fn destination(
         mut self,
         session: &AppSession,
@@ -121,8 +121,9 @@ impl<'a> Placement<'a> {
         self.agents.into_iter().min_by_key(load).map(|agent| agent.offer.host)
     }
 
-    /// A session with resources goes to the fullest agent on which it fits, which keeps the others free for larger ones.
-    /// The destination of a move comes first, if it can still take the session.
+    /// Chooses an agent for a session. One that requests resources goes to the fullest agent on which it fits (best
+    /// fit), which keeps the others free for larger sessions. The destination of a pending move takes precedence, if it
+    /// can still run the session.
     pub(super) fn place(&mut self, session: &AppSession) -> Option<Host> {
         let (state, demand) = (self.state, demand_of(self.state, session));
         let roles = &state.apps().spec_of(session).roles;
@@ -153,7 +154,7 @@ impl<'a> Placement<'a> {
         Some(agent.offer.host.clone())
     }
 
-    /// Places all seats of a session or none, or as many as fit if it has workers already.
+    /// Places a session's seats on several agents: all or none for a new session, and as many as fit for one that already has workers.
     pub(super) fn spread(&mut self, session: &AppSession) -> Option<AppCommand> {
         let (state, has_home) = (self.state, session.host().is_some());
         let is_new = !has_home && session.delegations().is_empty();
@@ -208,7 +209,7 @@ impl<'a> Placement<'a> {
         Some(AppCommand::Place(Box::new(Place { session: session.generation, planned_for, home, shares })))
     }
 
-    /// A cheap test that most sessions of a backlog fail.
+    /// Whether all agents together have enough free resources. This cheap check rules out most sessions of a backlog.
     fn has_in_total(&mut self, demand: &Resources) -> bool {
         demand.iter().all(|(name, count)| {
             let amount = |free: &Resources| free.get(name).copied().unwrap_or(0);

@@ -12,10 +12,10 @@ use rekindle_statemachine::printable::excerpt;
 use super::placement::Placement;
 use crate::services::cluster::ClusterService;
 
-/// A role as a request names it.
+/// The role that a request refers to.
 pub(in crate::services) struct NamedRole<'a> {
     pub(in crate::services) id: SessionId,
-    /// 0 matches the session that has the id.
+    /// The session's generation; 0 matches any.
     pub(in crate::services) generation: u64,
     pub(in crate::services) role: &'a str,
 }
@@ -25,13 +25,13 @@ impl NamedRole<'_> {
         self.command(&cluster.replica.state(), None)
     }
 
-    /// An empty `agent` stands for any other one.
+    /// The command that moves the role to `agent` or, if that is empty, to any agent other than the current one.
     pub(in crate::services) fn move_to(&self, cluster: &ClusterService, agent: &str) -> Result<Command, RequestError> {
         let (offers, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
         let (session, role) = state.apps().role_to_relocate(&self.id, self.role)?;
         let current = session.host_of_role(role);
         if current.map_or("", |host| &host.agent.0) == agent {
-            // It is there already. Or it is on no agent, and then a restart changes nothing either.
+            // The role is already on that agent, or it has none and none was named. In both cases the command changes nothing.
             return self.command(&state, current.cloned());
         }
         let is_allowed = |host: &Host| if agent.is_empty() { Some(host) != current } else { host.agent.0 == agent };

@@ -26,7 +26,7 @@ use crate::services::cluster::ClusterService;
 struct Continuation {
     revision: RevisionId,
     spec: Arc<RevisionSpec>,
-    /// Set if it is the latest revision, on request.
+    /// The protocol compiled for the latest revision; set only if the request asks for an upgrade.
     network: Option<Shared<Network>>,
 }
 
@@ -104,7 +104,7 @@ async fn continuation(
     if !upgrades {
         let state = cluster.replica.state();
         let own = state.apps().revisions().find(|(_, it)| it.spec.app == *app && it.number == summary.revision);
-        // A deleted app that is deployed again numbers its revisions from 1.
+        // Revision numbers restart at 1 if an app is deleted and redeployed, so ignore revisions newer than the session's end.
         let own = own.filter(|(_, it)| summary.finished.is_none_or(|finished| it.deployed <= finished));
         let own = own.and_then(|(revision, it)| Some((revision, it.spec.workflow(&saved.extension.workflow)?)));
         let (revision, own) = own.ok_or_else(|| {
@@ -136,7 +136,7 @@ fn forked(id: SessionId, revision: RevisionId, original: Summary, mut saved: Sav
 async fn fork(service: &AppsService, caller: &Caller, mut restore: Restore) -> Result<AppReply, RequestError> {
     service.cluster.check_history_budget(&restore.id.0)?;
     let (apps, inherited) = (caller.access()?.apps, &mut restore.saved.extension.apps);
-    // The app's name has both prefixes, so the longer one implies the other.
+    // Keep the stricter app prefix. Both are prefixes of the app's name, so the longer one implies the other.
     if apps.len() > inherited.len() {
         *inherited = apps;
     }

@@ -14,7 +14,7 @@ use super::schedules::{Times, session_id};
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
 
-/// The ticks that one call backfills.
+/// Maximum number of ticks that one call backfills.
 const BACKFILL_PAGE: usize = 100;
 
 pub(super) async fn control<F: Future<Output = Result<AppReply, RequestError>>>(
@@ -38,7 +38,7 @@ pub(super) async fn control<F: Future<Output = Result<AppReply, RequestError>>>(
         v1::ScheduleAction::Pause => return commit(ScheduleAction::Pause).await.and(Ok(reply)),
         v1::ScheduleAction::Resume => return commit(ScheduleAction::Resume).await.and(Ok(reply)),
         v1::ScheduleAction::Trigger => {
-            // A retry names the same session.
+            // Derive the session id from the request id, so that a retry does not start a second session.
             let suffix = blake3::hash(request::request_id(&request.request_id)?.to_string().as_bytes()).to_hex();
             vec![SessionId(format!("{app}:{}:manual-{}", schedule.name, &suffix[..16]))]
         }

@@ -1,7 +1,7 @@
-//! What the leader proposes for applications by itself: timers, timeouts, admission from queues, assignment to agents, schedules and
-//! the expiry of history. It sleeps until the next of these is due or the state changes.
+//! The leader's scheduler for applications. It proposes the commands for timers, timeouts, admission from queues,
+//! assignment to agents, schedules and history expiry, and sleeps until the next one is due or the state changes.
 //!
-//! Everything is derived from the state, so whatever a leader leaves undone, the next one does.
+//! All work is derived from the state, so the next leader finishes anything that this one leaves undone.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ use crate::state::app_hub::Offer;
 
 /// Sessions that one round takes from each source of work.
 const BATCH: usize = 256;
-/// Of a revision that constrains placement, the waiting sessions that a round tries to place. There may be such a backlog for days.
+/// Waiting sessions that a round tries to place per revision with placement constraints. Small, because such a backlog can last for days.
 const BACKLOG_BATCH: usize = 64;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
@@ -106,7 +106,7 @@ impl Scheduler {
             tracing::warn!("the history has reached `--history-budget`: no session starts, also not from a schedule");
         }
         self.is_history_full = is_full;
-        // Ticks that pass meanwhile count as missed.
+        // While the history is full, schedules do not fire, and their ticks count as missed.
         let next_tick = if is_full { None } else { self.plan_ticks(state, now, &mut commands) };
         let next_timer = state.app_index().next_due();
         (commands, [next_timer, next_expiry, next_tick].into_iter().flatten().min())
@@ -143,7 +143,7 @@ impl Scheduler {
     }
 }
 
-/// Whether all of them were committed.
+/// Proposes the commands, and returns whether all of them were committed.
 async fn propose(consensus: &Consensus, commands: Vec<AppCommand>) -> bool {
     let commands = commands.into_iter().map(|command| (None, Command::App(command))).collect();
     let Ok(answers) = consensus.submit(commands).await else { return false };
@@ -160,9 +160,9 @@ async fn start_children(cluster: ClusterService, children: Vec<SizedChild>) {
     }
 }
 
-/// A `Wake` or `Place` for each session that it would change, oldest first.
+/// The `Wake` and `Place` commands for the sessions that need one, oldest first.
 ///
-/// These agents accept every demand for resources.
+/// The agents in `hosts` are assumed to satisfy every resource demand.
 pub fn wakes(state: &StateMachine, hosts: Vec<Host>, now: EntryTime) -> Vec<AppCommand> {
     wakes_on(state, hosts.into_iter().map(|host| Offer { host, resources: None }).collect(), now)
 }
@@ -173,18 +173,18 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppC
         index.due().take_while(|(at, _)| *at <= now).map(|(_, session)| session).take(BATCH).collect();
     let lost = index.hosts().filter(|host| !state.holds_lease(host));
     due.extend(lost.flat_map(|host| index.involving(host)).take(BATCH));
-    // These are rejected out of turn, so they keep their order.
+    // The state machine rejects queued sessions that are admitted out of order, so preserve their order.
     let mut woken: Vec<Generation> = due.iter().copied().collect();
     woken.extend(index.admissible(apps, now, BATCH).into_iter().filter(|session| due.insert(*session)));
     let mut placement = Placement::new(state, hosts);
-    // Sessions that no agent accepts stay at the front, so look some way past them.
+    // Sessions that no agent accepts stay at the front of the queue, so scan more than one batch.
     let front = |revision: RevisionId| match apps.revision(revision) {
         Some(revision) if revision.spec.constrains_placement() => BACKLOG_BATCH,
         _ => 4 * BATCH,
     };
     let waiting = index.ready().filter(|_| placement.has_capacity());
     let ready: BTreeSet<Generation> = waiting.flat_map(|(id, ready)| ready.iter().take(front(id))).copied().collect();
-    // Running sessions come first.
+    // Running sessions with unplaced seats take priority over waiting sessions.
     let incomplete = index.unplaced().take(BACKLOG_BATCH).filter_map(|session| apps.session(session));
     let mut commands: Vec<_> = incomplete.filter_map(|session| placement.spread(session)).collect();
     let mut wake = |session: Generation, only_with_host: bool| {

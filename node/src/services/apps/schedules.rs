@@ -1,5 +1,5 @@
-//! When schedules tick. Only the leader evaluates cron expressions and time zones; the log has the resulting times, so nodes with
-//! different zone data reach the same state.
+//! Computes the tick times of schedules. Only the leader evaluates cron expressions and time zones; the log has the
+//! resulting times, so nodes with different zone data reach the same state.
 //!
 //! When clocks change, the rules are those of Vixie cron. A schedule with `*` in its minutes or hours follows the clock, and ticks in
 //! both passes of a repeated hour. Any other ticks once for each time of day: in the first pass, or at the end of a skipped hour.
@@ -11,9 +11,9 @@ use rekindle_statemachine::ids::{EntryTime, SessionId};
 
 use super::zones::Zone;
 
-/// Ticks that were missed in this time, as during an election, all fire. Of older ones only the last fires.
+/// All ticks missed within this period, for example during an election, still fire. Of older missed ticks, only the last fires.
 const CATCH_UP_MS: u64 = 60_000;
-/// In seconds. A zone's offset changes at most once in this time, and by at most this much.
+/// One day in seconds. A zone's offset changes at most once per day, and by at most a day.
 const DAY: i64 = 86_400;
 
 pub(super) struct Times {
@@ -34,8 +34,8 @@ impl Times {
         Ok(Times { cron, zone: Zone::find(timezone).ok_or_else(unknown)?, has_fixed_times })
     }
 
-    /// For a deployment: also rejects a date that does not exist, such as 30 February. Returns the schedule in the spelling that a
-    /// leader of an earlier release reads too.
+    /// Validates a schedule at deployment, and also rejects a date that does not exist, such as 30 February. Returns
+    /// the schedule in a normalized form that a leader of an earlier release can parse.
     pub(super) fn check(schedule: Schedule) -> Result<Schedule, String> {
         let (Schedule { name, cron, .. }, times) = (&schedule, Times::parse(&schedule)?);
         if times.first_from(0).is_none() {
@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn a_schedule_is_stored_in_the_usual_spelling() {
+    fn a_schedule_is_stored_in_normalized_form() {
         for (given, usual) in [("utc", "UTC"), ("europe/berlin", "Europe/Berlin")] {
             let stored = Times::check(schedule("@Midnight", given)).expect("valid");
             assert_eq!((stored.cron.as_str(), stored.timezone.as_str()), ("@daily", usual));
@@ -183,13 +183,13 @@ mod tests {
     }
 
     #[test]
-    fn recent_missed_ticks_all_fire_and_of_older_ones_the_last() {
+    fn all_recent_missed_ticks_fire_but_only_the_last_older_one() {
         assert_eq!(next("* * * * * *", "2026-01-01T00:00:00.400Z", "2026-01-01T00:00:09Z"), "2026-01-01T00:00:01Z");
         assert_eq!(next("0 3 * * *", "2026-01-01T02:00:00Z", "2026-01-09T12:00:00Z"), "2026-01-09T02:00:00Z");
     }
 
     #[test]
-    fn bad_schedules_are_named() {
+    fn invalid_schedules_are_rejected_with_a_reason() {
         assert!(times("often", "UTC").is_err_and(|error| error.contains("`often` is not a cron expression")));
         assert!(times("0 0 30 2 *", "UTC").is_err_and(|error| error.contains("matches no date")));
         assert!(times("0 0 29 2 *", "UTC").is_ok());

@@ -21,7 +21,7 @@ use crate::state::history_index::{HistoryIndex, Signature};
 
 const DEFAULT_PAGE: usize = 100;
 const MAX_PAGE: usize = 1_000;
-/// Sessions that one call reads from each source, so that a filter that no index helps takes several calls and not one long one.
+/// Maximum number of sessions that one call reads from each source. A search that cannot use an index thus takes several short calls.
 const MAX_EXAMINED: usize = 200_000;
 /// Summaries that a scan reads at once.
 const SCAN_BATCH_SIZE: usize = 1_000;
@@ -52,7 +52,7 @@ pub(in crate::services) async fn sessions(
 struct Search {
     apps: Apps,
     access: Access,
-    /// Its `search` is in lower case.
+    /// The request, with `search` in lower case.
     request: v1::AppListRequest,
     /// Empty matches every workflow of the app.
     workflow: String,
@@ -64,15 +64,15 @@ struct Search {
 struct Matches {
     sessions: Vec<Summary>,
     examined: usize,
-    /// The source has been searched above this generation; completely if `None`.
+    /// The generation at which the search of this source resumes; `None` if the source is exhausted.
     next: Option<Generation>,
 }
 
 impl Matches {
-    /// Whether there is room to examine this session. If not, the next page begins with it.
+    /// Whether this call's limits allow examining this session. If not, the next page begins with it.
     fn admits(&mut self, session: Generation, limit: usize) -> bool {
         self.examined += 1;
-        // One more than a page shows whether another page follows.
+        // Collect one match more than the limit, to find out whether another page follows.
         self.next = Some(session).filter(|_| self.sessions.len() > limit || self.examined > MAX_EXAMINED);
         self.next.is_none()
     }

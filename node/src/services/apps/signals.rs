@@ -1,4 +1,4 @@
-//! Signals, requests and callbacks for roles with code, and the values that those publish.
+//! Delivers signals, requests and callbacks to roles that run code, and reads the values that those roles publish.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,7 +22,7 @@ use crate::services::authorization::Caller;
 
 const MAX_QUERY_WAIT: Duration = Duration::from_mins(1);
 
-/// A value that does not go to the blob store.
+/// Converts and validates a payload that must fit in the log, because it is never moved to the blob store.
 fn inline(wire: Option<v1::Payload>, what: &str) -> Result<Payload, RequestError> {
     let payload = convert::payload(wire);
     payload.check_inline(what)?;
@@ -32,7 +32,8 @@ fn inline(wire: Option<v1::Payload>, what: &str) -> Result<Payload, RequestError
     Ok(payload)
 }
 
-/// A start's signal and `reuse`. The session's id alone does not make a retry of such a start, or of a debounced one, harmless.
+/// Extracts the signal and `reuse` option of a start request. With either, or with debouncing, the session id alone
+/// does not make a retry idempotent, so the request id is returned too.
 pub(super) fn for_start(start: &v1::AppStartRequest) -> Result<(Option<RequestId>, StartExtension), RequestError> {
     let mut extension = StartExtension { reuses_finished: start.reuse_finished, ..StartExtension::default() };
     if !start.signal.is_empty() {
@@ -43,7 +44,7 @@ pub(super) fn for_start(start: &v1::AppStartRequest) -> Result<(Option<RequestId
     Ok((needs_id.then(|| request::request_id(&start.request_id)).transpose()?, extension))
 }
 
-/// The same for each retry, and different for a later session with the same id.
+/// The deduplication key of a request: the same for each retry, and different for a later session with the same id.
 fn key_of(session: &Found, request: &v1::AppSendRequest) -> RequestKey {
     let identity = format!("{} {:?} {:?}", session.generation().0, request.name, request.idempotency_key);
     blake3::hash(identity.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default()
@@ -126,7 +127,7 @@ pub(super) async fn query(
     }
 }
 
-/// Also returns whether the session may publish without waiting for anything.
+/// The role's published value, and whether the session is active and not waiting for input, so that it may publish one soon.
 fn published(found: Found, role: &str) -> Result<(v1::AppQueryReply, bool), RequestError> {
     let is_active = found.unfinished().is_some_and(|it| matches!(it.phase, Phase::Ready | Phase::Running(_)));
     let (named, details) = (found.role(role)?, found.into_details());
@@ -144,7 +145,7 @@ pub(super) async fn call_back(
 ) -> Result<(), RequestError> {
     let (id, name) = (SessionId(request.id), callback_name(&request.token));
     let (request_id, payload) = (request::request_id(&request.request_id)?, inline(request.payload, "the callback")?);
-    // The HTTP API passes on callbacks without a token, so a forged one must not reach the log.
+    // The HTTP API forwards callbacks unauthenticated, so verify this one before it reaches the log.
     service.cluster.consensus.read_barrier().await?;
     let is_open = service.cluster.replica.state().apps().find(&id).is_some_and(|it| it.callback_role(&name).is_some());
     if !is_open {

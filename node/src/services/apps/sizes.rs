@@ -19,7 +19,7 @@ use rekindle_statemachine::shared::Shared;
 
 use crate::services::cluster::{ClusterService, stopping};
 
-/// Compared within this process only.
+/// Encodes the compiler's input for its cache key, which is compared only within this process.
 const INPUT: Format = Format::wire("input of the protocol compiler", 1);
 
 pub(super) type Sizes = BTreeMap<String, u16>;
@@ -29,7 +29,7 @@ pub(crate) type CompiledNetwork = Result<Compiled, RequestError>;
 #[derive(Clone)]
 pub(crate) struct Compiled {
     pub(super) network: Shared<Network>,
-    /// Families that were given no size, and have a small one so that the protocol could be checked.
+    /// Families that were given no size. They are compiled at a small default size, so that the protocol can be checked.
     pub(super) defaulted: Vec<String>,
 }
 
@@ -100,7 +100,7 @@ pub(super) fn start_sizes(spec: &RevisionSpec, asked: &HashMap<String, u32>) -> 
     }
 }
 
-/// For each family the first of these sizes that names it, else the revision's own.
+/// The size of every family: from the first map in `wanted` that lists it, or else the revision's default.
 pub(super) fn complete(spec: &RevisionSpec, wanted: &[Sizes]) -> Sizes {
     let size = |(family, own): (String, u16)| {
         let size = wanted.iter().find_map(|it| it.get(&family).copied());
@@ -127,7 +127,8 @@ pub(super) fn latest(cluster: &ClusterService, app: &str) -> Result<(RevisionId,
     state.apps().resolve(app).map(|(id, spec)| (id, Arc::clone(spec)))
 }
 
-/// What a start with these sizes carries. `expected` is the number of the revision that it is meant for, or 0.
+/// The revision and compiled protocol for a start command; `None` if the request names neither sizes nor a revision.
+/// `expected` is the revision number that the client requires, or 0 for any.
 pub(super) async fn for_start(
     cluster: &ClusterService,
     (app, expected): (&str, u64),
@@ -144,7 +145,7 @@ pub(super) async fn for_start(
     Ok(Some((revision, network(cluster, &spec, &[start_sizes(&spec, asked)?]).await?)))
 }
 
-/// The command for a resize, or with `upgrades` for a move to the latest revision at the session's sizes.
+/// The command that resizes a session or, if `upgrades` is set, moves it to the latest revision.
 pub(super) async fn reshape(
     cluster: &ClusterService,
     id: SessionId,
@@ -159,10 +160,10 @@ pub(super) async fn reshape(
         )));
     }
     let Some((session, revision)) = cluster.replica.state().apps().share(&id) else {
-        // The state machine says whether it is unknown or finished.
+        // Let the state machine reject the command, with an error that distinguishes unknown from finished sessions.
         return Ok(AppCommand::Control { id, action: Action::Upgrade, reason: String::new() });
     };
-    // A request builds on one that is still pending.
+    // If an earlier resize or upgrade is still pending, start from its revision and sizes.
     let pending = session.reshape.as_ref().and_then(|reshape| {
         let spec = cluster.replica.state().apps().revision(reshape.revision)?.seen_by(&session)?.spec;
         Some((reshape.revision, spec, &reshape.network))

@@ -15,9 +15,9 @@ use super::{lookup, sizes};
 use crate::runtime::threads::run_blocking;
 use crate::services::cluster::ClusterService;
 
-/// A BLAKE3 checksum of the bytes follows them.
+/// The format of an exported session. The encoded bytes are followed by their BLAKE3 checksum.
 const STATE: Format = Format::file("snapshot of an app session", 1);
-/// A session may replace a checkpoint, and delete its blob, before that is copied.
+/// An export is retried, because the session may replace a checkpoint and delete its blob before the blob is copied.
 const MAX_ATTEMPTS: usize = 10;
 
 pub(super) async fn take(cluster: &ClusterService, id: &SessionId) -> Result<v1::AppSnapshot, RequestError> {
@@ -53,7 +53,7 @@ async fn export(cluster: &ClusterService, id: &SessionId, mut saved: Saved) -> R
     Ok(v1::AppSnapshot { state: run_blocking(|| encode(&saved)), app: saved.app, positions })
 }
 
-/// Replaces the references in a copy by their values.
+/// Replaces the blob references in a saved session by their values.
 pub(super) async fn load_values(
     cluster: &ClusterService,
     id: &SessionId,
@@ -107,13 +107,13 @@ pub(super) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
     commit_with_values(cluster, Restore { id, revision, timeout_ms, labels, saved }, commit).await
 }
 
-/// Commits the start of a session from a copy, whose large values go to the blob store first.
+/// Uploads the large values of a saved session to the blob store, and commits the start of a session from it.
 pub(super) async fn commit_with_values<T, F: Future<Output = Result<T, RequestError>>>(
     cluster: &ClusterService,
     mut restore: Restore,
     commit: impl FnOnce(Restore) -> F,
 ) -> Result<T, RequestError> {
-    // Without a need for it, a cluster need not have a blob store.
+    // Upload only if the session does not fit in the log, so that small ones work without a blob store.
     let fits = run_blocking(|| STATE.encode(&restore.saved).len()) <= SAVED_BYTES;
     let large = large(&mut restore.saved);
     let uploads = if fits && large.iter().all(|value| value.data.len() <= VALUE_BYTES) {
@@ -144,7 +144,7 @@ fn decode(bytes: &[u8]) -> Result<Saved, RequestError> {
     let (state, _) =
         whole.ok_or_else(|| RequestError::invalid("the snapshot is damaged: its checksum does not match"))?;
     let mut saved: Saved = STATE.decode(state).map_err(|error| RequestError::invalid(error.to_string()))?;
-    // A reference would let the session read a blob of another one.
+    // Reject blob references, which would let the session read another session's blob.
     if saved.values_mut().iter().any(|value| value.content_type == REFERENCE) {
         return Err(RequestError::invalid("the snapshot is damaged: it refers to a blob store"));
     }

@@ -1,4 +1,4 @@
-//! Distributes the seats of one session over agents.
+//! Distributes the seats of one session over agents. A seat is the unit of placement: a role, a family member, or a voting copy of either.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +12,7 @@ use rekindle_statemachine::apps::spread::{OVER_HOSTS, Seat};
 #[derive(Clone)]
 pub(super) struct Target<'a> {
     pub(super) labels: &'a BTreeSet<String>,
-    /// `None` accepts every demand and every label.
+    /// The agent's free resources; `None` if it accepts every demand and matches every label.
     pub(super) free: Option<Resources>,
     pub(super) load: usize,
 }
@@ -34,9 +34,9 @@ impl Target<'_> {
     }
 }
 
-/// Seats so far in each failure domain.
+/// The number of seats placed so far in each failure domain.
 struct DomainCounts<'a> {
-    /// By target.
+    /// The failure domain of each target, by target index.
     domains: Vec<usize>,
     of_role: BTreeMap<(usize, RoleId), usize>,
     of_family: BTreeMap<(usize, &'a str), usize>,
@@ -44,7 +44,7 @@ struct DomainCounts<'a> {
 }
 
 impl<'a> DomainCounts<'a> {
-    /// Agents without the label are one domain.
+    /// Groups the targets into domains by their value of `label`. Agents without the label form one domain.
     fn new(targets: &[Target<'_>], label: &str) -> Self {
         let mut first = BTreeMap::new();
         let domain = |(at, target): (usize, &Target<'_>)| {
@@ -62,7 +62,7 @@ impl<'a> DomainCounts<'a> {
         self.all[domain] += 1;
     }
 
-    /// Voting copies of the role, members of its family, and seats of the session.
+    /// Counts the seats in the target's domain: voting copies of this role, members of its family, and all seats of the session.
     fn near(&self, target: usize, seat: Seat, role: &'a RoleSettings) -> [usize; 3] {
         let domain = self.domains[target];
         let (copies, members) = (self.of_role.get(&(domain, seat.role)), self.of_family.get(&(domain, &*role.name)));
@@ -70,10 +70,10 @@ impl<'a> DomainCounts<'a> {
     }
 }
 
-/// Gives a target to each of the `open` seats that fits somewhere. `placed` are the session's other seats. An open seat that has a
-/// target prefers that one.
+/// Assigns a target to each of the `open` seats that fits somewhere. `placed` are the session's other seats. If an open
+/// seat already names a target, that one is preferred.
 ///
-/// An even distribution can leave no agent with enough for a seat that a tight one has room for, so that is tried next.
+/// Seats are first spread evenly. That can fragment the free resources, so if some do not fit, tight packing is tried as well.
 pub(super) fn distribute<'a>(
     targets: &[Target<'_>],
     label: &str,
@@ -158,7 +158,7 @@ mod tests {
         RoleSettings { name: name.to_owned(), resources, labels: labels(required), ..RoleSettings::default() }
     }
 
-    /// Agents have GPUs and labels, and seats have a role id and a copy.
+    /// Distributes seats, given as (role id, copy, settings), over agents, given as (GPUs, labels). Returns each seat's agent.
     fn chosen(agents: &[(u32, &str)], label: &str, seats: &[(u16, u16, &RoleSettings)]) -> Vec<Option<usize>> {
         let all: Vec<_> = agents.iter().map(|(_, text)| labels(text)).collect();
         let target = |((gpus, _), labels): (&(u32, &str), _)| Target {

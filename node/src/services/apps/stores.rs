@@ -1,4 +1,4 @@
-//! The leader's end of an agent's stream for large values: passes on answers, and tells the agent which blobs are garbage.
+//! The leader's end of an agent's stream for large values: delivers the agent's responses, and tells it which blobs are garbage.
 
 use std::sync::Arc;
 
@@ -77,7 +77,7 @@ impl StoreStream {
     }
 
     async fn garbage(&self, mut found: Vec<Name>) -> Option<Vec<Name>> {
-        // In this order: an upload that is no longer protected is in the state by then.
+        // Check the protection before reading the state: once an upload's protection ends, its reference is in the state.
         found.retain(|name| !self.replica.apps().stores.is_protected(name));
         self.consensus.read_barrier().await.ok()?;
         let apps = self.replica.state().apps().clone();

@@ -1,4 +1,4 @@
-//! Large values between clients and the blob store. Only agents have access to the store, so the leader passes values through one.
+//! Transfers large values between clients and the blob store. Only agents can access the store, so the leader relays values through one.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use tokio::time::timeout;
 use crate::services::cluster::ClusterService;
 use crate::state::app_stores::StoreLink;
 
-/// Agents need a moment to connect to a new leader.
+/// How long to wait for an agent with a blob store, because agents need a moment to connect to a new leader.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_500);
 const TRANSFER_TIMEOUT: Duration = Duration::from_mins(5);
 
@@ -65,7 +65,7 @@ impl Uploads {
             let save = |request| ToStore::Save { request, name, content_type: value.content_type.clone() };
             *value = transfer(cluster, &links, save, &value.data).await?;
         }
-        // A leader in between did not know that the blobs are protected.
+        // If the term changed, another leader may have garbage-collected the blobs, because only this node knows they are protected.
         if cluster.consensus.leading()? != term {
             return Err(cluster.consensus.not_leading());
         }
@@ -102,7 +102,7 @@ pub(super) async fn commit_revision<T, F: Future<Output = Result<T, RequestError
         let code = Reference::of(&stored).map_or_else(|| spec.code.clone(), Code::Stored);
         commit(RevisionSpec { code, ..spec })
     };
-    // No session has the empty id, so only revisions keep the blob.
+    // Upload under the empty session id, which no session has, so that only revisions keep the blob alive.
     commit_with(cluster, (&SessionId(String::new()), "the code bundle"), bundle, commit_stored).await
 }
 

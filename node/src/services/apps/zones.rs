@@ -1,4 +1,4 @@
-//! Time zones, from the host's zone files. The copy in the binary serves a host whose files are missing or older.
+//! Loads time zones from the host's zone files, or from the copy in the binary if those are missing or older.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -11,7 +11,7 @@ const MAX_FILE_BYTES: u64 = 1 << 20;
 const NOT_ZONES: [&str; 2] = ["localtime", "posixrules"];
 
 pub(super) struct Zone {
-    /// In its usual case, such as `Europe/Berlin`.
+    /// The IANA name in its canonical case, such as `Europe/Berlin`.
     pub(super) name: String,
     rules: tz::TimeZone,
 }
