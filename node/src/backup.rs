@@ -108,7 +108,7 @@ pub enum BackupError {
     File {
         /// The backup file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Why the file cannot be used.
         reason: String,
     },
     /// The directory cannot be used for the new node.
@@ -127,9 +127,9 @@ pub struct Restoration {
     restored: Restored,
     identity: ClusterIdentity,
     state: StateMachine,
-    /// Writes to the history that follow its records on disk.
+    /// History writes to apply after the records from `source`.
     history: Vec<Op>,
-    /// The file that holds those records, and its checksum.
+    /// The backup file from which the history's records are copied, and its checksum.
     source: Option<(PathBuf, blake3::Hash)>,
     folder: PathBuf,
 }
@@ -175,7 +175,7 @@ impl Restoration {
         })
     }
 
-    /// `older_history` writes the records that precede those in memory.
+    /// Creates the data directory. `older_history` writes the history records that precede those in `self.history`.
     fn write_after(
         self,
         endpoint: &str,

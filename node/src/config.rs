@@ -61,7 +61,7 @@ pub struct NodeConfig {
     pub history_budget: Option<u64>,
     /// Where callbacks reach the HTTP API, such as `https://rekindle.example.org`; empty if it is not known.
     pub public_url: String,
-    /// Of the connections to this node.
+    /// Limits on incoming connections.
     pub connections: ConnectionLimits,
     /// Raft timings.
     pub timings: Timings,

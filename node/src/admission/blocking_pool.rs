@@ -93,7 +93,7 @@ impl<T: Clone + Send + Sync + 'static> BlockingPool<T> {
             if let Ok(done) = result_rx.wait_for(Option::is_some).await {
                 return done.clone();
             }
-            // The job was cancelled because its caller left, so retry. If our own work was already used, it panicked.
+            // The job was cancelled because its caller left, so retry. If this call's `work` has already been consumed, it panicked.
             work.as_ref()?;
         }
     }

@@ -29,7 +29,7 @@ impl RateLimiter {
     pub(crate) fn admit(&self, token: &TokenName, now: Instant) -> Result<(), RequestError> {
         let mut all = self.due.lock().unwrap_or_else(PoisonError::into_inner);
         if all.len() > limits::TOKENS {
-            // More entries than tokens can exist, so some belong to revoked tokens.
+            // The table has more entries than a cluster can have tokens, so some belong to revoked tokens.
             all.retain(|_, due| *due > now);
         }
         let due = all.entry(token.clone()).or_insert(now);

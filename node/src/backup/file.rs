@@ -27,15 +27,15 @@ pub const CHECKPOINTS: &[u8] = b"rekindle checkpoints 1\n";
 /// Starts the records of finished sessions.
 const HISTORY_MAGIC: &[u8] = b"rekindle history 1\n";
 pub(crate) const HEADER: Format = Format::file("header of a cluster's snapshot", 1);
-/// The size of a body that was not known when its header was written.
+/// Placeholder for the body size if that was unknown when the header was written.
 const STREAMED: u64 = u64::MAX;
 const LENGTH_BYTES: usize = 4;
 const CHECKSUM_BYTES: usize = blake3::OUT_LEN;
-/// Larger than any header.
+/// Size limit for reading the header; larger than any valid header.
 const MAX_HEADER_BYTES: u64 = 4 << 10;
-/// Larger than any page, which ends with the first record after 1 MiB.
+/// Size limit for reading a page; larger than any valid page, which ends with the first record after 1 MiB.
 const MAX_PAGE_BYTES: u64 = 512 << 20;
-/// More than the state machine's limits allow.
+/// Size limit for reading the state; more than the state machine's limits allow.
 const MAX_STATE_BYTES: u64 = 4 << 30;
 
 /// Describes a saved state.
@@ -60,9 +60,9 @@ impl Header {
 
 /// Produces a file part by part.
 pub(crate) struct FileWriter<P> {
-    /// Until it is written.
+    /// `None` once the header is written.
     header: Option<Header>,
-    /// Until it is written.
+    /// The state to save; `None` once it is written.
     view: Option<View>,
     pages: P,
     /// A history up to this size is read before the header is written.
@@ -116,7 +116,7 @@ impl<P: Iterator<Item = io::Result<Bytes>>> FileWriter<P> {
         Ok(())
     }
 
-    /// Returns false after the last page.
+    /// Queues the next page of the history, with its length. Returns false if there is none left.
     fn push_page(&mut self) -> io::Result<bool> {
         let Some(page) = self.pages.next().transpose()? else { return Ok(false) };
         self.ready.extend([Bytes::copy_from_slice(&length(&page)?), page]);
@@ -250,7 +250,7 @@ pub(super) mod tests {
         parts.flatten().flatten().collect()
     }
 
-    /// Without a history, with a measured one, and with a streamed one.
+    /// Three backup files: without a history, with one whose size is in the header, and with a streamed one.
     fn files() -> [(u8, Vec<u8>); 3] {
         [(0, 0), (3, 1_000), (3, 40)].map(|(pages, ahead)| (pages, saved(&StateMachine::default(), pages, ahead)))
     }

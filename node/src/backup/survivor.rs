@@ -1,4 +1,4 @@
-//! A new cluster from the data directory of one node, after the others are lost.
+//! Rebuilds a cluster from the data directory of one surviving node, after the others are lost.
 //!
 //! The new cluster has its own identity, like one that is restored from a file. Returning nodes cannot vote in it, and agents, which may
 //! know of entries that the survivor lacks, cannot attach to it.

@@ -31,7 +31,7 @@ use crate::state::replica::Replica;
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(10);
 const MAX_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-/// The leader's work.
+/// The leader's background task.
 pub(crate) struct Leader {
     pub(crate) consensus: Consensus,
     pub(crate) replica: Arc<Replica>,
@@ -105,10 +105,10 @@ impl Leader {
         join(self.keep_leases(), self.levels.keep(begins)).await;
     }
 
-    /// Whether the cluster has no earlier release to return to.
+    /// Whether the cluster was just created, so that no downgrade to an earlier release is possible.
     ///
-    /// The first leader of a cluster stores the lease time. The oldest release did not, so the lack of one is not enough: commands
-    /// in a log that was there at start come from that release.
+    /// A cluster's first leader stores the lease TTL. The oldest release did not, so a missing TTL alone does not prove
+    /// that the cluster is new: if the log already had commands when this node started, that release wrote them.
     fn cluster_is_new(&self) -> bool {
         let state = self.replica.state();
         state.lease_ttl_ms().is_none() && (self.started_empty || state.time() == EntryTime(0))
@@ -128,7 +128,7 @@ impl Leader {
             let load = runtime::load();
             let mut silent: HashSet<Holder> = lease_timer.silent(&self.leases, now, holders).into_iter().collect();
             silent.retain(|holder| !self.leases.is_slow(holder, load, now));
-            // While this is held, applying an entry would have to copy the shared data.
+            // Drop the view early: while it is held, applying an entry has to copy the shared data.
             drop(agents);
             // Count from the first failed check, not from the previous one, which may be long ago on a busy machine.
             if self.consensus.is_confirmed().await {
@@ -167,9 +167,11 @@ impl Leader {
         }
     }
 
-    /// Handles live agents whose acknowledgements are overdue. Roles that other agents can run are reassigned, and
-    /// nothing else is taken away: an agent that cannot be relieved is waited for. An agent that does not even release
-    /// a role it has lost may not be receiving from the cluster and may still run the role, so its lease has to expire.
+    /// Handles live agents whose acknowledgements are overdue.
+    ///
+    /// If other agents can run the slow agent's roles, they are reassigned; otherwise the leader keeps waiting. An
+    /// agent that does not confirm the release of a reassigned role may not be receiving directives and may still run
+    /// the role, so its lease is revoked.
     async fn handle_overdue_acks(&self, late: Vec<PendingAck>, now: Instant) {
         let mut relieved = Vec::new();
         for PendingAck { holder, session, generation, recovery, what, revision, .. } in late {
@@ -189,7 +191,7 @@ impl Leader {
         self.submit(relieved).await;
     }
 
-    /// How long an acknowledgement may be pending. A silent agent may be lost.
+    /// The timeout for an acknowledgement. For a `silent` agent, it is the time after which the session considers the agent lost.
     fn ack_timeout(&self, ack: &PendingAck, silent: bool, own_load: Load) -> Duration {
         let slowdown = self.leases.load(&ack.holder).max(own_load).slowdown();
         match ack.what {

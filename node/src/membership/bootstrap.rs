@@ -202,8 +202,7 @@ pub(crate) async fn settle(
         }
         let said = peers.ask(&config).await;
         if *changes.borrow() != own {
-            // This node received its identity meanwhile, so the responses may describe a cluster that it now belongs
-            // to.
+            // This node received its identity during the query, so the responses may describe its own cluster. Query again.
             continue;
         }
         let obstacles = match decide(&config, own, &said) {

@@ -5,8 +5,8 @@
 //! contact with a leader, is called by an unknown peer, or leads without a quorum. A node that was restarted at a new
 //! address announces that address.
 //!
-//! A node cannot tell that its data directory was restored from an old copy. A leader that has stayed in office can: it
-//! has acknowledgements from this node for entries that are now missing.
+//! A node cannot detect by itself that its data directory was restored from an old copy. The leader can, if it has not
+//! changed since: it has acknowledgements from this node for entries that are missing from the copy.
 //!
 //! A node of an older release also learns here that it does not support the cluster's feature level.
 //!

@@ -28,7 +28,7 @@ use crate::state::replica::Replica;
 
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// An agent that has reported its level holds a lease within this time, or reports it again.
+/// How long an agent that has reported its level counts as about to hold a lease. After that, it has one or must report again.
 const REGISTRATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Limits the list of nodes and agents that hold the level back.
 const MAX_REPORTED_OBSTACLES: usize = 8;
@@ -86,7 +86,7 @@ impl Levels {
         self.replica.state().level()
     }
 
-    /// What keeps the level from being raised. Only the leader knows.
+    /// Descriptions of the obstacles to raising the level. Known only to the leader.
     pub(crate) fn waits_for(&self) -> Vec<String> {
         self.waits_for.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }

@@ -128,8 +128,8 @@ impl Voters {
         self.fit.iter().max_by_key(|member| member.matched).map(|member| member.id)
     }
 
-    /// Whether this node has a quorum only with the unfit voters, while the fit and silent ones would also form a
-    /// quorum.
+    /// Whether another leader might be able to commit: this node needs voters that refuse writes for its quorum, but
+    /// the voters that accept writes would form one together with those that this node cannot reach.
     fn may_do_better(&self) -> bool {
         let fit = self.fit.len() + 1;
         let is_majority = |count: usize| 2 * count > fit + self.unfit + self.silent;

@@ -67,7 +67,7 @@ impl Member {
 impl Members {
     /// While this node leads, completes interrupted changes and promotes learners. Runs for the lifetime of the node.
     pub(crate) async fn run(self: Arc<Self>) {
-        // Since when each learner has kept up.
+        // The time since which each learner has kept up with the log.
         let mut keeps_up: BTreeMap<NodeId, Instant> = BTreeMap::new();
         let mut end = 0;
         loop {
@@ -239,7 +239,7 @@ impl Members {
         if let Some(other) = self.at(&endpoint) {
             return Err(taken(&other));
         }
-        // Another node behind that endpoint would vote in place of this one.
+        // Verify the node at the new endpoint: a different node there would vote in place of this one.
         let identity = self.participation.affiliation().identity();
         let said = self.peer_client.ask(&endpoint).await;
         if !said

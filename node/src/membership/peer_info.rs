@@ -17,7 +17,7 @@ use crate::config::NodeConfig;
 use crate::membership::participation::ClusterIdentity;
 use crate::net::connector::Connector;
 
-/// What a node reports about itself.
+/// The information that a node reports about itself.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct PeerInfo {
     pub(crate) cluster: String,
@@ -29,7 +29,7 @@ pub(crate) struct PeerInfo {
     pub(crate) peers_at: Option<u64>,
     pub(crate) last_node: NodeId,
     pub(crate) takes_work: bool,
-    /// `None` from earlier releases.
+    /// `None` if the node runs an earlier release that does not report its term.
     pub(crate) term: Option<u64>,
     /// The last index that each node has acknowledged, if this node leads.
     pub(crate) acknowledged: BTreeMap<NodeId, u64>,

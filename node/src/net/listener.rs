@@ -31,7 +31,7 @@ const MAX_BACKOFF: Duration = Duration::from_millis(500);
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEADER_BYTES: usize = 9;
 const SETTINGS_FRAME_TYPE: u8 = 4;
-/// More than all defined HTTP/2 settings need.
+/// Size limit of the settings frame; more than all defined HTTP/2 settings need.
 const MAX_SETTINGS_BYTES: usize = 6 * 64;
 const MAX_HEADER_LIST_SIZE: u16 = 6;
 

@@ -71,7 +71,7 @@ impl Compactor {
         }
     }
 
-    /// For [`purge`].
+    /// Subscribes to the index up to which [`purge`] may purge the log.
     pub(super) fn purgeable(&self) -> watch::Receiver<u64> {
         self.purgeable.subscribe()
     }
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn large_entries_are_weighed_and_those_of_ten_seconds_are_kept() {
+    fn large_entries_count_by_size_and_are_kept_for_ten_seconds() {
         let (made, purgeable) = apply(12_800, 1_000, u64::MAX);
         assert_eq!((made[0], made.len(), purgeable), (100, 500, 40_100));
     }

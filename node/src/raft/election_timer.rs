@@ -31,14 +31,14 @@ use crate::runtime::simulation::is_simulated;
 
 /// Number of polls per minimum election timeout.
 const CHECKS_PER_TIMEOUT: u32 = 12;
-/// Checks that one sleep of a leader spans. It has to notice within an election timeout that it may no longer be a
-/// candidate.
+/// Number of polls that one sleep replaces on the leader. Kept below an election timeout, because the node must notice
+/// within that time that it may no longer campaign.
 const LEADER_SLEEP_CHECKS: u32 = 8;
-/// Checks for which a node suspends its candidacy: enough for the others to hold several elections.
+/// Number of polls for which a node suspends its candidacy: enough for the others to hold several elections.
 const SUSPENSION_CHECKS: u32 = 16 * CHECKS_PER_TIMEOUT;
 
-/// Under overload, election timeouts per unit of slowdown. Under heavy overload the product exceeds the second for which a leader avoids a follower that
-/// answered late.
+/// Under overload, the node waits this many election timeouts per unit of slowdown. Under heavy overload the total
+/// exceeds one second, which is how long a leader backs off from a follower that responded late.
 const OVERLOAD_TIMEOUTS: u32 = 3;
 
 /// Tracks the messages received from leaders.
@@ -51,9 +51,9 @@ pub(super) struct LeaderActivity {
     committed: Arc<AtomicU64>,
     /// The message count at the time when a stream from the leader last broke.
     broken_at: Arc<AtomicU64>,
-    /// Looks that are left of [`LeaderActivity::suspend_candidacy`].
+    /// Number of polls until [`LeaderActivity::suspend_candidacy`] expires.
     suspended: Arc<AtomicU32>,
-    /// The latest verdict of [`Contact`].
+    /// The latest result of [`Contact::poll`].
     in_contact: Arc<AtomicBool>,
 }
 
@@ -145,15 +145,16 @@ impl LeaderSilence {
     }
 }
 
-/// Tells from the leader's messages whether it has a quorum.
+/// Infers from the leader's messages whether it has a quorum.
 ///
-/// A leader without one alternates between silence and heartbeats, each for four election timeouts. So after a silence the contact
-/// counts again only when an entry is committed, or when the heartbeats have lasted longer than such a phase.
+/// A leader without a quorum alternates between silence and heartbeats, each for four election timeouts. After a
+/// silence, contact therefore counts as restored only when an entry is committed, or when the heartbeats have lasted
+/// longer than such a phase.
 #[derive(Debug)]
 struct Contact {
     /// Polls in the longest election timeout.
     timeout_polls: u32,
-    /// Since the last silence: the commit index then, and the polls that have passed. `None` while in contact.
+    /// The commit index at the last silence, and the number of polls since. `None` while in contact.
     doubt: Option<(u64, u32)>,
 }
 

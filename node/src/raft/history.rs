@@ -23,7 +23,7 @@ use crate::storage::{Disk, Durability, Op};
 const RECORDS: Format = Format::wire("history records", 1);
 /// Buffered changes are written once they have this size, and a page of an export ends at about this size.
 const BATCH_BYTES: usize = 1 << 20;
-/// Above every key.
+/// Sorts after every history key.
 const END_KEY: &[u8] = &[u8::MAX];
 
 #[derive(Clone)]
@@ -33,7 +33,7 @@ pub(crate) struct HistoryStore {
     hub: Arc<AppHub>,
 }
 
-/// Some records, encoded, and the key at which the next page begins.
+/// A page of encoded records, and the key at which the next page begins.
 pub(crate) struct Page {
     pub(crate) records: Bytes,
     pub(crate) next: Vec<u8>,
@@ -48,7 +48,7 @@ impl HistoryStore {
         if self.hub.history.bytes() < BATCH_BYTES { Ok(()) } else { self.flush().await }
     }
 
-    /// The next synced write makes the records durable.
+    /// Writes the buffered records without a sync. The next synced write makes them durable.
     pub(super) async fn flush(&self) -> io::Result<()> {
         let ops = self.hub.history.take_ops();
         if !ops.is_empty() {
@@ -67,7 +67,7 @@ impl HistoryStore {
 
     /// The first records in `from..to`: at most `limit`, and about [`BATCH_BYTES`]. Empty only if there is none. Blocks.
     pub(crate) fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<(Vec<u8>, Bytes)>> {
-        // The buffer first: a record that leaves it meanwhile is on disk by then.
+        // Read the buffer before the disk: a record that is flushed in between is then found on disk.
         let mut records = self.hub.history.range(from, to, limit);
         let (mut count, mut bytes, mut last) = (0, 0, None);
         let scanned = self.disk.scan(TABLE, &on_disk(from), &on_disk(to), &mut |key, value| {
@@ -85,7 +85,7 @@ impl HistoryStore {
             .collect())
     }
 
-    /// The page of all records that begins at this key; `None` after the last one. Blocks.
+    /// Exports the page of records that begins at `from`; `None` after the last page. Blocks.
     pub(crate) fn export(&self, from: &[u8]) -> io::Result<Option<Page>> {
         let records = self.scan(from, END_KEY, usize::MAX)?;
         let Some((last, _)) = records.last() else { return Ok(None) };
@@ -125,7 +125,7 @@ impl References {
         }
     }
 
-    /// Without those of sessions that the state no longer has.
+    /// Returns the references of the sessions that `apps` still has, finished or not.
     pub(crate) fn kept_by(mut self, apps: &Apps) -> Vec<Reference> {
         let kept = apps.history().among(&self.0.iter().map(|(session, _)| *session).collect());
         self.0.retain(|(session, _)| kept.contains(session) || apps.session(*session).is_some());

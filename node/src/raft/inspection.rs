@@ -10,9 +10,9 @@ use rekindle_statemachine::ids::NodeId;
 use super::consensus::Consensus;
 use super::types::LogEntry;
 
-/// A leader and its term. Of two, the greater one is the later one.
+/// A leader and its term, ordered so that a later leader compares greater.
 ///
-/// A term can have several: a node that has voted for one candidate may still vote for one with a greater id.
+/// A term can have several leaders: a node that has voted for one candidate may still vote for one with a greater id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LeaderTerm {
     pub term: u64,

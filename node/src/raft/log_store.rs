@@ -301,7 +301,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> io::Result<Vec<LogEntry>> {
         let entries = self.read(start, end, READ_BYTES)?;
-        // What follows a gap must not be sent.
+        // If the entry at `start` is missing, the entries after the gap must not be replicated.
         if start < end && entries.first().is_none_or(|first| first.log_id.index != start) {
             return Err(stale_stream::abandon(start).await);
         }

@@ -24,7 +24,7 @@ pub(crate) enum Change {
     Promote(NodeId),
     /// Changes a node's endpoint.
     Move(NodeId, String),
-    /// Completes what an earlier leader began.
+    /// Completes a change that an earlier leader left in the joint configuration.
     Finish,
 }
 

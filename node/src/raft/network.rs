@@ -319,8 +319,11 @@ impl Peer {
     }
 }
 
-/// The library tells of each commit in a request of its own, which doubles the messages. Such a one is left out if another one follows
-/// at once: that says the same, and its answer counts for both.
+/// Piggybacks commit notifications on later requests.
+///
+/// openraft announces each commit in a separate empty request, which doubles the number of messages. Such a request is
+/// dropped if another one follows promptly: the later one carries the commit index too, and its response counts for
+/// both.
 fn with_commits_on_entries(
     requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
 ) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
@@ -420,7 +423,7 @@ impl NetTransferLeader<TypeConfig> for Peer {
 
 impl NetBackoff<TypeConfig> for Peer {
     fn backoff(&self) -> Option<Backoff> {
-        // For streams that were opened and then failed.
+        // Applies to streams that were opened and then failed.
         Some(Backoff::new(backoff().waits()))
     }
 }

@@ -186,15 +186,15 @@ impl State {
         State { node, asked: None, outage: None }
     }
 
-    /// Admits a call, or returns when the next one is allowed. During an outage, one call uses the attempt of all
-    /// callers.
+    /// Admits a call, or returns the time at which the next one is allowed. During an outage, all callers share one
+    /// attempt per backoff interval.
     fn admit(&mut self, now: Instant, silence: Duration, drawn: f64) -> Result<(), Instant> {
         let asked = *self.asked.get_or_insert(now);
         if self.outage.is_none() {
             if now.duration_since(asked) <= silence {
                 return Ok(());
             }
-            // Every call for this long was abandoned without a response, as happens with heartbeats.
+            // No call has had a response for longer than `silence`. Heartbeats are abandoned rather than failed, so only this detects it.
             self.outage = Some(Outage::new(asked));
         }
         match &mut self.outage {

@@ -25,7 +25,7 @@ pub(crate) struct Replayed {
     pub(crate) committed: u64,
     pub(crate) members: BTreeMap<NodeId, String>,
     pub(crate) voters: BTreeSet<NodeId>,
-    /// What the entries after the snapshot write to the history.
+    /// The history writes of the entries after the snapshot.
     pub(crate) history: Vec<Op>,
 }
 

@@ -156,7 +156,7 @@ impl raft_server::Raft for RaftService {
         let chunk = request.into_inner();
         let header = log_rejection(&self.log_throttle, "snapshot", Header::read(&chunk))?;
         self.validator.snapshot(&header.vote, &header.meta)?;
-        // The snapshot that follows tells a deposed leader of the newer vote.
+        // Ignore records from a deposed leader. It learns of the newer vote from the response to the snapshot that it sends next.
         if self.validator.newer_vote(&header.vote).is_none() {
             self.history.import(&chunk.data).await.map_err(|error| Status::unavailable(error.to_string()))?;
         }

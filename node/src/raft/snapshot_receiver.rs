@@ -27,7 +27,7 @@ use super::level_check::SupportedLevel;
 use super::types::{LogId, SnapshotMeta, Vote};
 use crate::runtime::threads::{free_in_background, offload};
 
-/// More than the state machine's limits allow.
+/// Size limit of a snapshot; more than the state machine's limits allow.
 const MAX_SNAPSHOT_BYTES: u64 = 4 << 30;
 /// How long the next chunk may take.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(5);
@@ -113,7 +113,7 @@ impl Drop for VerifiedSnapshot {
 }
 
 impl SnapshotReceiver {
-    /// Data are gathered in a file below `folder`, all of them within `transfer_timeout`.
+    /// Incoming data is written to a file in `folder`, and must arrive within `transfer_timeout`.
     pub(super) fn new(
         folder: PathBuf,
         transfer_timeout: Duration,
@@ -146,7 +146,7 @@ impl SnapshotReceiver {
         Ok((header, first))
     }
 
-    /// Bytes that have arrived of this snapshot.
+    /// The number of bytes of this snapshot that have already been received.
     pub(super) fn found(&self, header: &Header) -> u64 {
         self.partial().as_ref().filter(|partial| partial.checksum == header.checksum).map_or(0, |partial| partial.bytes)
     }

@@ -248,7 +248,7 @@ mod tests {
         (Snapshots::new(disk, writer), thread)
     }
 
-    /// No two chunks are the same.
+    /// Pseudo-random test data, so that no two chunks are the same.
     fn data(index: u64, length: usize) -> Bytes {
         let mut data = vec![0; length];
         blake3::Hasher::new().update(&index.to_be_bytes()).finalize_xof().fill(&mut data);
@@ -284,7 +284,7 @@ mod tests {
             assert!(holds(&snapshots, index, LARGE));
             assert!(bytes_of(folder.path(), "log") < MAX_INLINE_BYTES);
         }
-        // As after a crash in the middle of the next one.
+        // Leave chunks behind, as a crash during the next snapshot would.
         write(snapshots.disk.as_ref(), 4, |take| take(&data(0, LARGE))).expect("written");
         store(&snapshots, 3, 0).await;
         drop(snapshots);

@@ -127,7 +127,7 @@ impl RaftStateMachine<TypeConfig> for StateStore {
     }
 
     async fn get_snapshot_builder(&mut self) -> PendingSnapshot {
-        // It fails only if the writer has stopped, and then the snapshot is not stored either.
+        // The flush fails only if the writer has stopped, and then the snapshot is not stored either.
         drop(self.history.flush().await);
         let index = self.last_applied.map_or(0, |last| last.index);
         self.compactor.begin(index, self.snapshots.size().unwrap_or(u64::MAX), Instant::now());

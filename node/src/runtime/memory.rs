@@ -9,9 +9,9 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// A node that applies fewer entries between two checks is at rest.
+/// A node that applies fewer entries than this between two checks counts as idle.
 const REST_ENTRIES: u64 = 100;
-/// Fewer entries do not leave enough free memory.
+/// The minimum number of applied entries before a trim; fewer leave too little free memory to be worth it.
 const TRIM_ENTRIES: u64 = 50_000;
 
 /// The indexes of the last applied entry and of the last snapshot.

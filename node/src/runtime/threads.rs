@@ -89,7 +89,7 @@ impl Drop for Threads {
     }
 }
 
-/// Lets heartbeats through during a long sequence of short steps, which may have the only thread.
+/// Yields periodically during a long sequence of short steps, so that heartbeats are sent even if Raft has only one thread.
 pub(crate) struct TimeSlice(Instant);
 
 impl TimeSlice {

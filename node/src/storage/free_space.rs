@@ -18,7 +18,7 @@ use crate::runtime::threads::offload;
 
 /// The interval between checks.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// With so much free space, the disk cannot fill within the longer interval.
+/// With this much free space, the disk cannot fill within `AMPLE_POLL_INTERVAL`, so checks are less frequent.
 const AMPLE_FREE_BYTES: u64 = 16 << 30;
 const AMPLE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const MIB: u64 = 1 << 20;

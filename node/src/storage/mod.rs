@@ -55,12 +55,12 @@ pub enum Op {
     },
 }
 
-/// What a write must survive.
+/// Whether a write must survive a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Durability {
     /// May be lost in a crash, together with everything after it.
     Buffered,
-    /// Survives, together with everything before it.
+    /// Survives a crash, together with everything before it.
     Synced,
 }
 

@@ -150,7 +150,7 @@ fn write_file(path: &Path, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
 
 fn family_options(table: Table, limits: Limits, cache: &Cache) -> Options {
     let (mut options, mut blocks) = (Options::default(), BlockBasedOptions::default());
-    // A large buffer lets the log be purged before it reaches a file. The history is kept, so it gains nothing from one.
+    // A large buffer lets log entries be purged before they reach a file. History records are long-lived, so they gain nothing.
     let buffer = if table == Table::Meta { limits.write_buffer.min(HISTORY_BUFFER_BYTES) } else { limits.write_buffer };
     options.set_write_buffer_size(usize::try_from(buffer).unwrap_or(usize::MAX));
     blocks.set_block_cache(cache);

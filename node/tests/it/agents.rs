@@ -165,7 +165,7 @@ async fn taking_over_a_lease_requires_the_holders_data_directory() {
     let (mut holder, _) = Agent::attach(&cluster, 1).await;
     let end = log_end(&cluster).await;
     let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
-    // Try both as another instance and as the holder's.
+    // Try with a new instance id and with the holder's own.
     for (instance, token) in [(2, Vec::new()), (2, b"another folder".to_vec()), (1, b"another folder".to_vec())] {
         let hello = v1::Hello { token, ..west(instance) };
         let refused = Agent::greet(leader.channel.clone(), hello).await.err().expect("a refusal");
@@ -316,7 +316,7 @@ async fn an_agent_that_never_answers_loses_its_roles_and_then_its_lease() {
     let order = order_with(&mut east, is_in_the_east).await;
     agent.say(Say::Renew(v1::Renew { number: 1, ..v1::Renew::default() })).await;
     while !matches!(agent.hear().await, Ok(Some(Heard::Granted(_)))) {}
-    // The role's messages are not available there, so the agent's acknowledgement is required.
+    // The other agent does not have the role's messages, so recovery needs this agent's acknowledgement.
     let failure = Command::Report(AgentReport::ReportFailure {
         session: order.session,
         generation: order.generation,

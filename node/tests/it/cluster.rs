@@ -135,7 +135,7 @@ async fn a_name_is_free_again_when_its_session_is_deleted() {
 }
 
 #[tokio::test]
-async fn refusals_are_final_and_say_why() {
+async fn rejections_are_final_and_give_a_reason() {
     let cluster = Cluster::start(3, |config| config);
     let client = cluster.client();
     let error = client.get_session("nobody", false).await.expect_err("no such session");

@@ -33,7 +33,7 @@ async fn a_leader_whose_disk_hangs_lets_another_one_lead_and_catches_up_later() 
     assert_eq!(same_digest(&cluster).await.len(), 3, "it is a node like any other again");
 }
 
-/// Nodes on shared storage stall together. This used to make them all exit at once.
+/// Nodes on shared storage stall together, and must not all exit at once.
 #[tokio::test]
 async fn nodes_whose_disks_hang_together_wait_and_resume() {
     let disks = Disks::default();

@@ -75,7 +75,7 @@ impl MemoryDisk {
     }
 }
 
-/// What a [`SlowDisk`] disk does with writes.
+/// How a [`SlowDisk`] handles writes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Gate {
     Open,
@@ -142,7 +142,7 @@ impl Disk for SlowDisk {
 /// A node's stored data, and the wrapper from its latest start.
 type Mounted = (Arc<MemoryDisk>, Arc<SlowDisk>);
 
-/// The disks of a cluster: what is stored outlives the nodes, each start of a node gets a new [`SlowDisk`] in front of it.
+/// The disks of a cluster. Stored data outlives the nodes, and each start of a node wraps it in a new [`SlowDisk`].
 #[derive(Clone, Default)]
 pub(crate) struct Disks(Arc<Mutex<BTreeMap<u64, Mounted>>>);
 

@@ -23,7 +23,7 @@ use crate::stand_in::Agent;
 
 const MESSAGE: Format = Format::wire("message of a node", 1);
 const ROUNDS: usize = 12;
-/// A call that takes garbage for the start of a request may wait for more of it.
+/// Short, because an RPC that mistakes garbage for the start of a request may wait for the rest.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// A codec that passes bytes through unchanged.

@@ -37,7 +37,7 @@ async fn deploy(client: &Client) {
     call(client, async |mut apps| apps.deploy(request.clone()).await).await.expect("deployed");
 }
 
-/// Without an agent the session stays queued. Returns whether it is new.
+/// Starts a session, which stays queued because there is no agent. Returns whether it was newly created.
 async fn start(client: &Client, id: &str) -> Result<bool, Status> {
     let input = Some(v1::Payload { content_type: "text/plain".to_owned(), data: id.repeat(10_000).into() });
     let request = v1::AppStartRequest { app: "ping".to_owned(), id: id.to_owned(), input, ..Default::default() };

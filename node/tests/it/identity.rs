@@ -179,7 +179,7 @@ async fn bootstrapping_a_different_cluster_is_refused() {
 }
 
 #[tokio::test]
-async fn other_peers_are_refused_by_name() {
+async fn a_changed_peer_list_is_rejected_with_the_differences() {
     let mut cluster = Cluster::start(3, |config| config);
     cluster.client().register_protocol(ping("Only")).await.expect("registered");
     caught_up(&cluster, &[1, 2, 3]).await;

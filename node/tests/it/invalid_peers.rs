@@ -190,7 +190,7 @@ async fn nodes_and_agents_have_to_know_the_secret() {
 }
 
 #[tokio::test]
-async fn a_term_that_is_just_within_reach_leaves_no_node_behind() {
+async fn a_forged_term_just_within_the_limit_strands_no_node() {
     let cluster = used().await;
     for (count, name) in [(2, "After"), (3, "Again")] {
         let leader = cluster.leader().await;

@@ -9,7 +9,7 @@ use tokio::time::timeout;
 use crate::harness::{Cluster, TEST_TIMEOUT, ping, session, wait_until};
 use crate::permissions::{client, guarded, token};
 
-/// The sessions `app-1`, which has finished, `app-2` and `file-1`.
+/// Creates the sessions `app-1` (finished), `app-2` and `file-1`.
 async fn populate(client: &Client) {
     let revision = v1::DeployRequest {
         manifest: r#"{"name": "ping", "protocol": "Ping.scr", "command": ["worker"]}"#.to_owned(),
@@ -27,7 +27,7 @@ async fn populate(client: &Client) {
     client.start_app_session(start("app-2")).await.expect("started");
 }
 
-/// The first changes, each as its session and whether that is an app's.
+/// The first `count` changes, each as its session id and whether it is an app event.
 async fn watched(client: &Client, count: usize) -> Vec<(String, bool)> {
     let changes = client.watch_all_sessions("", Some(0)).flat_map(|it| stream::iter(it.expect("changes").changes));
     let changes = changes.map(|change| (change.session, change.app_event.is_some())).take(count);

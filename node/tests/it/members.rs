@@ -96,7 +96,7 @@ async fn one_node_becomes_three_and_five_under_load() {
     assert_eq!([cluster.join(), cluster.join()], [4, 5]);
     all_vote(&cluster, &[1, 2, 3, 4, 5]).await;
     assert!(load.stop().await > 0);
-    // Two of five are no majority, three are.
+    // Three of the five nodes are still a majority.
     for id in [1, 2] {
         cluster.kill(id);
     }
@@ -238,7 +238,7 @@ async fn invalid_membership_changes_are_rejected_with_a_reason() {
     assert_eq!(reason(client.promote_node(expected).await.expect_err("it has nothing")).0, "NOT_CAUGHT_UP");
     assert_eq!(reason(client.transfer_leader(Some(expected)).await.expect_err("it has no vote")).0, "NO_VOTE");
     client.remove_node(expected).await.expect("removed");
-    // With one of three gone, the others are needed.
+    // With one of three nodes down, removing another would lose the quorum.
     cluster.kill(others[0]);
     let (code, message) = reason(client.remove_node(others[1]).await.expect_err("it is needed"));
     assert_eq!(code, "MAJORITY");

@@ -42,7 +42,8 @@ pub(crate) async fn term(cluster: &Cluster, id: u64) -> u64 {
 }
 
 /// The old leader reaches one follower, the bridge, which reaches two others; the fifth node is isolated. The majority
-/// around the bridge must elect a leader, although the bridge still hears from the old one (openraft #2080).
+/// around the bridge must elect a leader, although the bridge still receives the old leader's heartbeats (openraft
+/// #2080).
 #[tokio::test]
 async fn a_connected_majority_elects_a_leader() {
     let (cluster, cuts) = cuttable(5);
@@ -55,10 +56,11 @@ async fn a_connected_majority_elects_a_leader() {
     client.register_protocol(ping("Across")).await.expect("registered by the majority");
 }
 
-/// Two followers see the leader and not each other; or the leader and one follower see only the other follower. In
-/// both, a majority hears the leader, so neither it nor the term may change (openraft #2112).
+/// Two topologies: both followers reach the leader but not each other, or the leader and one follower reach only the
+/// other follower. In both, the leader reaches a majority, so neither the leader nor the term may change (openraft
+/// #2112).
 #[tokio::test]
-async fn two_leaves_that_see_only_the_hub_change_nothing() {
+async fn a_star_topology_changes_neither_leader_nor_term() {
     for leader_is_hub in [true, false] {
         let (cluster, cuts) = cuttable(3);
         let client = cluster.client();
@@ -122,7 +124,7 @@ fn waiting_for_the_first() -> (Cluster, Cuts) {
     })
 }
 
-/// Restores all links, and waits until node 1 leads and has heard from a majority.
+/// Restores all links, and waits until node 1 leads and a majority has responded to it.
 async fn let_the_first_lead(cluster: &Cluster, cuts: &Cuts) {
     cuts.leave(&ALL_LINKS);
     let handed_over = async || cluster.client().transfer_leader(Some(1)).await.ok().filter(|leader| *leader == 1);
@@ -140,8 +142,8 @@ async fn alone(cluster: &Cluster) -> Option<Duration> {
     .await
 }
 
-/// A leader that has not heard from a majority for a while accepts no entries. It used to close its agents' streams as
-/// well, whenever the machine was busy.
+/// A leader that has had no response from a majority for a while accepts no entries. It must not close its agents'
+/// streams that early, because a busy machine causes the same delay.
 #[tokio::test]
 async fn an_isolated_leader_keeps_its_agents_for_another_lease() {
     let (cluster, cuts) = waiting_for_the_first();

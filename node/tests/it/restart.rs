@@ -1,4 +1,4 @@
-//! A leader that is killed before its own disk has what the others acknowledged.
+//! A leader that is killed before it has written the entries that its followers acknowledged.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

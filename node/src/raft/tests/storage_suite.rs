@@ -58,7 +58,7 @@ fn passes(mode: WriterMode) {
     let (tell, threads) = mpsc::channel();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     runtime.block_on(Suite::test_all(Builder(mode, tell))).expect("the suite passes");
-    // Its tasks hold writers. Their threads close the databases, which the end of the process must not overtake.
+    // The runtime's tasks hold writers. The writer threads must close the databases before the process exits.
     drop(runtime);
     threads.into_iter().for_each(WriterThread::join);
 }
