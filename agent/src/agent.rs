@@ -79,7 +79,7 @@ pub struct AgentConfig {
     pub labels: Vec<String>,
     /// The maximum number of roles.
     pub capacity: Option<NonZeroU32>,
-    /// Counted resources for the roles of apps, such as `gpu`. With `None` it takes every session and assigns no GPU.
+    /// Counted resources for the roles of apps, such as `gpu`. With `None`, the agent accepts every session and assigns no GPU.
     pub resources: Option<Resources>,
     /// Limits on incoming connections from other agents.
     pub connections: ConnectionLimits,
@@ -275,7 +275,7 @@ const LOG_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for the killed processes of an earlier agent to exit.
 const LEFTOVER_EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// An agent that runs. Dropping it stops it; [`RunningAgent::shutdown`] also waits until its workers are gone.
+/// A running agent. Dropping it stops it; [`RunningAgent::shutdown`] also waits until its workers have exited.
 #[derive(Debug)]
 pub struct RunningAgent {
     tasks: TaskTracker,
@@ -292,7 +292,7 @@ pub struct RunningAgent {
     /// Dropped when the agent stops, because sessions hold the store, whose writer ends only with its last handle.
     sessions: Mutex<Option<Sessions>>,
     keeper: KeeperGuard,
-    /// Ends with the keeper.
+    /// The thread that reads the keeper's events. It ends when the keeper exits.
     keeper_thread: Mutex<Option<JoinHandle<()>>>,
     /// Closes the connections of other agents, which also hold the sessions.
     connections: CancellationToken,
@@ -364,7 +364,7 @@ impl RunningAgent {
         self.shutdown_or_kill(std::future::pending()).await;
     }
 
-    /// The same, but once `kill_now` completes, workers get no more time to end.
+    /// Like [`RunningAgent::shutdown`], but kills the remaining workers as soon as `kill_now` completes.
     pub async fn shutdown_or_kill(self, kill_now: impl Future<Output = ()>) {
         self.stop.cancel();
         {

@@ -10,14 +10,14 @@ pub type EventHook = Arc<dyn Fn(&LocalEvent) + Send + Sync>;
 /// An event on this host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LocalEvent {
-    /// A worker process runs.
+    /// A worker process has started.
     WorkerStarted {
         session: SessionId,
         /// The role that it plays.
         role: String,
         /// The role's incarnation.
         incarnation: Incarnation,
-        /// Its process id, which is its group's too.
+        /// Its pid, which is also the id of its process group.
         pid: u32,
     },
     /// A worker is about to be killed by [`AgentConfig::faults`](crate::AgentConfig::faults). Reported before the kill.
@@ -40,7 +40,7 @@ pub enum LocalEvent {
         /// Why the cluster rejected it.
         reason: String,
     },
-    /// Another node leads.
+    /// Another node has become the leader.
     LeaderChanged {
         /// The leader.
         node: NodeId,

@@ -29,7 +29,7 @@ impl Deadline {
         self.0.as_fd()
     }
 
-    /// The deadline in the keeper.
+    /// Opens the deadline in the keeper, from the descriptor that the guard passed.
     pub(crate) fn join(file: OwnedFd) -> Self {
         Deadline(file.into())
     }

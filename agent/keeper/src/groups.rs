@@ -177,7 +177,7 @@ impl Cgroup {
         find(&groups, &fs::read("/proc/self/mountinfo").ok()?).map(Cgroup)
     }
 
-    /// The group of this process.
+    /// The cgroup of this process.
     pub(crate) fn here() -> Option<Self> {
         Cgroup::of(i32::try_from(std::process::id()).ok()?)
     }
@@ -295,7 +295,7 @@ impl Cgroup {
                 continue;
             }
             if name.ends_with(AGENT_SUFFIX) {
-                // It stays if it has any process.
+                // Removal fails while the cgroup contains a process.
                 group.remove();
             } else if File::open(&group.0).is_ok_and(|held| held.try_lock().is_ok()) {
                 group.end();

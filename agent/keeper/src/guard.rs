@@ -28,7 +28,7 @@ use crate::{frames, keeper, launcher, process_tree};
 
 /// How long to wait for killed processes to exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
-/// Between two checks while the keeper is late or the workers are frozen.
+/// The interval between checks while the keeper is late or the workers are frozen.
 const SHORT_INTERVAL: Duration = Duration::from_millis(50);
 const LONG_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -80,7 +80,7 @@ struct Unit {
     oom_killed: bool,
     /// When the unit was killed.
     killed: Option<Instant>,
-    /// Whether the agent has been told that it hangs.
+    /// Whether the unit has been reported to the agent as hung.
     hang_reported: bool,
     /// The end of its grace period.
     deadline: Option<Instant>,
@@ -98,10 +98,10 @@ struct Keeper {
     launchers: Vec<Launcher>,
     /// The nice value of the agent, which workers get instead of the keeper's.
     worker_nice: i32,
-    /// Number of the next group.
+    /// The number of the next cgroup.
     next_group: u64,
     last_start: Instant,
-    /// Time without a start after which another launcher is started. It grows each time that this fails.
+    /// How long after the last start a spare launcher is started. The delay grows each time that starting one fails.
     idle_delay: Duration,
     /// The end of the lease, on the clock of [`since_boot`].
     lease: Option<Duration>,
@@ -110,7 +110,7 @@ struct Keeper {
     oom_kills: OomKills,
     shared_limit: Option<SharedLimit>,
     pacer: Pacer,
-    /// `Some` while the lease is over: the processes outside any cgroup that were stopped by signal.
+    /// `Some` while the lease is expired: the processes outside any cgroup that were stopped with `SIGSTOP`.
     stopped: Option<Stopped>,
     /// Processes that wait for a valid lease, or for their turn to start.
     waiting: VecDeque<(u64, Program, Vec<OwnedFd>)>,
@@ -501,7 +501,7 @@ impl Keeper {
         }
     }
 
-    /// Freezes all workers because the lease has run out here. None may act until it is renewed.
+    /// Freezes all workers because the lease has expired on this host's clock. No worker may run until the lease is renewed.
     fn stop_all(&mut self) {
         self.freeze(true);
         let me = i32::try_from(std::process::id()).unwrap_or(i32::MAX);

@@ -70,7 +70,7 @@ impl Launcher {
         process_tree::pid(&self.process)
     }
 
-    /// The group that it enters.
+    /// The cgroup that the launcher enters.
     pub(crate) fn group(&self) -> Option<&Cgroup> {
         self.group.as_ref()
     }
@@ -109,7 +109,8 @@ impl Launcher {
 
 /// The launcher's main function. Returns only if it is not needed, or if the program cannot be started.
 pub(crate) fn run(socket: &UnixStream, group: Option<PathBuf>) {
-    // Covers a worker that joins another process group. The keeper's thread that started it lives as long as it does.
+    // Kills even a worker that joins another process group. The signal is sent when the parent thread exits, and that thread of the keeper
+    // lives as long as the worker.
     let _ = set_pdeathsig(Signal::SIGKILL);
     let group = group.map(Cgroup::at);
     let entered = group.as_ref().map_or(Ok(()), Cgroup::enter);

@@ -89,10 +89,10 @@ impl SpawnError {
 /// A message from the keeper.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
-    /// A process runs.
+    /// A process has started.
     Started {
         number: u64,
-        /// Its process id, which is its group's too.
+        /// Its pid, which is also the id of its process group.
         pid: u32,
         /// The limits that this host cannot enforce, each with the reason.
         unlimited: Vec<String>,
@@ -122,9 +122,9 @@ pub enum Event {
 /// How a process ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum End {
-    /// With this status.
+    /// It exited with this status.
     Status(i32),
-    /// By this signal.
+    /// It was killed by this signal.
     Signal(i32),
     /// The kernel killed it because there was no memory left.
     OutOfMemory {

@@ -49,7 +49,7 @@ impl Process {
         fs::read(format!("/proc/{}/environ", self.pid)).unwrap_or_default()
     }
 
-    /// Whether its environment had all of these when it started.
+    /// Whether the process started with all of these environment variables.
     pub fn is_marked(&self, marks: &BTreeMap<String, String>) -> bool {
         let mut environment = self.environment();
         // The environment is briefly empty during `exec`.
@@ -68,7 +68,7 @@ impl Process {
 /// How often an empty environment is reread.
 const READ_ATTEMPTS: u32 = 5;
 
-/// The program's name in it may contain any bytes.
+/// Parses `/proc/PID/stat`, in which the program's name may contain any bytes.
 fn parse(stat: &[u8]) -> Option<Process> {
     let stat = Stat::from_read(stat).ok()?;
     Some(Process {
@@ -111,7 +111,7 @@ pub(crate) fn own_children() -> Vec<i32> {
     let me = std::process::id();
     match read_proc(format!("/proc/{me}/task/{me}/children")) {
         Ok(list) => list.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect(),
-        // Not every kernel lists them.
+        // Not every kernel provides the `children` file.
         Err(_) => Process::all()
             .filter(|process| u32::try_from(process.parent) == Ok(me))
             .map(|process| process.pid)

@@ -43,7 +43,7 @@ impl SharedLimit {
     }
 }
 
-/// Of a process and its descendants.
+/// The resident pages of a process and its descendants.
 fn resident_pages(leader: i32) -> u64 {
     let pids = process_tree::descendants(&[leader]).into_iter().map(|process| process.pid).chain([leader]);
     pids.filter_map(|pid| read_proc(format!("/proc/{pid}/statm")).ok()?.split(' ').nth(1)?.parse::<u64>().ok()).sum()

@@ -1,4 +1,4 @@
-//! Guard, keeper and launchers are the same program. The first message on its standard input says which one a process is.
+//! Guard, keeper and launchers are the same program. The first message on a process's standard input selects which of them it runs as.
 
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
@@ -12,9 +12,9 @@ use crate::frames;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Stage {
-    /// The socket leads to the agent.
+    /// Run as the guard. The socket is connected to the agent.
     Guard,
-    /// Attached are the socket to the agent, the lease deadline and, if there is a sentinel, its pipe.
+    /// Run as the keeper. Attached are the socket to the agent, the lease deadline and, if there is a sentinel, its pipe.
     Keeper {
         /// The guard's process id.
         guard: i32,
@@ -23,7 +23,7 @@ pub(crate) enum Stage {
         /// The nice value of the agent, which workers get instead of the keeper's.
         worker_nice: i32,
     },
-    /// The socket leads to the keeper.
+    /// Run as a launcher. The socket is connected to the keeper.
     Launcher {
         /// The cgroup that it enters.
         group: Option<PathBuf>,

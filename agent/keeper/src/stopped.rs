@@ -48,7 +48,7 @@ impl Stopped {
         self.0.insert((process.pid, process.started))
     }
 
-    /// Resumes those that still exist.
+    /// Resumes the recorded processes that still exist.
     pub(crate) fn resume(self) {
         let same = |(pid, started)| Process::find(pid).filter(|process| process.started == started);
         signal_all(&self.0.into_iter().filter_map(same).collect::<Vec<_>>(), Signal::SIGCONT);

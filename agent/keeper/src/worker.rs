@@ -84,7 +84,7 @@ impl Spawned {
     }
 }
 
-/// What a process is started with.
+/// The parameters for starting a process.
 pub(crate) struct Start {
     pub(crate) program: Program,
     pub(crate) files: Vec<OwnedFd>,

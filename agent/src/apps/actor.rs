@@ -1,4 +1,4 @@
-//! The task that owns the engine: brings it inputs and carries out its effects. It waits for nothing but its inputs.
+//! The task that owns the engine: passes it inputs and executes its effects. The task waits only for inputs.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -32,7 +32,7 @@ const INPUT_QUEUE_CAPACITY: usize = 256;
 /// Deadlines further away are reached in several sleeps.
 const MAX_SLEEP_MS: u64 = 3_600_000;
 
-/// From the stream to the leader.
+/// An input from the stream between this agent and the leader.
 pub(super) enum Input {
     /// A new stream. It holds at most one report per session, and stream items within the instances' credit.
     Connected(mpsc::UnboundedSender<ToLeader>),
@@ -138,7 +138,8 @@ impl Actor {
                     self.observe(&directive);
                     self.values.observe(&directive);
                     match directive {
-                        // The engine knows only the instances of its own sessions, so it answers last.
+                        // The engine knows only the instances of its own sessions, so it gets this directive after the delegated workers
+                        // have exited.
                         ToAgent::Vacate(session) => self.delegations.vacate(session),
                         directive => self.engine.handle_directive(directive, now),
                     }
@@ -214,7 +215,7 @@ impl Actor {
         }
     }
 
-    /// Continues with what has waited for the blob store.
+    /// Processes a report or frames that were waiting for the blob store.
     fn resume(&mut self, ready: Ready) {
         match ready {
             Ready::Report(report) => {
@@ -236,7 +237,7 @@ impl Actor {
         }
     }
 
-    /// The engine drops a message when its receivers have read it, or when it aborts them.
+    /// Returns shared buffers to their workers. The engine drops a message when its receivers have read it, or when it aborts them.
     fn release(&mut self, first: BufferId) {
         let (reuse, mut next) = (!self.engine.is_aborting(), Some(first));
         while let Some((process, buffer)) = next {
@@ -245,7 +246,7 @@ impl Actor {
         }
     }
 
-    /// Without a stream a report is repeated on the next one, and a stream item is lost.
+    /// While there is no stream, the message is dropped: a report is resent on the next stream, and a stream item is lost.
     fn send_to_leader(&self, message: ToLeader) {
         drop(self.leader.as_ref().map(|leader| leader.send(message)));
     }

@@ -1,4 +1,4 @@
-//! What a revision's workers need on this host: the code, an interpreter and the dependencies.
+//! Prepares a revision's code, interpreter and dependencies on this host.
 //!
 //! They are prepared once, in the agent's cache, and stay there while the revision is in use.
 
@@ -40,7 +40,7 @@ pub(super) struct CodeStore {
     /// Holds the bundles that are too large for the log.
     pub(super) blobs: OnceLock<Blobs>,
     log: LogSink,
-    /// The end of the agent's lease, as the keeper has it.
+    /// The expiry time of the agent's lease, as sent to the keeper.
     lease: watch::Receiver<Option<u64>>,
     /// Created with the first container.
     lease_file: OnceLock<LeaseFile>,
@@ -96,11 +96,11 @@ pub(super) struct CodeDir {
 struct Prepared {
     /// The unpacked bundle, with its hash.
     bundle: Option<(Entry, String)>,
-    /// By the program that the command names.
+    /// Keyed by the program name in the command.
     interpreters: HashMap<String, Interpreter>,
-    /// The carried Python package, for containers.
+    /// The Python package that is embedded in the binary, unpacked for containers.
     package: Option<Entry>,
-    /// By role.
+    /// The time and cause of the last failed preparation, by role.
     failures: HashMap<Option<usize>, (Instant, String)>,
 }
 
@@ -185,7 +185,7 @@ impl CodeDir {
         Ok(prepared.bundle.insert((entry, digest)).0.path().to_owned())
     }
 
-    /// The archive. The blob store verifies its hash.
+    /// Returns the code archive. The blob store verifies its hash.
     fn bundle(&self) -> io::Result<Bytes> {
         let reference = match &self.spec.code {
             Code::Bundle(bundle) => return Ok(bundle.clone()),
@@ -205,7 +205,7 @@ impl CodeDir {
         (self.store.log)(&WorkerLog { session: &session, role: "install", incarnation: Incarnation(0), text });
     }
 
-    /// The interpreter that deployed the app may be somewhere else on this host.
+    /// Finds the interpreter, whose path on this host may differ from the path on the host that deployed the app.
     fn interpreter(
         &self,
         program: &str,
@@ -231,7 +231,7 @@ impl Drop for CodeDir {
     fn drop(&mut self) {
         let prepared = std::mem::take(self.prepared.get_mut().unwrap_or_else(PoisonError::into_inner));
         let Some(cache) = self.store.cache.get().cloned().filter(|_| prepared.bundle.is_some()) else { return };
-        // If there is no thread, the next revision's collection makes up for this one.
+        // If the thread cannot be spawned, the cache is garbage-collected when the next revision is dropped.
         drop(std::thread::Builder::new().name("code".to_owned()).spawn(move || {
             drop(prepared);
             cache.collect();

@@ -38,7 +38,7 @@ use super::shared::SharedBodies;
 /// The home agent may learn of a delegation before this agent does.
 const PERMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Events and messages that wait for a slow home agent.
+/// The maximum number of events and messages that are queued for a slow home agent.
 const RELAY_QUEUE_CAPACITY: usize = 16;
 
 /// The delegations of the current lease, by session.
@@ -52,7 +52,7 @@ pub(super) struct Grant {
     stop: CancellationToken,
     /// Holds a token for each worker until it has exited.
     workers: TaskTracker,
-    /// Of the lease.
+    /// The tasks of the current lease.
     tasks: TaskTracker,
 }
 
@@ -66,7 +66,7 @@ pub(super) struct Delegations {
     closing: FuturesUnordered<BoxFuture<'static, Exit>>,
 }
 
-/// All workers that the leader has asked about have exited.
+/// The confirmation that all workers of a delegation or a session have exited, which the leader is waiting for.
 pub(super) enum Exit {
     Delegation(DelegationId),
     /// Answers [`Delegations::vacate`].
@@ -120,7 +120,8 @@ impl Delegations {
         }));
     }
 
-    /// This agent is the session's home. It keeps a delegation only if that is from before it became the home.
+    /// Handles an assignment that makes this agent the session's home. A delegation to this agent is revoked unless the assignment still
+    /// lists it.
     pub(super) fn follow_assignment(&mut self, assignment: &Assignment) {
         let mut delegations = assignment.notices.layout.iter().flat_map(|layout| &layout.delegations);
         if !delegations.any(|delegation| delegation.share.host.agent == self.agent) {
@@ -149,14 +150,14 @@ impl Delegations {
         DelegationId { session, agent: self.agent.clone(), entry: permit.entry }
     }
 
-    /// The requests of a draining agent.
+    /// The requests that a draining agent sends to the leader to give up its open delegations.
     pub(super) fn leave(&self) -> Vec<ToLeader> {
         let grants = self.grants.borrow();
         let open = grants.iter().filter(|(_, grant)| grant.permit.stage == Stage::Open);
         open.map(|(session, grant)| ToLeader::Delegation(self.id(*session, &grant.permit), Stage::Leaving)).collect()
     }
 
-    /// Returns `None` at once if the leader waits for no exit. Cancel-safe.
+    /// Waits for the next exit to confirm. Returns `None` at once if none is pending. Cancel-safe.
     pub(super) async fn next(&mut self) -> Option<Exit> {
         self.closing.next().await
     }
@@ -178,7 +179,7 @@ impl WorkerService {
         let Grant { code, site, stop, workers, tasks, .. } = grant;
         let role = usize::try_from(launch.role).ok().filter(|role| *role < code.spec.roles.len());
         let role = role.ok_or_else(|| Status::invalid_argument("the revision has no such role"))?;
-        // In this order, either the confirmation waits for the worker or the worker does not start.
+        // Take the token before checking `stop`, so that either the exit confirmation waits for this worker or the worker does not start.
         let running = workers.token();
         if stop.is_cancelled() {
             return Err(Status::failed_precondition("the session's roles have left this agent"));

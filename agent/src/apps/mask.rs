@@ -19,9 +19,9 @@ use crate::log::secrets::{MIN_FRAGMENT_BYTES, Secrets, spellings};
 
 /// Keys of a header that hold a name from the app or from the worker protocol, which a secret can equal only by chance.
 const NAME_KEYS: [&str; 9] = ["type", "to", "from", "label", "app", "content_type", "outcome", "take", "level"];
-/// Keys of a header that hold text for people, in which parts of a secret are masked too.
+/// Keys of a header that hold human-readable text, in which parts of a secret are masked too.
 const TEXT_KEYS: [&str; 4] = ["text", "error", "traceback", "preview"];
-/// Where a worker may have cut a secret.
+/// Markers of the places where a worker may have split or truncated a secret.
 const CUTS: [&str; 3] = ["\n", "…", "..."];
 
 #[derive(Default)]
@@ -60,7 +60,7 @@ impl Mask {
         Ok((own, Mask::new(all)))
     }
 
-    /// From variables with their values.
+    /// Builds a mask from pairs of a variable name and its secret value.
     fn new(secrets: Vec<(String, String)>) -> Self {
         let mut patterns = Vec::new();
         for (variable, value) in &secrets {
@@ -75,7 +75,7 @@ impl Mask {
         Mask { texts: Secrets::new(&values), patterns }
     }
 
-    /// Masks a text for people.
+    /// Masks human-readable text.
     pub(super) fn text(&self, text: &str) -> String {
         let mut text = self.texts.hide(text);
         if self.patterns.is_empty() {
@@ -158,7 +158,7 @@ impl Mask {
     }
 }
 
-/// The body of a frame, if a program may depend on it.
+/// Describes the body of a frame for a warning. `None` if no program can depend on that body.
 fn describe(header: &FromWorker) -> Option<&'static str> {
     match header {
         FromWorker::Complete { outcome: Verdict::Ok, .. } => Some("the result of a step"),

@@ -5,7 +5,7 @@ use std::fs;
 /// A worker with more descendants is measured only in part.
 const MAX_PROCESSES: usize = 256;
 
-/// Of a process and its descendants, since a command may be a wrapper around the worker.
+/// The resident memory of a process and its descendants, since a command may be a wrapper around the worker.
 pub(super) fn resident_bytes(pid: u32) -> u64 {
     let (mut pids, mut kib) = (vec![pid], 0);
     for _ in 0..MAX_PROCESSES {

@@ -1,6 +1,6 @@
-//! Application sessions on this agent: processes and a stream to the leader around the engine of `rekindle-apps`.
+//! Application sessions on this agent: connects the engine of `rekindle-apps` to worker processes and to the leader.
 //!
-//! Invariant: an engine belongs to one lease. When the lease ends, its workers are killed and it is dropped with all it knows.
+//! Invariant: an engine belongs to one lease. When the lease ends, its workers are killed and it is dropped with all its state.
 
 mod actor;
 mod code;
@@ -45,7 +45,7 @@ use crate::log::LogSink;
 /// A process in uninterruptible sleep is not waited for any longer than this.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What workers of applications need from their agent.
+/// The agent's services and settings that the workers of applications use.
 struct Environment {
     launcher: Launcher,
     log: LogSink,
@@ -55,11 +55,11 @@ struct Environment {
     /// For connections to other agents.
     dialer: Dialer,
     grants: Grants,
-    /// Copies of replicated roles that were outvoted.
+    /// The number of replicas of roles that were outvoted.
     disagreements: AtomicU64,
 }
 
-/// The way to the leader that has granted the lease.
+/// The connection to the leader that granted the lease.
 #[derive(Clone)]
 pub(crate) struct Route {
     pub(crate) channel: Channel,
@@ -112,7 +112,7 @@ impl Apps {
         self.lease.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A leader has granted or confirmed the lease.
+    /// Called when a leader has granted or confirmed the lease.
     pub(crate) fn attach(&self, host: Host, route: Route) {
         let mut lease = self.lease();
         if let Some(lease) = &*lease {

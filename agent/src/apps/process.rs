@@ -29,32 +29,33 @@ use crate::log::rate_limit::LogRateLimiter;
 use crate::log::{LogLines, WorkerLog};
 
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
-/// A worker that closes its socket is usually exiting, and its exit status says more than that.
+/// How long to wait for the exit of a worker that has closed its socket. It is usually exiting, and its exit status is the better
+/// diagnostic.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Lines of standard error that are part of the cause of a worker's death.
 pub(crate) const TAIL_LINES: usize = 8;
 
 pub(super) enum Event {
-    /// With its id on this host.
+    /// The process has started, with this pid.
     Started(ProcessId, u32),
-    /// With its resident bytes.
+    /// The process's resident memory, in bytes.
     Measured(ProcessId, u64),
     Frames(ProcessId, Vec<Frame<FromWorker>>),
-    /// The text completes the sentence "the worker …".
+    /// The process has exited. The text completes the sentence "the worker …".
     Exited(ProcessId, String),
     /// The stream to a process on another agent has broken, for this reason.
     Unreachable(ProcessId, String),
 }
 
-/// Dropping it kills the process.
+/// A handle on a worker process. Dropping it kills the process.
 pub(super) struct Process {
-    /// Holds only answers to the worker's own requests, and starts.
+    /// Needs no bound: it holds only replies to the worker's own requests, and instance starts.
     frames: mpsc::UnboundedSender<Outgoing>,
     _kill: DropGuard,
 }
 
 impl Process {
-    /// With the frames that are written to it, and the token that its drop cancels.
+    /// Returns the handle, the receiver of the frames written to it, and a token that is cancelled when the handle is dropped.
     pub(super) fn new() -> (Self, mpsc::UnboundedReceiver<Outgoing>, CancellationToken) {
         let ((frames, outgoing), kill) = (mpsc::unbounded_channel(), CancellationToken::new());
         (Process { frames, _kill: kill.clone().drop_guard() }, outgoing, kill)
@@ -99,7 +100,7 @@ pub(super) fn spawn(
 struct WorkerTask {
     id: ProcessId,
     code: Arc<CodeDir>,
-    /// The role for which it loads, as an index of the spec's roles.
+    /// The role that the process loads, as an index into the spec's roles.
     role: Option<usize>,
     environment: Arc<Environment>,
     events: mpsc::Sender<Event>,
@@ -217,7 +218,7 @@ impl WorkerTask {
         let mut line = |text: &str| {
             let text = &*mask.text(text);
             let (incarnation, stall) = (Incarnation(self.id.0), stall_report(text));
-            // An empty stack only says that a debugger has stopped the worker.
+            // A report with an empty stack only means that a debugger has stopped the worker, and is not logged.
             if !stall.as_ref().is_some_and(|it| matches!(&it.header, FromWorker::Log { text, .. } if text.is_empty())) {
                 limiter.take(text, Instant::now(), |text| {
                     (self.environment.log)(&WorkerLog { session: &session, role: "worker", incarnation, text });

@@ -26,17 +26,17 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 /// Long, because the expiry of the other agent's lease also ends the wait.
 const PING_TIMEOUT: Duration = Duration::from_secs(10);
-/// Of frames in one message.
+/// The maximum number of frame bytes in one message.
 const CHUNK_BYTES: usize = 256 << 10;
 
 /// An agent's answer to [`RemoteWorkers::inherit`].
 pub(super) type Handover = (Box<Remote>, Result<Vec<Frame<Item>>, String>);
 
-/// Dropping it ends the streams, which the other agents take for the loss of this one.
+/// The streams to remote workers. Dropping it ends them, which the other agents treat as a failure of this agent.
 pub(super) struct RemoteWorkers {
     dialer: Dialer,
     events: mpsc::Sender<Event>,
-    /// Each holds only answers to the worker's own requests, starts and marks.
+    /// These queues need no bound: each holds only replies to the worker's own requests, instance starts and marks.
     inputs: HashMap<ProcessId, mpsc::UnboundedSender<WorkerInput>>,
     streams: JoinSet<()>,
     handovers: JoinSet<Handover>,
@@ -47,7 +47,7 @@ impl RemoteWorkers {
         RemoteWorkers { dialer, events, inputs: HashMap::new(), streams: JoinSet::new(), handovers: JoinSet::new() }
     }
 
-    /// Starts a worker, or connects to an inherited one. `launch` says which.
+    /// Starts a worker or connects to an inherited one, depending on `launch`.
     pub(super) fn connect(&mut self, id: ProcessId, remote: Remote, launch: WorkerLaunch) {
         let launch = worker_input::Kind::Launch(WorkerLaunch { process: id.0, ..credentials(&remote, launch) });
         let (sender, inputs) = mpsc::unbounded_channel();
@@ -90,7 +90,7 @@ impl RemoteWorkers {
     }
 
     fn send(&self, id: ProcessId, input: WorkerInput) {
-        // A stream that has ended reports that by itself.
+        // If the stream has ended, its own task reports that.
         drop(self.inputs.get(&id).map(|inputs| inputs.send(input)));
     }
 
@@ -103,7 +103,7 @@ impl RemoteWorkers {
         });
     }
 
-    /// Returns `None` at once if none is outstanding. Cancel-safe.
+    /// Waits for the next handover. Returns `None` at once if none is outstanding. Cancel-safe.
     pub(super) async fn next_handover(&mut self) -> Option<Handover> {
         self.handovers.join_next().await?.ok()
     }
@@ -183,7 +183,7 @@ pub(super) fn chunks<H: Serialize>(frames: Vec<Frame<H>>) -> Vec<Bytes> {
     parts.iter().flat_map(|part| part.chunks(CHUNK_BYTES).map(|chunk| part.slice_ref(chunk))).collect()
 }
 
-/// The frames that a chunk completes.
+/// Appends a chunk to the buffer, and returns the frames that are then complete.
 pub(super) fn assemble<H: DeserializeOwned>(buffer: &mut BytesMut, chunk: &[u8]) -> Result<Vec<Frame<H>>, String> {
     buffer.extend_from_slice(chunk);
     std::iter::from_fn(|| Frame::read(buffer).transpose()).collect()

@@ -21,7 +21,7 @@ pub(crate) struct Inventory {
     busy_gpus: Mutex<BTreeSet<usize>>,
 }
 
-/// Dropping it frees the resources.
+/// The resources that one process holds. Dropping it frees them.
 pub(super) struct Held<'a> {
     inventory: &'a Inventory,
     gpus: Vec<usize>,
@@ -57,7 +57,7 @@ impl Inventory {
             return Ok(Held { inventory: self, gpus: Vec::new(), _permits: Vec::new() });
         };
         let mut permits = Vec::new();
-        // Every process takes them in the order of their names, so no two wait for each other.
+        // Every process acquires resources in name order, which prevents deadlock.
         for (name, count) in request {
             let available = self.available.get(name).filter(|_| declared.get(name) >= Some(count));
             let available = available.ok_or_else(|| format!("this agent has not declared {name}={count}"))?;
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn a_device_has_one_holder_and_keeps_the_name_that_the_agent_was_given() {
+    fn a_gpu_has_one_holder_and_keeps_its_configured_name() {
         let inventory = Inventory::with_devices(Some(gpus(3)), Some("4, 6,GPU-a")).expect("enough devices");
         let take = |request: Resources| inventory.take(&request).now_or_never();
         let devices = |held: &Held<'_>| held.variable().map(|(_, devices)| devices);

@@ -13,14 +13,14 @@ use rekindle_apps::ProcessId;
 use rekindle_os::Mapping;
 use tokio::sync::mpsc;
 
-/// Each takes a descriptor. Further bodies are copied.
+/// Each shared buffer uses a file descriptor. Bodies beyond this limit are copied.
 const MAX_SHARED_BUFFERS: usize = 512;
 
-/// A buffer by its worker and that worker's number for it.
+/// Identifies a buffer by its worker and the number that the worker gave it.
 pub(super) type BufferId = (ProcessId, u64);
 
 pub(super) struct SharedBodies {
-    /// By the address of the body.
+    /// The file behind each shared body, keyed by the body's address.
     files: Mutex<HashMap<usize, Arc<OwnedFd>>>,
     released: mpsc::UnboundedSender<BufferId>,
 }
@@ -67,7 +67,7 @@ impl AsRef<[u8]> for Buffer {
 impl Drop for Buffer {
     fn drop(&mut self) {
         self.bodies.files().remove(&self.as_ref().as_ptr().addr());
-        // Without an engine there is no worker either.
+        // The send fails only if the engine is gone, and its workers with it.
         let _ = self.bodies.released.send(self.id);
     }
 }

@@ -21,9 +21,9 @@ use tokio::sync::mpsc;
 use super::shared::SharedBodies;
 
 const READ_BYTES: usize = 64 << 10;
-/// Larger bodies are written from where they are.
+/// Larger bodies are written directly, without a copy into the write buffer.
 const MAX_COPIED_BYTES: usize = 32 << 10;
-/// Descriptors that have arrived before their frames.
+/// The maximum number of descriptors that may arrive before their frames.
 const MAX_EARLY_DESCRIPTORS: usize = 4;
 
 pub(super) enum Outgoing {
@@ -31,7 +31,7 @@ pub(super) enum Outgoing {
     Process(ToProcess),
 }
 
-/// Frames for the process itself.
+/// Frames addressed to the worker process instead of one of its instances.
 #[derive(Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub(super) enum ToProcess {
@@ -39,7 +39,7 @@ pub(super) enum ToProcess {
     Release { buffer: u64, reuse: bool },
 }
 
-/// What this module reads of the frames of the process itself.
+/// The parts of process-level frames that this module reads.
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 enum FromProcess {
@@ -166,7 +166,7 @@ async fn receive(socket: &UnixStream, chunk: &mut [u8], descriptors: &mut VecDeq
     }
 }
 
-/// Returns if the worker stops reading.
+/// Writes outgoing frames to the socket. Returns if the worker stops reading.
 pub(super) async fn write(
     mut socket: WriteHalf<'_>,
     mut outgoing: mpsc::UnboundedReceiver<Outgoing>,
@@ -205,7 +205,7 @@ async fn write_large(socket: &mut WriteHalf<'_>, body: &Bytes, file: Option<Arc<
         let stream: &UnixStream = socket.as_ref();
         while sent < body.len() {
             let transfer = || Ok(rustix::fs::sendfile(stream, &*file, Some(&mut (sent as u64)), body.len() - sent)?);
-            // Where the system does not allow it, the rest is copied.
+            // If the system does not allow the zero-copy transfer, the rest is copied.
             let Ok(count @ 1..) = stream.async_io(Interest::WRITABLE, transfer).await else { break };
             sent += count;
         }

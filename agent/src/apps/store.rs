@@ -1,6 +1,6 @@
-//! Serves the blob store to the leader, which has none, and deletes the values that the leader calls garbage.
+//! Gives the leader access to the blob store, which it cannot reach itself, and deletes the values that the leader identifies as garbage.
 //!
-//! Invariant: a value is deleted only if the leader says so after it was found in the store.
+//! Invariant: a value is deleted only if the leader identifies it as garbage after it was listed in the store.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
@@ -21,12 +21,12 @@ use tonic::{Status, Streaming};
 
 use super::Route;
 
-/// The least time between two collections for running sessions.
+/// The minimum interval between garbage collections for running sessions.
 const COLLECT_INTERVAL: Duration = Duration::from_millis(500);
-/// The least time between two sweeps of the whole store, and what each of its directories adds to that.
+/// The minimum interval between sweeps of the whole store. Each directory in the store lengthens it.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
 const SWEEP_INTERVAL_PER_DIRECTORY: Duration = Duration::from_millis(200);
-/// A sweep at least this often finds what agents left behind when they were killed.
+/// Sweeps run at least this often, to find the blobs that killed agents left behind.
 const MAX_SWEEP_INTERVAL: Duration = Duration::from_hours(1);
 
 type Outgoing = mpsc::Sender<(FromStore, Bytes)>;
@@ -49,7 +49,7 @@ impl Store {
         self.collect.notify_one();
     }
 
-    /// Returns when the stream has ended.
+    /// Serves the leader's requests until the stream ends.
     pub(super) async fn serve(&self, route: Route) -> Result<(), Status> {
         let (outgoing, messages) = mpsc::channel(1);
         let mut client = AppHostsClient::with_interceptor(route.channel, route.credential);
@@ -62,7 +62,7 @@ impl Store {
     }
 
     async fn handle_requests(&self, mut incoming: Streaming<BatchPiece>, outgoing: &Outgoing) -> Result<(), Status> {
-        // The leader limits how many of these there are.
+        // The leader limits the number of requests in flight.
         let mut jobs = JoinSet::new();
         loop {
             let (message, data) = values::receive(&mut incoming).await?;
@@ -123,7 +123,7 @@ async fn answer(outgoing: &Outgoing, request: u64, outcome: Result<Payload, Stri
     drop(outgoing.send((FromStore::Done { request, outcome }, body)).await);
 }
 
-/// What is not deleted now is found by the next sweep.
+/// Logs a failed deletion, which the next sweep retries.
 fn warn<T: Default>(outcome: Result<T, String>) -> T {
     outcome.inspect_err(|error| tracing::warn!(error, "cannot delete obsolete values; will retry")).unwrap_or_default()
 }

@@ -16,10 +16,10 @@ use super::Environment;
 use super::actor::{Actor, Input};
 use super::store::Store;
 
-/// The first finding may have to wait for the installation of dependencies.
+/// How long to wait for a trial's result. The first trial may have to wait for dependencies to be installed.
 const FINDING_TIMEOUT: Duration = Duration::from_mins(10);
 
-/// What the engine of a trial needs.
+/// The dependencies of a trial's engine.
 pub(super) struct Workplace {
     pub(super) host: Host,
     pub(super) environment: Arc<Environment>,
@@ -31,7 +31,7 @@ pub(super) struct Workplace {
 pub(super) struct Trials<'a> {
     workplace: &'a Workplace,
     leader: mpsc::UnboundedSender<ToLeader>,
-    /// Each queue holds as many sessions as clients are waiting for.
+    /// These queues need no bound: each holds only sessions that clients are waiting for.
     queues: BTreeMap<RevisionId, mpsc::UnboundedSender<Box<Assignment>>>,
     engines: JoinSet<()>,
 }
@@ -89,7 +89,7 @@ async fn feed(
     loop {
         tokio::select! {
             Some(assignment) = sessions.recv() => {
-                // A client that asks again gets the finding that is on its way.
+                // A client's retry starts no second trial; it gets the result of the one in flight.
                 if open.insert(assignment.generation) {
                     drop(engine.send(Input::Directives(vec![ToAgent::Trial(assignment)])).await);
                 }

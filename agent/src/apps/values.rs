@@ -1,4 +1,4 @@
-//! Large values at the edges of the engine. A report waits until its large values are in the blob store, and carries references in
+//! Moves large values between the engine and the blob store. A report waits until its large values are stored, and carries references in
 //! their place. A frame with a reference waits until the value is read, and later frames of its instance wait behind it.
 
 use std::collections::{HashMap, HashSet, VecDeque};
@@ -23,10 +23,10 @@ const NO_STORE: &str = "a large value is in a blob store, and the session's agen
 pub(super) struct Values {
     store: Option<Arc<Store>>,
     jobs: JoinSet<Job>,
-    /// By session: the epoch and sequence of its report with large values, and that report once they are stored. The engine repeats a
-    /// report on a new stream, and it has to be the same then.
+    /// By session: the epoch and sequence number of its report with large values, and that report once they are stored. The engine resends
+    /// a report on a new stream, and the resent report must be identical.
     reports: HashMap<Generation, ((Epoch, u64), Option<Report>)>,
-    /// The value of each queue's first frame is being read.
+    /// Frames queued by instance while the value of the first one is being read.
     held: HashMap<InstanceId, (ProcessId, VecDeque<Frame<ToWorker>>)>,
     /// The sessions here that have blobs.
     with_blobs: HashSet<Generation>,
@@ -39,8 +39,8 @@ enum Job {
 
 pub(super) enum Ready {
     Report(Report),
-    /// A report that pauses its session, in the place of one whose values cannot be stored. The engine has to drop the session first,
-    /// or it would take the acknowledgement to be for its own records.
+    /// A report that pauses its session, and replaces one whose values cannot be stored. The engine must drop the session first, or it
+    /// would mistake the acknowledgement for one of its own records.
     Replaced(Report),
     /// If a value could not be read, its frame is left out and the session has to pause.
     Frames {
@@ -56,7 +56,7 @@ impl Values {
         Values { store, jobs, reports, held, with_blobs }
     }
 
-    /// Follows which reports are applied and which sessions leave; either may turn blobs into garbage.
+    /// Tracks which reports are applied and which sessions leave this agent; either may turn blobs into garbage.
     pub(super) fn observe(&mut self, directive: &ToAgent) {
         let session = match directive {
             ToAgent::Assign(assignment) if assignment.has_blobs() => {

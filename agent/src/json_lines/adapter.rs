@@ -23,7 +23,7 @@ use self::steps::Steps;
 
 /// The content type of a checkpoint that is a file: [`Saved`] as a line of JSON, and then the file's content.
 const FILE_CHECKPOINT: &str = "application/x-rekindle-file-checkpoint";
-/// Leaves space for that line.
+/// The maximum size of a checkpoint file, which leaves space in the blob for that line of JSON.
 pub(super) const MAX_FILE_BYTES: u64 = (BLOB_BYTES - VALUE_BYTES) as u64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(super) enum Output {
     End(FromWorker),
 }
 
-/// What a checkpoint holds.
+/// The contents of a checkpoint.
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Saved {
     events: u64,
@@ -48,7 +48,7 @@ struct Saved {
     borders: u64,
     steps: Steps,
     state: Option<Box<RawValue>>,
-    /// Of a stateless role, after its first event: its state in its machine.
+    /// For a stateless role after its first event: the current state of its state machine.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     place: Option<StateId>,
 }
@@ -65,7 +65,7 @@ enum Wait {
     Ended,
 }
 
-/// Frames and lines on their way out.
+/// Frames and lines that wait to be sent.
 #[derive(Debug, Default)]
 struct Outbox {
     outputs: Vec<Output>,
@@ -102,7 +102,7 @@ pub(super) struct Adapter {
     lines: VecDeque<WorkerLine>,
     out: Outbox,
     frames_seen: u64,
-    /// Set if a checkpoint is due: whether the instance stops there.
+    /// `Some` if a checkpoint is due; `true` if the instance stops after that checkpoint.
     due: Option<bool>,
     /// Set when the process has written its last line.
     exit: Option<Result<(), String>>,
@@ -129,7 +129,7 @@ impl Adapter {
         self.lines.is_empty()
     }
 
-    /// Whether the process waits for nothing.
+    /// Whether the process can make progress: it awaits no reply, and none of its lines is queued.
     pub(super) fn can_act(&self) -> bool {
         self.wait == Wait::Nothing && self.lines.is_empty()
     }
@@ -275,7 +275,8 @@ impl Adapter {
         self.spec.roles.get(edge.action.peer.index()).map_or("?", String::as_str)
     }
 
-    /// A stateless role saves its place after each event, so it can resume there. The agent rejects an event that has no edge.
+    /// Counts an event. A stateless role records its machine state after each event, so that it can resume there. The agent rejects an
+    /// event that has no edge.
     fn count_event(&mut self, direction: Direction, peer: &str, label: &str) {
         self.saved.events += 1;
         let is_taken =

@@ -1,4 +1,4 @@
-//! Detects a worker that could act but stays silent.
+//! Detects a stalled worker: one that is not waiting for the agent but writes nothing.
 //!
 //! It counts ticks instead of time, because the adapter is frozen together with its worker while the agent has no lease.
 
@@ -26,7 +26,7 @@ impl Heartbeat {
         Heartbeat { stall, ticks, ticks_left: START_TIMEOUTS * TICKS_PER_TIMEOUT }
     }
 
-    /// Takes in what the worker has written to standard output, and whether it has written to standard error.
+    /// Records the lines that the worker has written to standard output, and whether it has written to standard error.
     pub(super) fn note(&mut self, lines: &[(WorkerLine, usize)], has_logged: bool) {
         let is_beat =
             |(line, _): &(WorkerLine, usize)| self.stall.alive_by_log || !matches!(line, WorkerLine::Log { .. });

@@ -27,7 +27,7 @@ use super::{ToAgent, send_frame};
 use crate::apps::{TAIL_LINES, describe_end, with_tail};
 use crate::log::LogLines;
 
-/// Between SIGTERM and SIGKILL, when a session is cancelled and the role has no `grace`.
+/// The time between SIGTERM and SIGKILL when a session is cancelled and the role has no `grace`.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);
 /// After this long without output, a complete object counts as a line even without its line break.
 const LINE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -109,7 +109,7 @@ struct Process {
     log: LogLines,
     tail: VecDeque<String>,
     status: Option<std::io::Result<ExitStatus>>,
-    /// When its pipes count as closed. Set when it has exited and no line of it waits.
+    /// When the pipes count as closed. Set once the process has exited and none of its lines is queued.
     closes_at: Option<Instant>,
     is_reported: bool,
     heartbeat: Option<Heartbeat>,
@@ -148,7 +148,7 @@ impl Process {
         })
     }
 
-    /// Waits for one thing that the process does, and passes it to the adapter. Loses nothing if it is cancelled.
+    /// Waits for the next output or the exit of the process, and passes it to the adapter. Cancel-safe.
     async fn next(&mut self, adapter: &mut Adapter) -> Vec<Output> {
         if self.status.is_some() && self.stdout.is_none() && self.stderr.is_none() {
             if std::mem::replace(&mut self.is_reported, true) {
@@ -197,7 +197,7 @@ impl Process {
                     return vec![Output::End(crashed(with_tail(cause, std::mem::take(&mut self.tail))))];
                 }
             }
-            // The agent's answer comes first.
+            // Nothing can happen until the agent replies.
             else => std::future::pending().await,
         }
         if let Some(heartbeat) = &mut self.heartbeat {
@@ -230,7 +230,7 @@ impl Process {
             drop(timeout(grace, self.child.wait()).await);
         }
         self.signal(Signal::SIGKILL);
-        // It may have left its group.
+        // The process may have left its process group.
         drop(self.child.kill().await);
     }
 
@@ -240,7 +240,7 @@ impl Process {
     }
 }
 
-/// `None` without a pipe, and no bytes at its end.
+/// Reads from a pipe. Returns `None` if there is no pipe, and an empty vector at end of file.
 async fn read(pipe: &mut Option<impl AsyncRead + Unpin>) -> Option<Vec<u8>> {
     let (pipe, mut bytes) = (pipe.as_mut()?, Vec::with_capacity(64 << 10));
     drop(pipe.read_buf(&mut bytes).await);

@@ -20,7 +20,7 @@ use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 
-/// Frames that wait for the socket, beyond which instances stop reading their processes.
+/// The maximum number of frames queued for the socket. At this limit, instances stop reading from their processes.
 const MAX_QUEUED_FRAMES: usize = 256;
 
 type ToAgent = mpsc::Sender<Frame<FromWorker>>;
@@ -54,7 +54,7 @@ async fn route(mut socket: OwnedReadHalf, spec: Spec, agent: ToAgent) -> io::Res
             for ended in std::iter::from_fn(|| tasks.try_join_next()) {
                 instances.remove(&ended?);
             }
-            // Holds only answers to the instance's own requests.
+            // Needs no bound: it holds only replies to the instance's own requests.
             let (sender, frames) = mpsc::unbounded_channel();
             instances.insert(id, sender);
             tasks.spawn(instance::run(id, spec.clone(), frames, agent.clone()));

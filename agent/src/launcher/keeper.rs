@@ -65,7 +65,7 @@ struct Table {
     /// The queue of the thread that sends orders. It holds at most a few per process, and one lease.
     queue: Option<mpsc::Sender<(Arc<Connection>, Queued)>>,
     lease_is_queued: bool,
-    /// On the keeper's clock, in milliseconds.
+    /// The lease's expiry time on the keeper's clock, in milliseconds.
     lease: watch::Sender<Option<u64>>,
     processes: HashMap<u64, Process>,
     /// Numbers of processes that may still be started, and whether they are to be stopped before that.
@@ -202,7 +202,7 @@ impl Keeper {
         self.table().lease.subscribe()
     }
 
-    /// The lease is over. Should somebody have stopped whoever stops the workers then, they are woken.
+    /// Resumes the guard and the keeper in case they were stopped, so that they can freeze the workers. Called when the lease expires.
     pub(crate) fn wake(&self) {
         let connection = self.table().connection.clone();
         if let Some(connection) = connection {

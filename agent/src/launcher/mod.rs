@@ -33,7 +33,7 @@ pub(crate) struct Launcher {
 
 /// A process to start.
 pub(crate) struct Request {
-    /// The session or app that its record names.
+    /// The session or app under which the process is recorded.
     pub(crate) owner: SessionKey,
     /// Its name in messages.
     pub(crate) name: String,
@@ -73,7 +73,7 @@ impl Launcher {
         self.keeper.watch_lease()
     }
 
-    /// The handle of a process that is yet to start.
+    /// Creates the handle for a process that has not started yet.
     pub(crate) fn handle(&self) -> Handle {
         let (keeper, number) = (self.keeper.clone(), self.keeper.number());
         Handle { keeper, number, adopted: OnceLock::new(), stop_requested: CancellationToken::new() }
@@ -136,7 +136,7 @@ pub(crate) fn input_pipe() -> io::Result<(pipe::Sender, OwnedFd)> {
     Ok((pipe::Sender::from_owned_fd(ours.into())?, theirs.into()))
 }
 
-/// Ends a process, also one that has not started yet. Dropping it leaves the process running.
+/// Stops or kills a process, even one that has not started yet. Dropping the handle leaves the process running.
 #[derive(Debug)]
 pub(crate) struct Handle {
     keeper: Keeper,

@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 
 use rekindle_statemachine::printable;
 
-/// Characters of a name that are logged.
+/// The maximum number of characters of a name that are logged.
 const MAX_NAME_CHARS: usize = 100;
 
 /// The directory in which running workers are recorded. One agent at a time uses it.
@@ -117,7 +117,7 @@ impl WorkerRecords {
         Ok(killed)
     }
 
-    /// Kills what a worker has started outside of its process group.
+    /// Kills a worker's descendants that have left its process group.
     fn kill_daemons(&self, entry: &Entry) {
         let is_taken = Process::find(entry.group).is_some_and(|leader| leader.started != entry.started);
         if entry.boot == self.boot && entry.seal == self.seal(entry) && !is_taken {

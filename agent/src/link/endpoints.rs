@@ -61,7 +61,7 @@ pub(crate) struct Endpoints {
     seeds: Vec<String>,
     /// Tried in every round: the members if their addresses are known to work from here, otherwise the seeds.
     known: Vec<String>,
-    /// The rest of both, tried when no node of `known` answers.
+    /// The remaining members and seeds, tried when no node of `known` responds.
     fallback: Vec<String>,
     dialer: Dialer,
     channels: HashMap<String, Channel>,

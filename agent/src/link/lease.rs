@@ -44,7 +44,7 @@ pub(crate) struct Lease {
     renew_at: Option<Instant>,
     /// When the last message arrived on this stream.
     last_received: Option<Instant>,
-    /// This host's load. Under overload, a late response says nothing about the leader, and reconnecting adds work.
+    /// This host's load. Under overload, a late response does not show that the leader has failed, and reconnecting adds work.
     pub(crate) load: Load,
 }
 

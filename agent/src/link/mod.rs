@@ -64,7 +64,7 @@ pub(crate) struct Link {
     labels: Vec<String>,
     capacity: Option<NonZeroU32>,
     endpoints: Endpoints,
-    /// Used by the agent's other parts; the link tells it the members.
+    /// The client that the agent's other parts use. The link keeps its member list up to date.
     client: Client,
     sessions: Sessions,
     reports: mpsc::Receiver<Report>,
@@ -100,7 +100,7 @@ struct InitialSync {
     settled: bool,
 }
 
-/// What a link needs.
+/// The parameters of a link.
 pub(crate) struct LinkSetup {
     pub(crate) agent: AgentId,
     pub(crate) address: String,
@@ -297,7 +297,7 @@ impl Link {
         self.pending.start_over();
         self.initial_sync = None;
         self.partial.clear();
-        // This agent may have missed the end of its drain. If it is still being drained, the leader says so again.
+        // This agent may have missed the end of its drain. If it is still being drained, the leader resends the directive.
         if self.sessions.mode().draining {
             self.sessions.set_mode(AgentMode { draining: false, ..self.sessions.mode() }).await;
         }

@@ -12,7 +12,7 @@ use rekindle_statemachine::command::AgentReport;
 #[derive(Debug, Default)]
 pub(crate) struct Pending {
     queue: VecDeque<Waiting>,
-    /// How many of them are sent on this stream.
+    /// The number of queued reports that have been sent on the current stream.
     sent: usize,
 }
 

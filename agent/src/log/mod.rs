@@ -65,7 +65,7 @@ pub(crate) struct SessionLogs {
     burst: u64,
     per_second: u64,
     roles: Mutex<HashMap<String, LogRateLimiter>>,
-    /// By role.
+    /// The secrets to redact, by role.
     secrets: Mutex<HashMap<String, Secrets>>,
 }
 

@@ -93,7 +93,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_flood_is_cut_counted_and_its_end_is_kept() {
+    fn excess_lines_are_dropped_and_counted_and_the_last_ones_are_kept() {
         let start = Instant::now();
         let mut limiter = LogRateLimiter::new(10_000, 1_000, start);
         let mut log = Vec::new();

@@ -41,15 +41,15 @@ async fn fails(script: &str, change: impl FnOnce(&mut Plan)) -> (FailureCause, u
     (cause, position, host, leader)
 }
 
-/// Such a worker used to hang the session, waiting for a reply that it could never read.
+/// Such a worker would otherwise hang the session, waiting for a reply that it can never read.
 #[tokio::test]
-async fn a_worker_that_asks_and_closes_its_input_has_failed() {
+async fn a_worker_that_sends_a_request_and_closes_its_input_has_failed() {
     let (cause, ..) = fails("exec 0<&-; echo '{\"type\":\"border\"}'; exec sleep 1000", |_| {}).await;
     assert!(matches!(&cause, FailureCause::Violation { got, .. } if got == "end of input"), "{cause:?}");
 }
 
 #[tokio::test]
-async fn what_a_worker_wrote_before_it_died_counts() {
+async fn lines_written_before_a_worker_died_are_processed() {
     let script = r#"
 echo '{"type":"send","to":"B","label":"ping"}'
 echo '{"type":"receive"}'
@@ -69,7 +69,7 @@ kill -9 $$
 }
 
 #[tokio::test]
-async fn a_worker_that_closes_its_output_and_lives_on_has_failed() {
+async fn a_worker_that_closes_its_output_and_keeps_running_has_failed() {
     let script = "echo '{\"type\":\"send\",\"to\":\"B\",\"label\":\"ping\"}'; exec >&-; read never";
     let (cause, position, host, _leader) = fails(script, |_| {}).await;
     let FailureCause::Violation { expected, got, .. } = cause else { panic!("{cause:?}") };
@@ -88,7 +88,7 @@ async fn a_worker_that_is_done_may_close_its_output_before_it_exits() {
 }
 
 #[tokio::test]
-async fn what_a_worker_wrote_is_reported_without_control_characters() {
+async fn worker_output_is_reported_without_control_characters() {
     let script = "printf '\\0332Jhe\\007llo\\n'";
     let (.., host, _leader) = fails(script, |_| {}).await;
     assert_eq!(host.logged("on standard output").await, r"A: on standard output: \u{1b}2Jhe\u{7}llo");
@@ -118,7 +118,7 @@ async fn a_worker_that_did_all_its_events_is_done_and_its_exit_is_reported() {
 }
 
 #[tokio::test]
-async fn all_that_a_worker_started_dies_with_it() {
+async fn all_descendants_of_a_worker_die_with_it() {
     let script = r#"
 sleep 1000 &
 echo "child $!" >&2
@@ -208,7 +208,7 @@ fn silent(timeout_ms: u64) -> FailureCause {
 }
 
 #[tokio::test]
-async fn a_worker_that_says_that_it_is_alive_is_not_stuck() {
+async fn a_worker_that_sends_heartbeats_is_not_stuck() {
     for sign in [r#"{"type":"alive"}"#, r#"{"type":"log","text":"token"}"#] {
         let leader = Leader::start(1, LEASE).await;
         let host = Host::start(&leader, "one").await;
@@ -319,7 +319,7 @@ async fn cannot_start(leader: &Leader, wanted: RoleId) -> String {
 }
 
 #[tokio::test]
-async fn an_injected_crash_happens_at_its_event_and_the_hook_knows_before() {
+async fn an_injected_crash_happens_at_its_event_and_the_hook_is_called_first() {
     let leader = Leader::start(3, LEASE).await;
     let fault = CrashAt { session: None, role: "B".to_owned(), events: 3 };
     let host = Host::with("one", &[&leader.address], folder(), |config| config.faults.push(fault)).await;

@@ -85,7 +85,7 @@ async fn a_superseded_agent_exits() {
 }
 
 #[tokio::test]
-async fn an_agent_says_which_lease_its_process_held() {
+async fn an_agent_reports_which_lease_its_process_held() {
     let leader = Leader::start(1, LEASE).await;
     let host = Host::start(&leader, "one").await;
     let first = leader.hello("one", 0).await;

@@ -1,4 +1,4 @@
-//! Hand-written recovery directives.
+//! Builds recovery directives for tests.
 
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;

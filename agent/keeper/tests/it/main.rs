@@ -92,7 +92,7 @@ fn until(what: &str, mut holds: impl FnMut() -> bool) {
 const DAEMON: &str = "(setsid sleep 1000 & echo $!) ; echo $$; exec sleep 1000";
 
 #[test]
-fn a_unit_ends_with_all_that_it_started() {
+fn a_unit_ends_with_all_its_descendants() {
     let keeper = keeper();
     let mut output = start(&keeper, 1, "(setsid sleep 1000 & echo $!); read line; exit 3");
     let daemon = pid(&mut output);
@@ -115,7 +115,7 @@ fn without_groups_a_daemon_that_has_cleared_its_environment_ends_with_its_own_un
     until("it to be asked to end", || !is_alive(second));
 }
 
-/// As after `su`, which resets resource limits.
+/// The daemon's resource limits do not identify its worker, as after `su`, which resets them.
 #[test]
 fn without_cgroups_an_unattributable_daemon_ends_with_the_last_unit_that_may_own_it() {
     let keeper = keeper_without_groups();
@@ -198,7 +198,7 @@ fn limits_are_enforced_or_reported_as_unsupported() {
 }
 
 #[test]
-fn what_a_killed_keeper_and_its_guard_left_is_ended_by_the_next() {
+fn the_next_keeper_kills_the_leftovers_of_a_killed_keeper_and_guard() {
     let connection = keeper();
     let mut output = start(&connection, 1, DAEMON);
     let (daemon, worker) = (pid(&mut output), pid(&mut output));

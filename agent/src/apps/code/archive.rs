@@ -43,11 +43,11 @@ fn entries<R: Read>(
         }
         visit(path, &mut entry)?;
     }
-    // Reaches the checksum at the end.
+    // Read to the end, so that the gzip checksum is verified.
     io::copy(&mut archive.into_inner().take(1 << 20), &mut io::sink()).map(drop)
 }
 
-/// Also writes an index of the files' hashes beside the directory.
+/// Unpacks a bundle into `directory`, and writes an index of the files' hashes beside it.
 pub(super) fn unpack(bundle: impl Read, directory: &Path) -> io::Result<()> {
     let mut index: Index = Vec::new();
     entries(bundle, |path, entry| {
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bundle_that_leaves_its_directory_is_refused_with_the_entry() {
+    fn an_entry_outside_the_directory_is_rejected_and_named() {
         let root = tempfile::tempdir().expect("a directory");
         let directory = root.path().join("code");
         fs::create_dir(&directory).expect("writable");

@@ -11,14 +11,14 @@ use rekindle_statemachine::spec::ProcessLimits;
 use super::Launch;
 
 const RELAY: &str = include_str!("relay.py");
-/// In the agent's environment: further flags for `docker run`, such as `--gpus=all` or `--env-file=FILE`.
+/// The agent's environment variable with extra flags for `docker run`, such as `--gpus=all` or `--env-file=FILE`.
 const FLAGS_VARIABLE: &str = "REKINDLE_CONTAINER_FLAGS";
 const CODE_MOUNT: &str = "/rekindle/app";
 const PACKAGE_MOUNT: &str = "/rekindle/python";
 const LEASE_MOUNT: &str = "/rekindle/lease";
 
-/// Moves a launch into a container. `root` contains its directory, `package` is the directory of the carried Python package, and
-/// `lease` the agent's lease file.
+/// Wraps a launch in `docker run`. `root` contains the launch's working directory, `package` is the directory of the embedded Python
+/// package, and `lease` is the agent's lease file.
 pub(super) fn wrap(launch: Launch, image: &str, root: &Path, package: &Path, lease: &Path) -> io::Result<Launch> {
     let docker = SearchPath::new(Path::new("/"), std::env::var_os("PATH").as_deref()).find("docker");
     let docker = docker
@@ -39,9 +39,9 @@ pub(super) fn wrap(launch: Launch, image: &str, root: &Path, package: &Path, lea
         format!("--volume={}:{LEASE_MOUNT}:ro", lease.display()),
         format!("--volume={}:{PACKAGE_MOUNT}:ro", package.display()),
         format!("--workdir={}", mounted(&launch.directory)),
-        // Descriptors do not cross the relay.
+        // File descriptors cannot be passed through the container's relay.
         "--env=REKINDLE_SHARED_MEMORY=0".to_owned(),
-        // Without a value, it is that of the `docker` process, which the agent sets when it assigns GPUs.
+        // Docker copies the value from its own environment, where the agent sets it when it assigns GPUs.
         "--env=CUDA_VISIBLE_DEVICES".to_owned(),
     ]);
     command.extend(launch.environment.iter().map(|(name, value)| format!("--env={name}={value}")));

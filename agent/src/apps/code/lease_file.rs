@@ -18,9 +18,9 @@ pub(super) struct LeaseFile {
 }
 
 impl LeaseFile {
-    /// A thread keeps the file current until the keeper is gone.
+    /// Creates the file, and spawns a thread that updates it until the keeper is gone.
     pub(super) fn create(cache: &Cache, mut lease: watch::Receiver<Option<u64>>) -> io::Result<Self> {
-        // Each run of the agent has its own, so that a container of an earlier run never resumes.
+        // Each run of the agent has its own file, so that a container of an earlier run never resumes.
         let entry = cache.entry(("leases", &format!("{:016x}", rand::random::<u64>())), |_| true, |_, _| Ok(()))?;
         let path = entry.path().join("lease");
         let file = File::create(&path)?;

@@ -30,7 +30,7 @@ pub(super) struct Site(Arc<Mutex<SiteState>>);
 
 #[derive(Default)]
 struct SiteState {
-    /// The epoch of the home agent that they obey.
+    /// The epoch of the home agent that currently controls the workers.
     owner: Option<u64>,
     custody: Custody,
     /// Dropping a sender kills its worker.
@@ -39,7 +39,7 @@ struct SiteState {
 
 /// One stream of a home agent.
 pub(super) struct Link {
-    /// 0 if the worker ends with the stream.
+    /// The home agent's epoch, or 0 if the worker cannot be taken over and ends with the stream.
     pub(super) epoch: u64,
     pub(super) inputs: Streaming<WorkerInput>,
     pub(super) outputs: mpsc::Sender<worker_output::Kind>,
@@ -95,16 +95,16 @@ pub(super) struct Relay {
     forwarder: Forwarder,
 }
 
-/// From the home agent to the worker.
+/// Passes frames from the home agent to the worker.
 struct Feeder {
     site: Site,
     id: WorkerId,
-    /// `None` once it is killed.
+    /// `None` once the worker has been killed.
     process: Option<Process>,
     released: mpsc::UnboundedReceiver<BufferId>,
 }
 
-/// From the worker to the home agent.
+/// Passes events from the worker to the home agent.
 struct Forwarder {
     site: Site,
     id: WorkerId,
@@ -125,7 +125,7 @@ impl Relay {
         Relay { feeder, forwarder: Forwarder { site, id, events, held: None, pid: None, is_measured } }
     }
 
-    /// Holds `running` until the worker has exited.
+    /// Relays frames in both directions, and holds `running` until the worker has exited.
     pub(super) async fn run(
         mut self,
         (first, links): (Link, mpsc::Receiver<Link>),

@@ -1,4 +1,5 @@
-//! The steps of a JSON-lines worker. A worker looks a step up by its key, while the journal has it at a place among the role's events.
+//! The steps of a JSON-lines worker. A worker looks a step up by its key, while the journal records it at a position among the role's
+//! events.
 //!
 //! Replay skips the body of a finished step, so nothing that the journal records may happen inside one. An idempotent step inside
 //! another is therefore recorded as part of the outer one's outcome. No line can make a worker repeat an exception, so an abandoned
@@ -20,7 +21,7 @@ use super::Outbox;
 /// The libraries' compensation journal begins with this step. It probes for results, which replay cannot repeat.
 const COMPENSATION_KEY: &str = "undoable 1";
 
-/// By key. The outcome of a step is its own result and those of the steps inside it.
+/// Step results by key. The outcome of a step is its own result and those of the steps inside it.
 type Results = BTreeMap<String, Box<RawValue>>;
 
 /// The step state, which a checkpoint stores in serialised form.
@@ -28,7 +29,7 @@ type Results = BTreeMap<String, Box<RawValue>>;
 pub(super) struct Steps {
     /// Counts the borders and checkpoints that followed a step. A worker that resumes may repeat its border, which does not count.
     round: u64,
-    /// Branches that the runtime has taken. The rounds that they ended have used the keys of the next one.
+    /// The number of branches that the runtime has taken. A round that ended with such a branch has already used the next round's keys.
     taken: u64,
     /// The results of the steps before the first border or checkpoint, which a resumed worker reaches again.
     first: Option<Results>,
@@ -58,7 +59,7 @@ enum Stage {
 }
 
 impl Steps {
-    /// Whether an outcome is on its way to the log.
+    /// Whether a step's outcome is being written to the log.
     pub(super) fn is_recording(&self) -> bool {
         self.open.as_ref().is_some_and(|open| open.stage == Stage::Recording)
     }
@@ -90,7 +91,7 @@ impl Steps {
         })
     }
 
-    /// Returns whether the agent has to answer.
+    /// Begins a step. Returns whether the worker has to wait for the agent's reply.
     pub(super) fn begin(&mut self, key: String, idempotent: bool, out: &mut Outbox) -> Result<bool, String> {
         if key == COMPENSATION_KEY {
             return Err("uses `undo`, which an app never calls; remove it".to_owned());
@@ -118,7 +119,7 @@ impl Steps {
                 compensates: None,
                 grace_ms: None,
                 timeout_ms: None,
-                // A worker's key names the whole call.
+                // The key alone identifies the call, so the digest is empty.
                 call: Some(Box::new(CallInfo { digest: Some(String::new()), idempotent, compensable: false })),
                 preview: None,
                 limit: None,
@@ -129,7 +130,7 @@ impl Steps {
         Ok(true)
     }
 
-    /// The agent lets the step run.
+    /// Called when the agent permits the step to run.
     pub(super) fn run(&mut self, unknown: bool, out: &mut Outbox) {
         if let Some(open) = &mut self.open {
             open.stage = Stage::Running;
@@ -142,7 +143,7 @@ impl Steps {
         self.open.iter_mut().filter(|open| open.key == key).for_each(|open| open.stage = Stage::Abandoned);
     }
 
-    /// Returns whether the agent has to answer.
+    /// Records a step's result. Returns whether the worker has to wait for the agent's reply.
     pub(super) fn complete(&mut self, key: &str, result: Box<RawValue>, out: &mut Outbox) -> Result<bool, String> {
         let not_begun = || format!("wrote a result for step `{}`, which it had not begun", shown(key));
         let open = self.open.as_mut().ok_or_else(not_begun)?;
@@ -158,7 +159,7 @@ impl Steps {
         Ok(true)
     }
 
-    /// The step's outcome is durable: the one that this instance has reported, or an earlier one's.
+    /// Called when the step's outcome is durable, whether this instance or an earlier one reported it.
     pub(super) fn conclude(&mut self, outcome: &RawValue, out: &mut Outbox) -> Result<(), String> {
         let Some(Open { key, stage, .. }) = &self.open.take() else { return Ok(()) };
         let results: Results =
