@@ -12,7 +12,7 @@ const FILES: [&str; 6] = [
     "proto/rekindle/v1/identity.proto",
 ];
 
-/// Log entries, snapshots and messages of workers: shared, not copied, on their way to the wire.
+/// Fields for log entries, snapshots and worker messages. They are generated as `Bytes`, so sending them does not copy them.
 const SHARED_BYTES: [&str; 9] = [
     ".rekindle.v1.BatchPiece",
     ".rekindle.v1.Payload",
@@ -25,7 +25,7 @@ const SHARED_BYTES: [&str; 9] = [
     ".rekindle.v1.WorkerOutput",
 ];
 
-/// Many times the size of the other commands of a stream.
+/// Boxed, because it is many times the size of the other commands of a stream.
 const LARGE_COMMAND: &str = ".rekindle.v1.CommandRequest.command.start_session";
 
 fn main() -> Result<(), Box<dyn Error>> {

@@ -9,7 +9,7 @@ use crate::v1::BatchPiece;
 
 const BATCH: Format = Format::wire("batch of application messages", 1);
 const CHUNK_BYTES: usize = 1 << 20;
-/// Above what the limits of a session allow an assignment to be.
+/// Larger than any assignment that the session limits allow.
 const MAX_BATCH_BYTES: usize = 1 << 31;
 
 pub fn split<T: Serialize>(messages: &[T]) -> Vec<BatchPiece> {
@@ -25,7 +25,7 @@ pub struct Assembler {
 }
 
 impl Assembler {
-    /// Returns the batch with its last piece.
+    /// Adds a piece, and returns the batch if that was its last piece.
     pub fn add<T: DeserializeOwned>(&mut self, piece: &BatchPiece) -> Result<Option<Vec<T>>, Status> {
         if self.begun.len() + piece.data.len() > MAX_BATCH_BYTES {
             return Err(Status::invalid_argument(format!("a batch exceeds {MAX_BATCH_BYTES} bytes")));

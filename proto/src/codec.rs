@@ -10,7 +10,7 @@ use tonic::codec::BufferSettings;
 use tonic_prost::{ProstCodec, ProstDecoder, ProstEncoder};
 
 const INITIAL_BUFFER_BYTES: usize = 512;
-/// Messages of a stream that are ready together are handed to the connection once they have so many bytes.
+/// Stream messages that are ready together are flushed to the connection once they reach this size.
 const BATCH_BYTES: usize = 32 << 10;
 
 /// Writes `T` and reads `U`.

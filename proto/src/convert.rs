@@ -1,5 +1,5 @@
-//! Between wire and domain: requests become commands, state becomes views, causes become sentences, values of closed sets
-//! become numbers and are read back, saved sessions become messages and are read back.
+//! Conversions between wire and domain types: requests to commands, state to views, failure causes to sentences, and enums and saved
+//! sessions in both directions.
 
 pub mod apps;
 pub mod cause;

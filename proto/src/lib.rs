@@ -1,10 +1,10 @@
-//! The wire: generated messages and services, conversions between wire and domain, errors and statuses.
+//! The wire protocol: generated messages and services, conversions to and from domain types, and errors.
 //!
-//! * [`v1`]: what is generated from `proto/rekindle/v1`.
-//! * [`codec`]: how its messages are written and read.
+//! * [`v1`]: the code generated from `proto/rekindle/v1`.
+//! * [`codec`]: the gRPC codec for its messages.
 //! * [`convert`]: requests to commands, state to views.
 //! * [`payload`]: the state machine's own values inside `bytes` fields.
-//! * [`status`]: refusals as gRPC statuses, and back.
+//! * [`status`]: request errors as gRPC statuses, and back.
 
 pub mod batches;
 pub mod codec;
@@ -18,6 +18,6 @@ pub mod values;
 pub mod v1 {
     tonic::include_proto!("rekindle.v1");
 
-    /// All of it as a `google.protobuf.FileDescriptorSet`, with its comments.
+    /// The encoded `google.protobuf.FileDescriptorSet` of this package, including comments.
     pub const DESCRIPTORS: &[u8] = tonic::include_file_descriptor_set!("descriptors");
 }

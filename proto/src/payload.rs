@@ -1,6 +1,6 @@
-//! Values of the state machine inside `bytes` fields, and what nodes store: one version byte, then the value in postcard.
+//! The encoding of state machine values in `bytes` fields and in a node's files: one version byte, then the value in postcard.
 //!
-//! Both ends are this program, but not always of the same release: another version is refused by name, never guessed at.
+//! The writer and the reader may be different releases. The reader rejects any other version with an error that names it.
 
 use std::num::NonZeroU64;
 
@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 
 use crate::v1;
 
-/// One encoding, with a version of its own: to change one is not to make the others unreadable.
+/// An encoding with its own version, so that changing one format leaves the others readable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Format {
     what: &'static str,
@@ -24,11 +24,11 @@ pub struct Format {
 /// Where a format is used, which decides the remedy for a version mismatch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Medium {
-    /// Between two processes that run now.
+    /// Between two running processes.
     Wire,
-    /// In a data folder.
+    /// In a data directory.
     Disk,
-    /// In a file that people keep.
+    /// In a file that users keep.
     File,
 }
 
@@ -46,32 +46,32 @@ impl Medium {
 pub const COMMAND: Format = Format::wire("command", 4);
 /// Replies to agents, in `AgentReply.reply`.
 pub const REPLY: Format = Format::wire("reply", 2);
-/// Orders to agents, in `AgentOrder.order`.
+/// Directives to agents, in `AgentOrder.order`.
 pub const ORDER: Format = Format::wire("order", 5);
 
-/// Why bytes are not a value of this build.
+/// Why bytes could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PayloadError {
-    /// Not even a version.
+    /// The input is empty, without even a version byte.
     #[error("the {what} is empty")]
     Empty {
-        /// What should have been there.
+        /// The name of the expected format.
         what: &'static str,
     },
-    /// From another release.
+    /// Written by another release.
     #[error("the {} has format version {found}, this build reads version {}: {}", .format.what, .format.version, .format.medium.remedy())]
     Version {
-        /// What should have been there.
+        /// The expected format.
         format: Format,
         /// The version found.
         found: u8,
     },
-    /// The right version, but no value of it.
+    /// The version matches, but the value does not decode.
     #[error("the {what} is malformed: {reason}")]
     Malformed {
-        /// What should have been there.
+        /// The name of the expected format.
         what: &'static str,
-        /// What the decoder said.
+        /// The decoder's error.
         reason: String,
     },
 }
@@ -82,12 +82,12 @@ impl Format {
         Format { what, version, medium: Medium::Wire }
     }
 
-    /// A format in data folders; `what` names its values in errors.
+    /// A format in data directories; `what` names its values in errors.
     pub const fn disk(what: &'static str, version: u8) -> Self {
         Format { what, version, medium: Medium::Disk }
     }
 
-    /// A format of files that people keep; `what` names its values in errors.
+    /// A format of files that users keep; `what` names its values in errors.
     pub const fn file(what: &'static str, version: u8) -> Self {
         Format { what, version, medium: Medium::File }
     }
@@ -105,7 +105,7 @@ impl Format {
         postcard::to_extend(value, vec![self.version]).expect("a derived value of known lengths always encodes")
     }
 
-    /// The value behind the version byte.
+    /// Checks the version byte, and decodes the value that follows.
     pub fn decode<T: DeserializeOwned>(self, bytes: &[u8]) -> Result<T, PayloadError> {
         let what = self.what;
         let (&found, rest) = bytes.split_first().ok_or(PayloadError::Empty { what })?;
@@ -122,7 +122,7 @@ impl Format {
     }
 }
 
-/// For `AgentCommand.command`.
+/// Encodes `AgentCommand.command`.
 pub fn encode_command(command: &Command) -> Vec<u8> {
     COMMAND.encode(command)
 }
@@ -132,22 +132,22 @@ pub fn encode_report(report: &AgentReport) -> Vec<u8> {
     COMMAND.encode(report)
 }
 
-/// Of `AgentCommand.command`.
+/// Decodes `AgentCommand.command`.
 pub fn decode_command(bytes: &[u8]) -> Result<Command, PayloadError> {
     COMMAND.decode(bytes)
 }
 
-/// For `AgentReply.reply`.
+/// Encodes `AgentReply.reply`.
 pub fn encode_reply(reply: &Reply) -> Vec<u8> {
     REPLY.encode(reply)
 }
 
-/// Of `AgentReply.reply`.
+/// Decodes `AgentReply.reply`.
 pub fn decode_reply(bytes: &[u8]) -> Result<Reply, PayloadError> {
     REPLY.decode(bytes)
 }
 
-/// An order as it is sent.
+/// Encodes a directive for the wire.
 pub fn encode_order(order: &Order) -> v1::AgentOrder {
     let mut lost = Vec::new();
     if let Goal::Restore(restore) = &order.goal {
@@ -159,7 +159,7 @@ pub fn encode_order(order: &Order) -> v1::AgentOrder {
     v1::AgentOrder { order: ORDER.encode(order), lost, level: order.level.0, save_every }
 }
 
-/// An order that was sent, with all its pieces.
+/// Decodes a directive whose pieces have all been received and joined.
 pub fn decode_order(sent: &v1::AgentOrder) -> Result<Order, PayloadError> {
     let mut order: Order = ORDER.decode(&sent.order)?;
     (order.level, order.save_every) = (Level(sent.level).max(Level::FIRST), NonZeroU64::new(sent.save_every));
@@ -188,7 +188,7 @@ mod tests {
     use rekindle_statemachine::ids::{AgentId, AgentInstance, Epoch, Generation, SessionId};
 
     #[test]
-    fn values_come_back() {
+    fn values_round_trip() {
         let command = Command::ExpireAgent { agent: AgentId("west".into()), instance: AgentInstance(7) };
         assert_eq!(decode_command(&encode_command(&command)), Ok(command));
         assert_eq!(decode_reply(&encode_reply(&Reply::Done)), Ok(Reply::Done));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn other_versions_and_garbage_are_refused_by_name() {
+    fn errors_for_other_versions_and_garbage_name_the_format() {
         let mut bytes = encode_reply(&Reply::Done);
         assert_eq!(decode_reply(&[]), Err(PayloadError::Empty { what: "reply" }));
         bytes.push(0);

@@ -1,8 +1,8 @@
-//! Refusals: as gRPC statuses with `google.rpc` details, and read back from them.
+//! Converts request errors to and from gRPC statuses with `google.rpc` details.
 //!
 //! Invariants
-//! * every refusal carries `google.rpc.ErrorInfo` of domain [`DOMAIN`]; a status without it comes from the transport;
-//! * whatever may succeed later carries `google.rpc.RetryInfo`.
+//! * every error carries `google.rpc.ErrorInfo` of domain [`DOMAIN`]; a status without it comes from the transport;
+//! * every retryable error carries `google.rpc.RetryInfo`.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -20,19 +20,19 @@ use crate::v1;
 pub const DOMAIN: &str = "rekindle";
 /// Reason: the cluster requires authentication, and the request has no valid credential.
 pub const UNAUTHENTICATED: &str = "UNAUTHENTICATED";
-/// Reason: the token that was shown is for something else.
+/// Reason: the token does not permit the request.
 pub const FORBIDDEN: &str = "FORBIDDEN";
-/// Reason: this node does not lead.
+/// Reason: this node is not the leader.
 pub const NOT_LEADER: &str = "NOT_LEADER";
 /// Reason: the request may or may not have been carried out.
 pub const OUTCOME_UNKNOWN: &str = "OUTCOME_UNKNOWN";
-/// Reason: there is no room on the node's disk.
+/// Reason: the node's disk is full.
 pub const DISK_FULL: &str = "DISK_FULL";
-/// Reason: the node has as much to do as it takes on.
+/// Reason: the node is overloaded.
 pub const OVERLOADED: &str = "OVERLOADED";
-/// Reason: a token has asked for more than its share.
+/// Reason: the token has exceeded its rate limit.
 pub const RATE_LIMITED: &str = "RATE_LIMITED";
-/// Reason: a watch asks for events that are forgotten.
+/// Reason: a watch asks for events that have been compacted.
 pub const COMPACTED: &str = "COMPACTED";
 /// Reason: the history of finished sessions has reached its budget.
 pub const HISTORY_FULL: &str = "HISTORY_FULL";
@@ -40,7 +40,7 @@ pub const HISTORY_FULL: &str = "HISTORY_FULL";
 pub const NO_BLOB_STORE: &str = "NO_BLOB_STORE";
 /// Reason: the blob store cannot take or return a large value.
 pub const VALUE_UNAVAILABLE: &str = "VALUE_UNAVAILABLE";
-/// Metadata of an answer that comes from the log: the index of its entry.
+/// The metadata key with the index of the log entry that produced a response.
 pub const REVISION: &str = "rekindle-revision";
 
 /// Maximum length of the message of a rejected request.
@@ -55,59 +55,59 @@ const OVERLOADED_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Where the leader is.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderHint {
-    /// Its id.
+    /// The leader's node id.
     pub id: NodeId,
     /// `host:port`.
     pub endpoint: String,
 }
 
-/// Why a node did not do what it was asked to.
+/// Why a node did not carry out a request.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// Committed and refused; final.
+    /// Committed to the log and rejected by the state machine; final.
     #[error("{0}")]
     Rejected(#[from] Rejection),
     /// Not well-formed, so never proposed; final.
     #[error("{message}")]
     Invalid {
-        /// Code, in capitals.
+        /// The error code, in upper case.
         reason: &'static str,
-        /// What is wrong, for people.
+        /// A human-readable description.
         message: String,
     },
-    /// Not possible as things stand, so never proposed; final.
+    /// A precondition does not hold, so never proposed; final.
     #[error("{message}")]
     Unfit {
-        /// Code, in capitals.
+        /// The error code, in upper case.
         reason: &'static str,
-        /// What stands in the way, for people.
+        /// A human-readable description.
         message: String,
     },
-    /// Nobody who has shown that the cluster is to answer; final.
+    /// The request has no valid credential; final.
     #[error("{message}")]
     Unauthenticated {
-        /// What is missing, for people.
+        /// A human-readable description.
         message: String,
     },
-    /// From somebody who may do other things; final.
+    /// The client is authenticated but lacks permission; final.
     #[error("{message}")]
     Forbidden {
-        /// What is missing, for people.
+        /// A human-readable description.
         message: String,
     },
-    /// Not proposed here.
+    /// Not proposed: this node is not the leader.
     #[error("this node does not lead the cluster: {}", hint(.leader.as_ref()))]
     NotLeader {
-        /// Where it should go, if known.
+        /// The leader, if known.
         leader: Option<LeaderHint>,
     },
-    /// May still be carried out; only the same request id asks safely again.
+    /// The request may still take effect. A retry is safe only with the same request id.
     #[error("the outcome is not known: {message}; retry with the same request id")]
     OutcomeUnknown {
-        /// What happened.
+        /// A human-readable description.
         message: String,
     },
-    /// Not proposed: there is no room on the node's disk.
+    /// Not proposed: the node's disk is full.
     #[error("the disk of this node is nearly full: {free} bytes are free, and it accepts writes again at {needed}")]
     DiskFull {
         /// Bytes that are free.
@@ -118,17 +118,17 @@ pub enum RequestError {
     /// Not proposed: a queue is full.
     #[error("this node is busy: {what}")]
     Overloaded {
-        /// What is full.
+        /// The name of the queue.
         what: String,
     },
-    /// Not looked at: a token has asked for too much.
+    /// Not processed: the token has exceeded its rate limit.
     #[error(
         "token `{token}` makes more than {per_second} requests a second\nhint: --token-rate of the nodes allows more"
     )]
     RateLimited {
-        /// Its name.
+        /// The token's name.
         token: String,
-        /// What it may.
+        /// The allowed requests per second.
         per_second: u32,
     },
 }
@@ -141,7 +141,7 @@ fn hint(leader: Option<&LeaderHint>) -> String {
 }
 
 impl RequestError {
-    /// A request that is wrong in itself.
+    /// The error for a malformed request.
     pub fn invalid(message: impl Into<String>) -> Self {
         RequestError::Invalid { reason: "INVALID", message: message.into() }
     }
@@ -198,17 +198,17 @@ impl RequestError {
         }
     }
 
-    /// What is wrong, fit to be shown: it may repeat names that anybody sent, of any length and with any characters.
+    /// The error message, escaped and truncated: it may quote client-supplied names of any length and with any characters.
     fn message(&self) -> String {
         let longest = match self {
-            // Findings of the front end, which bounds them itself.
+            // Compiler diagnostics, which the compiler already limits in length.
             RequestError::Invalid { reason: "PROTOCOL", .. } => usize::MAX,
             _ => MAX_MESSAGE_CHARS,
         };
         printable::lines(&self.to_string(), longest)
     }
 
-    /// The same, for one request of a stream.
+    /// The error as the response to one request of a stream.
     pub fn to_refusal(&self) -> v1::Refusal {
         v1::Refusal {
             grpc_code: self.code() as i32,
@@ -284,49 +284,49 @@ pub fn rejection_code(rejection: &Rejection) -> (Code, &'static str) {
     }
 }
 
-/// The reason of a refusal to start a session whose name another one had that has ended.
+/// Reason: the name of the new session belongs to a session that has ended.
 pub const NAME_TAKEN: &str = "NAME_TAKEN";
-/// Reason of the refusal to start a session while another one of that name runs.
+/// Reason: a running session has the name of the new one.
 pub const SESSION_EXISTS: &str = "SESSION_EXISTS";
-/// Reason of a refusal that holds until a recovery is over.
+/// Reason: the request is rejected until the session's recovery has finished.
 pub const RECOVERING: &str = "RECOVERING";
-/// The reason of a refusal that no node of ours wrote.
+/// Reason: the error comes from the transport or a gRPC library, and not from a node.
 pub const FOREIGN_REFUSAL: &str = "TRANSPORT";
 
-/// What a failed call means to whoever made it.
+/// How a client should handle a failed call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// Final: asking again does not help.
+    /// Final: a retry does not help.
     Refused {
         /// gRPC code.
         code: Code,
-        /// Code of the refusal, in capitals.
+        /// The error code, in upper case.
         reason: String,
-        /// For people.
+        /// A human-readable description.
         message: String,
     },
-    /// Nothing was done; ask the leader.
+    /// The request had no effect; retry at the leader.
     NotLeader {
         /// `host:port`, if known.
         endpoint: Option<String>,
-        /// Not before then.
+        /// The minimum delay before a retry.
         retry_after: Duration,
     },
-    /// Nothing was done; ask later.
+    /// The request had no effect; retry later.
     Overloaded {
-        /// Code of the refusal, in capitals.
+        /// The error code, in upper case.
         reason: String,
-        /// Not before then.
+        /// The minimum delay before a retry.
         retry_after: Duration,
     },
-    /// It may have been done, or may yet be: the answer or the connection was lost.
+    /// The request may have taken effect, or may still do so: the response or the connection was lost.
     Unknown {
-        /// Not before then.
+        /// The minimum delay before a retry.
         retry_after: Duration,
     },
 }
 
-/// Reads a status.
+/// Classifies the status of a failed call.
 pub fn verdict(status: &Status) -> Verdict {
     let details = status.get_error_details();
     let retry_after = details.retry_info().and_then(|info| info.retry_delay).unwrap_or_default();
@@ -346,7 +346,7 @@ pub fn verdict(status: &Status) -> Verdict {
     }
 }
 
-/// A status that no node of ours wrote: the transport's, or a gRPC library's.
+/// Classifies a status that comes from the transport or a gRPC library, and not from a node.
 fn foreign(status: &Status, retry_after: Duration) -> Verdict {
     match status.code() {
         Code::Unimplemented
@@ -368,7 +368,7 @@ mod tests {
     use rekindle_statemachine::ids::SessionId;
 
     #[test]
-    fn a_refusal_comes_back_as_itself() {
+    fn a_refusal_round_trips_through_a_status() {
         let status = Status::from(RequestError::from(Rejection::UnknownSession(SessionId("s1".into()))));
         assert_eq!(
             verdict(&status),
@@ -381,7 +381,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_is_named() {
+    fn a_not_leader_error_names_the_leader() {
         let leader = Some(LeaderHint { id: NodeId(2), endpoint: "10.0.0.2:7001".into() });
         let error = RequestError::NotLeader { leader };
         assert_eq!(error.to_refusal().leader_endpoint, "10.0.0.2:7001");
@@ -394,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_connection_leaves_the_outcome_open() {
+    fn a_lost_connection_has_an_unknown_outcome() {
         let lost = Verdict::Unknown { retry_after: Duration::ZERO };
         assert_eq!(verdict(&Status::unavailable("broken pipe")), lost);
         assert_eq!(verdict(&Status::cancelled("Timeout expired")), lost);

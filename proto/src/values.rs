@@ -18,7 +18,7 @@ pub const MAX_NAMES_PER_MESSAGE: usize = 16_384;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ToStore {
-    /// With the value as the body.
+    /// Stores the value in the message's body.
     Save {
         request: u64,
         name: Name,
@@ -36,7 +36,7 @@ pub enum ToStore {
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum FromStore {
-    /// The content type of the body, which is the reference for `Save` and the value for `Load`.
+    /// On success, `outcome` is the content type of the body. The body is the reference for `Save` and the value for `Load`.
     Done {
         request: u64,
         outcome: Result<String, String>,
@@ -44,7 +44,7 @@ pub enum FromStore {
     Found(Vec<Name>),
 }
 
-/// The pieces of the messages that are put into a channel.
+/// Encodes the messages from a channel as a stream of pieces.
 pub fn pieces<T: Serialize>(mut messages: mpsc::Receiver<(T, Bytes)>) -> impl Stream<Item = BatchPiece> {
     stream::poll_fn(move |context| messages.poll_recv(context)).flat_map(|(message, body)| {
         let head = BatchPiece { data: MESSAGE.encode(&message).into(), more: !body.is_empty() };

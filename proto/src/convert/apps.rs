@@ -20,7 +20,7 @@ impl From<Payload> for v1::Payload {
 }
 
 impl v1::AppSession {
-    /// The name by which it was started: the app, or `APP.WORKFLOW`.
+    /// The name that the session was started with: the app, or `APP.WORKFLOW`.
     pub fn name(&self) -> String {
         qualified(&self.app, &self.workflow)
     }
@@ -32,7 +32,7 @@ impl v1::AppSession {
 }
 
 impl v1::AppListRequest {
-    /// Whether a list with this filter has no sessions of deployment files. Those are all on the first page.
+    /// Whether this request excludes sessions of deployment files. Those are all listed on the first page.
     pub fn is_only_for_apps(&self) -> bool {
         !self.app.is_empty() || !self.labels.is_empty() || !self.page_token.is_empty()
     }

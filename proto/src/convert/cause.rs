@@ -1,4 +1,4 @@
-//! What was seen of a failure, as a sentence for a person.
+//! Human-readable descriptions of failures, blocked roles and warnings.
 
 use rekindle_protocol::image::Image;
 use rekindle_statemachine::Refusal;
@@ -38,7 +38,7 @@ pub fn sentence(cause: &FailureCause) -> String {
     }
 }
 
-/// What a role waits for, as a sentence without its subject.
+/// Why a role is blocked, as a sentence without its subject.
 pub fn held(hold: &Hold, image: &Image) -> String {
     match hold {
         Hold::Events => "waits for the stable line to rise: its event limit is reached".to_owned(),
@@ -60,7 +60,7 @@ pub fn held(hold: &Hold, image: &Image) -> String {
     }
 }
 
-/// Why agents do not take a role that waits for one, to be appended to that.
+/// Why each agent refuses a role, as a suffix for the message that the role is waiting for an agent.
 pub fn refused(refusals: &[(&AgentId, Refusal)]) -> String {
     let why = |(agent, refusal): &(&AgentId, Refusal)| match refusal {
         Refusal::Another => None,
@@ -76,7 +76,7 @@ pub fn refused(refusals: &[(&AgentId, Refusal)]) -> String {
     refusals.iter().filter_map(why).collect()
 }
 
-/// What a role is warned of, as a sentence without its subject.
+/// A warning about a role, as a sentence without its subject.
 pub fn warning(warning: &Warning) -> String {
     match warning {
         Warning::LongLine { bytes, limit } => {
@@ -98,7 +98,7 @@ pub fn warning(warning: &Warning) -> String {
     }
 }
 
-/// Why the stable line stands still, and what to do about it.
+/// Why the stable line does not advance, and how to fix that.
 pub fn standstill(because: &[String]) -> String {
     if because.is_empty() {
         return "everything is kept, because the roles checkpoint at positions from which they cannot resume together: \

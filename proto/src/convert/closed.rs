@@ -1,7 +1,7 @@
-//! Closed sets: each value has one number on the wire and one word for people.
+//! Enums whose values each have one number on the wire and one display name.
 //!
-//! Invariant: both directions are exhaustive, so a new value does not compile before it has its number and its word; a
-//! number that has no value here is refused by name, and so is 0, with which a message says nothing.
+//! Invariant: both conversions are exhaustive, so a new value does not compile until it has a number and a name. Decoding rejects an
+//! unknown number, and also 0, which means that the field is not set.
 
 use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
 use rekindle_statemachine::access::Permission;
@@ -14,31 +14,31 @@ use crate::v1;
 
 /// An enum whose values each have a number on the wire and a name for display.
 pub trait WireEnum: Copy {
-    /// As messages carry it.
+    /// The number on the wire.
     fn to_wire(self) -> i32;
 
-    /// The value that a message carries.
+    /// Decodes a number from the wire.
     fn from_wire(number: i32) -> Result<Self, EnumError>;
 
-    /// For people, and in JSON.
+    /// The name for display and for JSON.
     fn word(self) -> &'static str;
 }
 
-/// A message carries none of the values that this release knows.
+/// An enum field of a message has no value that this release knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum EnumError {
     /// The field is not set.
     #[error("no {what} is given")]
     Unspecified {
-        /// What the set is of.
+        /// The name of the enum.
         what: &'static str,
     },
-    /// Of a later release, or nonsense.
+    /// The number is invalid, or comes from a later release.
     #[error("no {what} has the number {number} in this release")]
     Unknown {
-        /// What the set is of.
+        /// The name of the enum.
         what: &'static str,
-        /// What came.
+        /// The number received.
         number: i32,
     },
 }
@@ -46,7 +46,7 @@ pub enum EnumError {
 /// What a session is doing, as clients see it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionPhase {
-    /// Its launch is under way.
+    /// The session is launching.
     Starting,
     /// Every role may run.
     Running,
@@ -54,11 +54,11 @@ pub enum SessionPhase {
     Recovering,
     /// Every role is done.
     Completed,
-    /// It could not go on.
+    /// The session could not continue.
     Failed,
-    /// Somebody stopped it.
+    /// A client cancelled the session.
     Cancelled,
-    /// It waits for an operator.
+    /// The session waits for an operator.
     Paused,
 }
 
@@ -72,22 +72,22 @@ impl From<Outcome> for SessionPhase {
     }
 }
 
-/// What a node is in its cluster, by its own account or by that of another one.
+/// A node's role in its cluster, as reported by that node or by another one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeRole {
-    /// It leads.
+    /// The node is the leader.
     Leader,
-    /// It follows the leader.
+    /// The node follows the leader.
     Follower,
-    /// It follows and has no vote.
+    /// The node replicates the log but does not vote.
     Learner,
-    /// It knows of no leader.
+    /// The node knows of no leader.
     Candidate,
-    /// It has no log.
+    /// The node has no log.
     Empty,
-    /// It has not been heard of.
+    /// The node has not responded.
     Unreachable,
-    /// Who answers cannot tell.
+    /// The reporting node does not know the role.
     Unknown,
 }
 
@@ -201,7 +201,7 @@ mod tests {
 
     use super::*;
 
-    /// Every number up to the first without a value comes back as itself, and has a word that no other one has.
+    /// Checks that the numbers from 1 to `count` round-trip and have distinct names, and that other numbers are rejected.
     fn there_and_back<T: WireEnum + Debug>(count: i32) {
         let mut words = Vec::new();
         for number in 1..=count {
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_values_are_the_same_set() {
+    fn wire_enums_round_trip_and_reject_unknown_numbers() {
         there_and_back::<Mode>(4);
         there_and_back::<Retention>(3);
         there_and_back::<Strategy>(4);

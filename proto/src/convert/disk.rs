@@ -1,4 +1,4 @@
-//! What the disk of an agent has of roles.
+//! The progress of the roles that are stored on an agent's disk.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::agents::{DiskProgress, RoleProgress};
@@ -6,7 +6,7 @@ use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 
 use crate::v1;
 
-/// For the wire.
+/// Converts to the wire type.
 pub fn to_wire(disk: DiskProgress) -> v1::OnDisk {
     let role = |((session, generation, role), reached): ((SessionId, Generation, RoleId), RoleProgress)| {
         let RoleProgress { incarnation, position } = reached;
@@ -16,7 +16,7 @@ pub fn to_wire(disk: DiskProgress) -> v1::OnDisk {
     v1::OnDisk { roles: disk.into_iter().map(role).collect() }
 }
 
-/// From there. No protocol has a role whose number is too large.
+/// Converts from the wire type. Skips role numbers that are out of range, since no protocol has such a role.
 pub fn from_wire(disk: v1::OnDisk) -> DiskProgress {
     let role = |kept: v1::RoleOnDisk| {
         let role = RoleId(u16::try_from(kept.role).ok()?);

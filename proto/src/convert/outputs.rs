@@ -1,4 +1,4 @@
-//! What roles have given out, and who can be asked what they say of themselves.
+//! Reads the outputs of roles, and finds the agent to query for a role's published state.
 
 use rekindle_protocol::image::{Image, RoleId};
 use rekindle_statemachine::command::Rejection;
@@ -12,7 +12,7 @@ use crate::v1;
 /// Maximum size of one reply, not counting its first output.
 const MAX_REPLY_BYTES: usize = 1 << 20;
 
-/// The next ones of a session after those that are known.
+/// The session's outputs that follow those which the client already has.
 pub fn outputs(
     session: &Session,
     image: &Image,
@@ -43,7 +43,7 @@ pub fn outputs(
     Ok(v1::ReadOutputsReply { generation: current.0, over: session.has_ended(), outputs })
 }
 
-/// Who runs a role, which can be asked what it has published.
+/// The agent that runs a role, and that can be queried for the role's published state.
 pub fn runner(session: &Session, image: &Image, role: &str) -> Result<(AgentId, RoleId, Generation), RequestError> {
     let id = image.role(role).ok_or_else(|| unknown_role(image, role))?;
     if session.has_ended() {

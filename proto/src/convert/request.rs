@@ -1,4 +1,4 @@
-//! Requests as commands: names become numbers, sources become images.
+//! Converts requests to commands: resolves role names to ids, and compiles protocol sources to images.
 
 use std::collections::{BTreeMap, HashMap};
 use std::num::NonZeroU32;
@@ -24,9 +24,9 @@ use super::saved::{saved_roles, saved_steps};
 use crate::status::RequestError;
 use crate::v1;
 
-/// For a session that specifies none.
+/// The default restart backoff.
 pub const DEFAULT_BACKOFF: Backoff = Backoff { initial_ms: 100, max_ms: 10_000 };
-/// For a session that specifies none.
+/// The default time for which a session waits for an unresponsive agent.
 pub const DEFAULT_LOST_AFTER_MS: u64 = 10_000;
 
 /// Maximum characters of a name that an error message repeats.
@@ -40,9 +40,9 @@ pub fn request_id(bytes: &[u8]) -> Result<RequestId, RequestError> {
         .map_err(|_| RequestError::invalid(format!("a request id is 16 random bytes, this one has {}", bytes.len())))
 }
 
-/// Compiles the sources. Findings of the front end are refused with their rendered text.
+/// Compiles the sources. Compiler diagnostics reject the request, with their rendered text as the message.
 ///
-/// Asks `lasts` now and then whether anybody still waits for it; once it has said no, what comes out means nothing.
+/// Polls `lasts` to check that the caller is still waiting. Once it has returned false, the result is meaningless.
 pub fn register_protocol(
     request: &v1::RegisterProtocolRequest,
     lasts: impl Fn() -> bool + Send + Sync + 'static,
@@ -61,15 +61,15 @@ pub fn register_protocol(
     Ok(Command::RegisterProtocol { image })
 }
 
-/// The deployment in the order of the protocol's roles.
+/// The session's spec, with its roles in the protocol's order.
 pub fn spec(request: &v1::StartSessionRequest, image: &Image) -> Result<SessionSpec, RequestError> {
     let spec = request.spec.as_ref().ok_or_else(|| RequestError::invalid("the session has no spec"))?;
-    // Before anything of it is computed.
+    // Validate the id before any expensive work.
     session_id(&request.session)?;
     session_spec(spec, image)
 }
 
-/// What decides the recovery table of a protocol.
+/// The settings that determine a protocol's recovery table.
 pub fn policy(spec: &SessionSpec) -> Policy {
     Policy { retention: spec.retention, modes: spec.roles.iter().map(|role| role.mode).collect() }
 }
@@ -79,7 +79,7 @@ pub fn table(image: &Image, policy: &Policy) -> RecoveryTable {
     recovery_table(image, policy)
 }
 
-/// Starts a session, with what was made of the request before, and with a secret of its own.
+/// The command that starts a session, from the request's validated parts and a newly generated secret.
 pub fn start_session(
     request: &v1::StartSessionRequest,
     spec: SessionSpec,
@@ -101,7 +101,7 @@ pub struct InitialState {
     steps: Vec<Vec<SavedStep>>,
 }
 
-/// Where the session begins, if that is not the start.
+/// The snapshot from which the session starts, if the request has one.
 pub fn beginning(request: &v1::StartSessionRequest, image: &Image) -> Result<InitialState, RequestError> {
     let Some(saved) = &request.from else { return Ok(InitialState::default()) };
     if saved.protocol_id != request.protocol_id {
@@ -130,8 +130,8 @@ pub fn session_id(text: &str) -> Result<SessionId, RequestError> {
     Ok(SessionId(text.to_owned()))
 }
 
-/// Folders and commands become those of a process: no word of them can hold a NUL, and the folder is the same on every
-/// host whatever its supervisor's own folder is.
+/// Validates the working directory and commands of the workers. None may contain a NUL, and the directory must be absolute so that it does
+/// not depend on the agent's own working directory.
 fn check_process(folder: &str, roles: &[RoleSpec]) -> Result<(), RequestError> {
     if !folder.starts_with('/') || folder.contains('\0') {
         let shown = printable::excerpt(folder, MAX_NAME_CHARS);
@@ -164,17 +164,17 @@ pub fn cancel_session(request: &v1::CancelSessionRequest) -> Command {
     Command::CancelSession { session: SessionId(request.session.clone()), generation: Generation(request.generation) }
 }
 
-/// Forgets a session that has ended.
+/// Deletes a session that has ended.
 pub fn delete_session(request: &v1::DeleteSessionRequest) -> Command {
     Command::DeleteSession { session: SessionId(request.session.clone()), generation: Generation(request.generation) }
 }
 
-/// Forgets a protocol.
+/// Deletes a protocol.
 pub fn delete_protocol(request: &v1::DeleteProtocolRequest) -> Command {
     Command::DeleteProtocol { protocol: ProtocolId(request.protocol_id.clone()) }
 }
 
-/// Lets a paused session go on.
+/// Resumes a paused session.
 pub fn resume_session(request: &v1::ResumeSessionRequest, image: &Image) -> Result<Command, RequestError> {
     let from = match (request.role.as_str(), request.from_stable) {
         ("", true) => ResumeFrom::Stable,
@@ -188,7 +188,7 @@ pub fn resume_session(request: &v1::ResumeSessionRequest, image: &Image) -> Resu
     Ok(Command::ResumeSession { session, generation, from })
 }
 
-/// Has roles of a session save their state.
+/// Makes a session's roles checkpoint.
 pub fn save_session(request: &v1::SaveSessionRequest, image: &Image) -> Result<Command, RequestError> {
     let role = |name: &str| image.role(name).ok_or_else(|| unknown_role(image, name));
     Ok(Command::SaveSession {
@@ -199,7 +199,7 @@ pub fn save_session(request: &v1::SaveSessionRequest, image: &Image) -> Result<C
     })
 }
 
-/// What a role is to say. Nobody would ever say it for one that a program plays.
+/// Sends a signal as an external role. Any other role is rejected, because its signal would never be delivered.
 pub fn say(request: &v1::SayRequest, image: &Image, spec: &SessionSpec) -> Result<Command, RequestError> {
     let saying = request.saying.as_ref().ok_or_else(|| RequestError::invalid("the request has no signal"))?;
     let role = |name: &str| image.role(name).ok_or_else(|| unknown_role(image, name));
@@ -218,14 +218,14 @@ pub fn say(request: &v1::SayRequest, image: &Image, spec: &SessionSpec) -> Resul
     })
 }
 
-/// Starts a role of a protocol anew.
+/// Restarts a role.
 pub fn restart_role(request: &v1::RestartRoleRequest, image: &Image) -> Result<Command, RequestError> {
     let role = image.role(&request.role).ok_or_else(|| unknown_role(image, &request.role))?;
     let (session, generation) = (SessionId(request.session.clone()), Generation(request.generation));
     Ok(Command::RestartRole { session, generation, role })
 }
 
-/// Has a role of a protocol go to another agent.
+/// Moves a role to another agent.
 pub fn move_role(request: &v1::MoveRoleRequest, image: &Image) -> Result<Command, RequestError> {
     let role = image.role(&request.role).ok_or_else(|| unknown_role(image, &request.role))?;
     let (session, generation) = (SessionId(request.session.clone()), Generation(request.generation));
@@ -233,7 +233,7 @@ pub fn move_role(request: &v1::MoveRoleRequest, image: &Image) -> Result<Command
     Ok(Command::MoveRole { session, generation, role, to })
 }
 
-/// Says what an agent does for sessions.
+/// Sets whether an agent is open, cordoned or draining.
 pub fn cordon_agent(request: &v1::CordonAgentRequest) -> Result<Command, RequestError> {
     let duty = Duty::from_wire(request.duty).map_err(|error| RequestError::invalid(error.to_string()))?;
     Ok(Command::CordonAgent { agent: AgentId(request.agent.clone()), duty })
@@ -244,7 +244,7 @@ pub(super) fn unknown_role(image: &Image, role: &str) -> RequestError {
     RequestError::invalid(format!("protocol `{}` has no role `{shown}`: its roles are {}", image.name, names(image)))
 }
 
-/// Gives up an agent and its disk.
+/// Declares an agent and its disk permanently lost.
 pub fn lose_agent(request: &v1::LoseAgentRequest) -> Command {
     Command::LoseAgent { agent: AgentId(request.agent.clone()) }
 }
@@ -351,7 +351,7 @@ fn role_spec(role: &v1::RoleSpec) -> Result<RoleSpec, RequestError> {
     })
 }
 
-/// 0 stands for none.
+/// 0 means no limit.
 fn limit(most: u64) -> Option<u64> {
     Some(most).filter(|most| *most > 0)
 }
@@ -402,7 +402,7 @@ mod tests {
     }
 
     #[test]
-    fn findings_of_the_front_end_are_the_message() {
+    fn compiler_diagnostics_become_the_error_message() {
         let error =
             register_protocol(&sources(&PING.replace("from B to A", "from B to C")), || true).expect_err("no role C");
         let RequestError::Invalid { reason: "PROTOCOL", message } = error else { panic!("{error}") };
@@ -427,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_are_fit_for_command_lines_and_terminals() {
+    fn session_ids_are_safe_for_command_lines_and_terminals() {
         for good in ["s", "s-1", "0", &"x".repeat(64)] {
             assert_eq!(session_id(good), Ok(SessionId(good.to_owned())));
         }
@@ -438,7 +438,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_process_can_be_given_is_refused() {
+    fn invalid_process_settings_are_rejected() {
         let spec = |folder: &str, role: v1::RoleSpec| v1::SessionSpec {
             retention: Retention::Retained.to_wire(),
             roles: vec![role, self::role("B")],
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_deployments_are_named() {
+    fn errors_name_the_mistake_in_a_deployment() {
         let cases = [
             (vec![role("A")], "role `B` of protocol `Ping` is not given"),
             (vec![role("A"), role("B"), role("C")], "protocol `Ping` has no role `C`: its roles are A, B"),

@@ -1,4 +1,4 @@
-//! A session on its stable line, as a message that another session can begin with.
+//! Converts a session's state at its stable line to and from a message, from which another session can start.
 
 use std::collections::HashMap;
 
@@ -13,14 +13,14 @@ use super::request::unknown_role;
 use crate::status::RequestError;
 use crate::v1;
 
-/// Where a session of this cluster goes on whatever fails.
+/// The session's state at its stable line, which no failure can roll back.
 pub fn saved_session(session: &Session, image: &Image, cluster: Vec<u8>) -> v1::SavedSession {
     let named =
         |counts: &Counts| counts.iter().map(|(peer, count)| (image.role_name(peer).to_owned(), count)).collect();
     let role = |((name, SavedRole { base, state }), role): ((&String, SavedRole), &Role)| {
         let (checkpoint, blob) = match state {
             None => (None, None),
-            // Agents take nothing else from workers.
+            // Agents accept only valid UTF-8 JSON from workers, so this conversion loses nothing.
             Some(SavedState::Inline(json)) => (Some(String::from_utf8_lossy(&json).into_owned()), None),
             Some(SavedState::Blob(blob)) => (None, Some(saved_blob(&blob))),
         };
@@ -72,7 +72,7 @@ fn saved_blob(blob: &Blob) -> v1::SavedBlob {
     }
 }
 
-/// A blob read back.
+/// Decodes a blob reference.
 pub fn blob(saved: &v1::SavedBlob) -> Result<Blob, RequestError> {
     let malformed = || RequestError::invalid("a blob has a name of three numbers, and a hash of 32 bytes");
     Ok(Blob {
@@ -84,7 +84,7 @@ pub fn blob(saved: &v1::SavedBlob) -> Result<Blob, RequestError> {
     })
 }
 
-/// The roles of a saved session read back, in the order of the protocol's roles.
+/// Decodes the roles of a saved session, in the protocol's order.
 pub fn saved_roles(saved: &v1::SavedSession, image: &Image) -> Result<Vec<SavedRole>, RequestError> {
     let mut given: HashMap<&str, &v1::SavedRole> = HashMap::new();
     for role in &saved.roles {

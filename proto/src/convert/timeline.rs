@@ -12,13 +12,13 @@ use crate::v1::{self, AppOutcome as Outcome, AppTimelineEntry as Row, AppTimelin
 /// Workers begin the key of a compensation with this.
 const COMPENSATION_KEY: &str = "undo/";
 
-/// `session` has the roles, recoveries and branches.
+/// Builds the timeline that clients see. `session` supplies the roles, recoveries and branches.
 pub fn timeline(recorded: &Timeline, session: &v1::AppSession) -> v1::AppTimeline {
     let mut rows = Rows { roles: &session.roles, rows: Vec::new(), steps: BTreeMap::new(), waits: BTreeMap::new() };
     recorded.entries().for_each(|entry| rows.add(entry));
     let mut entries = rows.rows;
     if entries.is_empty() {
-        // It ran before the cluster recorded timelines.
+        // The session ran before the cluster recorded timelines.
         entries = session.steps.iter().map(summarised_step).collect();
     }
     for row in &mut entries {
@@ -55,7 +55,7 @@ fn summarised_step(step: &v1::AppStep) -> Row {
     Row { outcome: outcome.into(), error, ..row(RowKind::Step, step.time_ms, step.role.clone(), step.name.clone()) }
 }
 
-/// Closes what has no recorded end, and cannot still be in progress.
+/// Closes a row that has no recorded end and cannot still be in progress.
 fn settle(row: &mut Row, session: &v1::AppSession) {
     let has_finished = session.finished_ms > 0;
     match (row.kind(), row.outcome()) {
@@ -137,7 +137,7 @@ impl Rows<'_> {
         }
     }
 
-    /// Signals and compensations outlive a rollback.
+    /// Marks a role's rows past the recovery line as undone. Signals and compensations survive a rollback.
     fn roll_back(&mut self, role: RoleId, line: &Row) {
         let own = self.rows.iter_mut().filter(|row| row.role == line.role && row.kind() != RowKind::Signal);
         for row in own.filter(|row| row.undone_ms == 0 && !row.compensation) {
@@ -205,7 +205,7 @@ impl Rows<'_> {
         let open = self.steps.get(&(role, attempt.step().to_owned())).copied();
         let step = match open.filter(|at| self.rows[*at].outcome() == Outcome::Running) {
             Some(at) => &mut self.rows[at],
-            // Its start is among the omitted entries.
+            // The start of the attempt is among the omitted entries.
             None => self.begin_attempt(role, attempt, Row { time_ms: ended_ms.saturating_sub(duration_ms), ..end }),
         };
         let (outcome, result, error) = match verdict {

@@ -1,4 +1,4 @@
-//! Tokens of clients: requests about them, and what is shown of them.
+//! Client tokens: the requests that create and revoke them, and their listing.
 
 use rekindle_statemachine::access::{Access, Permission, TokenDigest};
 use rekindle_statemachine::command::Command;
@@ -9,7 +9,7 @@ use super::closed::WireEnum;
 use crate::status::RequestError;
 use crate::v1;
 
-/// Makes a token known.
+/// Registers a token.
 pub fn create_token(request: &v1::CreateTokenRequest) -> Result<Command, RequestError> {
     let right = Permission::from_wire(request.right).map_err(|error| RequestError::invalid(error.to_string()))?;
     let digest = request.digest.as_slice().try_into().map(TokenDigest);
@@ -18,7 +18,7 @@ pub fn create_token(request: &v1::CreateTokenRequest) -> Result<Command, Request
     Ok(Command::CreateToken { token: TokenName(request.name.clone()), digest, access })
 }
 
-/// Makes a token worthless.
+/// Revokes a token.
 pub fn revoke_token(request: &v1::RevokeTokenRequest) -> Command {
     Command::RevokeToken { token: TokenName(request.name.clone()) }
 }

@@ -40,7 +40,7 @@ pub fn agent(agent: &Agent, roles: u64, live: bool, duty: Duty) -> v1::Agent {
     }
 }
 
-/// The roles that an agent runs in a session that goes on.
+/// The unfinished roles that an agent runs in a session. Empty if the session has ended.
 pub fn agent_roles(state: &View, session: &Session, image: &Image, agent: &AgentId) -> Vec<v1::AgentRole> {
     let here = |(_, role): &(RoleId, &Role)| role.agent.as_ref() == Some(agent) && !role.done && !session.has_ended();
     let shown = |(id, role): (RoleId, &Role)| v1::AgentRole {
@@ -98,7 +98,7 @@ pub fn event(session: &Session, image: &Image, event: &SessionEvent) -> v1::Sess
     }
 }
 
-/// An event of any session. Of one that is forgotten by now, recoveries have their numbers only.
+/// An event of any session. If the session has been deleted, a recovery in the event has only its number.
 pub fn emitted(state: &View, emitted: &EmittedEvent) -> v1::SessionEvent {
     let EmittedEvent { generation, started, event, .. } = emitted;
     let session = state.session(&emitted.session).filter(|session| session.generation == *generation);
@@ -166,7 +166,7 @@ fn event_kind(session: Option<&Session>, image: &Image, kind: &SessionEventKind)
     }
 }
 
-/// The record of a recovery; only its number if the session has forgotten the rest.
+/// The record of a recovery, or only its number if the record has been garbage-collected.
 fn remembered(session: Option<&Session>, image: &Image, number: RecoveryNumber) -> v1::Recovery {
     match session.and_then(|session| Some((session, session.recovery(number)?))) {
         Some((session, known)) => recovery(session, image, known),
@@ -174,7 +174,7 @@ fn remembered(session: Option<&Session>, image: &Image, number: RecoveryNumber) 
     }
 }
 
-/// A recovery as far as it got.
+/// A recovery and its progress so far.
 pub fn recovery(session: &Session, image: &Image, recovery: Record<'_>) -> v1::Recovery {
     let since = |time: EntryTime| since_start(session, time);
     let Record { opening, stage, decision, resumed, .. } = recovery;
@@ -264,12 +264,12 @@ fn role_view(state: &View, session: &Session, image: &Image, (id, role): (RoleId
     }
 }
 
-/// What a role waits for, as far as the log knows.
+/// Why a role is waiting, according to the replicated state.
 fn waiting(state: &View, session: &Session, image: &Image, id: RoleId, role: &Role) -> String {
     if session.has_ended() {
         return String::new();
     }
-    // Whoever waits for others tells its agent better than the log knows.
+    // A wait for other roles is skipped, because the role's agent has more recent information about it than the log.
     if let Some(hold) = role.hold.as_ref().filter(|hold| !matches!(hold, Hold::Others(_))) {
         let elsewhere = role.restarts.unsuitable.iter().filter(|(agent, _)| role.agent.as_ref() != Some(agent));
         let elsewhere: Vec<String> =
@@ -316,7 +316,7 @@ fn phase(state: &View, session: &Session, image: &Image) -> (SessionPhase, Strin
     }
 }
 
-/// What a session waits for that may never come by itself: the first of its roles that does says it.
+/// Why a session may be stuck: the reason of its first waiting role.
 fn missed(state: &View, session: &Session, image: &Image) -> String {
     let mut waits = session.numbered_roles().map(|(id, role)| (id, waiting(state, session, image, id, role)));
     let first = waits.find(|(_, waiting)| !waiting.is_empty());

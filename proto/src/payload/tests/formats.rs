@@ -1,4 +1,4 @@
-//! What nodes and agents tell each other, in recorded bytes.
+//! Golden files for the messages between nodes and agents.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -72,7 +72,6 @@ fn commands() {
     });
     check("command_checkpoint", COMMAND, &checkpoint);
     let (number, stands_from, data) = (7, 6, b"{}".to_vec());
-    // The last one that agents say.
     let output = Command::Report(AgentReport::EmitOutput {
         session: session(),
         generation,

@@ -1,8 +1,8 @@
-//! What formats look like, in recorded bytes: a change that would make a folder unreadable, or two builds misunderstand each
-//! other, is seen here first. Tests of several crates include this file.
+//! Golden files for binary formats. They catch a change that would make a data directory unreadable, or two builds incompatible. Tests of
+//! several crates include this file.
 //!
-//! `testdata/formats/NAME.VERSION.hex` was written by the release that brought the version. A new version gets a new
-//! file beside the old one, and the decoder of the old one stays; run `make bless` to record it.
+//! `testdata/formats/NAME.VERSION.hex` was written by the release that introduced the version. A new version gets a new file beside the old
+//! one, and the old decoder stays; run `make bless` to record it.
 
 use std::fmt::{Debug, Write};
 use std::path::{Path, PathBuf};
@@ -25,8 +25,8 @@ fn recorded(path: &Path) -> Vec<u8> {
         .collect()
 }
 
-/// The recorded bytes are what this build writes of a value, `written`, which begins with the version; and it reads them back
-/// as the same value.
+/// Checks that the golden file equals `written`, this build's encoding of `value`, and that it decodes to `value`. The first byte of
+/// `written` is the version.
 pub(crate) fn check<T: PartialEq + Debug>(
     name: &str,
     value: &T,
