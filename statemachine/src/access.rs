@@ -15,13 +15,13 @@ pub enum Permission {
     Admin,
 }
 
-/// What somebody may do, and with which sessions.
+/// A client's permission level, and the sessions and apps that it applies to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {
     pub permission: Permission,
     /// The prefix of the permitted session names. Empty for all sessions.
     pub sessions: String,
-    /// The prefix of the apps that it may deploy and start, also as children, and whose sessions it may reach. Empty for all of them.
+    /// The prefix of the apps that the client may deploy and start, also as children, and whose sessions it may access. Empty for all apps.
     pub apps: String,
 }
 
@@ -54,17 +54,17 @@ impl Access {
         !self.sessions.is_empty() || !self.apps.is_empty()
     }
 
-    /// Whether it covers the session of a deployment file. That belongs to no app, so a prefix of apps alone covers none.
+    /// Whether this covers a session of a deployment file. Such a session belongs to no app, so an app prefix alone never covers it.
     pub fn covers(&self, session: &str) -> bool {
         session.starts_with(&self.sessions) && (self.apps.is_empty() || !self.sessions.is_empty())
     }
 
-    /// `app` includes the workflow, as in `shop.etl`.
+    /// Whether this covers a session of an app. `app` includes the workflow, as in `shop.etl`.
     pub fn covers_app_session(&self, app: &str, session: &str) -> bool {
         app.starts_with(&self.apps) && session.starts_with(&self.sessions)
     }
 
-    /// Whether it may list, deploy and delete an app. Without a prefix of apps, that of sessions applies.
+    /// Whether the client may list, deploy and delete an app. Without an app prefix, the session prefix applies.
     pub fn manages(&self, app: &str) -> bool {
         app.starts_with(if self.apps.is_empty() { &self.sessions } else { &self.apps })
     }

@@ -127,7 +127,7 @@ impl Apps {
         Some((SessionRef(session.clone()), self.revision(session.revision)?.seen_by(session)?))
     }
 
-    /// Unfinished sessions from this generation downwards.
+    /// The unfinished sessions whose generation is at most `newest`, newest first.
     pub fn sessions_from(&self, newest: Generation) -> impl Iterator<Item = &AppSession> {
         self.sessions.iter_from(&Reverse(newest)).map(|(_, session)| &**session)
     }
@@ -150,7 +150,7 @@ impl Apps {
         revision.spec.workflow(&session.extension.workflow).expect("a session's revision has its workflow")
     }
 
-    /// The writes that delete the records which this state has in the history store and a later one has not.
+    /// The writes that delete from the history store the records that this state has and `later` does not.
     pub fn obsolete_in(&self, later: &Apps) -> Vec<HistoryWrite> {
         let is_gone = |session: &&Shared<AppSession>| {
             let finished = later.history.get(&session.id).map(|finished| finished.generation);
@@ -182,7 +182,7 @@ impl Apps {
     }
 }
 
-/// What applying one [`AppCommand`] may read and change.
+/// The state that applying one [`AppCommand`] may read and change.
 pub(crate) struct ApplyContext<'a> {
     pub(crate) state: &'a mut Apps,
     pub(crate) index: &'a mut AppIndex,

@@ -83,7 +83,7 @@ tagged::tagged! {
         ResumeSession {
             session: SessionId,
             generation: Generation,
-            /// From where.
+            /// The position from which the roles resume.
             from: ResumeFrom,
         } = 15,
         /// Restarts a role at a position where no work is repeated; at once if a restart is already pending.
@@ -178,7 +178,7 @@ tagged::tagged! {
         /// Continues the work left over when an agent joined or left, which concerned more sessions than one entry can
         /// process. The leader proposes it while [`is_behind`](crate::StateMachine::is_behind) is true.
         CatchUp = 13,
-        /// The lease duration. Only the first one counts, so that later leaders wait as long.
+        /// Sets the lease duration. Only the first such command takes effect, so that later leaders wait as long.
         SetLease {
             /// In milliseconds.
             ttl_ms: u64,

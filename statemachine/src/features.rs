@@ -34,8 +34,7 @@ pub enum Feature {
     Namespaces,
     /// When a role rolls back for several reasons, the reported one does not depend on what was garbage-collected.
     ReasonsByRole,
-    /// A role whose agent returns with its disk does not count as newly arrived, so its earlier events must be on that
-    /// disk.
+    /// A role whose agent returns with its disk is not treated as newly placed there, so its earlier events must be on that disk.
     StaysAtHome,
     /// A session may begin with states that are too large for the log.
     LargeBeginnings,

@@ -16,7 +16,7 @@ pub const ROLES: usize = 1_024;
 pub const EDGES: usize = 4_096;
 /// Bytes of a protocol's or role's name.
 pub const NAME_BYTES: usize = 256;
-/// Resuming states that a recovery table lists, over all of its rows.
+/// Resumption states in a recovery table, summed over all its rows.
 pub const TABLE_ENTRIES: usize = 1 << 18;
 
 /// Agents that hold a lease.
@@ -66,7 +66,8 @@ pub const MIN_HISTORY: usize = 4_096;
 pub const AVOIDED_AGENTS: usize = 16;
 /// How long such an agent is avoided if there is another one, in milliseconds of entry time.
 pub const AVOID_AGENT_MS: u64 = 30 * 1_000;
-/// The same for an agent that was out of descriptors, processes or memory, when the role's present agent is too and is no busier.
+/// How long a role avoids an agent that was out of descriptors, processes or memory, if its current agent is also exhausted and is no
+/// busier.
 pub const AVOID_EXHAUSTED_AGENT_MS: u64 = 5 * 60 * 1_000;
 /// Bytes of text in a failure or violation; longer text is truncated.
 pub const MESSAGE_BYTES: usize = 4_096;

@@ -79,7 +79,8 @@ impl StateMachine {
             Ok(reply) => reply,
             Err(rejection) => Reply::Rejected(rejection),
         };
-        // A refusal has changed nothing, and its cause may pass, so a retry with the same idempotency key is judged again.
+        // An app's refusal changes nothing and may be transient, so it is not cached: a retry with the same idempotency key is evaluated
+        // again.
         let is_refusal = matches!(reply, Reply::Rejected(Rejection::App(_))) && meta.has_feature(Feature::Extensions);
         if let Some(request) = request.filter(|_| !is_refusal) {
             self.state.clients.remember(request, meta.time, reply.clone());

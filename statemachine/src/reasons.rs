@@ -10,7 +10,7 @@ use encoding::reasons;
 reasons! {
     /// Why a session paused or ended.
     pub enum StopReason {
-        /// An operator's text. The first character is in no printable text.
+        /// An operator's text. The encoding starts with a control character, which no printable text contains.
         Operator { text: String } = "\u{1}{text}" => "{text}",
         CannotRun { role: String, message: String } = "role `{role}` cannot run: {message}",
         LastCheckpointLost { role: String, position: u64, message: String } =
@@ -33,7 +33,7 @@ reasons! {
         Text { text: String } = "{text}",
     }
 
-    /// What resuming a deadlocked session from its stable line does.
+    /// The effect of resuming a deadlocked session from its stable line.
     pub enum DeadlockRemedy {
         RestartAll = "starts everybody over, and `recovery = \"protocol\"` would have restarted whoever has to be"
             => "restarts all roles; `recovery = \"protocol\"` would have restarted the affected roles",

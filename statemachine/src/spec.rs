@@ -23,7 +23,7 @@ pub struct SessionSpec {
     pub folder: String,
     /// Roles checkpoint at borders whose number is a multiple of this. At least 1.
     pub checkpoint_every: u64,
-    /// How long roles wait for a silent agent before it is given up, in milliseconds.
+    /// How long roles wait for an unresponsive agent before it is treated as lost, in milliseconds.
     pub lost_after_ms: u64,
     /// The size limits of its workers' lines and checkpoints.
     pub sizes: Sizes,
@@ -79,7 +79,7 @@ pub struct Placement {
 /// A label that a role requires or prefers on its agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LabelConstraint {
-    /// `gpu`, `zone=a`.
+    /// For example `gpu` or `zone=a`.
     pub label: String,
     /// Whether the role waits for a host with the label. If not, it runs elsewhere and moves once there is one.
     pub required: bool,
@@ -233,7 +233,7 @@ pub struct RestartBudget {
     pub max_restarts: u32,
     /// Length of the window, in milliseconds of entry time.
     pub window_ms: u64,
-    /// Whether further failures roll ever more roles back to the stable line before the session pauses.
+    /// Whether further failures roll back more and more roles to the stable line before the session pauses.
     pub widen: bool,
     /// The restart delay for a role in a crash loop. `None` only in sessions started before format 4. Those fail where
     /// later ones pause, so that their logs replay to the same state.

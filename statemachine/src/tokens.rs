@@ -18,7 +18,7 @@ use crate::shared::SharedMap;
 pub struct Token {
     /// The digest by which the token is recognized.
     pub digest: TokenDigest,
-    /// What its bearer may do.
+    /// The permissions of its bearer.
     pub access: Access,
     /// When it was created.
     pub created: EntryTime,

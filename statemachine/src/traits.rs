@@ -16,7 +16,7 @@ pub fn namespace_label(namespace: &str) -> String {
 /// An agent's labels and capacity, which decide the roles that it can be given.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AgentProfile {
-    /// `gpu`, `zone=a`, and a [`namespace_label`] for each namespace that it is reserved for.
+    /// Labels such as `gpu` and `zone=a`, and a [`namespace_label`] for each namespace that the agent is reserved for.
     pub labels: BTreeSet<String>,
     /// The maximum number of its roles, except for roles that can run nowhere else.
     pub capacity: Option<u32>,

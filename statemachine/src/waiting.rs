@@ -28,7 +28,7 @@ pub enum WaitReason {
     },
 }
 
-/// A limit on what is kept of a role since the stable line.
+/// A limit on the data that a role accumulates past the stable line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Limit {
     /// Number of events.
@@ -66,7 +66,7 @@ pub struct Blocked {
 }
 
 impl WaitReason {
-    /// The roles of which one must act.
+    /// The roles that it waits for. One of them must act.
     pub fn peers(&self) -> &[RoleId] {
         match self {
             WaitReason::Message { from } => from,

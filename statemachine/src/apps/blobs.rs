@@ -1,11 +1,11 @@
 //! Values that are too large for the log. They are in the agents' blob store, and a small [`Reference`] takes their place.
 //!
 //! Invariants
-//! * a blob is whole and synced before an entry refers to it;
-//! * a name is given once and says which entry is to refer to it, so a blob that is garbage stays garbage.
+//! * a blob is complete and synced before an entry refers to it;
+//! * a name is used once and identifies the entry that will refer to it, so a blob that is garbage stays garbage.
 //!
-//! The agent writes a report's large values to the store and sends references in their place. Clients' values pass through the leader
-//! and an agent. Agents list the store, and delete the blobs that the leader finds unreferenced.
+//! The agent writes a report's large values to the store and sends references in their place. Clients' values pass through the leader and
+//! an agent. Agents list the store, and delete the blobs that the leader finds unreferenced.
 
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
@@ -70,7 +70,7 @@ impl Payload {
 /// A blob's path within its cluster: a directory and a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Name {
-    /// From this report of an agent.
+    /// A value from the agent's report with this session, epoch and sequence number.
     Reported { session: Generation, epoch: Epoch, sequence: u64, lifetime: Lifetime, nonce: u64 },
     /// An input or signal for the session whose id has this hash, or a code bundle.
     Uploaded { id: [u8; 16], nonce: u64 },
@@ -78,9 +78,9 @@ pub enum Name {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Lifetime {
-    /// While replay needs it.
+    /// Kept while replay needs it.
     Journal,
-    /// Until the session's history expires, and its parent or child no longer needs it.
+    /// Kept until the session's history expires, and its parent or child no longer needs it.
     History,
 }
 
@@ -215,8 +215,8 @@ impl Apps {
         })
     }
 
-    /// Those of `found` that no entry refers to or will refer to. The state must be at least as recent as the listing of the store,
-    /// and the caller leaves out uploads that it has yet to propose.
+    /// The blobs in `found` that no entry refers to or will refer to. The state must be at least as recent as the listing of the store, and
+    /// the caller must exclude uploads that it has yet to propose.
     pub fn garbage(&self, mut found: Vec<Name>) -> Vec<Name> {
         // Reading every session is slow, and needed only for a blob whose own session is unknown.
         let everywhere = OnceCell::<BTreeSet<Name>>::new();
@@ -252,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_read_only_as_it_is_written() {
+    fn only_canonical_blob_names_are_parsed() {
         let (session, epoch) = (Generation(7), Epoch(2));
         let reported = |lifetime| Name::Reported { session, epoch, sequence: 30, lifetime, nonce: 255 };
         assert_eq!(reported(Lifetime::Journal).to_string(), "7/journal-2-30-00000000000000ff");

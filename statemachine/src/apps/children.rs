@@ -26,12 +26,12 @@ use crate::shared::Shared;
 
 /// The label of a child that names its parent.
 const PARENT_LABEL: &str = "parent";
-/// The delay before the retry of a refused child is this fraction of the time since the first refusal, within these bounds.
+/// A refused child start is retried after the time since the first refusal divided by this, clamped to the two bounds below.
 const RETRY_FRACTION: u64 = 8;
 const MIN_RETRY_MS: u64 = 100;
 const MAX_RETRY_MS: u64 = 30_000;
 
-/// The starts of a session's children have been refused since one last succeeded.
+/// The backoff state of a session whose child starts have been refused since the last successful one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Refused {
     since: EntryTime,
@@ -40,14 +40,14 @@ pub(super) struct Refused {
     apps: BTreeSet<String>,
 }
 
-/// Follows the key of a child in the key under which its parent waits for its start.
+/// Appended to a child's key to form the key under which the parent waits for the child's start.
 const STARTED_KEY: &str = "/started";
 
-/// An unfinished child, as its parent has it.
+/// A parent's record of an unfinished child.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Child {
     role: RoleId,
-    /// Without its input once the child has started.
+    /// The input is removed once the child has started.
     pub(super) request: ChildRequest,
     generation: Option<Generation>,
 }
@@ -55,7 +55,7 @@ pub(super) struct Child {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Parent {
     generation: Generation,
-    /// Of the child; 1 if the parent has no parent.
+    /// The child's nesting depth: 1 if its parent is a top-level session.
     depth: u16,
 }
 
@@ -77,7 +77,7 @@ impl AppSession {
         child.generation.is_none() && !child.request.sizes.is_empty() && !self.is_refused(child)
     }
 
-    /// An app for whose queue a child waits.
+    /// The name of an app whose full queue delays one of the session's children.
     pub(super) fn full_queue(&self) -> Option<&str> {
         self.children.iter().find(|child| self.is_refused(child)).map(|child| child.request.app.as_str())
     }
@@ -108,7 +108,7 @@ impl AppSession {
         self.children.iter().flat_map(|child| child.request.keys().map(|key| (child.role, key.clone())))
     }
 
-    /// A replaying role repeats the requests that are still unanswered.
+    /// Whether the request is a duplicate. A replaying role repeats the requests that are still unanswered.
     pub(super) fn knows_child(&self, role: RoleId, request: &ChildRequest) -> bool {
         self.children.iter().any(|child| child.role == role && child.request.id == request.id)
             || self.timers.iter().any(|timer| timer.role == role && request.keys().any(|key| *key == timer.key))
@@ -121,7 +121,7 @@ impl AppSession {
         }
     }
 
-    /// The role no longer waits for this key.
+    /// Records that the role no longer waits for this key.
     pub(super) fn ignore_child(&mut self, role: RoleId, key: &str) {
         for child in self.children.iter_mut().filter(|child| child.role == role) {
             child.request.on_start.take_if(|own| own == key);
@@ -129,7 +129,7 @@ impl AppSession {
         }
     }
 
-    /// A rollback has replaced the child with this key. [`cancel_dropped`] cancels it if it has started.
+    /// Drops the child with this key, which a rollback has replaced. [`cancel_dropped`] cancels it if it has started.
     pub(super) fn drop_child(&mut self, role: RoleId, key: &str) {
         let is_its = |own: &str| own.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest == STARTED_KEY);
         self.timers.retain(|timer| timer.role != role || !is_its(&timer.key));
@@ -249,7 +249,7 @@ fn start(
     })
 }
 
-/// The end of an id that would get too long is replaced by its hash.
+/// Appends the parent's generation to an id. If the result would be too long, a hash replaces the end of the id.
 fn with_suffix(id: &SessionId, parent: Generation) -> SessionId {
     let mut suffix = format!("@{}", parent.0);
     if id.0.len() + suffix.len() > limits::ID_BYTES {
@@ -258,7 +258,7 @@ fn with_suffix(id: &SessionId, parent: Generation) -> SessionId {
     SessionId(format!("{}{suffix}", &id.0[..id.0.floor_char_boundary(limits::ID_BYTES - suffix.len())]))
 }
 
-/// A session has left the state: its parent gets the outcome, and its children are cancelled.
+/// Handles a finished session: passes its outcome to its parent, and cancels its children.
 pub(super) fn finished(context: &mut ApplyContext<'_>, session: &AppSession, outcome: ChildOutcome) {
     let now = context.now;
     let tell = |parent: &mut AppSession, effects: &mut Vec<AppEffect>| {
@@ -278,7 +278,7 @@ pub(super) fn finished(context: &mut ApplyContext<'_>, session: &AppSession, out
     cancel(context, &session.id, &session.children);
 }
 
-/// Cancels the children that a stopping session had when it began to stop. Those that its cleanup starts run on.
+/// Cancels the children that a session had when it began to stop. Children that its cleanup starts keep running.
 pub(super) fn follow_stop(context: &mut ApplyContext<'_>, generation: Generation) {
     let is_due = |session: &AppSession| session.stop.as_ref().is_some_and(|stop| !stop.reached_children);
     if !context.state.session(generation).is_some_and(is_due) {

@@ -38,7 +38,7 @@ pub enum AppCommand {
     },
     // From the leader.
     Tick(Box<Tick>),
-    /// Does whatever is due for a session: ends its delay, fires its timers, starts a child, admits it, or assigns it to `host`.
+    /// Performs the work that is due for a session: ends its delay, fires its timers, starts a child, admits it, or assigns it to `host`.
     Wake {
         session: Generation,
         host: Option<Host>,
@@ -83,7 +83,7 @@ pub enum AppCommand {
 }
 
 impl AppCommand {
-    /// The feature without which it cannot be applied.
+    /// The feature that must be in force before the command can be applied.
     pub fn needs(&self) -> Feature {
         let is_extended = match self {
             AppCommand::Deploy(spec) => {
@@ -141,7 +141,7 @@ pub struct Start {
     pub extension: StartExtension,
 }
 
-/// A schedule's time has come.
+/// Starts a session for a schedule that is due.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tick {
     pub app: String,
@@ -157,7 +157,7 @@ pub struct SignalRequest {
     pub role: String,
     pub label: String,
     pub payload: Payload,
-    /// Only as the answer to this question.
+    /// If set, the signal is accepted only as the answer to the question with this number.
     pub question: Option<u64>,
 }
 
@@ -169,7 +169,7 @@ pub enum Action {
     Resume,
     Upgrade,
     Delete,
-    /// A role whose replay differs keeps what it now does, and its dependants roll back.
+    /// Resumes the session and accepts a divergent replay: the role continues on its new path, and its dependants roll back.
     ResumeWithRollback,
 }
 
@@ -219,7 +219,7 @@ pub enum Refusal {
     Invalid(String),
     #[error("{0}")]
     Limit(String),
-    /// The session has moved on since the leader or an agent proposed this.
+    /// The session has changed since the leader or an agent proposed the command.
     #[error("the session has finished or was assigned to another agent")]
     Stale,
     #[error("{0}")]
@@ -228,7 +228,7 @@ pub enum Refusal {
     UnknownCallback,
 }
 
-/// What a node does after an entry. Every node maintains the history; only the leader has agents and watchers to notify.
+/// Work for a node after it applies an entry. Every node maintains the history; only the leader has agents and watchers to notify.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AppEffect {
     /// Send this agent the session's current directive.

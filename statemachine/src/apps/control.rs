@@ -1,4 +1,4 @@
-//! What clients do to a session: signal, cancel, terminate, pause, resume, upgrade and delete.
+//! Client operations on a session: signal, cancel, terminate, pause, resume, upgrade and delete.
 
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::network::Trigger;
@@ -175,7 +175,7 @@ pub(super) fn control(
     Ok(AppReply::Done)
 }
 
-/// For a session whose families have the app's own sizes. The leader proposes `Reshape` for any other.
+/// Upgrades a session whose families have the app's default sizes. For any other session, the leader proposes `Reshape`.
 fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) -> Result<AppReply, Refusal> {
     let session = context.state.session(generation).ok_or(Refusal::Stale)?;
     let spec = context.state.spec_of(session);

@@ -12,7 +12,7 @@ use super::session::AppSession;
 type InTransit<'a> = BTreeMap<(RoleId, RoleId, u64), &'a str>;
 
 impl AppSession {
-    /// The place of each role after its durable events. The cost grows with the length of the journals.
+    /// Each role's location in the protocol after its durable events. The cost grows with the length of the journals.
     pub fn cursors(&self, network: &Network) -> Vec<Cursor> {
         let (mut in_transit, mut followers) = (InTransit::new(), Vec::new());
         for ((role, machine), state) in network.role_ids().zip(&network.roles).zip(&self.roles) {
@@ -43,7 +43,8 @@ struct Follower<'a> {
 }
 
 impl<'a> Follower<'a> {
-    /// `None` at the end of the journal, and while the sender of the next message is behind.
+    /// Advances by one event. Returns `None` at the end of the journal, or if the sender of the next message has not been advanced that
+    /// far.
     fn follow_next(&mut self, in_transit: &mut InTransit<'a>, down: &[bool]) -> Option<()> {
         let ((event, rest), machine) = (self.events.split_first()?, self.machine);
         match event {

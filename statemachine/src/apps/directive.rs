@@ -1,4 +1,5 @@
-//! What the leader and an agent tell each other about applications. Directives are made from the state, so they may be lost or repeated.
+//! The messages between the leader and an agent about applications. Directives are derived from the state, so losing or repeating one is
+//! harmless.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ pub enum ToAgent {
         session: Generation,
         epoch: Option<Epoch>,
     },
-    /// The report is applied.
+    /// The report with this sequence number has been applied.
     Acknowledge {
         session: Generation,
         epoch: Epoch,
@@ -46,7 +47,7 @@ pub enum ToAgent {
     },
     /// Follows the assignments and delegations with which a stream begins, and lists their sessions.
     Synchronized(BTreeSet<Generation>),
-    /// The agent runs workers for a session of another agent, or no longer does.
+    /// Grants the agent a permit to run workers for another agent's session, or withdraws it with `None`.
     Delegation(Generation, Option<Permit>),
     /// From level 6. Precedes the trials of a revision, unless the last one was sent within [`TRIAL_CODE_KEPT`].
     TrialCode(RevisionId, #[serde(with = "shared_spec")] Arc<RevisionSpec>),
@@ -67,9 +68,9 @@ pub enum ToLeader {
     Hello(Host),
     Report(Report),
     Stream(Generation, StreamEvent),
-    /// While the agent is draining, it would hand every new session straight back.
+    /// Whether the agent is draining. A draining agent gets no new sessions, because it would release them at once.
     Draining(bool),
-    /// What the agent has declared. `None` accepts every demand, as the embedded agent does by default.
+    /// The resources that the agent declares. `None` accepts every demand, as the embedded agent does by default.
     Resources(Option<Resources>),
     /// Asks to move a delegation to this stage.
     Delegation(DelegationId, Stage),
@@ -85,13 +86,13 @@ pub enum ToLeader {
 
 pub const TRIAL_CODE_KEPT: Duration = Duration::from_secs(5);
 
-/// Whether a session could move to other code.
+/// The result of a trial replay, which tests whether a session could move to another revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Finding {
     Compatible,
-    /// Where and how.
+    /// The replay diverged. The text describes where and how.
     Differs(String),
-    /// Why it was not replayed.
+    /// The session was not replayed, for this reason.
     Unchecked(String),
 }
 
@@ -115,7 +116,7 @@ pub struct Assignment {
     pub generation: Generation,
     pub epoch: Epoch,
     pub revision: RevisionId,
-    /// Unless it is the revision's.
+    /// The session's protocol, if it differs from the revision's.
     pub network: Option<Shared<Network>>,
     pub seed: [u8; 16],
     /// The time at which the roles' logical clocks start.
@@ -124,11 +125,11 @@ pub struct Assignment {
     pub journals: Vec<Journal>,
     /// The keys under which roles wait for unfinished children.
     pub children: BTreeSet<(RoleId, String)>,
-    /// Step outcomes so far.
+    /// The number of step outcomes so far.
     pub steps: u64,
-    /// Reports of this epoch that are applied.
+    /// The number of reports applied in this epoch.
     pub sequence: u64,
-    /// Recoveries so far.
+    /// The number of recoveries so far.
     pub recoveries: u64,
     /// Set if the previous assignment ended with the loss of its agent.
     pub loss: Option<String>,
@@ -137,16 +138,16 @@ pub struct Assignment {
     pub extension: AssignmentExtension,
 }
 
-/// What has happened to a session in the cluster, and that its journal does not show yet.
+/// Inputs from the cluster that the session's journals do not contain yet, such as fired timers, signals and stop requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Notices {
     /// Grows with each change.
     pub version: u64,
     /// Why the session is stopping.
     pub stop: Option<String>,
-    /// Whether a role that cannot repeat its journal is cancelled where its replay ends.
+    /// Whether a role whose replay diverges from its journal is cancelled at that point.
     pub cuts_replay: bool,
-    /// Whether the agent is to release it.
+    /// Whether the agent must release the session for a pause.
     pub pause: bool,
     pub fired: Vec<(RoleId, FiredTimer)>,
     pub signals: Vec<Signal>,

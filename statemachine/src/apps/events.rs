@@ -1,4 +1,4 @@
-//! The changes of sessions that a watcher of many sessions is told of. They are effects, so every node derives the same from the log.
+//! Session events for clients that watch many sessions. They are effects, so every node derives the same events from the log.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ pub struct AppEvent {
     pub generation: Generation,
     /// The app, or `APP.WORKFLOW`.
     pub app: String,
-    /// Since the start of the session.
+    /// Milliseconds since the start of the session.
     pub at_ms: u64,
     pub kind: Kind,
 }
@@ -22,10 +22,10 @@ pub struct AppEvent {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Kind {
     Started,
-    /// It was assigned to this agent.
+    /// The session was assigned to this agent.
     Running(AgentId),
     Waiting,
-    /// Without a role, its agent was lost.
+    /// A recovery. `role` is `None` if the session's agent was lost.
     Recovery {
         cause: String,
         role: Option<String>,
@@ -57,7 +57,7 @@ impl Before {
         Before { epoch: session.epoch, status: Status::of(&session.phase) }
     }
 
-    /// `recoveries` is the number of those that the rule has added.
+    /// The events for the changes that a rule made. `recoveries` is the number of recoveries that the rule added.
     pub(super) fn changes(self, session: &AppSession, spec: &RevisionSpec, recoveries: usize) -> Vec<Kind> {
         let (status, roles) = (Status::of(&session.phase), &session.network(spec).roles);
         let added = session.recoveries.iter().skip(session.recoveries.len().saturating_sub(recoveries));

@@ -67,19 +67,19 @@ pub struct RevisionExtension {
     pub schemas: String,
     /// A worker whose event loop is blocked for this long is killed.
     pub stall_timeout_ms: Option<u64>,
-    /// By role or family, unless it has the default.
+    /// The recovery policy of each role or family that does not use the default.
     pub policies: BTreeMap<String, Policy>,
-    /// Of a revision: the specs that its sessions follow, unless it has only its own protocol.
+    /// In a revision's spec: the spec of each workflow. Empty if the app has only its own protocol.
     pub workflows: BTreeMap<String, Workflow>,
-    /// Of a revision: the workflow of each schedule that names one.
+    /// In a revision's spec: the workflow of each schedule that names one.
     pub scheduled: BTreeMap<String, String>,
     /// Its protocol has prompts for external roles, which agents send from level 6 on.
     pub has_prompts: bool,
-    /// Of a workflow: its name within the app.
+    /// In a workflow's spec: its name within the app.
     pub workflow: String,
-    /// Of a workflow: it has one role and no protocol.
+    /// In a workflow's spec: whether it has one role and no protocol.
     pub is_plain: bool,
-    /// Of a workflow: for each role, its pool among the revision's roles.
+    /// In a workflow's spec: for each role, the index of its process pool among the revision's roles.
     pub pools: Vec<usize>,
     /// The timeline has no step arguments, message payloads or inputs of children.
     pub omits_arguments: bool,
@@ -99,9 +99,9 @@ pub struct RevisionExtension {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct RoleExtension {
-    /// Of each of its processes, with their descendants.
+    /// The resource limits for each of the role's processes, including its descendants.
     pub limits: ProcessLimits,
-    /// By variable, where an agent finds the value.
+    /// For each environment variable, where an agent finds the secret's value.
     pub secrets: BTreeMap<String, Secret>,
 }
 
@@ -114,7 +114,7 @@ impl RoleExtension {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct StartExtension {
-    /// For the new session, or for the unfinished one that has the id.
+    /// A signal to deliver to the new session, or to the unfinished session that already has the id.
     pub signal: Option<Box<Delivery>>,
     /// Whether the start deletes a finished session that has the id.
     pub reuses_finished: bool,
@@ -134,14 +134,15 @@ pub struct SessionExtension {
     pub apps: String,
     /// The feature level at which it was last assigned, from level 6 on.
     pub level: Level,
-    /// It began at level 6 or later, so a checkpoint changes its roles' keys only if they have used a key since the last one.
+    /// Whether the session began at level 6 or later. If so, a checkpoint changes the keys that a role generates, such as step keys, only
+    /// if the role has used one since its previous checkpoint.
     pub stable_keys: bool,
     /// The last assignment that ended with an eviction.
     pub(super) evicted: Option<Epoch>,
     pub(super) reruns: Reruns,
     pub(super) refused_children: Option<Box<Refused>>,
     pub rollbacks: Option<Box<Rollbacks>>,
-    /// Empty between entries.
+    /// Children that a rollback has dropped and that must be cancelled. Empty between entries.
     #[serde(skip)]
     pub(super) dropped_children: Vec<Generation>,
     /// Empty for the app's own protocol.
@@ -158,7 +159,7 @@ pub struct SessionExtension {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AssignmentExtension {
-    /// The agent reports only what this level includes.
+    /// The feature level. The agent sends only the kinds of record that this level supports.
     pub level: Level,
     /// See [`SessionExtension::stable_keys`].
     pub stable_keys: bool,
@@ -202,8 +203,8 @@ pub struct DetailsExtension {
     pub published: BTreeMap<RoleId, Payload>,
     /// The open questions of roles with code.
     pub waits: Vec<Wait>,
-    /// The last replies of a finished session.
+    /// The last requests and replies of a finished session.
     pub exchanges: Vec<Exchange>,
-    /// Only in the history; an unfinished session has its own.
+    /// Set only in the history; an unfinished session holds its timeline itself.
     pub timeline: Timeline,
 }

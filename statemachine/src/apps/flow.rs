@@ -1,10 +1,10 @@
 //! Flow control: which queued session is admitted next, and which step may run under a limit.
 //!
-//! Keys, priorities and [`permits`] are stored in their sessions, and the queues are derived from those. A key without unfinished
-//! sessions therefore costs nothing.
+//! Keys, priorities and [`permits`] are stored in their sessions, and the queues are derived from those. A key without unfinished sessions
+//! therefore costs nothing.
 //!
 //! Invariants
-//! * at most `max_concurrent_per_key` sessions of a key are admitted, or are [`remnants`];
+//! * each key has at most `max_concurrent_per_key` admitted sessions, counting terminated ones that may still run ([`remnants`]);
 //! * queued sessions of one key and priority are admitted in the order of their starts.
 
 pub(super) mod buckets;
@@ -26,11 +26,11 @@ use super::{ApplyContext, Apps, limits};
 use crate::ids::{EntryTime, Generation};
 use crate::printable::excerpt;
 
-/// A session's place in queues, as its start gives it.
+/// A session's queueing key and priority, as given at its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Flow {
-    /// Empty if it has none.
+    /// Empty if the session has no key.
     pub key: String,
     /// Higher ones come first.
     pub priority: i32,
@@ -40,22 +40,23 @@ pub struct Flow {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Debounce {
     pub quiet_ms: u64,
-    /// The id prefix to which the client is limited. It replaces the input of no session outside it.
+    /// The id prefix to which the client is limited. The start cannot replace the input of a session outside it.
     pub scope: String,
 }
 
-/// What a session stores for flow control.
+/// A session's flow control state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct SessionFlow {
     flow: Flow,
-    /// Of the revision with which it started.
+    /// The limit of the revision with which the session started.
     max_concurrent_per_key: Option<u64>,
-    /// The entry that admitted the session before it in its key, if other keys were in use.
+    /// Its place in the round-robin between keys: the log index at which the previous session of its key was admitted. Set only if other
+    /// keys were in use.
     turn: u64,
     is_debounced: bool,
     permits: Vec<Permit>,
-    /// Permits so far.
+    /// The number of permits requested so far.
     requested: u64,
 }
 
@@ -82,7 +83,7 @@ impl AppSession {
         self.extension.flow.as_ref().map_or(0, |state| state.flow.priority)
     }
 
-    /// The sessions with which it takes turns as one. Those without a key share the empty lane.
+    /// The session's lane in the fair queue, which is its key. Sessions without a key share the empty lane.
     fn lane(&self) -> String {
         self.key().to_owned()
     }
@@ -97,7 +98,7 @@ impl AppSession {
         self.phase == Phase::Delayed && self.extension.flow.as_ref().is_some_and(|state| state.is_debounced)
     }
 
-    /// Gives a new session what its start asks for.
+    /// Applies the key, priority and debounce options of a start to the new session.
     pub(super) fn join_flow(&mut self, start: &Start, spec: &RevisionSpec) {
         let (flow, is_debounced) = (start.extension.flow.clone(), start.extension.debounce.is_some());
         if is_debounced || !flow.is_default() {
@@ -144,7 +145,7 @@ struct Queue {
     active: u64,
 }
 
-/// How many more sessions a workflow's own `max_concurrent` admits. That of the latest revision applies to all.
+/// How many more sessions a workflow's own `max_concurrent` admits. The latest revision's limit applies to all revisions.
 fn free_slots(apps: &Apps, (app, workflow): (&str, &str), active: u64) -> u64 {
     let spec = apps.latest(app).and_then(|(_, latest)| latest.spec.extension.workflows.get(workflow));
     let limit = spec.filter(|_| !workflow.is_empty()).and_then(|spec| spec.0.max_concurrent);
@@ -175,7 +176,7 @@ impl Admissions {
         }
     }
 
-    /// Counts a terminated session in or out, for its key alone.
+    /// Adds a terminated session to the count of its key, or removes it. It does not count against `max_concurrent`.
     fn count_remnant(&mut self, (app, workflow): (&str, &str), key: &str, is_added: bool) {
         let queues = self.queues.entry(app.to_owned()).or_default();
         let queue = queues.entry(workflow.to_owned()).or_default();
@@ -185,7 +186,7 @@ impl Admissions {
         }
     }
 
-    /// The sessions that an app with so many active ones can admit, in their order.
+    /// Up to `max` sessions that an app with `active` active sessions can admit, in admission order.
     pub(super) fn next(&self, apps: &Apps, app: &str, active: u64, max: usize) -> Vec<Generation> {
         let at_most = |free: u64| usize::try_from(free).unwrap_or(usize::MAX).min(max);
         let limit = apps.app(app).and_then(|app| app.max_concurrent).unwrap_or(u64::MAX);
@@ -238,7 +239,7 @@ pub(super) fn may_admit(context: &ApplyContext<'_>, session: &AppSession, app: &
         && context.index.admissions.queues.get(app).into_iter().flatten().all(allows)
 }
 
-/// A session was admitted, so its key goes behind the other keys.
+/// Moves a session's key behind the other keys, after the session was admitted.
 pub(super) fn pass_turn(context: &mut ApplyContext<'_>, generation: Generation) -> Result<(), Refusal> {
     let session = context.state.session(generation).ok_or(Refusal::Stale)?;
     let queues = context.index.admissions.queues.get(&context.state.spec_of(session).app);
@@ -248,7 +249,7 @@ pub(super) fn pass_turn(context: &mut ApplyContext<'_>, generation: Generation) 
     next.map_or(Ok(()), |next| context.change(next, |next, _, _| next.flow_mut().turn = entry))
 }
 
-/// Gives the input, labels, priority, timeout and trace of a debounced start to the session of its burst, if there is one.
+/// If a debounced session is still waiting for this id or key, gives it the input, labels, priority, timeout and trace of the new start.
 pub(super) fn debounce(context: &mut ApplyContext<'_>, start: &Start) -> Option<AppReply> {
     let (Debounce { quiet_ms, scope }, now) = (start.extension.debounce.as_ref()?, context.now);
     let ((_, spec), key) = (context.state.resolve(&start.app).ok()?, &start.extension.flow.key);

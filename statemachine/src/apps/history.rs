@@ -28,9 +28,9 @@ use crate::bytes::{self, DecodeError};
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::shared::{Shared, SharedMap};
 
-/// Of the values in the store, other than snapshots.
+/// The format version of the values in the store, other than snapshots.
 const VERSION: u8 = 1;
-/// Sessions that one entry expires.
+/// The maximum number of sessions that one entry expires.
 const EXPIRY_BATCH_SIZE: usize = 256;
 const SUMMARIES: u8 = 0;
 const DETAILS: u8 = 1;
@@ -41,9 +41,9 @@ type IdHash = [u8; 16];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct History {
-    /// By the first two bytes of the hash; each shard is sorted.
+    /// Sharded by the first two bytes of the id's hash; each shard is sorted.
     shards: SharedMap<[u8; 2], Shared<Vec<Finished>>>,
-    /// By the second in which they expire, in batches.
+    /// Batches of id hashes, by the second in which they expire.
     expiry: SharedMap<(u64, u32), Shared<Vec<IdHash>>>,
     count: u64,
     bytes: u64,
@@ -89,7 +89,7 @@ impl History {
         shard.binary_search_by_key(hash, |finished| finished.hash).ok().map(|at| &shard[at])
     }
 
-    /// Those of some sessions that are kept. The store does not tell: it may still have the records of a deleted one.
+    /// The subset of `sessions` that the history retains. The store cannot answer this: it may still have the records of a deleted session.
     pub fn among(&self, sessions: &BTreeSet<Generation>) -> BTreeSet<Generation> {
         if sessions.is_empty() {
             return BTreeSet::new();
@@ -248,7 +248,7 @@ pub fn journals_key(generation: Generation) -> Vec<u8> {
     [&details_key(generation)[..], &JOURNALS].concat()
 }
 
-/// A scan from the key with some number finds the chunk that holds that output first.
+/// The key of a chunk of outputs. It ends with the chunk's last number, so a scan from any output's number finds that output's chunk first.
 pub fn outputs_key(generation: Generation, role: RoleId, last: u64) -> Vec<u8> {
     [&details_key(generation)[..], &role.0.to_be_bytes(), &last.to_be_bytes()].concat()
 }
@@ -257,7 +257,7 @@ pub fn snapshot_key(id: &SessionId) -> Vec<u8> {
     [&[SNAPSHOTS][..], &prefix::<16>(&id.0)].concat()
 }
 
-/// Whether the record with this key was written after the entry at `index`, which left the state `apps`.
+/// Whether the record with this key was written after the entry at `index`. `apps` is the state as of that entry.
 pub fn is_later(key: &[u8], apps: &Apps, index: u64) -> bool {
     let details = key.strip_prefix(&[DETAILS]).and_then(<[u8]>::split_first_chunk);
     let (generation, chunk) = match (summary_generation(key), details) {
@@ -283,7 +283,7 @@ pub(super) fn spill(generation: Generation, role: RoleId, outputs: &mut Outputs,
     bytes
 }
 
-/// The session of a record of the store, and the inputs, results and outputs in the record.
+/// The session that a stored record belongs to, and the inputs, results and outputs in the record.
 pub fn values(key: &[u8], value: &[u8]) -> Option<(Generation, Vec<Payload>)> {
     let (generation, chunk) =
         key.strip_prefix(&[DETAILS])?.split_first_chunk().filter(|(_, chunk)| *chunk != JOURNALS)?;

@@ -1,11 +1,11 @@
-//! What clients and a role with code exchange outside the protocol: signals, requests, callbacks, published values and labels.
+//! Interactions between clients and a role with code outside the protocol: signals, requests, callbacks, published values and labels.
 //!
-//! A signal waits in the session's buffer until the agent gives it to the role, which is an event of the role's journal. A role's wait
+//! A signal waits in the session's buffer until the agent delivers it to the role, which is an event of the role's journal. A role's wait
 //! for a signal is a numbered question, and lasts as long as the timer with its key.
 //!
 //! Invariants
 //! * a signal that names a question is accepted only while that question is open and unanswered, and reaches no other wait;
-//! * a request has at most one reply, and a client gets it only when no failure can take back the events before it;
+//! * a request has at most one reply, and a client gets it only when no failure can roll back the events before it;
 //! * a callback is open until it is used or closed, and only its hash is stored.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -28,13 +28,13 @@ use crate::printable::excerpt;
 
 /// The time of a timer that never fires.
 pub(super) const NEVER: EntryTime = EntryTime(u64::MAX);
-/// Begins the name of a callback's signal. No client can send such a name.
+/// The prefix of the name of a callback's signal. No client can send such a name.
 const CALLBACK_PREFIX: &str = "@callback/";
-/// What clients see in place of a callback's name.
+/// Shown to clients in place of a callback's name.
 const CALLBACK_LABEL: &str = "callback";
-/// In the label of a signal that answers a question, it separates the name, the key of that wait and a digest of its subject.
+/// Separates the parts of the label of a signal that answers a question: the name, the wait's key, and a digest of its subject.
 const ADDRESS_SEPARATOR: char = '\n';
-/// An estimate of an entry without its strings and values.
+/// The estimated size of an inbox entry, excluding its strings and values.
 const ENTRY_BYTES: usize = 128;
 
 /// Identifies a request and its retries.
@@ -44,7 +44,7 @@ pub type RequestKey = [u8; 16];
 #[serde(default)]
 pub struct Inbox {
     waits: Vec<Wait>,
-    /// Questions so far.
+    /// The number of questions so far.
     asked: u64,
     callbacks: BTreeMap<String, RoleId>,
     /// The base of the session's callback URLs, so that a replay makes the same ones.
@@ -72,7 +72,7 @@ pub struct Listener {
     pub name: String,
     /// The expected type, for display.
     pub type_name: String,
-    /// What the question is about. If it is set, only a signal that names the question counts.
+    /// The subject of the question. If set, only a signal that names the question answers it.
     pub about: Option<Payload>,
 }
 
@@ -84,7 +84,7 @@ pub struct Exchange {
     pub reply: Option<Result<Payload, String>>,
 }
 
-/// What an agent reports for a role. A replay may repeat it.
+/// An agent's report of a change to a role's inbox. A replay may repeat it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Note {
     Listen {
@@ -96,7 +96,7 @@ pub enum Note {
         key: String,
         value: String,
     },
-    /// With `held_for`, it waits until the stable line has passed the role's event at that position.
+    /// A reply to a request. With `held_for`, it is withheld until the stable line has passed the role's event at that position.
     Reply {
         signal: u64,
         reply: Result<Payload, String>,
@@ -109,18 +109,18 @@ pub enum Note {
     CloseCallback {
         name: String,
     },
-    /// The items that the role has given up so far.
+    /// The number of the role's dead letters so far.
     DeadLetters(u64),
 }
 
 /// A client's signal for a role with code.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Delivery {
-    /// Empty: the role that waits for the name or may send it, else the one whose return value is the result.
+    /// If empty, the role that waits for this name or may send it, or else the role whose return value is the session's result.
     pub role: String,
     pub name: String,
     pub payload: Payload,
-    /// Only as the answer to this question.
+    /// If set, the signal is accepted only as the answer to the question with this number.
     pub question: Option<u64>,
     /// Set if the client waits for a reply.
     pub request: Option<RequestKey>,
@@ -164,12 +164,12 @@ impl Listener {
         format!("{}{ADDRESS_SEPARATOR}{}{ADDRESS_SEPARATOR}{}", self.name, self.key, subject.unwrap_or_default())
     }
 
-    /// Whether it may receive this signal of its role.
+    /// Whether this listener may receive a signal that is addressed to its role.
     pub fn accepts(&self, signal: &Signal) -> bool {
         self.has_received(signal) && (!signal.label.contains(ADDRESS_SEPARATOR) || signal.label == self.address())
     }
 
-    /// Whether a replay gives it this signal of the journal. A new revision may word the subject differently.
+    /// Whether a replay delivers this journaled signal to this listener. Ignores the subject, which a new revision may word differently.
     pub fn has_received(&self, signal: &Signal) -> bool {
         match signal.label.split_once(ADDRESS_SEPARATOR) {
             Some((_, address)) => address.rsplit_once(ADDRESS_SEPARATOR).is_some_and(|(key, _)| key == self.key),
@@ -223,7 +223,7 @@ impl Details {
         self.extension.exchanges.iter().find(|it| it.key == *key)
     }
 
-    /// Keeps what clients may still ask of a session that finishes now.
+    /// Keeps the replies of a finishing session for clients to read, and logs a warning if it has unreceived signals.
     pub(super) fn close_inbox(&mut self, session: &AppSession, now: EntryTime) {
         let Some(inbox) = session.inbox() else { return };
         self.extension.waits.clear();
@@ -286,7 +286,7 @@ impl AppSession {
         self.inbox()?.callbacks.get(name).copied()
     }
 
-    /// A role has received a signal, which ends the wait that the agent has chosen in the same way.
+    /// Ends the wait that a received signal answers. The agent selects the wait by the same rule.
     pub(super) fn end_wait(&mut self, signal: &Signal) {
         let mut waits = self.inbox().into_iter().flat_map(|inbox| &inbox.waits);
         let wait =
@@ -350,7 +350,7 @@ impl AppSession {
         }
     }
 
-    /// Lets the client read the reply to a request, unless that has one.
+    /// Makes the reply to a request readable by the client, unless the request already has a reply.
     pub(super) fn release_reply(&mut self, signal: u64, reply: Result<Payload, String>) {
         self.change_inbox(|inbox| {
             if let Some(exchange) = inbox.exchanges.iter_mut().find(|it| it.signal == signal) {
@@ -417,7 +417,7 @@ impl AppSession {
 }
 
 impl Delivery {
-    /// Verifies that a session which is about to start will accept it.
+    /// Verifies that a session which is about to start will accept this signal.
     pub(super) fn check_for(&self, session: &AppSession, spec: &RevisionSpec) -> Result<(), Refusal> {
         check_name(&self.name)?;
         if let Some(number) = self.question {
@@ -505,7 +505,7 @@ pub(super) fn send(context: &mut ApplyContext<'_>, id: &SessionId, delivery: &De
     Ok(if is_awaited { AppReply::Done } else { AppReply::Buffered })
 }
 
-/// Uses a callback. The refusal does not tell whether the session exists.
+/// Delivers a callback. The error does not reveal whether the session exists.
 pub(super) fn call_back(
     context: &mut ApplyContext<'_>,
     id: &SessionId,

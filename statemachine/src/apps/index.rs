@@ -1,4 +1,4 @@
-//! Derived from the sessions and never stored: what is due, queued, and assigned to each agent.
+//! Indexes of the sessions that are due, queued, and assigned to each agent. They are derived from the sessions and never stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,7 +24,7 @@ pub struct AppIndex {
     queues: BTreeMap<String, BTreeSet<Generation>>,
     active: BTreeMap<String, u64>,
     revisions: BTreeMap<RevisionId, u64>,
-    /// By app, in the order of [`UNFINISHED`].
+    /// The session counts of each app, in the order of [`UNFINISHED`].
     statuses: BTreeMap<String, [u64; UNFINISHED.len()]>,
     pub(super) admissions: Admissions,
     pub(super) buckets: Buckets,
@@ -120,8 +120,8 @@ impl AppIndex {
         self.due.first().map(|(at, _)| *at).into_iter().chain(self.buckets.next_due()).min()
     }
 
-    /// Sessions that can be admitted or granted a permit now, in the order in which they have to be woken. `max` bounds those of each
-    /// app's queue, and those of all limits.
+    /// Sessions that can be admitted or granted a permit now, in the order in which they have to be woken. `max` applies to each app's
+    /// queue separately, and to all step limits together.
     pub fn admissible(&self, apps: &Apps, now: EntryTime, max: usize) -> Vec<Generation> {
         let admitted = self.queues.keys().flat_map(|app| self.admissions.next(apps, app, self.active(app), max));
         admitted.chain(self.buckets.grantees(apps, now, max)).collect()

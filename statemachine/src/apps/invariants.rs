@@ -12,7 +12,7 @@ use super::command::Host;
 use super::session::AppSession;
 use super::spread::{DelegationId, Seat, Stage};
 
-/// What the invariants are about.
+/// The values of a session that the invariants constrain.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Facts {
     epoch: u64,
@@ -21,7 +21,7 @@ pub(super) struct Facts {
     roles: usize,
     released_outputs: u64,
     delegations: Vec<(DelegationId, Stage)>,
-    /// Those of its delegations, and those that wait for an agent.
+    /// The seats of the session's delegations, and the seats that wait for an agent.
     remote_seats: Vec<Seat>,
     signals: u64,
     /// The last signal names a question that its role does not have.

@@ -1,8 +1,8 @@
-//! What an agent records about a session so that its roles can be replayed anywhere.
+//! The records from which any agent can replay a session's roles.
 //!
-//! A role is a deterministic function of the answers that it gets, in their order. The journal holds that order, and the answers that
-//! replay cannot reproduce: step outcomes, timers and signals. Messages are reproduced by replaying their senders, unless a sender's
-//! checkpoint is past them; then they are stored.
+//! A role is a deterministic function of its inputs and their order. The journal holds that order, and the inputs that replay cannot
+//! reproduce: step outcomes, timers and signals. Messages are reproduced by replaying their senders, unless a sender's checkpoint is past
+//! them; then they are stored.
 //!
 //! Invariant: a report carries the events of all roles up to the moment it was made, so every durable event has durable causes.
 
@@ -28,7 +28,7 @@ use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 pub struct Journal {
     /// Where replay starts; the beginning if `None`.
     pub checkpoint: Option<Box<Checkpoint>>,
-    /// Since the checkpoint.
+    /// The events since the checkpoint.
     pub events: Vec<Event>,
     /// Step attempts that have begun and have no outcome.
     pub begun: Vec<Attempt>,
@@ -37,7 +37,7 @@ pub struct Journal {
     pub failures: Failures,
 }
 
-/// A role's failures since it last got further.
+/// A role's failures since it last made progress.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Failures {
     pub count: u32,
@@ -88,11 +88,11 @@ impl Journal {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Checkpoint {
     pub progress: Progress,
-    /// No value if the role starts here without state.
+    /// Has no value if the role starts here without state.
     pub state: Payload,
 }
 
-/// Where a role stands.
+/// A role's position, location in the protocol, and counters.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Progress {
     /// Events since the beginning.
@@ -136,7 +136,7 @@ impl Progress {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Event {
-    /// `edge` indexes the role's transitions with that peer; `digest` is of the payload.
+    /// `edge` indexes the role's transitions with that peer; `digest` is the payload's digest.
     Sent {
         to: RoleId,
         edge: u16,
@@ -150,7 +150,7 @@ pub enum Event {
     Step(Box<StepOutcome>),
     Fired(Box<FiredTimer>),
     Output,
-    /// An external role sent this, or a role with code received it.
+    /// A signal that an external role sent, or that a role with code received.
     Signal(Box<Signal>),
     Cancelled,
     Taken(Box<Taken>),
@@ -162,7 +162,7 @@ pub struct Taken {
     /// Indexes the fallbacks of the role's node.
     pub branch: u16,
     pub trigger: Trigger,
-    /// Where the role stood.
+    /// The role's progress when the branch was taken.
     pub progress: Progress,
     /// Set if the role continues its loop: replay hides the events from this position on, so that it has its earlier state.
     pub hides_from: Option<u64>,
@@ -203,7 +203,7 @@ pub struct Attempt {
     pub key: String,
     /// The application's name for the step.
     pub name: String,
-    /// From 1.
+    /// Counts from 1.
     pub number: u32,
 }
 
@@ -213,7 +213,7 @@ pub struct StepOutcome {
     pub verdict: Verdict,
     /// The result or the exception, as the SDK encodes it.
     pub value: Payload,
-    /// One line for display, unless it succeeded.
+    /// A one-line error for display; empty if the attempt succeeded.
     pub error: String,
     /// Its place among the outcomes of all roles; compensations run in the reverse order.
     pub order: u64,
@@ -239,7 +239,7 @@ pub struct FiredTimer {
 
 /// The key of the timer behind an `after` branch starts with this.
 pub const DEADLINE_KEY: &str = "@after/";
-/// Follows the key of a failed attempt in the key of the timer that delays the next attempt.
+/// Appended to the key of a failed attempt to form the key of the timer that delays the next attempt.
 pub const BACKOFF_KEY: &str = "/wait";
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -253,9 +253,9 @@ pub struct ChildRequest {
     /// The keys under which the role waits for the child's start and end.
     pub on_start: Option<String>,
     pub on_finish: Option<String>,
-    /// It is not cancelled with its parent, and its result does not return.
+    /// If set, the child is not cancelled with its parent, and the parent does not get its result.
     pub detached: bool,
-    /// By family. If there are any, the leader compiles the child's protocol before it starts the child.
+    /// The size of each family. If there are any, the leader compiles the child's protocol before it starts the child.
     pub sizes: BTreeMap<String, u32>,
     #[serde(skip)]
     pub extension: ChildExtension,
@@ -270,7 +270,7 @@ impl ChildRequest {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChildOutcome {
     pub id: SessionId,
-    /// `Queued` confirms its start.
+    /// `Queued` confirms that the child has started.
     pub status: Status,
     pub reason: String,
     pub result: Payload,
@@ -278,13 +278,13 @@ pub struct ChildOutcome {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Signal {
-    /// From 1 within the session.
+    /// Counts from 1 within the session.
     pub number: u64,
     pub role: RoleId,
     pub label: String,
     pub payload: Payload,
     pub time: EntryTime,
-    /// It answers only this question.
+    /// If set, the signal answers only the question with this number.
     pub question: Option<u64>,
 }
 
@@ -299,7 +299,7 @@ pub struct Message {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredMessage {
     pub from: RoleId,
-    /// From 1 within the channel.
+    /// Counts from 1 within the channel.
     pub index: u64,
     pub message: Message,
 }
@@ -345,13 +345,13 @@ impl LogLine {
     }
 }
 
-/// One entry's worth of an agent's records about a session.
+/// A batch of an agent's records about a session, committed as one log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub session: Generation,
-    /// Which assignment.
+    /// Identifies the assignment.
     pub epoch: Epoch,
-    /// From 1 within the assignment.
+    /// Counts from 1 within the assignment.
     pub sequence: u64,
     pub records: Vec<Record>,
 }
@@ -405,7 +405,7 @@ pub enum Record {
     },
     /// The last record of an assignment: no instance of the session is left on the agent.
     Release(Release),
-    /// The last record of a session. Without a result it was stopped.
+    /// The last record of a session. `result` is `None` if the session was stopped.
     Finish {
         result: Option<Payload>,
     },
@@ -425,7 +425,7 @@ pub enum Record {
         entries: Vec<Entry>,
         omitted: u64,
     },
-    /// Follows the request of a child, with the span that made it.
+    /// The span that requested a child. Follows the record of that request.
     ChildTrace {
         id: SessionId,
         context: TraceContext,
@@ -478,7 +478,7 @@ pub enum Release {
     Evicted { seen: u64 },
     /// The agent is draining, or an operator has paused the session.
     Moved,
-    /// It cannot continue without an operator.
+    /// The session cannot continue without an operator.
     Paused { reason: String, retry: Option<Retry> },
     /// Every role is at the head of the loop `border`, as the pending change with this number requires.
     ///

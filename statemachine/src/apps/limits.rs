@@ -4,22 +4,22 @@
 pub const ID_BYTES: usize = 256;
 /// Length of an app's or schedule's name, in bytes.
 pub const NAME_BYTES: usize = 64;
-/// An input, result, step outcome, output, signal or checkpoint. Large ones are in the blob store.
+/// Bytes of an input, result, step outcome, output, signal or checkpoint. Large ones are in the blob store.
 pub const BLOB_BYTES: usize = 256 << 20;
-/// Such a value in the log, or a stream item.
+/// Bytes of such a value in the log, or of a stream item.
 pub const VALUE_BYTES: usize = 4 << 20;
-/// A step outcome, checkpoint or message in the log, if there is a blob store.
+/// Bytes of a step outcome, checkpoint or message in the log, if there is a blob store.
 pub const INLINE_BYTES: usize = 512 << 10;
-/// A message between roles.
+/// Bytes of a message between roles.
 pub const MESSAGE_BYTES: usize = 256 << 20;
 /// A revision's compressed code in the log. Larger code needs the blob store.
 pub const BUNDLE_BYTES: usize = 6 << 20;
 pub const REVISIONS: usize = 1_024;
 /// Roles of a session, counting each member of a family.
 pub const ROLES: usize = 4_096;
-/// A compiled protocol.
+/// Bytes of a compiled protocol.
 pub const NETWORK_BYTES: usize = 1 << 20;
-/// Generations of child sessions.
+/// The nesting depth of child sessions.
 pub const CHILD_DEPTH: u16 = 32;
 pub const WORKFLOWS: usize = 256;
 pub const SCHEDULES: usize = 64;
@@ -35,7 +35,7 @@ pub const KEY_BYTES: usize = 1_024;
 pub const TEXT_BYTES: usize = 4 << 10;
 /// Unfinished sessions.
 pub const SESSIONS: usize = 4_000_000;
-/// Journals and inputs of all unfinished sessions, above which new ones are rejected. A snapshot has at most 4 GiB.
+/// Bytes of the journals and inputs of all unfinished sessions, above which new sessions are rejected. A snapshot has at most 4 GiB.
 pub const LIVE_BYTES: u64 = 3 << 30;
 /// Sessions that one agent hosts at a time.
 pub const SESSIONS_PER_AGENT: usize = 4_096;
@@ -52,7 +52,7 @@ pub const JOURNAL_EVENTS: usize = 500_000;
 pub const JOURNAL_BYTES: usize = 128 << 20;
 /// Messages that an agent retains for one session.
 pub const RETAINED_BYTES: usize = 1 << 30;
-/// What an agent keeps of one instance's frames for a new home agent. An instance that exceeds it does not outlive its home agent.
+/// Bytes of one instance's frames that an agent keeps for a new home agent. An instance that exceeds this does not outlive its home agent.
 pub const TRANSCRIPT_BYTES: usize = 512 << 20;
 /// Steps and recoveries in a session's summary.
 pub const SUMMARY_ENTRIES: usize = 64;

@@ -1,4 +1,4 @@
-//! What entries contribute to the metrics of an app. They are effects, so a repeated report is counted once.
+//! Measurements for an app's metrics. They are effects of applying an entry, so a repeated report is counted once.
 
 use rekindle_protocol::network::Trigger;
 
@@ -11,7 +11,7 @@ use crate::ids::{EntryTime, Epoch};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Measurement {
-    /// A session got its first agent so long after it could have started.
+    /// A session got its first agent, `wait_ms` after it became eligible to start.
     Dequeued {
         wait_ms: u64,
     },
@@ -21,7 +21,7 @@ pub enum Measurement {
         duration_ms: u64,
     },
     Recoveries(u64),
-    /// A role gave up a message by its `on failure` branch, or items of a map.
+    /// A role dead-lettered a message through its `on failure` branch, or items of a map.
     DeadLetters(u64),
 }
 
@@ -29,7 +29,7 @@ fn emit(effects: &mut Vec<AppEffect>, app: &str, measurement: Measurement) {
     effects.push(AppEffect::Measured { app: app.to_owned(), measurement });
 }
 
-/// Precedes the record's effect on the session.
+/// Emits the measurements for a record. Called before the record is applied to the session.
 pub(super) fn of_record(record: &Record, session: &AppSession, app: &str, effects: &mut Vec<AppEffect>) {
     match record {
         Record::Timeline { entries, .. } => {
@@ -68,7 +68,7 @@ impl Before {
         }
     }
 
-    /// Returns the number of new recoveries.
+    /// Emits the measurements for a rule's changes, and returns the number of new recoveries.
     pub(super) fn compare(
         self,
         session: &AppSession,
@@ -79,7 +79,8 @@ impl Before {
         if self.epoch.0 == 0 && session.epoch.0 > 0 {
             emit(effects, app, Measurement::Dequeued { wait_ms: now.0.saturating_sub(session.not_before.0) });
         }
-        // The session's counter also counts the rollback within a recovery. Its list is bounded, and then only the times show growth.
+        // The session's counter is unsuitable, because it also counts the rollback within a recovery. The list of recoveries is bounded, so
+        // once it is full, only the timestamps reveal new ones.
         let later = session.recoveries.iter().rev().take_while(|it| Some(it.time) > self.last_recovery).count();
         let new = later.max(session.recoveries.len().saturating_sub(self.recoveries));
         if new > 0 {

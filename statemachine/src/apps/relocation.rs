@@ -1,7 +1,7 @@
-//! Restarts and moves that an operator asks for. Neither is a failure: a role leaves its process where it would for a drain.
+//! Restarts and moves that an operator requests. Neither is a failure: a role stops at the same point as for a drain.
 //!
-//! A restart replaces one role's instance. For a move, the agent releases the whole session, and the leader's next placement follows
-//! the session's destinations. The next assignment gives every role a new instance, and so ends all requests.
+//! A restart replaces one role's instance. For a move, the agent releases the whole session, and the leader's next placement follows the
+//! session's destinations. The next assignment gives every role a new instance, and so completes all requests.
 
 use std::collections::BTreeMap;
 
@@ -22,7 +22,7 @@ use crate::ids::{AgentId, Generation, SessionId};
 pub struct Relocations {
     /// By role, the entry that last asked for its restart.
     pub restarts: BTreeMap<RoleId, u64>,
-    /// Empty unless the session has to move. A session that is not spread has one, for all its roles.
+    /// Empty unless the session has to move. A session that is not spread has one destination for all its roles.
     pub destinations: BTreeMap<RoleId, AgentId>,
 }
 
@@ -67,7 +67,7 @@ impl AppSession {
         self.extension.relocations.iter().flat_map(|it| &it.destinations).map(|(role, agent)| (*role, agent))
     }
 
-    /// Follows each assignment and notification for as long as there are requests.
+    /// The directive with the pending requests, if any. It follows each assignment and notification.
     pub fn relocation_directive(&self) -> Option<ToAgent> {
         let relocations = self.extension.relocations.clone()?;
         Some(ToAgent::Relocate { session: self.generation, epoch: self.epoch, relocations })
@@ -114,7 +114,7 @@ pub(super) fn request(context: &mut ApplyContext<'_>, request: &RelocationReques
             Some(destinations) => relocations.destinations = destinations,
             None => _ = relocations.restarts.insert(role, entry),
         }
-        // A waiting session stays asleep.
+        // A waiting session is not woken.
         if session.host().is_some() {
             session.notify(effects);
         }

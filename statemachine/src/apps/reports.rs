@@ -15,7 +15,7 @@ use super::{ApplyContext, children, flow, measurements, reshaping, rollback};
 use crate::features::Feature;
 use crate::ids::EntryTime;
 
-/// A role's outputs move to the history store when it has so many, or so many bytes, in memory.
+/// A role's outputs move from memory to the history store when they reach this count, or `SPILL_BYTES`.
 const SPILL_OUTPUTS: usize = 256;
 const SPILL_BYTES: usize = 256 << 10;
 
@@ -57,7 +57,7 @@ pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
         (Some(Record::Finish { result: None }), Some(stop)) => {
             finish(context, report.session, stop.status, stop.reason, None);
         }
-        // It completed before its agent learned of a stop, so nothing was compensated.
+        // The session completed before its agent learned of a stop, so nothing was compensated.
         (Some(Record::Finish { result }), _) => {
             finish(context, report.session, Status::Completed, String::new(), result.clone());
         }
@@ -221,7 +221,7 @@ fn append(session: &mut AppSession, id: RoleId, event: &Event) {
     role.journal.events.push(event.clone());
 }
 
-/// Garbage-collects what replay no longer needs.
+/// Stores a role's checkpoint, and garbage-collects the records that replay no longer needs.
 pub(super) fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoint: &Checkpoint) {
     if let Some(effects) = session.extension.rollbacks.as_mut().and_then(|it| it.effects.get_mut(&role)) {
         effects.forget_before(checkpoint.progress.position);

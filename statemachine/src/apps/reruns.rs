@@ -17,7 +17,7 @@ struct Rerun {
     role: RoleId,
     attempt: Attempt,
     count: u32,
-    /// Of the last deleted outcome.
+    /// The error of the last deleted outcome.
     error: String,
 }
 
@@ -27,7 +27,7 @@ fn step_key(attempt: &Attempt) -> &str {
 }
 
 impl Reruns {
-    /// The outcomes with these `order`s are about to be deleted.
+    /// Counts the outcomes with these `order`s, which are about to be deleted.
     pub(super) fn note(&mut self, role: RoleId, journal: &Journal, steps: &[u64]) {
         for event in journal.events.iter().filter(|event| event.is_outcome_of(steps)) {
             let Event::Step(outcome) = event else { continue };
@@ -57,7 +57,7 @@ impl Reruns {
         fold(steps, role, (&attempt.name, number), errors, outcome);
     }
 
-    /// A checkpoint of the role has moved the outcomes before it into the summaries.
+    /// Drops the counts of the attempts that a checkpoint has folded into the step summaries.
     pub(super) fn prune(&mut self, role: RoleId, folded: &[Attempt]) {
         self.0.retain(|it| it.role != role || !folded.contains(&it.attempt));
     }

@@ -48,9 +48,9 @@ pub(super) fn request(
 
 /// How a session moves to another revision or size.
 pub struct Plan {
-    /// It keeps its journals, and the new code replays them. Otherwise it moves at the head of a loop.
+    /// If set, the session moves at once: it keeps its journals, and the new code replays them. Otherwise it moves at the head of a loop.
     pub at_once: bool,
-    /// With the session's role ids.
+    /// The target protocol, renumbered to the session's role ids.
     pub network: Shared<Network>,
 }
 
@@ -97,7 +97,7 @@ pub fn borders<'a>(from: &'a Network, to: &'a Network) -> impl Iterator<Item = &
     labels(from).into_iter().flat_map(|loops| loops.keys()).filter(move |it| other.is_some_and(|o| o.contains_key(*it)))
 }
 
-/// The agent has released the session with every role at the head of the loop `border`.
+/// Applies the pending change, after the agent has released the session with every role at the head of the loop `border`.
 pub(super) fn complete(
     session: &mut AppSession,
     spec: &RevisionSpec,
@@ -142,7 +142,8 @@ pub(super) fn complete(
     session.measure();
 }
 
-/// A member that was down before its removal has missed messages, and may have left some. Its successor gets none of them.
+/// Empties a member's channels. If the member was down before its removal, it has missed messages and may have left some undelivered. Its
+/// successor gets none of them.
 fn empty_channels(roles: &mut [RoleState], member: RoleId) {
     for peer in (0..).map(RoleId).take(roles.len()) {
         let Ok([own, other]) = roles.get_disjoint_mut([member.index(), peer.index()]) else { continue };

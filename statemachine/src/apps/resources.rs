@@ -1,4 +1,5 @@
-//! Counted resources, such as GPUs. Agents declare them, roles request them, and a session holds its roles' while it is on an agent.
+//! Counted resources, such as GPUs. Agents declare them, roles request them, and a session holds its roles' resources while it is on an
+//! agent.
 //!
 //! The leader does the accounting from the assigned sessions, so nothing is stored here.
 
@@ -50,7 +51,7 @@ pub(super) fn check(role: &RoleSettings) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// What all roles of a session with this network hold together.
+/// The total resources of all roles of a session with this network.
 pub fn demand(roles: &[RoleSettings], network: &Network) -> Resources {
     let mut total = Resources::new();
     for role in roles.iter().filter(|role| !role.resources.is_empty()) {

@@ -25,11 +25,11 @@ pub struct RevisionId(pub u64);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct App {
-    /// `None` once the app is deleted; it stays until its last session has finished.
+    /// `None` once the app is deleted. The app's record stays until its last session has finished.
     pub latest: Option<RevisionId>,
     /// The number of the newest revision.
     pub deployed: u64,
-    /// Of the newest revision. It applies to the sessions of all revisions.
+    /// The newest revision's limit, which applies to the sessions of all revisions.
     pub max_concurrent: Option<u64>,
     pub ticks: BTreeMap<String, LastTick>,
 }
@@ -43,7 +43,7 @@ pub struct LastTick {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revision {
-    /// From 1 within its app.
+    /// Counts from 1 within its app.
     pub number: u64,
     pub deployed: EntryTime,
     #[serde(with = "shared_spec")]
@@ -56,11 +56,11 @@ pub struct Revision {
 pub struct RevisionSpec {
     #[serde(skip)]
     pub app: String,
-    /// At the app's own sizes. A session may have another: see [`AppSession::network`](super::session::AppSession::network).
+    /// The protocol at the app's default sizes. A session may differ: see [`AppSession::network`](super::session::AppSession::network).
     pub network: Shared<Network>,
     /// Empty unless the protocol has families.
     pub source: ProtocolSource,
-    /// Families without a size of their own: each start gives one.
+    /// Families without a default size, for which each start must give one.
     pub needs_sizes: Vec<String>,
     /// One for each role or family, in the order of their declaration.
     pub roles: Vec<RoleSettings>,
@@ -94,7 +94,7 @@ pub enum Code {
     Stored(Reference),
 }
 
-/// By content: each upload has its own name in the blob store.
+/// Compares by content, because each upload has its own name in the blob store.
 impl PartialEq for Code {
     fn eq(&self, other: &Self) -> bool {
         match (self, other) {
@@ -142,7 +142,7 @@ impl RevisionSpec {
         self.roles.iter().any(|role| role.standby > 0)
     }
 
-    /// Whether its sessions need more than the least loaded agent.
+    /// Whether its sessions have placement constraints, so that the least loaded agent may not do.
     pub fn constrains_placement(&self) -> bool {
         self.spread.is_some() || self.roles.iter().any(|role| !role.resources.is_empty() || !role.labels.is_empty())
     }
@@ -262,7 +262,7 @@ pub(super) fn deploy(context: &mut ApplyContext<'_>, spec: &Arc<RevisionSpec>) -
         )));
     }
     let before = context.state.app(&spec.app).cloned().unwrap_or_default();
-    // A schedule whose times change starts counting now, so that it does not make up for times it never had.
+    // A schedule whose times change starts counting now, so that it does not catch up on ticks from before the change.
     let last_tick = |schedule: &Schedule| {
         let is_same = |old: &Schedule| {
             (&old.name, &old.cron, &old.timezone) == (&schedule.name, &schedule.cron, &schedule.timezone)

@@ -12,7 +12,7 @@ use super::extensions::RoleExtension;
 use super::limits;
 use crate::bytes;
 
-/// Of a role, or of all members of a family. The keys are those of the manifest in `docs/reference/worker-protocol-2.md`.
+/// The settings of a role, or of all members of a family. The keys are those of the manifest in `docs/reference/worker-protocol-2.md`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct RoleSettings {
@@ -21,16 +21,16 @@ pub struct RoleSettings {
     pub hosting: Hosting,
     /// The time between checkpoints, if not the default.
     pub checkpoint_interval_ms: Option<u64>,
-    /// Loaded processes that wait to replace one of the role's.
+    /// The number of preloaded processes that wait to replace a crashed worker of the role.
     pub standby: u16,
-    /// Copies that vote, if there are several.
+    /// The number of voting copies, if there are several.
     pub replicas: Option<u16>,
     pub restart_every_ms: Option<u64>,
     pub restart_every_sessions: Option<u64>,
     pub restart_above_bytes: Option<u64>,
     /// Roles whose services it uses outside the protocol.
     pub relies_on: Vec<String>,
-    /// Starts its workers; the app's command if empty.
+    /// The command that starts its workers; the app's command if empty.
     pub command: Vec<String>,
     /// The container image in which its workers run.
     pub image: Option<String>,
@@ -62,7 +62,7 @@ impl Default for Hosting {
 pub struct ProtocolSource {
     pub main: String,
     pub include: Vec<String>,
-    /// By path.
+    /// The source text of each file, by path.
     pub files: BTreeMap<String, String>,
     pub global_protocol: Option<String>,
 }

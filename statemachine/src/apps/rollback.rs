@@ -1,8 +1,8 @@
 //! Rollbacks of application sessions: cutting the journals to a recovery line.
 //!
-//! A nondeterministic role resumes only at a checkpoint, so its failure takes back the roles that have consumed its later messages.
-//! A replay that differs, a rewind and a fork do the same from another starting point. The session's agent has every journal, so it
-//! computes the line ([`Trace`]) without freezing a role, and one [`Change::Cut`] records it.
+//! A nondeterministic role resumes only at a checkpoint, so its failure rolls back the roles that have consumed its later messages. A
+//! divergent replay, a rewind and a fork do the same from another starting point. The session's agent has every journal, so it computes the
+//! line ([`Trace`]) without freezing a role, and one [`Change::Cut`] records it.
 //!
 //! Invariants
 //! * the checkpoints in the journals are on or before the *stable line*, the line that would result if every role failed;
@@ -39,16 +39,16 @@ use crate::ids::EntryTime;
 /// How a role recovers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Policy {
-    /// It replays its journal, and a difference pauses the session.
+    /// The role replays its journal, and a divergence pauses the session.
     #[default]
     Replay,
-    /// It replays its journal, and a difference rolls its dependants back.
+    /// The role replays its journal, and a divergence rolls its dependants back.
     ReplayOrRollBack,
     /// It is not deterministic, and resumes at a checkpoint.
     Checkpoint,
 }
 
-/// What a session keeps for its rollbacks.
+/// A session's rollback state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rollbacks {
@@ -72,29 +72,29 @@ pub struct Rollbacks {
     staged: Vec<(RoleId, Checkpoint)>,
     /// The next checkpoint is staged.
     is_staging: bool,
-    /// The most recent ones, oldest first.
+    /// The most recent rollbacks, oldest first.
     pub history: Vec<Rollback>,
 }
 
-/// A reply that a failure could still take back.
+/// A reply that is withheld, because a failure could still roll it back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct HeldReply {
     pub(super) role: RoleId,
-    /// Of the role's last event before it.
+    /// The position of the role's last event before the reply.
     pub(super) position: u64,
     /// The number of its request.
     pub(super) signal: u64,
     pub(super) reply: Result<Payload, String>,
 }
 
-/// One decision.
+/// The record of one rollback.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rollback {
     pub time: EntryTime,
     pub origin: Origin,
     pub cause: String,
-    /// Of the roles that go back; all others continue.
+    /// One for each role that rolls back; all others continue.
     pub cuts: Vec<Cut>,
     /// The last messages before it, for display.
     pub messages: Vec<Arrow>,
@@ -111,32 +111,32 @@ pub enum Origin {
     Fork,
 }
 
-/// How far one role goes back, in events since its start.
+/// How far one role rolls back. Positions count the events since its start.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cut {
     pub role: RoleId,
     pub from: u64,
     pub to: u64,
-    /// Its messages to each peer up to there.
+    /// The number of messages that the role has sent to each peer at position `to`.
     pub sent: Counts,
     pub reason: Reason,
-    /// Its signals are messages of the protocol.
+    /// Whether the role is external, so that its signals are protocol messages.
     pub is_external: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Reason {
-    /// It is not deterministic, and its instance is gone.
+    /// The role is not deterministic, and its instance is gone.
     Lost,
-    /// Its replay differs there.
+    /// The role's replay diverges at that position.
     Diverged,
-    /// It stays down, and its peers keep only those of its messages that no failure can take back.
+    /// The role stays down, and its peers keep only those of its messages that no failure can roll back.
     StaysDown,
     /// An operator has named this step, or the role alone.
     Requested { step: Option<String> },
-    /// The original of a fork was stopped there.
+    /// The session from which this one was forked was stopped at that position.
     Stopped,
-    /// It has received a message that is no longer sent.
+    /// The role has received a message whose send is rolled back.
     Orphan { from: RoleId, label: String },
 }
 
@@ -148,7 +148,7 @@ pub struct Arrow {
     pub label: String,
     pub sent: Option<u64>,
     pub received: Option<u64>,
-    /// The rollback has taken back its send.
+    /// Whether the rollback has undone its send.
     pub is_undone: bool,
 }
 
@@ -174,7 +174,7 @@ pub enum Change {
         rollback: Rollback,
         execution: String,
     },
-    /// Of a step that was running when its role was rolled back.
+    /// The outcome of a step that was running when its role was rolled back.
     Late {
         role: RoleId,
         outcome: StepOutcome,
@@ -184,7 +184,7 @@ pub enum Change {
         role: RoleId,
         key: String,
     },
-    /// The session pauses for this step; resuming it gives consent.
+    /// The session pauses because this step can be neither reused nor undone. Resuming it counts as the operator's consent to continue.
     Blocked {
         role: RoleId,
         key: String,
@@ -208,7 +208,7 @@ impl Origin {
         matches!(self, Origin::Rewind | Origin::Fork)
     }
 
-    /// As clients spell it.
+    /// The name that clients see.
     pub fn name(self) -> &'static str {
         match self {
             Origin::Failure => "failure",
@@ -324,13 +324,13 @@ impl Rollbacks {
         self.effects.entry(role).or_default()
     }
 
-    /// An operator has resumed the session.
+    /// Marks every pending consent as given, because an operator has resumed the session.
     pub(super) fn give_consent(&mut self) {
         let steps = self.effects.values_mut().flat_map(|effects| effects.displaced.values_mut());
         steps.filter(|step| step.consent == Consent::Asked).for_each(|step| step.consent = Consent::Given);
     }
 
-    /// Takes a checkpoint that has to wait for [`Change::Commit`].
+    /// Stages a checkpoint if it has to wait for [`Change::Commit`], and returns whether it did.
     pub(super) fn stage(&mut self, role: RoleId, checkpoint: &Checkpoint) -> bool {
         let is_staged = std::mem::take(&mut self.is_staging);
         self.staged.extend(is_staged.then(|| (role, checkpoint.clone())));
@@ -353,7 +353,7 @@ impl Rollbacks {
         is_repeated
     }
 
-    /// A replay may repeat the reply.
+    /// Holds a reply until the stable line passes it. Ignores a duplicate from a replay.
     pub(super) fn hold_reply(&mut self, held: HeldReply) {
         if self.replies.iter().all(|other| other.signal != held.signal) {
             self.replies.push(held);
@@ -379,7 +379,7 @@ impl Rollbacks {
 }
 
 impl RevisionSpec {
-    /// Of a role, or of a member's family.
+    /// The recovery policy of a role, or of a member's family.
     pub fn policy(&self, role: &str) -> Policy {
         self.extension.policies.get(rekindle_protocol::network::declared_name(role)).copied().unwrap_or_default()
     }
@@ -405,7 +405,7 @@ impl RevisionSpec {
 }
 
 impl AppSession {
-    /// For an agent or a copy. Staged checkpoints are void once their assignment has ended.
+    /// The rollback state for an assignment or a saved copy. Omits staged checkpoints, which are void once their assignment has ended.
     pub fn rollbacks(&self) -> Option<Box<Rollbacks>> {
         let mut rollbacks = self.extension.rollbacks.clone();
         if let Some(rollbacks) = &mut rollbacks {

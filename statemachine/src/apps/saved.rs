@@ -37,9 +37,9 @@ pub struct Saved {
     signalled: u64,
     steps: u64,
     past_steps: Vec<StepSummary>,
-    /// Numbers the resizes, which tell a member's lives apart.
+    /// Numbers the resizes, to distinguish a member that is added again from its predecessor.
     version: u64,
-    /// Their journals are of another kind.
+    /// The external roles, whose journals differ in kind from those of roles with code.
     external: Vec<String>,
     #[serde(skip)]
     pub extension: SavedExtension,
@@ -71,7 +71,7 @@ impl Saved {
         Ok(Saved::copy(session, spec))
     }
 
-    /// Without its children. A role that was waiting for one requests it again.
+    /// Copies a session without its children. A role that was waiting for one requests it again.
     pub fn copy(session: &AppSession, spec: &RevisionSpec) -> Self {
         Saved {
             app: spec.app.clone(),
@@ -173,7 +173,7 @@ impl Saved {
             session.extension.level = Feature::Extensions.since();
             session.separate_from_original();
         }
-        // It counts as having run, so that a cancellation compensates its steps.
+        // The session counts as having run, so that a cancellation compensates its steps.
         session.epoch = Epoch(1);
         session.measure();
     }

@@ -1,4 +1,4 @@
-//! What clients do to a schedule: pause it, resume it, and start a session outside its times.
+//! Client operations on a schedule: pause it, resume it, and start a session manually.
 
 use serde::{Deserialize, Serialize};
 
@@ -23,7 +23,7 @@ pub enum ScheduleAction {
     Pause,
     /// The ticks that have passed meanwhile do not fire.
     Resume,
-    /// Whether or not the schedule is paused, or an earlier session is unfinished.
+    /// Starts a session now, even if the schedule is paused or an earlier session is unfinished.
     Start {
         id: SessionId,
         seed: [u8; 16],

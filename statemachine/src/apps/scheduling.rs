@@ -1,8 +1,8 @@
-//! A session's way from its start to an agent, and from its end into the history.
+//! The life cycle of a session: its start, its assignment to agents, and its move into the history.
 //!
-//! Each assignment has a new epoch. Only reports of the current epoch are applied, once each and in sequence. An assignment ends when
-//! the agent releases the session (eviction, pause or drain) or loses its lease. The next agent receives the journals with its
-//! assignment. The leader derives timers, queues and schedules from the replicated state, so a new leader needs no handover.
+//! Each assignment has a new epoch. Only reports of the current epoch are applied, once each and in sequence. An assignment ends when the
+//! agent releases the session (eviction, pause or drain) or loses its lease. The next agent receives the journals with its assignment. The
+//! leader derives timers, queues and schedules from the replicated state, so a new leader needs no handover.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -100,7 +100,7 @@ fn signal(context: &mut ApplyContext<'_>, start: &Start) -> Result<(), Refusal> 
     start.extension.signal.iter().try_for_each(|delivery| inbox::send(context, &start.id, delivery).map(drop))
 }
 
-/// If the id is in use: whether by a session of this app or workflow.
+/// Whether the session with this id belongs to the app or workflow `name`. `None` if the id is free.
 fn owner(context: &ApplyContext<'_>, id: &SessionId, name: &str) -> Option<bool> {
     if let Some(session) = context.state.find(id) {
         return Some(context.state.spec_of(session).name() == name);
@@ -163,7 +163,7 @@ pub(super) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
         let request = scheduled_start(&revision.spec, schedule, &tick.id, tick.seed);
         start(context, &request)
     };
-    // A tick that is rejected is spent too; otherwise the leader would propose it for ever.
+    // A rejected tick is consumed too; otherwise the leader would propose it forever.
     let created = outcome == Ok(AppReply::Started { created: true });
     let session = if created { Some(Generation(context.entry)) } else { last.session };
     if let Some(app) = context.state.apps.get_mut(&tick.app) {

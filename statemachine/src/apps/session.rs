@@ -20,7 +20,7 @@ use crate::features::{Feature, Level};
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 use crate::shared::Shared;
 
-/// An estimate of one role of a network in memory.
+/// The estimated memory of one role of a network.
 const PARTICIPANT_BYTES: usize = 1 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,7 +30,7 @@ pub struct AppSession {
     pub id: SessionId,
     pub generation: Generation,
     pub revision: RevisionId,
-    /// Unless it is the revision's.
+    /// The session's protocol, if it differs from the revision's.
     pub(super) network: Option<Shared<Network>>,
     /// A resize or upgrade that waits for a border.
     pub reshape: Option<Box<Reshape>>,
@@ -44,27 +44,27 @@ pub struct AppSession {
     pub not_before: EntryTime,
     pub(super) deadline: Option<EntryTime>,
     pub phase: Phase,
-    /// Unless all its roles are on its agent.
+    /// `None` if all its roles are on its home agent.
     pub(super) layout: Option<Box<Layout>>,
     /// Whether it counts against `max_concurrent`.
     pub(super) admitted: bool,
     /// Counts its assignments.
     pub epoch: Epoch,
-    /// Reports of this epoch that are applied.
+    /// The number of reports applied in this epoch.
     pub(super) sequence: u64,
-    /// Of its [`Notices`](super::directive::Notices).
+    /// The version of its [`Notices`](super::directive::Notices).
     pub(super) version: u64,
     pub(super) stop: Option<Box<Stop>>,
     /// Set from the request for a pause until the resume.
     pub(super) pause: Option<Box<Pause>>,
     pub roles: Vec<RoleState>,
     pub(super) timers: Vec<Timer>,
-    /// Not consumed yet.
+    /// The signals that no role has consumed yet.
     pub(super) signals: Vec<Signal>,
     pub(super) signalled: u64,
-    /// Step outcomes so far.
+    /// The number of step outcomes so far.
     pub(super) steps: u64,
-    /// Of the steps before the roles' checkpoints.
+    /// Summaries of the steps before the roles' checkpoints.
     pub(super) past_steps: Vec<StepSummary>,
     pub(super) branches: Vec<BranchSummary>,
     pub(super) recoveries: Vec<Recovery>,
@@ -74,7 +74,7 @@ pub struct AppSession {
     pub log: Log,
     /// An estimate of its memory.
     pub(super) bytes: u64,
-    /// Of its outputs in the history store.
+    /// The size of its outputs in the history store.
     pub(super) spilled_bytes: u64,
     #[serde(skip)]
     pub extension: SessionExtension,
@@ -95,11 +95,11 @@ pub enum Phase {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Stop {
-    /// How it finishes after its cleanup.
+    /// The session's final status, after its cleanup.
     pub(super) status: Status,
     pub(super) reason: String,
     pub(super) reached_children: bool,
-    /// It was stopped while paused for a violation, so cleanup does not wait for a faithful replay.
+    /// The session was stopped while paused for a violation, so cleanup starts even if the replay diverges.
     pub(super) cuts_replay: bool,
 }
 
@@ -111,10 +111,10 @@ impl Stop {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reshape {
-    /// Tells it from earlier requests.
+    /// Distinguishes this request from earlier ones.
     pub number: u64,
     pub revision: RevisionId,
-    /// With the session's role ids.
+    /// The target protocol, renumbered to the session's role ids.
     pub network: Shared<Network>,
 }
 
@@ -135,7 +135,7 @@ pub struct RoleState {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Outputs {
     pub count: u64,
-    /// The last ones, up to `count`.
+    /// The most recent outputs. The last one has the number `count`.
     pub recent: Vec<Payload>,
 }
 
@@ -151,7 +151,7 @@ impl Outputs {
     }
 }
 
-/// The tail of what a session's roles have logged.
+/// The most recent log lines of a session's roles.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Log {
     count: u64,
@@ -289,7 +289,7 @@ impl AppSession {
         deadline.into_iter().chain(other).chain(child).min()
     }
 
-    /// Its notices have changed: its agent is told, or it needs one.
+    /// Announces a change of the session's notices: sends its agent a directive, or makes a waiting session ready for an agent.
     pub(super) fn notify(&mut self, effects: &mut Vec<AppEffect>) {
         self.version += 1;
         match &self.phase {

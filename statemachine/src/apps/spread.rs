@@ -27,7 +27,7 @@ use crate::ids::{AgentId, Epoch, Generation, SessionSecret};
 /// The value of `spread` that stands for the agents themselves, and not for a label.
 pub const OVER_HOSTS: &str = "host";
 
-/// What is placed: a role, a member of a family, or one voting copy of either.
+/// The unit of placement: a role, a member of a family, or one voting copy of either.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Seat {
     pub role: RoleId,
@@ -39,7 +39,7 @@ pub struct Seat {
 pub struct Layout {
     /// At most one for each agent.
     pub delegations: Vec<Delegation>,
-    /// Their delegation has ended, and they wait for an agent.
+    /// The seats whose delegation has ended, and that wait for an agent.
     pub unplaced: BTreeSet<Seat>,
 }
 
@@ -56,12 +56,12 @@ pub struct Delegation {
 pub struct Share {
     pub host: Host,
     pub address: String,
-    /// The home agent presents it to this agent.
+    /// The home agent authenticates to this agent with it.
     pub token: SessionSecret,
     pub seats: BTreeSet<Seat>,
 }
 
-/// A delegation only moves forward through these.
+/// The stages of a delegation, which only moves forward through them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Stage {
     Open,
@@ -80,7 +80,7 @@ pub struct DelegationId {
     pub entry: u64,
 }
 
-/// A delegation as its agent is told of it.
+/// A delegation as it is sent to its agent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permit {
     pub entry: u64,
@@ -93,7 +93,7 @@ pub struct Permit {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
     pub session: Generation,
-    /// The session's epoch and revision when the leader chose.
+    /// The session's epoch and revision when the leader chose the placement.
     pub planned_for: (Epoch, RevisionId),
     pub home: Host,
     pub shares: Vec<Share>,
@@ -108,7 +108,7 @@ impl Delegation {
         Permit { entry: self.entry, token: self.share.token, revision, stage: self.stage }
     }
 
-    /// For a session without a home agent.
+    /// Closes the delegation of a session that has no home agent.
     fn close(&mut self, session: Generation) -> AppEffect {
         self.stage = Stage::Closing;
         // An upgrade may change the roles before the agent confirms.
@@ -177,7 +177,7 @@ impl AppSession {
         earlier.is_none_or(|delegation| delegation.share.host == *host && delegation.stage == Stage::Open)
     }
 
-    /// The home agent has stopped every role.
+    /// Ends all delegations, once the home agent has stopped every role.
     pub(super) fn end_delegations(&mut self, effects: &mut Vec<AppEffect>) {
         self.direct_delegates(effects);
         self.layout = None;
@@ -205,14 +205,14 @@ impl AppSession {
         }
     }
 
-    /// Stops the workers that wait for a new home agent, because the session does not continue as it was.
+    /// Stops the workers that wait for a new home agent, because the session will not resume from their state.
     pub(super) fn dismiss_survivors(&mut self, effects: &mut Vec<AppEffect>) {
         let has_no_home = self.host().is_none();
         let delegations = self.layout.iter_mut().filter(|_| has_no_home).flat_map(|layout| &mut layout.delegations);
         effects.extend(delegations.filter(|it| it.stage == Stage::Open).map(|it| it.close(self.generation)));
     }
 
-    /// Returns whether there were any.
+    /// Removes the delegations that have ended, and returns whether there were any.
     fn remove_ended(&mut self) -> bool {
         let has_no_home = self.host().is_none();
         let Some(Layout { delegations, unplaced }) = self.layout.as_deref_mut() else { return false };
@@ -272,7 +272,7 @@ pub(super) fn advance(context: &mut ApplyContext<'_>, id: &DelegationId, stage: 
         let has_no_home = session.host().is_none();
         if let Some(delegation) = session.layout.as_mut().and_then(|layout| layout.delegations.get_mut(at)) {
             delegation.stage = stage;
-            // No agent would move the roles away.
+            // Without a home agent, nothing would move the roles away, so close the delegation at once.
             let closes = has_no_home && stage < Stage::Ended;
             effects.push(if closes { delegation.close(id.session) } else { delegation.direct(id.session) });
         }

@@ -14,7 +14,7 @@ use super::session::{AppSession, Log, Outputs, Phase};
 use super::{limits, resources, spread};
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
 
-/// Errors that a step's summary keeps.
+/// The maximum number of errors in a step's summary.
 pub(super) const MAX_ERRORS: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -31,7 +31,7 @@ pub enum Status {
     Terminated,
 }
 
-/// What a listing shows.
+/// A session's row in a listing.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Summary {
@@ -75,7 +75,7 @@ pub struct RoleDetails {
     #[serde(skip)]
     pub deadline: Option<EntryTime>,
     pub outputs: Outputs,
-    /// Where it runs if its session is spread, one for each voting copy.
+    /// The agents that run the role if its session is spread, one for each voting copy.
     #[serde(skip)]
     pub agents: Vec<AgentId>,
 }
@@ -86,7 +86,7 @@ pub struct StepSummary {
     pub role: RoleId,
     pub name: String,
     pub attempts: u32,
-    /// Of the last attempt; `None` while it runs.
+    /// The verdict of the last attempt; `None` while it runs.
     pub verdict: Option<Verdict>,
     pub errors: Vec<String>,
     pub time: EntryTime,
@@ -145,7 +145,7 @@ pub(super) fn fold(
 }
 
 impl Status {
-    /// As clients spell it.
+    /// The name that clients see.
     pub fn name(self) -> &'static str {
         match self {
             Status::Delayed => "delayed",

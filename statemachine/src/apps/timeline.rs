@@ -1,8 +1,7 @@
-//! The most recent things that happened in a session, for display. Replay never reads them.
+//! A session's most recent activity, for display. Replay never reads it.
 //!
-//! The agent describes steps and messages in records that travel with reports it sends anyway, so the timeline costs no log entry.
-//! Timers, signals and children follow from the other records. Entries are only appended; a reader pairs the start of a step or timer
-//! with its end.
+//! The agent describes steps and messages in records that travel with reports it sends anyway, so the timeline costs no log entry. Timers,
+//! signals and children follow from the other records. Entries are only appended; a reader pairs the start of a step or timer with its end.
 
 use ::bytes::Bytes;
 use rekindle_protocol::image::RoleId;
@@ -63,7 +62,7 @@ pub enum Kind {
         key: String,
     },
     ChildRequested {
-        /// Of the last answer that the role waits for.
+        /// The key of the last notification that the role waits for: the child's end, or else its start.
         key: String,
         app: String,
         id: SessionId,
@@ -141,7 +140,7 @@ impl Timeline {
         if self.count <= limits::TIMELINE_ENTRIES && self.encoded.len() <= limits::TIMELINE_BYTES {
             return;
         }
-        // A quarter goes at once, so that the cost of moving the rest is spread over many entries.
+        // Drop a quarter at once, to amortize the cost of moving the rest.
         let mut rest = &self.encoded[..];
         while (self.count > limits::TIMELINE_ENTRIES / 4 * 3 || rest.len() > limits::TIMELINE_BYTES / 4 * 3)
             && take_entry(&mut rest).is_some()
@@ -161,7 +160,7 @@ fn take_entry(encoded: &mut &[u8]) -> Option<Entry> {
 
 /// The start of a JSON or text value in at most `limit` bytes, and the type and size of any other.
 pub fn preview(Payload { content_type, data }: &Payload, limit: usize) -> String {
-    // Parameters follow the type of an outcome that describes its compensation.
+    // Strip the parameters, which the content type has if an outcome describes its compensation.
     let content_type = content_type.split(';').next().unwrap_or_default();
     if content_type.is_empty() {
         String::new()
@@ -184,7 +183,7 @@ pub fn cut(text: &str, limit: usize) -> String {
 }
 
 impl AppSession {
-    /// Adds what a record shows, before the record is applied.
+    /// Adds the timeline entries for a record. Called before the record is applied.
     pub(super) fn note_record(&mut self, record: &Record, now: EntryTime, records_arguments: bool) {
         let has_timer = |role: &RoleId, key: &String| self.timers.iter().any(|it| it.role == *role && it.key == *key);
         match record {

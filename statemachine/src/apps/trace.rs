@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use super::session::AppSession;
 use crate::ids::SessionId;
 
-/// The length of version 00, with which later versions begin.
+/// The length of a `traceparent` of version 00. Later versions only append to that format.
 const PARENT_BYTES: usize = 55;
-/// The length that the standard asks every system to propagate.
+/// The length of `tracestate` that the standard asks every system to propagate.
 const MAX_STATE_BYTES: usize = 512;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ pub struct TraceContext {
 }
 
 impl TraceContext {
-    /// `None` if `traceparent` is malformed. The standard has such a request start a new trace, and not fail.
+    /// `None` if `traceparent` is malformed. By the standard, such a request starts a new trace and does not fail.
     pub fn parse(traceparent: &str, tracestate: &str) -> Option<Self> {
         let (known, rest) = traceparent.split_at_checked(PARENT_BYTES)?;
         let [version, trace, span, flags] = known.split('-').collect::<Vec<_>>()[..] else { return None };
@@ -43,9 +43,9 @@ impl TraceContext {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Traces {
-    /// Of the span that started the session.
+    /// The context of the span that started the session.
     pub parent: Option<TraceContext>,
-    /// Of the spans that requested the children which have not started yet.
+    /// For each child that has not started yet, the context of the span that requested it.
     children: BTreeMap<SessionId, TraceContext>,
 }
 

@@ -62,7 +62,7 @@ impl RevisionSpec {
     /// Adds a workflow. Its roles share pools with roles of the same name and settings.
     pub fn add_workflow(&mut self, name: String, mut spec: RevisionSpec) {
         for role in &spec.roles {
-            // A standby loads for one role, which it knows by the pool's name.
+            // A standby preloads one role, which it identifies by the pool's name.
             let name = if spec.extension.is_plain && role.standby == 0 { SHARED_POOL } else { &role.name };
             let pool = RoleSettings {
                 name: name.to_owned(),

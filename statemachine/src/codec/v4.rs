@@ -38,7 +38,7 @@ use crate::traits::AgentProfile;
 /// The version byte of entries and of snapshots.
 pub(super) const VERSION: u8 = 4;
 
-/// The tags of the commands whose encoding has changed since.
+/// The tags of the commands whose encoding differs from the current format.
 const START_SESSION: u32 = 1;
 const REGISTER_AGENT: u32 = 3;
 const STORE_CHECKPOINT: u32 = 9;
@@ -241,7 +241,7 @@ struct Session {
     paused: Option<Pause>,
 }
 
-/// What a session was doing.
+/// The phase of a session.
 #[derive(Deserialize)]
 pub(super) enum Phase {
     Gathering(Box<Gathering>),

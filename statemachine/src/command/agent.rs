@@ -44,7 +44,8 @@ tagged! {
             /// Its completed events.
             history: History,
         } = 6,
-        /// A role is at its position on the recovery line, and its agent knows the floors of its senders.
+        /// A role is at its position on the recovery line, and its agent knows the floors of its senders, which determine the messages of
+        /// earlier incarnations that are undone.
         AcknowledgeRestore {
             session: SessionId,
             generation: Generation,
@@ -109,8 +110,7 @@ tagged! {
             incarnation: Incarnation,
             warning: Warning,
         } = 20,
-        /// An agent confirms that it has no process of a role that has left it, and will start none for the orders so
-        /// far.
+        /// An agent confirms that it has no process of a role that has moved away, and will start none for the directives received so far.
         ConfirmRelease {
             session: SessionId,
             generation: Generation,

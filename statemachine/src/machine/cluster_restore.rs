@@ -13,7 +13,7 @@ impl StateMachine {
     /// Makes this the state of a new cluster, which node `by` bootstraps. `key` must be random and secret.
     pub fn restore_into_new_cluster(&mut self, by: NodeId, key: &[u8; 32]) {
         let meta = self.meta(by);
-        // Give up all agents before updating any session, so that no role moves to an agent that is given up next.
+        // Declare all agents lost before updating any session, so that no role moves to an agent that is declared lost next.
         let old: BTreeSet<AgentId> = self.state.agents.keys().chain(self.index.homes.keys()).cloned().collect();
         for agent in &old {
             self.give_up(meta, agent);

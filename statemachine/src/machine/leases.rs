@@ -174,7 +174,7 @@ impl StateMachine {
         self.catch_up(meta, effects)
     }
 
-    /// Gives up an agent and its disk, whether it holds a lease or not.
+    /// Declares an agent and its disk lost, whether it holds a lease or not.
     pub(super) fn declare_lost(
         &mut self,
         meta: EntryMeta,

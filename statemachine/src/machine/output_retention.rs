@@ -1,6 +1,6 @@
 //! Bounds the outputs of ended sessions.
 //!
-//! A session keeps all its outputs when it ends, because followers have not read the last ones yet. It loses the excess over
+//! A session keeps all its outputs when it ends, because clients that follow it have not read the last ones yet. It loses the excess over
 //! [`OUTPUTS_LEFT_BYTES`](limits::OUTPUTS_LEFT_BYTES) per role when later sessions need the space.
 
 use crate::deployment::session::Session;

@@ -1,4 +1,4 @@
-//! What open recoveries wait for, and relieving an agent that does not deliver it.
+//! The acknowledgements that open recoveries wait for, and moving roles away from an agent that does not send them.
 
 use std::ops::RangeBounds;
 

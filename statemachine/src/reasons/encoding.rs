@@ -46,8 +46,8 @@ pub(super) fn decode<T: Encoded>(variants: &[Variant<T>], stored: &str) -> Optio
     variants.iter().find_map(|(template, build)| build(&fields(template, stored)?).filter(|it| it.encode() == stored))
 }
 
-/// Matches the whole string. A field ends where the template's next literal first occurs, the last one at the template's
-/// end. A name in backticks has none itself, so it cannot extend into a later field's free text.
+/// Matches the whole string. A field ends where the template's next literal first occurs, the last one at the template's end. A name in
+/// backticks contains no backtick, so it cannot extend into a later field's free text.
 fn fields<'a>(template: &'a str, stored: &'a str) -> Option<Fields<'a>> {
     let mut parts = template.split('{').peekable();
     let mut rest = stored.strip_prefix(parts.next()?)?;

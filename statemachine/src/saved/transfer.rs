@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::BlobName;
 use crate::ids::Incarnation;
 
-/// What is to be saved.
+/// The checkpoint data to save.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// JSON text.
@@ -18,19 +18,19 @@ pub enum Source {
 /// Why a checkpoint was not saved to the blob store.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SaveError {
-    /// What the worker gave cannot be taken.
+    /// The worker's data is unacceptable.
     Refused(String),
-    /// The store cannot take it now.
+    /// The store failed; a later attempt may succeed.
     Failed(String),
 }
 
-/// Which of a role's blobs are still needed, according to an order.
+/// Which of a role's blobs are still needed, according to a directive.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BlobCleanup {
-    /// The process that the role is.
+    /// The role's current incarnation.
     pub incarnation: Incarnation,
-    /// Its place on the stable line.
+    /// The role's position on the stable line.
     pub stable: u64,
-    /// Those that the cluster refers to.
+    /// The blobs that the replicated state refers to.
     pub known: Vec<BlobName>,
 }

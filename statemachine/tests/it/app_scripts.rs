@@ -38,7 +38,7 @@ struct Script {
     fixture: Fixture,
     /// The last instance of each agent.
     instances: BTreeMap<AgentId, AgentInstance>,
-    /// Of every session so far.
+    /// The id of every session so far.
     names: BTreeMap<Generation, SessionId>,
     /// Set by the directive `watch`: the traces include the events for watchers.
     watches: bool,

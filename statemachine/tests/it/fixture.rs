@@ -70,7 +70,7 @@ impl Fixture {
         self.check_outstanding(&[]);
     }
 
-    /// The first log entries do not come from clients.
+    /// Starts at 2, because the first log entry does not come from a client.
     fn next_index(&self) -> u64 {
         self.log.len() as u64 + 2
     }
@@ -123,8 +123,8 @@ impl Fixture {
         let remembered = |session: &SessionId| self.machine.session(session).is_some();
         self.sent.retain(|(_, session), _| remembered(session));
         for agent in self.machine.agents() {
-            // Role locations and blobs always reflect the current state, which may be newer than the directive.
-            // Requests made during a recovery are only sent once it has finished.
+            // Role locations and blobs always reflect the current state, which may be newer than the directive. Requests made during a
+            // recovery are only sent once it has finished.
             let without = |order: &Order| {
                 let mut order = Order { places: Vec::new(), blobs: Vec::new(), ..order.clone() };
                 if matches!(order.goal, Goal::Freeze { .. } | Goal::Restore(_)) {

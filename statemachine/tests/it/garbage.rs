@@ -360,7 +360,7 @@ fn probe() -> Entry {
 }
 
 #[test]
-fn other_versions_are_refused_by_number() {
+fn errors_for_unknown_versions_name_the_version() {
     let mut bytes = encode_entry(&probe());
     bytes[0] = 9;
     let error = decode_entry(&bytes).expect_err("another version");

@@ -95,7 +95,7 @@ fn recorded_logs_produce_the_recorded_digests() {
 }
 
 #[test]
-fn what_needs_a_higher_level_is_neither_read_nor_applied() {
+fn data_of_a_higher_level_is_neither_read_nor_applied() {
     let raise = |to: u32| Entry {
         time: EntryTime(1),
         proposer: NodeId(1),

@@ -184,7 +184,7 @@ fn sessions_that_cannot_start_do_not_fill_the_table() {
     (0..limits::WAITING_SESSIONS).for_each(|number| harness.done(start(number)));
     let next = limits::WAITING_SESSIONS;
     harness.refused(start(next), "sessions that wait for an agent");
-    // Cancelling one makes room.
+    // Cancelling one frees a slot.
     harness.done(cancel(0));
     harness.done(start(next));
     harness.refused(start(next + 1), "sessions that wait for an agent");
@@ -255,7 +255,7 @@ fn cached_replies_are_evicted_by_count_and_by_age() {
 
 /// Agents pause a role before it reaches the limit, and a report beyond it is rejected.
 #[test]
-fn no_recovery_has_to_look_at_more_than_the_limit() {
+fn a_history_beyond_the_event_limit_is_rejected() {
     let mut harness = Harness::new();
     harness.done(Command::RegisterProtocol { image: endless() });
     harness.done(start(0));

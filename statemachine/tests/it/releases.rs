@@ -1,8 +1,8 @@
-//! What a released binary stored for its apps: this build reads the same bytes, and derives the same bytes from the same log.
+//! Compatibility with the app data of released binaries: this build reads the same bytes, and derives the same bytes from the same log.
 //!
 //! `python -m tools.compat write-log` records `formats/releases/COMMIT` from a node that ran every app command. Each file is a list of
-//! key-value pairs, each part with its length in 4 big-endian bytes. `entries` has the log by index. `INDEX.snapshot` is the state after
-//! that entry, as it is, and `INDEX.history` has the history records at that time. Never change the files of a release.
+//! key-value pairs, each part preceded by its length in 4 big-endian bytes. `entries` has the log by index. `INDEX.snapshot` is instead the
+//! raw snapshot after that entry, and `INDEX.history` has the history records at that time. Never change the files of a release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -41,7 +41,7 @@ fn pairs(file: &Path) -> Pairs {
     std::iter::from_fn(|| part().zip(part())).collect()
 }
 
-/// The entries by their indexes. Each is written again as it was read.
+/// The entries with their indexes. Checks that each one encodes to its recorded bytes.
 fn log(release: &str) -> Vec<(u64, Entry)> {
     let read = |(index, bytes): (Vec<u8>, Vec<u8>)| {
         let entry = decode_entry(&bytes).expect("a recorded entry");
@@ -57,7 +57,7 @@ fn snapshots(release: &str) -> BTreeSet<u64> {
     files.filter_map(|name| name.to_str()?.strip_suffix(".snapshot")?.parse().ok()).collect()
 }
 
-/// The history records of a replay.
+/// The history records that replaying the log produces.
 #[derive(Default)]
 struct Store {
     kept: Pairs,

@@ -153,7 +153,7 @@ fn events(input: &str) -> &str {
 #[derive(Default)]
 struct Script {
     fixture: Fixture,
-    /// By simple name.
+    /// By the protocol's name, without its digest.
     protocols: BTreeMap<String, Image>,
 }
 

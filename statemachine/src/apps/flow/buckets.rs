@@ -18,7 +18,7 @@ use crate::apps::session::AppSession;
 use crate::apps::{ApplyContext, Apps};
 use crate::ids::{EntryTime, Generation};
 
-/// With each token that is spent, so many buckets that are full again are deleted.
+/// The number of refilled buckets whose records are deleted each time that a token is spent.
 const DELETIONS_PER_TOKEN: usize = 4;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -31,33 +31,33 @@ pub(crate) struct BucketId {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Deficit {
     full_at_us: u64,
-    /// A bucket whose rate has changed since is full.
+    /// The refill interval when this was recorded. If the rate has changed since, the bucket counts as full.
     interval_us: u64,
 }
 
-/// The entry that requested a permit, its session, and its number there.
+/// The log index of a permit's request, its session, and its number within the session.
 type PermitId = (u64, Generation, u64);
 
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Bucket {
-    /// The lanes are those of the sessions.
+    /// The waiting permits, each in the lane of its session.
     queue: FairQueue<PermitId>,
     /// Permits that are granted or started.
     held: u64,
-    /// Permits that are granted.
+    /// Permits that are granted but not started.
     reserved: u64,
     due: Option<EntryTime>,
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::apps) struct Buckets {
-    /// Those in which a permit waits or is held.
+    /// The buckets with a waiting or held permit.
     in_use: BTreeMap<BucketId, Bucket>,
-    /// When a bucket can grant its next permit, if only time has to pass.
+    /// When each bucket can grant its next permit, for the buckets that wait only for a refill.
     due: BTreeSet<(EntryTime, BucketId)>,
     /// The deficits, by the time at which they end.
     refills: BTreeSet<(u64, BucketId)>,
-    /// Those whose `due` is out of date. Empty between entries.
+    /// The buckets whose `due` is out of date. Empty between entries.
     stale: BTreeSet<BucketId>,
 }
 
@@ -77,7 +77,7 @@ impl BucketId {
 }
 
 impl Bucket {
-    /// When it can grant so many more permits. `None` if a permit has to start or end first.
+    /// When the bucket can grant `count` more permits. `None` if a permit has to start or end first.
     fn time_for(&self, count: u64, id: &BucketId, apps: &Apps) -> Option<EntryTime> {
         let limit = id.limit(apps);
         if limit.concurrent.is_some_and(|concurrent| self.held + count > u64::from(concurrent)) {
@@ -94,7 +94,7 @@ impl Bucket {
 }
 
 impl Buckets {
-    /// Without the sessions' permits.
+    /// Builds the index of the stored deficits. The caller adds the sessions' permits.
     pub(in crate::apps) fn of(apps: &Apps) -> Self {
         let refills = apps.extension.deficits.iter().map(|(id, deficit)| (deficit.full_at_us, id.clone())).collect();
         Buckets { refills, ..Buckets::default() }
@@ -118,7 +118,7 @@ impl Buckets {
         }
     }
 
-    /// Counts an attempt of a terminated session in or out.
+    /// Adds an attempt of a terminated session to its bucket's held permits, or removes it.
     pub(super) fn count_remnant(&mut self, app: &str, limit: &StepLimit, is_added: bool) {
         let id = BucketId { app: app.to_owned(), limit: limit.clone() };
         let bucket = self.in_use.entry(id.clone()).or_default();
@@ -126,7 +126,7 @@ impl Buckets {
         self.stale.insert(id);
     }
 
-    /// Brings `due` up to date, after an entry. Every limit may have changed with the revisions.
+    /// Updates `due` after an entry. If the revisions changed, any limit may have changed.
     pub(in crate::apps) fn refresh(&mut self, apps: &Apps, revisions_changed: bool) {
         if revisions_changed {
             self.stale.extend(self.in_use.keys().cloned());
@@ -159,7 +159,7 @@ impl Buckets {
     }
 }
 
-/// Grants a session the permits whose turn it is.
+/// Grants those of a session's permits that are next in their queues.
 pub(in crate::apps) fn grant(context: &mut ApplyContext<'_>, generation: Generation) -> Result<(), Refusal> {
     let Some(session) = context.state.session(generation).filter(|it| it.awaited_limit().is_some()) else {
         return Ok(());
@@ -212,7 +212,7 @@ impl Reservations {
         Reservations(granted.map(|it| (it.number, BucketId { app: app.to_owned(), limit: it.limit.clone() })).collect())
     }
 
-    /// Leaves out those that the session still has.
+    /// Keeps only the reservations that the session no longer holds.
     pub(in crate::apps) fn ended_in(mut self, session: &AppSession) -> Self {
         for permit in session.permits().iter().filter(|permit| permit.stage == Stage::Granted) {
             self.0.remove(&permit.number);

@@ -1,19 +1,19 @@
-//! A queue of lanes that take turns. A higher priority comes first, then the lane that has waited longest for its turn.
+//! A round-robin queue over lanes. A higher priority comes first, then the lane that has waited longest for its turn.
 //!
-//! The queue is a function of its items, so the caller stores the turns: after taking an item, it gives a new one to the next
-//! item of that lane. A lane that is alone needs none.
+//! The queue is derived from its items, so the caller stores each item's `turn`: after taking an item, it sets a new `turn` on the next
+//! item of that lane. That is unnecessary while there is only one lane.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Ordered as within a lane.
+/// The derived order is the order within a lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Item<Id> {
     priority: Reverse<i32>,
     id: Id,
-    /// The entry since which it waits.
+    /// The log index since which the item has waited for its turn.
     turn: u64,
-    /// It waits while its lane has so many active items.
+    /// The item waits while its lane has this many active items.
     max_active: u64,
 }
 
@@ -37,7 +37,7 @@ struct Lane<Id> {
 }
 
 impl<Id: Copy + Ord> Lane<Id> {
-    /// `None` if nothing in it can be taken.
+    /// The rank of the lane's first item, or `None` if no item can be taken.
     fn rank(&self) -> Option<Rank<Id>> {
         self.waiting.first().filter(|first| self.active < first.max_active).map(Item::rank)
     }
@@ -45,7 +45,7 @@ impl<Id: Copy + Ord> Lane<Id> {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct FairQueue<Id> {
-    /// Only those with a waiting or active item.
+    /// Only the lanes with a waiting or active item.
     lanes: BTreeMap<String, Lane<Id>>,
     /// The lanes from which an item can be taken.
     open: BTreeMap<Rank<Id>, String>,
@@ -66,7 +66,7 @@ impl<Id: Copy + Ord> FairQueue<Id> {
         self.change(lane, |lane| _ = if is_waiting { lane.waiting.insert(item) } else { lane.waiting.remove(&item) });
     }
 
-    /// Counts an active item in or out.
+    /// Increments or decrements a lane's count of active items.
     pub(super) fn set_active(&mut self, lane: String, is_active: bool) {
         self.change(lane, |lane| lane.active = if is_active { lane.active + 1 } else { lane.active - 1 });
     }
@@ -112,7 +112,7 @@ impl<Id: Copy + Ord> FairQueue<Id> {
         let mut heads: BTreeMap<_, _> =
             lanes.map(|(rank, lane)| (rank, (lane.active, lane.waiting.iter().skip(1)))).collect();
         let mut taken = Vec::new();
-        // These turns are later than every entry.
+        // Simulate the new turns with values above any log index.
         for turn in (u64::MAX / 2..).take(count) {
             let Some((rank, (active, mut rest))) = heads.pop_first() else { break };
             taken.push(rank);

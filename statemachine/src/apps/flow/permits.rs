@@ -16,7 +16,7 @@ use crate::ids::EntryTime;
 /// A grant reaches the agent as a fired timer whose key starts with this.
 const GRANT_KEY: &str = "@permit/";
 
-/// What `app.limit` declares.
+/// A limit as declared with `app.limit`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limit {
@@ -29,7 +29,7 @@ pub struct Limit {
 pub struct Rate {
     pub count: u32,
     pub period_ms: u64,
-    /// Default: the count of one second, rounded up.
+    /// Defaults to the count per second, rounded up.
     #[serde(default)]
     pub burst: Option<u32>,
 }
@@ -44,7 +44,7 @@ impl Rate {
     }
 }
 
-/// The limit that a step names. Each key has the whole limit to itself.
+/// The limit that a step names. The limit applies to each key separately.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct StepLimit {
     pub name: String,
@@ -52,7 +52,7 @@ pub struct StepLimit {
     pub key: String,
 }
 
-/// What an agent reports about a permit.
+/// An agent's report about a permit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum PermitChange {
     /// A replay repeats the request, and keeps its place in the queue.
@@ -79,7 +79,7 @@ pub struct Grant {
 }
 
 impl Grant {
-    /// The grant for which a notice stands, if it is not a timer.
+    /// Decodes a grant from a fired-timer notice. `None` for an ordinary timer.
     pub fn of((role, timer): &(RoleId, FiredTimer)) -> Option<Self> {
         let (number, attempt) = timer.key.strip_prefix(GRANT_KEY)?.split_once('/')?;
         Some(Grant { role: *role, attempt: attempt.to_owned(), number: number.parse().ok()? })
@@ -161,13 +161,14 @@ impl AppSession {
         }
     }
 
-    /// Its agent was lost, and may have used any grant. The replay requests the permits again, and finds them at their old places.
+    /// Returns all permits to waiting after the loss of the session's agent, which may have used any grant. The replay requests the permits
+    /// again, and they keep their places in the queues.
     pub(in crate::apps) fn revoke_permits(&mut self) {
         let permits = self.extension.flow.iter_mut().flat_map(|state| &mut state.permits);
         permits.for_each(|permit| permit.stage = Stage::Waiting);
     }
 
-    /// Drops the permits that it cannot use in its phase.
+    /// Drops the permits that the session cannot use in its current phase.
     pub(in crate::apps) fn drop_idle_permits(&mut self) {
         let Some(state) = &mut self.extension.flow else { return };
         state.permits.retain(|permit| match self.phase {

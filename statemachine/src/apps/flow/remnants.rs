@@ -1,4 +1,4 @@
-//! A terminated session keeps its key and its permits while its steps may still run.
+//! A terminated session keeps its key and its permits while its steps may still run. The record that holds them is its *remnant*.
 //!
 //! Termination finishes a session at once, and its agents learn of that later. The remnant lasts until each of them has confirmed that no
 //! code of the session runs, or has lost its lease.
@@ -47,7 +47,7 @@ impl Apps {
     }
 }
 
-/// Precedes the termination of a session.
+/// Creates a session's remnant. Called just before the session is terminated.
 pub(in crate::apps) fn leave(context: &mut ApplyContext<'_>, generation: Generation) {
     let Some(session) = context.state.session(generation) else { return };
     let Some(flow) = session.extension.flow.as_deref() else { return };
@@ -66,7 +66,7 @@ pub(in crate::apps) fn leave(context: &mut ApplyContext<'_>, generation: Generat
     }
 }
 
-/// No code of the session runs on this agent any more.
+/// Records that no code of the session runs on this agent any more.
 pub(in crate::apps) fn clear(
     context: &mut ApplyContext<'_>,
     generation: Generation,

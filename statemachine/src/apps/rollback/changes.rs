@@ -34,7 +34,7 @@ pub(in crate::apps) fn apply(session: &mut AppSession, change: &Change, effects:
     }
 }
 
-/// The parts of a report that concern other sessions or revisions. The session has its records by now.
+/// Applies the parts of a report that concern other sessions or revisions. Called after its records are applied to the session.
 pub(in crate::apps) fn follow_report(context: &mut ApplyContext<'_>, report: &Report) {
     if matches!(report.records.last(), Some(Record::Release(_))) {
         rewind::upgrade(context, report.session);
@@ -76,7 +76,7 @@ fn cut(session: &mut AppSession, mut rollback: Rollback, execution: &str, effect
     session.notify(effects);
 }
 
-/// A rollback has the time of the recovery that it belongs to. It counts as a further one, because it restarts other roles.
+/// Gives a rollback the time of the recovery that it belongs to. It counts as another recovery, because it restarts other roles.
 fn note_recovery(session: &mut AppSession, rollback: &mut Rollback, previous: Option<&Rollback>) {
     let is_its = |recovery: &&Recovery| {
         !rollback.origin.is_manual()
@@ -115,7 +115,7 @@ fn cut_journal(session: &mut AppSession, cut: &Cut, origin: Origin) -> (Vec<Even
     (removed, open)
 }
 
-/// Deletes the buffered answers to the question of an external role. One for a role with code names what was asked, so it stays.
+/// Deletes the buffered answers to an external role's question. An answer for a role with code identifies its subject, so it stays.
 pub fn withdraw_answers(signals: &mut Vec<Signal>, cut: &Cut) {
     signals.retain_mut(|signal| signal.role != cut.role || signal.question.take().is_none() || !cut.is_external);
 }
@@ -129,7 +129,7 @@ pub fn repeat_signals(signals: &mut Vec<Signal>, cut: &Cut, removed: &[Event], o
             Event::Signal(signal) if !cut.is_external => Some(Signal { question: None, ..(**signal).clone() }),
             // Only a session that expects rollbacks binds each answer to the question that is open when it arrives.
             Event::Signal(signal) if signal.question.is_some() || (follows_message && origin.is_manual()) => None,
-            // Number 0 stands for the answer of a member that a quorum has outvoted.
+            // Number 0 stands for the answer of a member that the quorum did not wait for.
             Event::Signal(signal) => Some((**signal).clone()).filter(|signal| signal.number > 0),
             Event::Taken(taken) => {
                 let Trigger::Signal { name } = &taken.trigger else { return None };

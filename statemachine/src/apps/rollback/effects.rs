@@ -1,8 +1,8 @@
-//! What a role has done outside the session, as far as a rollback has to know it: its steps and child sessions.
+//! A role's side effects that a rollback has to account for: its steps and child sessions.
 //!
-//! A rollback *displaces* the calls past the line. A displaced step with a compensation is compensated. Any other keeps its outcome
-//! for the role's next request with the same key and arguments. The agent and the state machine apply the same changes to this
-//! record, so they agree on it.
+//! A rollback *displaces* the calls past the line. A displaced step with a compensation is compensated. Any other keeps its outcome for the
+//! role's next request with the same key and arguments. The agent and the state machine apply the same changes to this record, so they
+//! agree on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,7 +20,7 @@ pub struct Effects {
     pub execution: String,
     /// Added to the numbers of an external role's questions, so that none is used twice.
     pub withdrawn_questions: u64,
-    /// Since the role's checkpoint, by the key of the step or child.
+    /// The calls since the role's checkpoint, by the key of the step or child.
     pub calls: BTreeMap<String, Call>,
     pub displaced: BTreeMap<String, Displaced>,
 }
@@ -28,9 +28,9 @@ pub struct Effects {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Call {
-    /// Of a child, its id.
+    /// The step's name, or the child's id.
     pub name: String,
-    /// A digest. Absent if the worker sent none.
+    /// A digest of the arguments. Absent if the worker sent none.
     pub arguments: Option<u64>,
     /// The arguments for display.
     pub shown: String,
@@ -48,7 +48,7 @@ pub struct Call {
 #[serde(default)]
 pub struct Displaced {
     pub call: Call,
-    /// Of its attempts past the line.
+    /// The outcomes of its attempts past the line.
     pub outcomes: Vec<StepOutcome>,
     /// The key of an attempt that began and has no outcome.
     pub open: Option<String>,
@@ -62,17 +62,17 @@ pub struct Displaced {
 pub enum Consent {
     #[default]
     NotAsked,
-    /// The session is paused for it.
+    /// The session is paused until an operator consents.
     Asked,
     Given,
 }
 
-/// What a rollback does with a step past the line.
+/// How a rollback treats a step past the line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Fate {
     Compensated,
-    /// Its outcome answers the same call.
+    /// Its outcome is reused if the role repeats the call.
     Kept,
     /// It runs again, which is harmless: it is idempotent or has failed.
     Repeated,
@@ -81,7 +81,7 @@ pub enum Fate {
 }
 
 impl Fate {
-    /// As clients spell it.
+    /// The name that clients see.
     pub fn name(self) -> &'static str {
         match self {
             Fate::Compensated => "compensated",
@@ -113,7 +113,7 @@ impl Displaced {
         self.outcomes.last().filter(|outcome| is_due && outcome.verdict == Verdict::Ok)
     }
 
-    /// Whether something outside the session may have changed, that running the step again would change once more.
+    /// Whether the step may have had an external effect that running it again would repeat.
     pub fn has_effect(&self) -> bool {
         let may_have_run = self.open.is_some() || self.outcomes.last().is_some_and(|it| it.verdict != Verdict::Error);
         may_have_run && (!self.call.is_idempotent || self.call.has_compensation)
@@ -173,7 +173,7 @@ impl Effects {
         self.displaced.entry(key.to_owned()).or_insert_with(fresh)
     }
 
-    /// A stopping session has already undone some steps.
+    /// Drops the steps that a stopping session has already compensated.
     fn forget_compensated(&mut self) {
         let succeeded = |it: &Displaced| it.outcomes.last().filter(|it| it.verdict == Verdict::Ok).map(|it| it.order);
         let undone: BTreeSet<u64> =
@@ -185,7 +185,7 @@ impl Effects {
         let step = self.displaced.get_mut(&key)?;
         step.is_discarded = origin.is_manual();
         let is_foreign = origin == Origin::Fork || step.outcomes.last().is_some_and(|it| it.order <= inherited);
-        // An operator has seen what a rewind cannot compensate.
+        // The operator who requested the rewind has seen which steps it cannot compensate.
         let is_accepted = origin.is_manual() && step.to_compensate().is_some_and(|it| !it.value.describes_undo());
         if step.call.has_compensation && (is_foreign || is_accepted) {
             (step.consent, step.is_discarded) = (Consent::Given, true);
@@ -200,7 +200,7 @@ impl Effects {
         Some((key, name, fate))
     }
 
-    /// A step that was running at the rollback has ended.
+    /// Records the outcome of a step that was running at the rollback.
     pub(super) fn complete(&mut self, outcome: &StepOutcome) {
         if let Some(step) = self.displaced.get_mut(outcome.attempt.step()) {
             step.open = None;
@@ -210,7 +210,7 @@ impl Effects {
         }
     }
 
-    /// The role has made a call. A displaced one with its key is reclaimed if it has the same execution, and replaced otherwise.
+    /// Records a call. A displaced call with the same key is reused if it has the same `execution`, and replaced otherwise.
     pub(super) fn note(&mut self, key: &str, call: &Call, attempt: &str) {
         if let Some(earlier) = self.displaced.get_mut(key) {
             earlier.outcomes.retain(|outcome| outcome.attempt.key != attempt);
@@ -222,7 +222,7 @@ impl Effects {
         self.calls.insert(key.to_owned(), call.clone());
     }
 
-    /// No rollback goes back further than the role's checkpoint.
+    /// Deletes the calls before a checkpoint, since no rollback goes back further.
     pub fn forget_before(&mut self, position: u64) {
         self.calls.retain(|_, call| call.position >= position);
     }

@@ -1,4 +1,4 @@
-//! Turns the places to which some roles have to go back into the cuts of all roles.
+//! Computes the cuts of all roles from the positions to which some of them must roll back.
 
 use rekindle_protocol::image::RoleId;
 
@@ -6,7 +6,7 @@ use super::{Arrow, Cut, Exchange, Origin, Points, Reason, Rollback, Trace};
 use crate::apps::limits;
 use crate::ids::EntryTime;
 
-/// A role that has to go back to this position at least.
+/// A role must roll back to this position or an earlier one.
 #[derive(Clone, Debug)]
 pub struct Bound {
     pub role: RoleId,
@@ -14,7 +14,7 @@ pub struct Bound {
     pub reason: Reason,
 }
 
-/// A line that lies before the kept journals.
+/// The recovery line lies before the start of the retained journals.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "the checkpoint of role `{receiver}` depends on a later message of `{sender}`, and its earlier journal is gone"
@@ -25,7 +25,8 @@ pub struct OutOfReach {
 }
 
 impl Trace<'_> {
-    /// `checkpoints` returns, for a role that cannot replay, the positions of its checkpoints after the journal's.
+    /// Plans a rollback that satisfies `bounds`. For a role that cannot replay, `checkpoints` returns the positions of its checkpoints
+    /// after the journal's.
     pub fn plan(
         &self,
         bounds: &[Bound],
@@ -51,7 +52,8 @@ impl Trace<'_> {
                 cuts.push(Cut { role, from, to, sent, reason, is_external });
             }
         }
-        // A failure never goes back past the stable line, although a message that a quorum has discarded may look like it.
+        // Skip the check for a failure: it never rolls back past the stable line, although a message that a quorum discarded may make it
+        // seem so.
         if origin != Origin::Failure {
             cuts.iter().try_for_each(|cut| self.check_reach(cut))?;
         }
@@ -66,7 +68,7 @@ impl Trace<'_> {
         receiver.map_or(Ok(()), |receiver| Err(OutOfReach { sender: name(cut.role), receiver: name(receiver) }))
     }
 
-    /// The messages around the first one that is taken back.
+    /// The messages around the first one that is rolled back.
     fn arrows(&self, line: &[u64]) -> Vec<Arrow> {
         let is_undone = |it: &Exchange<'_>| it.sent.is_some_and(|sent| sent >= line[it.from.index()]);
         let (undone, kept): (Vec<&Exchange<'_>>, Vec<_>) = self.exchanges.iter().partition(|it| is_undone(it));

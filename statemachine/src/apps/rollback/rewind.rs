@@ -30,9 +30,9 @@ const OPEN: u64 = u64::MAX;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Rewind {
-    /// Tells it from the session's earlier requests.
+    /// Distinguishes this request from the session's earlier ones.
     pub number: u64,
-    /// A fork without one continues where its original is, or was stopped.
+    /// A fork without a target continues from the point that its original has reached, or at which it was stopped.
     pub target: Option<Target>,
     pub is_fork: bool,
     /// The session first moves to this revision, with this protocol.
@@ -42,7 +42,7 @@ pub struct Rewind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Target {
     pub role: RoleId,
-    /// The key of the step before which it resumes; without one, its checkpoint.
+    /// The key of the step before which the role resumes. With `None`, it resumes at its checkpoint.
     pub step: Option<String>,
 }
 
@@ -53,7 +53,7 @@ pub struct RewindRequest {
 }
 
 impl Rewind {
-    /// Where its roles have to go back to. `is_open` says whether the target has begun the step with this key.
+    /// The positions to which roles must roll back. `is_open` returns whether the target role has begun the step with this key.
     pub fn bounds(&self, trace: &Trace<'_>, is_open: impl Fn(RoleId, &str) -> bool) -> Result<Vec<Bound>, String> {
         let stopped = trace.network.role_ids().zip(&trace.timelines).filter_map(|(role, timeline)| {
             let (position, _) = timeline.numbered().find(|(_, event)| **event == Event::Cancelled)?;
@@ -100,8 +100,8 @@ fn attempts(journal: &Journal) -> impl Iterator<Item = (&Attempt, u64, bool)> {
 }
 
 impl Saved {
-    /// The place that an operator has named. `step` is a key, or a name that stands for its last call. With neither a role nor a step,
-    /// it is the latest failed step that is the last of its role to have ended.
+    /// Resolves the rewind target that an operator has named. `step` is a key, or a step name that stands for its last call. With neither a
+    /// role nor a step, the target is the latest failed step after which no step of its role has ended.
     pub fn target(&self, role: Option<&str>, step: Option<&str>) -> Result<Option<Target>, Refusal> {
         let names: Vec<&str> = self.network.roles.iter().map(|role| role.name.as_str()).collect();
         let only = role.map(|name| self.network.role(name).ok_or_else(|| unknown_role(name, &names))).transpose()?;
@@ -138,7 +138,7 @@ impl Saved {
         Ok(Some(target(*role, attempt)))
     }
 
-    /// What a rewind would do to the session as the log has it. Unless it `is_running`, no nondeterministic role has its instance.
+    /// Previews a rewind of the session as recorded in the log. Unless `is_running`, nondeterministic roles have lost their instances.
     pub fn plan(
         &self,
         spec: &RevisionSpec,
@@ -169,7 +169,7 @@ impl Saved {
         Ok(rollback)
     }
 
-    /// Makes it the beginning of a fork.
+    /// Turns this copy into the initial state of a fork.
     pub fn fork(&mut self, rewind: Rewind) {
         let (request, inherited, history, held) = (Some(rewind), self.steps(), Vec::new(), Vec::new());
         let rollbacks = Rollbacks { request, inherited, held, replies: Vec::new(), history, ..self.rollbacks() };
@@ -183,7 +183,7 @@ impl Saved {
 }
 
 impl Assignment {
-    /// Makes a copy for a trial look as the session would after these cuts and their compensations.
+    /// Changes a copy for a trial replay to the state that the session would have after these cuts and their compensations.
     pub fn cut(&mut self, cuts: &[Cut]) {
         for cut in cuts {
             for (role, journal) in (0..).map(RoleId).zip(&mut self.journals) {
@@ -198,7 +198,7 @@ impl Assignment {
 }
 
 impl AppSession {
-    /// The new steps of a fork have other idempotency keys than those of its original, and of other forks.
+    /// Gives the new steps of a fork idempotency keys that differ from those of its original and of other forks.
     pub(in crate::apps) fn separate_from_original(&mut self) {
         let (execution, roles) = (format!("{}.0", self.generation), self.roles.len());
         let rollbacks = self.rollbacks_mut();
@@ -229,7 +229,7 @@ pub(in crate::apps) fn request(context: &mut ApplyContext<'_>, request: &RewindR
     Ok(AppReply::Done)
 }
 
-/// Moves a session that no agent has to the revision that its pending rewind names.
+/// Moves an unassigned session to the revision that its pending rewind names.
 pub(super) fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) {
     let session = context.state.session(generation).filter(|session| session.host().is_none());
     let pending = session.and_then(|session| session.extension.rollbacks.as_ref()?.request.as_ref()?.upgrade.clone());

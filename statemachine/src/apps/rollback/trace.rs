@@ -1,7 +1,7 @@
-//! Pairs the sends and receives in a session's journals, and asks [`recovery_line`] how far each role has to go back.
+//! Pairs the sends and receives in a session's journals, and uses [`recovery_line`] to find how far each role must roll back.
 //!
-//! Every message that a role receives after its checkpoint is stored, retained by the agent, or sent again by a replay. So only
-//! orphans move the line: messages that are received before it and sent after it.
+//! Every message that a role receives after its checkpoint is stored, retained by the agent, or sent again by a replay. So only orphans
+//! move the line: messages that are received before it and sent after it.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -51,7 +51,7 @@ pub struct Exchange<'a> {
 /// Where a role may resume.
 #[derive(Clone, Debug, Default)]
 pub struct Points {
-    /// It has to go back at least to this position. With its end here, it only has to start again.
+    /// The role must roll back at least to this position. If that is the end of its journal, it only has to restart.
     pub bound: Option<u64>,
     /// If it cannot replay: the positions of its checkpoints after the journal's, ascending.
     pub checkpoints: Option<Vec<u64>>,
@@ -61,13 +61,14 @@ pub struct Points {
 pub struct Trace<'a> {
     pub network: &'a Network,
     pub timelines: Vec<Timeline<'a>>,
-    /// A message comes after all that its sender had received.
+    /// In causal order: a message comes after every message that its sender had received.
     pub exchanges: Vec<Exchange<'a>>,
-    /// For each role, its sends and receives of the messages that have both in the journals: the position, and the message.
+    /// For each role, its sends and receives of the messages whose two ends are both in the journals: the position, and the index into
+    /// `exchanges`.
     moves: Vec<Vec<(u64, usize)>>,
 }
 
-/// A role on its way through its journal.
+/// The state of one role while its journal is traversed.
 struct Walker {
     cursor: Cursor,
     sent: Counts,
@@ -80,12 +81,12 @@ struct Walk<'a, 't, F> {
     timelines: &'t [Timeline<'a>],
     earlier: F,
     exchanges: Vec<Exchange<'a>>,
-    /// By sender, receiver and number in their channel.
+    /// Indexes into `exchanges`, by sender, receiver and number within the channel.
     in_transit: BTreeMap<(RoleId, RoleId, u64), usize>,
 }
 
 impl<'a> Trace<'a> {
-    /// `earlier` returns the label of a message that was sent before its sender's checkpoint, by its ends and its number.
+    /// `earlier` returns the label of a message that was sent before its sender's checkpoint, given its sender, receiver and number.
     pub fn new(
         network: &'a Network,
         timelines: Vec<Timeline<'a>>,
@@ -122,7 +123,7 @@ impl<'a> Trace<'a> {
         Trace { network, timelines, exchanges, moves }
     }
 
-    /// Of journals as the log has them.
+    /// Builds the trace of journals from the replicated state.
     pub fn of(spec: &RevisionSpec, network: &'a Network, journals: &[&'a Journal]) -> Self {
         Self::of_roles(network, journals, |name| spec.is_external(name))
     }
@@ -173,8 +174,8 @@ impl<'a> Trace<'a> {
         positions.collect()
     }
 
-    /// A role as the recovery algorithm sees it. The order of its messages is known, so one state with an edge for each channel
-    /// stands for its machine, whatever forks that has.
+    /// Converts a role to the input of the recovery algorithm. The order of its messages is known, so a single state with one edge for each
+    /// channel can stand in for its machine, even if that has forks.
     fn run_of(&self, role: RoleId, points: &Points) -> (Machine, Option<RoleRun>) {
         let moves = &self.moves[role.index()];
         let before = |position: u64| moves.partition_point(|(at, _)| *at < position);
@@ -202,7 +203,7 @@ impl<'a> Trace<'a> {
         (Machine { initial: StateId(0), states: vec![State { name: String::new(), edges, border: false }] }, Some(run))
     }
 
-    /// The first message that a role has received and that is not sent at the line.
+    /// The first message that a role has received and whose send is past the line.
     pub fn first_orphan(&self, role: RoleId, line: &[u64]) -> Option<&Exchange<'a>> {
         let mut own = self.moves[role.index()].iter().map(|(_, at)| &self.exchanges[*at]);
         own.find(|it| it.to == role && it.sent.is_some_and(|sent| sent >= line[it.from.index()]))
@@ -219,7 +220,7 @@ impl<'a> Trace<'a> {
 }
 
 impl<'a, F: Fn(RoleId, RoleId, u64) -> Option<&'a str>> Walk<'a, '_, F> {
-    /// Passes the role's next event. Returns `None` at its end, or if a sender has to go first.
+    /// Advances over the role's next event. Returns `None` at the end of its journal, or if a sender has to advance first.
     fn pass(&mut self, role: RoleId, walker: &mut Walker) -> Option<()> {
         let (timeline, machine) = (&self.timelines[role.index()], &self.network.roles[role.index()]);
         let position = timeline.base.position + walker.passed as u64;

@@ -1,4 +1,4 @@
-//! The directive of each app command.
+//! Parses script directives into app commands.
 
 use std::sync::Arc;
 
@@ -23,7 +23,7 @@ use super::Script;
 use crate::flow::cluster::{spec, start};
 use crate::scripts::arguments::Arguments;
 
-/// Of a `deploy` without a protocol of its own. A role `manager` is external.
+/// The protocol of a `deploy` that gives none. A role named `manager` is external.
 const PROTOCOL: &str = "global protocol Order(role shop, role bank, role manager) {
   charge() from shop to bank;
   ask() from shop to manager;
@@ -39,7 +39,7 @@ fn required(arguments: &mut Arguments<'_>, name: &str) -> String {
     arguments.word(name).unwrap_or_else(|| panic!("{name}="))
 }
 
-/// `size` is that of the family `worker`.
+/// `size` is the size of the family `worker`.
 fn compile(source: &ProtocolSource, size: Option<u64>) -> Shared<Network> {
     let sizes = size.map(|size| ("worker".to_owned(), u16::try_from(size).expect("small"))).into_iter().collect();
     Shared::new(source.load().and_then(|it| it.compile_network(None, &sizes)).unwrap_or_else(|it| panic!("{it}")))
@@ -130,7 +130,7 @@ impl Script {
         }
     }
 
-    /// The commands that the leader or an agent makes from the state of a session.
+    /// Builds the commands that the leader or an agent derives from the state of a session.
     fn about_unfinished(
         &self,
         directive: &str,

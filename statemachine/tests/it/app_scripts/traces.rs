@@ -1,4 +1,4 @@
-//! Renders what an entry has done: its reply, the directives that it causes, and the changes that clients can see.
+//! Renders the results of an entry: its reply, the directives that it causes, and the changes that clients can see.
 
 use std::collections::BTreeMap;
 
@@ -93,7 +93,7 @@ impl Script {
         words.join(" ")
     }
 
-    /// An unfinished session with its roles.
+    /// Renders an unfinished session with its roles.
     pub(super) fn show(&self, id: &SessionId) -> String {
         let (session, revision) = self.fixture.machine.apps().share(id).expect("an unfinished session");
         let (details, journals) = (Details::of(&session, &revision), Assignment::from(&*session).journals);

@@ -111,7 +111,7 @@ impl Cluster {
         }
     }
 
-    /// Its sessions are lost, and the leader wakes them.
+    /// Restarts the agent, which loses its sessions, and wakes them as the leader would.
     pub(super) fn restart_agent(&mut self) {
         let lost: Vec<_> = self.machine.app_index().hosted(&self.host).collect();
         self.host.instance.0 += 1;
@@ -126,7 +126,7 @@ impl Cluster {
         self.apply(AppCommand::Start(Box::new(start)))
     }
 
-    /// The agent stops a terminated session at once.
+    /// Applies a control action. If that terminates the session, the agent confirms at once that it has stopped.
     pub(super) fn control(&mut self, id: &str, action: Action) {
         self.request(id, action);
         self.vacate();

@@ -54,7 +54,7 @@ fn no_delay_or_crash_exceeds_a_limit_or_leaks_a_permit() {
         for id in &ids {
             drop(cluster.start(start(id, ["a", "b"][usize::from(id.as_str() < "2")], 0)));
         }
-        // The attempts that run, with their permits and whether their start is reported; and when attempts have started.
+        // The running attempts, each with its permit and whether its start has been reported; and the start times of all attempts.
         let (mut attempts, mut starts) = (BTreeMap::<String, (u64, bool)>::new(), Vec::new());
         for _ in 0..600 {
             let id = random.choose(&cluster.running());

@@ -18,7 +18,7 @@ fn keyed(max_concurrent: Option<u64>, max_concurrent_per_key: Option<u64>) -> Re
     spec(max_concurrent, RevisionExtension { max_concurrent_per_key, ..<_>::default() })
 }
 
-/// Finishes so many sessions, one at a time, and returns their ids.
+/// Finishes `count` sessions, one at a time, and returns their ids.
 fn drain(cluster: &mut Cluster, count: usize) -> Vec<String> {
     let finish_oldest = |_| {
         cluster.schedule();
