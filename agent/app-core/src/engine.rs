@@ -39,7 +39,7 @@ const SUSPECT_SPLIT_PROCESSES: usize = 4;
 /// By default, the pool of a family has a process for each member, up to this many.
 const DEFAULT_MAX_FAMILY_PROCESSES: usize = 8;
 
-/// What the owner of an [`Engine`] has to do, in this order.
+/// An action that the owner of an [`Engine`] must perform. Effects are performed in the order in which they are returned.
 #[derive(Debug)]
 pub enum Effect {
     /// Start a worker, and call [`Engine::exited`] when it is gone or could not be started.
@@ -52,20 +52,20 @@ pub enum Effect {
         /// Set if it runs on another agent. Call [`Engine::unreachable`] if the stream to it breaks.
         remote: Option<Box<Remote>>,
     },
-    /// Ask another agent for the instances that it ran for the session's earlier home, and call [`Engine::inherit`].
+    /// Request from another agent the instances that it ran for the session's previous home agent, and call [`Engine::inherit`].
     Inherit(Box<Remote>),
     /// Connect to one of the workers in that agent's answer, and then treat it like a spawned one.
     Attach {
         process: ProcessId,
         remote: Box<Remote>,
         worker: WorkerId,
-        /// The engine's id for each of the worker's.
+        /// Maps the worker's instance ids to the engine's.
         aliases: BTreeMap<InstanceId, InstanceId>,
     },
     /// Pass this to the agent of a remote process, ahead of the later frames.
     Mark(ProcessId, InstanceId, Mark),
     Kill(ProcessId),
-    /// Call [`Engine::measured`] for the process, which has this id on its host.
+    /// Measure the memory of the process, which has this pid, and call [`Engine::measured`].
     Measure(ProcessId, u32),
     /// A copy of a replicated role was outvoted. The text names it.
     Disagreement(String),
@@ -100,7 +100,7 @@ struct HostedSession {
     revision: RevisionId,
     spec: Arc<RevisionSpec>,
     roles: Vec<Placement>,
-    /// Of the replicated roles, in place of an instance.
+    /// The copies of each replicated role, which take the place of its single instance.
     copies: BTreeMap<RoleId, Copies>,
     spread: Spread,
     deadline: Option<EntryTime>,
@@ -109,16 +109,16 @@ struct HostedSession {
 #[derive(Clone, Debug, Default)]
 struct Placement {
     instance: Option<InstanceId>,
-    /// Deaths of its process since the role last got further, and where that was.
+    /// The number of crashes of the role's process since the role last made progress, and the role's highest position at that time.
     deaths: (u32, u64),
     isolation: Option<u64>,
-    /// The isolation of a role with `hosting = "process"`.
+    /// The isolation group of a role with `hosting = "process"`.
     own: Option<u64>,
-    /// The number of the last request for a restart.
+    /// The number of the last restart that an operator requested.
     last_restart: u64,
-    /// Its next instance follows such a request, so it must not return to a process of the pool.
+    /// The role's next instance follows a requested restart, so it must not be placed in an existing process of the pool.
     needs_new_process: bool,
-    /// The isolation of that instance.
+    /// The isolation group of the instance that follows a requested restart.
     new_process: Option<u64>,
 }
 
@@ -127,7 +127,7 @@ struct PlacedInstance {
     process: ProcessId,
     session: Generation,
     role: RoleId,
-    /// Which copy of a replicated role.
+    /// The index of the copy, if the role is replicated.
     seat: Option<usize>,
     /// Set once it is aborted.
     abort_deadline: Option<EntryTime>,
@@ -139,12 +139,12 @@ impl Engine {
         Engine { has_blob_store: true, ..Engine::default() }
     }
 
-    /// The large values of a report are in the blob store, and it has their references. Replay uses those from now on.
+    /// Called when a report's large values are in the blob store and have been replaced by references. Later replays use the references.
     pub fn stored(&mut self, report: &Report) {
         self.change(report.session, report.epoch, |session| session.use_references(&report.records));
     }
 
-    /// Names its agent in reports.
+    /// Sets the agent's name, which appears in reports.
     #[must_use]
     pub fn on_agent(self, agent: &str) -> Self {
         Engine { agent: agent.to_owned(), ..self }
@@ -240,7 +240,7 @@ impl Engine {
         }
     }
 
-    /// While draining, the agent hands its sessions back as soon as their running steps have ended and their roles have saved.
+    /// While draining, the agent releases each session as soon as its running steps have ended and its roles have checkpointed.
     pub fn set_draining(&mut self, draining: bool) {
         self.draining = draining;
         self.effects.push(Effect::SendToLeader(ToLeader::Draining(draining)));
@@ -306,7 +306,7 @@ impl Engine {
         }
     }
 
-    /// A process runs, and has this id on its host.
+    /// Records that a process has started with this pid.
     pub fn started(&mut self, process: ProcessId, pid: u32) {
         self.pools.mark_started(process, pid);
     }
@@ -316,7 +316,7 @@ impl Engine {
         self.pools.note_memory(process, bytes);
     }
 
-    /// Takes in a frame. Call [`Engine::poll`] after all frames that have arrived together.
+    /// Handles a frame from a worker. Call [`Engine::poll`] after each batch of frames.
     pub fn accept(&mut self, process: ProcessId, frame: Frame<FromWorker>, now: EntryTime) {
         let Frame { instance, header, body } = frame;
         if matches!(header, FromWorker::Hello { .. }) {
@@ -341,7 +341,8 @@ impl Engine {
             FromWorker::Failed { error, traceback, .. } if placed.seat.is_none() => {
                 self.lose(instance, Some(Failure::Exception { error, traceback: traceback.unwrap_or_default() }), now);
             }
-            // An instance confirms `abort` only after it has compensated its late successes.
+            // Ignore an aborted instance's frames, except notices that it compensated a late success: it sends those before it confirms
+            // `abort`.
             _ if is_aborted && !header.is_undo_notice() && !Mutant::AbortedInstanceHeard.is_injected() => {}
             header => {
                 let Some(hosted) = self.sessions.get_mut(&placed.session) else { return };
@@ -358,7 +359,7 @@ impl Engine {
         }
     }
 
-    /// Forgets an instance. Returns it if it was the current one of its role or copy.
+    /// Removes an instance. Returns it if it was the current one of its role or copy.
     fn forget(&mut self, id: InstanceId) -> Option<PlacedInstance> {
         let placed = self.instances.remove(&id)?;
         self.pools.remove(id, placed.process);
@@ -386,7 +387,7 @@ impl Engine {
         self.dirty.insert(session);
     }
 
-    /// A process is gone. `cause` completes the sentence "the worker …".
+    /// Handles the exit of a process. `cause` completes the sentence "the worker …".
     pub fn exited(&mut self, id: ProcessId, cause: &str, now: EntryTime) {
         self.remnants.note_exit(id);
         let Some((instances, was_ready)) = self.pools.mark_dead(id, now) else { return };
@@ -406,7 +407,7 @@ impl Engine {
                 placement.isolation =
                     (deaths >= SUSPECT_CRASH_THRESHOLD).then(|| groups[suspects % SUSPECT_SPLIT_PROCESSES]);
                 suspects += usize::from(placement.isolation.is_some());
-                // A role with `crash` branches stays down after one failure, so that has to be its own.
+                // A role with `crash` branches stays down after one failure, so it is charged only if it was alone in its process.
                 let may_crash = hosted.session.network().roles[role.index()].may_crash;
                 charged = (placement.isolation.is_some() || may_crash) && instances.len() == 1;
                 charged &= verdict.as_ref().is_none_or(|verdict| !verdict.is_step_timeout);
@@ -425,12 +426,12 @@ impl Engine {
         self.lose(id, None, now);
     }
 
-    /// The next time at which a session moves by itself. Unlike the result of [`Engine::poll`], it ignores the upkeep of pools.
+    /// The earliest deadline of any session. Unlike the result of [`Engine::poll`], it ignores pool maintenance.
     pub fn session_deadline(&self) -> Option<EntryTime> {
         self.deadlines.first().map(|(at, _)| *at)
     }
 
-    /// Each role of a session, with what the protocol allows it next.
+    /// The name of each role of a session, with the events that the protocol allows next.
     pub fn expectations(&self, session: Generation) -> Vec<(String, String)> {
         self.sessions.get(&session).map(|hosted| hosted.session.expectations()).unwrap_or_default()
     }
@@ -464,10 +465,10 @@ impl Engine {
         (std::mem::take(&mut self.effects), next)
     }
 
-    /// An instance has not confirmed `abort` in time, so only the end of its process stops it.
+    /// Handles an instance that has not confirmed `abort` in time, and can only be stopped by ending its process.
     ///
-    /// Nothing waits for the instance of a session that has left, such as a terminated one. The other instances then leave the process
-    /// first, without an interruption of their steps.
+    /// If its session has left this agent, for example by termination, nothing waits for the instance. The other instances then move out of
+    /// the process first, so that their steps are not interrupted.
     fn end_overdue(&mut self, id: InstanceId, now: EntryTime) {
         let Some(&PlacedInstance { process, session, .. }) = self.instances.get(&id) else { return };
         if self.sessions.contains_key(&session) || !self.stalls.is_responsive(process) {

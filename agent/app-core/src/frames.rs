@@ -17,13 +17,13 @@ use serde::{Deserialize, Serialize};
 use crate::machine::Machine;
 
 pub const VERSION: u32 = 2;
-/// What an instance starts with.
+/// The flow-control credit that an instance starts with.
 pub const CREDIT_BYTES: u64 = 8 << 20;
 /// The level of a `log` frame that holds the stack which blocks a worker. The agent makes it from a line of standard error.
 pub const STALL_LEVEL: &str = "rekindle-stall";
-/// What a frame costs beyond its body.
+/// The credit that a frame costs in addition to the size of its body.
 const FRAME_CREDIT: u64 = 64;
-/// Instance id and the two lengths.
+/// The size of a frame's prefix: the instance id, the header length and the body length.
 const PREFIX_BYTES: usize = 16;
 const MAX_HEADER_BYTES: usize = 1 << 20;
 /// Smaller bodies are copied out of the read buffer, so that keeping them does not keep the buffer.
@@ -67,7 +67,7 @@ pub enum ToWorker {
         joined: bool,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         recovery: Option<Box<Restart>>,
-        /// Which copy of a replicated role.
+        /// The index of the copy, if the role is replicated.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         replica: Option<usize>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -79,12 +79,12 @@ pub enum ToWorker {
         stable_keys: bool,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         undo: Option<Undo>,
-        /// The failure of some role can roll it back.
+        /// Whether the failure of some role can roll this role back.
         #[serde(default, skip_serializing_if = "is_default")]
         exposed: bool,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         trace: Option<Box<Trace>>,
-        /// Empty for the app's own protocol.
+        /// The workflow's name. Empty for the app's own protocol.
         #[serde(default, skip_serializing_if = "is_default")]
         workflow: String,
         /// Whether the instance may send `listen`, `withdraw`, `publish`, `label`, `reply` and `callback`.
@@ -167,7 +167,7 @@ pub enum ToWorker {
 }
 
 impl ToWorker {
-    /// Of the frame's body, if it has one.
+    /// The content type of the frame's body, if it has one.
     pub fn content_type_mut(&mut self) -> Option<&mut String> {
         match self {
             ToWorker::Restore { content_type }
@@ -235,7 +235,7 @@ pub enum FromWorker {
         ms: u64,
     },
     Call {
-        /// The requests that the child's start and its end answer.
+        /// The ids of the requests that are answered when the child starts and when it ends.
         started: Option<u64>,
         request: Option<u64>,
         key: String,
@@ -244,7 +244,7 @@ pub enum FromWorker {
         timeout_ms: Option<u64>,
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         sizes: BTreeMap<String, u32>,
-        /// Of the span that makes the call.
+        /// The trace context of the span that makes the call.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         trace: Option<Box<TraceContext>>,
         #[serde(default, skip_serializing_if = "is_default")]
@@ -254,14 +254,14 @@ pub enum FromWorker {
     Listen {
         request: u64,
         key: String,
-        /// Of the signal; with `callback`, the callback's token.
+        /// The signal's name or, with `callback`, the callback's token.
         name: String,
         #[serde(default, skip_serializing_if = "is_default")]
         callback: bool,
         timeout_ms: Option<u64>,
         #[serde(default, skip_serializing_if = "is_default")]
         type_name: String,
-        /// The body is what the question is about, and only an answer to this question counts.
+        /// The body is the subject of the question, and only an answer to this specific question is accepted.
         #[serde(default, skip_serializing_if = "is_default")]
         exclusive: bool,
         content_type: Option<String>,
@@ -285,7 +285,7 @@ pub enum FromWorker {
         mistyped: bool,
         content_type: Option<String>,
     },
-    /// The items that the role has given up since its start.
+    /// The number of messages that the role has dead-lettered since it started.
     #[serde(rename = "dead_letters")]
     DeadLetters {
         total: u64,
@@ -308,7 +308,7 @@ pub enum FromWorker {
         content_type: Option<String>,
         #[serde(default, skip_serializing_if = "is_default")]
         stopped: bool,
-        /// It stays in the agent's memory, and only shortens the replay of a role that restarts there.
+        /// The checkpoint stays in the agent's memory, and only shortens the replay of a role that restarts on the same agent.
         #[serde(default, skip_serializing_if = "is_default")]
         local: bool,
     },
@@ -334,7 +334,7 @@ pub enum FromWorker {
         /// The instance had a process of its own, which has ended. `error` completes the sentence "the worker …".
         #[serde(default, skip_serializing_if = "is_default")]
         crashed: bool,
-        /// Its replay cannot repeat the recorded run.
+        /// The instance's replay has diverged from the recorded run.
         #[serde(default, skip_serializing_if = "is_default")]
         diverged: bool,
     },
@@ -343,7 +343,8 @@ pub enum FromWorker {
 }
 
 impl FromWorker {
-    /// Whether it reports that a step's late success was compensated. That counts even if the instance's other frames do not.
+    /// Whether the frame reports that a step's late success was compensated. Such a frame is processed even if the instance's other frames
+    /// are ignored.
     pub(crate) fn is_undo_notice(&self) -> bool {
         matches!(self, FromWorker::Log { undone: Some(_), .. })
     }
@@ -355,7 +356,7 @@ pub struct FamilyInfo {
     /// Set if the role hands out work to the family.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pool: Option<Pool>,
-    /// Instead of `pool`, if there are several.
+    /// Set instead of `pool` if there are several pools.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pools: Vec<Pool>,
 }
@@ -366,17 +367,17 @@ impl FamilyInfo {
     }
 }
 
-/// What a rollback has to know of a step.
+/// The properties of a step that a rollback depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CallInfo {
-    /// Differs if an argument differs. Absent if the worker cannot see the arguments.
+    /// A digest of the step's arguments. Absent if the worker cannot see them.
     pub digest: Option<String>,
     pub idempotent: bool,
     pub compensable: bool,
 }
 
-/// What an instance does about compensations that no replay would register.
+/// How an instance handles compensations that a replay would not register again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Undo {
@@ -384,7 +385,7 @@ pub enum Undo {
     Describe,
     /// The role is down, or was rolled back. The instance does not call its function, and only runs compensations.
     Only,
-    /// Only a rewind by an operator needs the descriptions, so a compensation that has none deserves no warning.
+    /// Only an operator's rewind needs the descriptions, so the worker does not warn about a compensation that it cannot describe.
     Try,
 }
 
@@ -400,10 +401,10 @@ pub enum Take {
     Available,
 }
 
-/// What an instance needs to continue its session's trace.
+/// The context that an instance needs to continue its session's trace.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trace {
-    /// Of the span that started the session.
+    /// The trace context of the span that started the session.
     #[serde(flatten)]
     pub parent: Option<TraceContext>,
     pub started: u64,
@@ -416,7 +417,7 @@ pub struct Trace {
 pub struct Restart {
     pub reason: RestartKind,
     pub cause: String,
-    /// Recorded events that the instance repeats.
+    /// The number of recorded events that the instance replays.
     pub replay: usize,
 }
 
@@ -457,7 +458,7 @@ impl<H: Serialize> Frame<H> {
         let start = out.len();
         out.put_u64(self.instance.0);
         out.put_u64(0);
-        // Headers hold only strings and numbers, and the buffer grows.
+        // Serialization cannot fail: headers hold only strings and numbers, and the buffer grows as needed.
         let _ = serde_json::to_writer(out.writer(), &self.header);
         let lengths = ((out.len() - start - PREFIX_BYTES) as u64) << 32 | self.body.len() as u64;
         out[start + 8..start + PREFIX_BYTES].copy_from_slice(&lengths.to_be_bytes());
@@ -465,7 +466,7 @@ impl<H: Serialize> Frame<H> {
 }
 
 impl<H: DeserializeOwned> Frame<H> {
-    /// Takes the next frame out of the buffer. If it is incomplete, makes room for the rest of it.
+    /// Takes the next frame out of the buffer. If the frame is incomplete, reserves capacity for the rest of it.
     pub fn read(buffer: &mut BytesMut) -> Result<Option<Self>, String> {
         let Some(mut prefix) = buffer.get(..PREFIX_BYTES) else { return Ok(None) };
         let instance = InstanceId(prefix.get_u64());

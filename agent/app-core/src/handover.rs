@@ -1,11 +1,11 @@
 //! Lets the instances of a spread session outlive the session's home agent.
 //!
-//! An agent that runs workers for another one keeps a transcript of each instance since its last durable checkpoint ([`Custody`]). A
-//! new home agent has only the durable journals. It replays each transcript in place of the instance, and then connects the instance,
-//! which has only waited meanwhile. An instance is replaced if the recovery line takes it back, or if the session now gives it another
-//! answer than its transcript has.
+//! An agent that runs workers for another one keeps a transcript of each instance since its last durable checkpoint ([`Custody`]). A new
+//! home agent has only the durable journals. It replays each transcript in place of the instance, and then connects the instance, which has
+//! been waiting meanwhile. An instance is replaced if the recovery line rolls it back, or if the session gives it an answer that differs
+//! from the one in its transcript.
 //!
-//! Invariant: the session sees a frame of a transcript only after it has repeated every answer that the instance had before that frame.
+//! Invariant: a frame of a transcript reaches the session only after the session has repeated every answer that precedes that frame.
 
 mod custody;
 mod survivor;
@@ -18,28 +18,29 @@ pub use self::custody::{Custody, WorkerId};
 pub(crate) use self::survivor::Survivor;
 use crate::frames::{Frame, FromWorker, InstanceId, ToWorker};
 
-/// What the home agent tells the agent of an instance about the instance's place in its journal.
+/// A message from the home agent to the agent that runs an instance, which relates the instance's transcript to its journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Mark {
     /// Precedes the instance's frames. An instance that only runs compensations has no stamp.
     Started { role: RoleId, stamp: Option<Stamp> },
-    /// Of the instance's checkpoint with this number, counted from 1.
+    /// The stamp of the instance's checkpoint with this number, counted from 1.
     Saved { number: u64, stamp: Stamp },
     /// The checkpoint with this number is durable.
     Stable { number: u64 },
 }
 
-/// A place in one version of a role's journal.
+/// A position in one version of a role's journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stamp {
     pub(crate) position: u64,
-    /// The session's rollbacks so far.
+    /// The number of rollbacks of the session so far.
     pub(crate) rollbacks: u64,
-    /// The branches that the runtime has taken for the role.
+    /// The number of branches that the runtime has taken for the role.
     pub(crate) branches: u64,
 }
 
-/// The header of one frame of a handover. Each belongs to the last item of the kind above it.
+/// The header of one frame of a handover. Items nest in order: a worker is followed by its instances, an instance by its segments, and a
+/// segment by its lines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Item {
     /// `None` precedes the instances that have returned, and so need no worker.
@@ -59,26 +60,26 @@ pub struct WorkerInfo {
     /// Indexes the revision's role settings.
     pub(crate) pool: usize,
     pub(crate) is_ready: bool,
-    /// The highest instance id that it has seen.
+    /// The highest instance id that the worker has seen.
     pub(crate) last_instance: u64,
 }
 
-/// The totals of an instance's exchange with all its home agents.
+/// The frame count, credit and status of an instance, accumulated over all its home agents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ledger {
     pub(crate) role: RoleId,
     pub(crate) written: u64,
-    /// Credit that it has not got back.
+    /// The credit that the instance has used and that has not been returned.
     pub(crate) spent: u64,
     pub(crate) is_idle: bool,
-    /// It has started, and was not told to stop.
+    /// Whether the instance has started and has not been told to stop.
     pub(crate) may_continue: bool,
 }
 
 /// One frame in a transcript.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Line {
-    /// With the [`checksum`] of its body, which is not kept.
+    /// An answer to the instance, with the [`checksum`] of its body. The body is not kept.
     Answer(ToWorker, u64),
     /// The instance was told to run the step of this request.
     Run(u64),
@@ -87,7 +88,7 @@ pub enum Line {
     Gap,
 }
 
-/// The answer that an instance got next, before its session had a new home.
+/// The next answer in an inherited instance's transcript, which the session has to repeat.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Expected {
     Message { from: String, more: bool },
@@ -97,7 +98,7 @@ pub(crate) enum Expected {
 /// An instance in a handover.
 #[derive(Debug)]
 pub(crate) struct Heir {
-    /// As its worker knows it.
+    /// The id by which the worker knows the instance.
     pub(crate) id: InstanceId,
     pub(crate) ledger: Ledger,
     pub(crate) segments: Vec<Segment>,
@@ -131,7 +132,7 @@ fn checksum(body: &[u8]) -> u64 {
     (body.len() as u64) << 32 | u64::from(crc32fast::hash(body))
 }
 
-/// The request that a frame answers. `run` is no answer, because the role does not see it.
+/// The request that a frame answers. `run` does not count as an answer, because the role does not see it.
 fn answered_request(header: &ToWorker) -> Option<u64> {
     match header {
         ToWorker::Message { request, .. }

@@ -1,10 +1,10 @@
 //! The agent's core for application sessions: monitor, replay, checkpoints and worker pools. It has no I/O, clock or randomness.
 //!
-//! Directives, frames from workers and the time go into an [`Engine`], and [`Effect`]s come out. `rekindle-agent` puts processes and
-//! a stream to the leader around it; the simulation in `tests/` puts models there.
+//! Directives, frames from workers and the time go into an [`Engine`], and [`Effect`]s come out. `rekindle-agent` connects it to real
+//! processes and to the leader; the simulation in `tests/` connects it to models of them.
 //!
-//! A deterministic role replays its journal, so its failure moves no other role. Any other role resumes at a checkpoint, and takes the
-//! roles that depend on its later work back to a recovery line.
+//! A deterministic role replays its journal, so its failure affects no other role. A nondeterministic role resumes at a checkpoint, and the
+//! roles that depend on its later work roll back to a recovery line.
 //!
 //! Invariants
 //! * no message is delivered before the monitor has checked it;

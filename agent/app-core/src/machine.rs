@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 /// Every `start` frame carries the machine, so a larger one is left out.
 const MAX_EDGES: usize = 512;
 
-/// The states outside lanes.
+/// The part of a role's state machine that is outside lanes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
     edges: Vec<MachineEdge>,

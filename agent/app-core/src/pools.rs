@@ -1,7 +1,7 @@
 //! Worker processes: which one hosts an instance, and when they start and end.
 //!
-//! Each revision has a pool per role, or per copy of a role that votes. Instances that were present at repeated deaths are split over
-//! processes of their own until the one that kills its process is alone.
+//! Each revision has a pool per role, or per copy of a replicated role. Instances whose process crashes repeatedly are split over separate
+//! processes, until the instance that causes the crashes is isolated.
 //!
 //! Invariant: a spare has no instance, so nothing is written to it before it joins a pool.
 
@@ -21,7 +21,7 @@ use crate::frames::InstanceId;
 
 /// The pools of a revision end after this long without an instance. Its standbys stay.
 const IDLE_TIMEOUT_MS: u64 = 600_000;
-/// A process whose instances neither finish nor checkpoint holds up the replacement of the next one only for this long.
+/// How long a retiring process whose instances neither finish nor checkpoint can delay the replacement of the next process.
 const REPLACEMENT_TIMEOUT_MS: u64 = 30_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -37,7 +37,8 @@ pub(crate) struct Group {
     /// Indexes the revision's role settings.
     pub(crate) role: usize,
     pub(crate) replica: usize,
-    /// Set for suspects, or a single instance. Such a process ends with its last instance.
+    /// The isolation group: set for instances suspected of causing crashes, or for a single instance. Such a process ends with its last
+    /// instance.
     pub(crate) isolation: Option<u64>,
     /// Set if the process runs on another agent.
     pub(crate) site: Option<SiteId>,
@@ -45,7 +46,7 @@ pub(crate) struct Group {
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Change {
-    /// With the role for which it loads.
+    /// Start a process that loads this role, or a general spare.
     Spawn(ProcessId, RevisionId, Option<usize>),
     Kill(ProcessId),
     Measure(ProcessId, u32),
@@ -71,7 +72,7 @@ pub(crate) struct Process {
 enum ProcessState {
     Spare(Option<usize>),
     Serving(Group),
-    /// It gets no new instance, and ends with its last. No other process of its role is replaced before this time.
+    /// The process gets no new instance, and ends with its last one. No other process of its role is replaced before this time.
     Retiring(Group, EntryTime),
     Killed,
 }
@@ -191,7 +192,7 @@ impl Pools {
         id
     }
 
-    /// Returns the previous duty.
+    /// Returns the previous state.
     fn set_state(&mut self, id: ProcessId, state: ProcessState) -> Option<ProcessState> {
         let process = self.processes.get_mut(&id)?;
         let before = std::mem::replace(&mut process.state, state);
@@ -258,7 +259,7 @@ impl Pools {
         }
     }
 
-    /// Its instances stay until it has exited.
+    /// Kills a process. Its instances stay assigned to it until it has exited.
     pub(crate) fn kill(&mut self, id: ProcessId) {
         if self.set_state(id, ProcessState::Killed).is_some_and(|before| before != ProcessState::Killed) {
             self.changes.push(Change::Kill(id));
@@ -284,7 +285,7 @@ impl Pools {
         self.processes.remove(&id);
     }
 
-    /// Ends idle pools, replaces worn processes and starts spares. Returns when to call it again.
+    /// Ends idle pools, replaces processes that have reached a restart limit, and starts spares. Returns when to call it again.
     pub(crate) fn maintain(&mut self, now: EntryTime) -> Option<EntryTime> {
         while self.maintain_at.take_if(|at| *at <= now).is_some() {
             let mut deadlines = Vec::new();
@@ -329,7 +330,8 @@ impl Pools {
         (group.revision, group.role, process.session.filter(|_| is_own))
     }
 
-    /// Replaces each worn process whose turn it is with a loaded spare. Returns the groups that still wait for one.
+    /// Replaces the processes that have reached a restart limit with loaded spares, one at a time per replacement group. Returns the groups
+    /// that still wait for a spare.
     fn rejuvenate(&mut self, now: EntryTime, deadlines: &mut Vec<EntryTime>) -> Vec<Group> {
         let mut worn = Vec::new();
         for (id, process) in self.processes.iter_mut().filter(|(_, it)| it.ready && !it.wear.is_vacating) {

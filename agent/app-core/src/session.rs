@@ -71,10 +71,10 @@ use self::trial::Trial;
 use crate::frames::{FromWorker, Restart, RestartKind, ToWorker};
 use crate::handover::{Expected, Mark, Stamp};
 
-/// An external role checkpoints after so many events.
+/// An external role checkpoints after this many events.
 const EXTERNAL_CHECKPOINT_EVENTS: usize = 128;
 
-/// What the engine does for a session.
+/// An action that a session requests from the engine.
 #[derive(Debug)]
 pub(crate) enum Output {
     /// Create an instance of the role; frames for it follow.
@@ -88,7 +88,7 @@ pub(crate) enum Output {
     Ended(RoleId),
     Report(Report),
     Stream(StreamEvent),
-    /// For the agent that runs the role's instance, if that is another one.
+    /// A mark for the agent that runs the role's instance, if the instance is remote.
     Mark(RoleId, Mark),
 }
 
@@ -104,18 +104,18 @@ pub(crate) struct Session {
     waiting_since: Option<EntryTime>,
     /// Set once its agent is draining.
     departure: Option<Departure>,
-    /// It has to leave even if it is not paused.
+    /// Whether the session must leave this agent even if it is not paused.
     is_draining: bool,
-    /// Set if it is only a copy, which is replayed against other code.
+    /// Set if the session is a trial: a copy that is replayed against another revision's code.
     trial: Option<Box<Trial>>,
 }
 
 #[derive(Debug)]
 enum Stage {
     Running,
-    /// Its instances are being aborted; then this is reported.
+    /// The session's instances are being aborted; then this release is reported.
     Releasing(Release),
-    /// Its last record is on its way to the log.
+    /// The session's last record is being written to the log.
     Closed,
 }
 
@@ -231,7 +231,7 @@ impl Session {
         self.context.rollback.request(rewind);
     }
 
-    /// Hands the session back to the cluster as soon as that rolls no role back.
+    /// Releases the session to the cluster as soon as that is possible without rolling a role back.
     pub(crate) fn leave(&mut self) {
         self.is_draining = true;
         self.release_at_checkpoints();
@@ -272,7 +272,7 @@ impl Session {
             && inheritance::continues_from(&self.slots[role.index()], &self.context, stamp)
     }
 
-    /// Continues with such an instance, whose stamp is that of its checkpoint with this number.
+    /// Continues with an instance that [`Session::continues_from`] has accepted at its checkpoint with this number.
     pub(crate) fn inherit(&mut self, role: RoleId, checkpoint: u64, now: EntryTime) {
         self.context.now = now;
         inheritance::inherit(&mut self.slots[role.index()], &mut self.context, checkpoint);
@@ -283,14 +283,14 @@ impl Session {
         self.slots[role.index()].role.as_mut().is_some_and(|role| inheritance::disinherit(role, now))
     }
 
-    /// The role has an instance that cannot continue, and the engine has aborted it.
+    /// Waits for the end of an inherited instance that cannot continue, and that the engine has aborted.
     pub(crate) fn await_abort(&mut self, role: RoleId, now: EntryTime) {
         if let Some(role) = &mut self.slots[role.index()].role {
             role.lifecycle = Lifecycle::Aborting(role.start_time().map_or(NEVER, |_| now));
         }
     }
 
-    /// Until an inherited instance has caught up, it gets only the answer that it got before. Returns whether that has changed.
+    /// Sets the only answer that an inherited instance may get next while it catches up. Returns whether the expected answer has changed.
     pub(crate) fn expect(&mut self, role: RoleId, answer: Option<Expected>) -> bool {
         let Some(role) = &mut self.slots[role.index()].role else { return false };
         std::mem::replace(&mut role.instance.expects, answer) != role.instance.expects
@@ -317,14 +317,14 @@ impl Session {
         }
     }
 
-    /// Hands the session back to the cluster once its running steps have ended.
+    /// Releases the session to the cluster once its running steps have ended.
     pub(crate) fn release(&mut self, release: Release) {
         if matches!(self.stage, Stage::Running) {
             self.stage = Stage::Releasing(release);
         }
     }
 
-    /// Hands the session back to the cluster once its roles have saved, or cannot continue without a new step.
+    /// Releases the session to the cluster once its roles have checkpointed, or cannot continue without a new step.
     pub(crate) fn depart(&mut self) {
         if self.context.spec.has_nondeterministic_role() {
             self.leave();
@@ -333,7 +333,7 @@ impl Session {
         }
     }
 
-    /// Whether only a frame from the agent can make the role do anything.
+    /// Whether the role can make no progress until the agent sends it a frame.
     pub(crate) fn is_blocked(&self, role: RoleId) -> bool {
         self.slots.get(role.index()).is_none_or(Slot::is_blocked)
     }
@@ -360,14 +360,14 @@ impl Session {
         matches!(self.stage, Stage::Closed) && self.context.reporter.is_drained()
     }
 
-    /// Each role, with what the protocol allows it next.
+    /// The name of each role, with the events that the protocol allows next.
     pub(crate) fn expectations(&self) -> Vec<(String, String)> {
         let network = self.network();
         let expectation = |slot: &Slot| (network.role_name(slot.track.role).to_owned(), slot.track.expected(network));
         self.slots.iter().map(expectation).collect()
     }
 
-    /// The protocol at the session's sizes.
+    /// The protocol, instantiated with the session's family sizes.
     pub(crate) fn network(&self) -> &Network {
         &self.context.network
     }
@@ -377,7 +377,7 @@ impl Session {
         self.slots[role.index()].track.achievement()
     }
 
-    /// Takes in a frame of a role's current instance, other than `failed` and `aborted`.
+    /// Handles a frame from a role's current instance, other than `failed` and `aborted`.
     pub(crate) fn accept(&mut self, id: RoleId, header: FromWorker, body: Bytes, now: EntryTime) {
         self.context.now = now;
         let Some(role) = &mut self.slots[id.index()].role else { return };
@@ -401,7 +401,7 @@ impl Session {
         }
     }
 
-    /// A running instance has broken the protocol or differs from its journal.
+    /// Handles a running instance that has violated the protocol or diverged from its journal.
     fn reject(&mut self, id: RoleId, violation: String) {
         if self.slots[id.index()].role.as_ref().is_some_and(|role| role.instance.expects.is_some()) {
             self.disinherit(id, self.context.now);
@@ -427,7 +427,7 @@ impl Session {
         }
     }
 
-    /// An operator wants the role's instance replaced as soon as that repeats no step and rolls nothing back.
+    /// Handles an operator's request: replaces the role's instance as soon as that repeats no step and rolls nothing back.
     pub(crate) fn restart(&mut self, id: RoleId, now: EntryTime) {
         let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
         if role.has_returned() {
@@ -457,7 +457,7 @@ impl Session {
         }
     }
 
-    /// A role's instance no longer exists. What it sent before still counts.
+    /// Handles the loss of a role's instance. The frames that it has already sent are still processed.
     pub(crate) fn lose_instance(&mut self, id: RoleId, failure: Option<Failure>, now: EntryTime) {
         self.context.now = now;
         let Slot { track, candidate, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
@@ -476,7 +476,7 @@ impl Session {
         if !matches!(self.stage, Stage::Running) {
             return;
         }
-        // A process that died may have been killed by another session, and is replaced as usual.
+        // The crash of a shared process may be another session's fault, so the instance is replaced as usual.
         if let Some(trial) = self.trial.as_mut().filter(|_| !matches!(failure, Failure::Process { charged: false, .. }))
         {
             return trial.note_failure(&mut self.slots[id.index()], &self.context, failure);
@@ -550,7 +550,7 @@ impl Session {
         self.slots.iter().filter_map(|slot| slot.role.as_ref())
     }
 
-    /// Advances the roles until none of them moves.
+    /// Advances the roles until none of them makes progress.
     fn run(&mut self, out: &mut Vec<Output>) {
         let network = &self.context.network.clone();
         let state = |session: &Self| {
@@ -684,7 +684,7 @@ impl Session {
         let roles = self.slots.iter_mut().filter_map(|slot| slot.role.as_mut());
         if let Some(throttled) = roles.into_iter().find(|role| role.instance.is_out_of_credit() && !role.has_returned())
         {
-            // Backpressure must not wait for a receiver that waits for this sender.
+            // The receivers may be waiting for this throttled sender, so return its credit to avoid a deadlock.
             self.waiting_since = None;
             if !can_wake && !self.context.reporter.is_behind() {
                 throttled.return_credit();
@@ -766,7 +766,7 @@ impl Session {
         let is_open = matches!(compensation::gate(&self.slots, &self.context), Gate::Open);
         let restarts = self.roles().filter_map(Role::start_time).filter(|at| is_open || *at > self.context.now);
         let commit = self.context.rollback.schedule.deadline().filter(|_| !self.context.reporter.is_behind());
-        // A held role does nothing that would bring its checkpoint up again.
+        // A held role produces no event that would trigger another check of its pending checkpoint, so that needs a deadline.
         let held = self
             .slots
             .iter()

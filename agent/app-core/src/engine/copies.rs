@@ -11,7 +11,7 @@ use crate::pools::ProcessId;
 use crate::session::Failure;
 use crate::voting::{Action, Voter};
 
-/// What the session takes for one instance of a role.
+/// The copies of a replicated role, which the session treats as a single instance.
 #[derive(Debug)]
 pub(super) struct Copies {
     pub(super) voter: Voter,
@@ -69,7 +69,7 @@ impl Engine {
                 let cause = format!("{} disagreed: {difference}", self.name_copy(session, role, seat, process)?);
                 self.sessions.get_mut(&session)?.session.report_recovery(role, cause.clone(), now);
                 self.effects.push(Effect::Disagreement(cause));
-                // What is damaged may belong to the process, such as a model that it has loaded.
+                // The corrupt state may belong to the process, such as a model that it has loaded, so replace the process.
                 self.pools.vacate(process, "a copy in its process disagreed with the majority".to_owned(), now);
             }
             Action::Split(votes) => {
@@ -96,7 +96,7 @@ impl Engine {
         Some(())
     }
 
-    /// The instance of a copy no longer exists.
+    /// Handles the loss of a copy's instance.
     pub(super) fn lose_copy(
         &mut self,
         (session, role, seat): (Generation, RoleId, usize),

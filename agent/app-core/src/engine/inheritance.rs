@@ -47,7 +47,7 @@ impl Engine {
         heirs: Vec<Heir>,
         now: EntryTime,
     ) -> Option<()> {
-        // The worker must not take a new id, such as that of a probe, for one that it knows.
+        // New instance ids, including those of probes, must not collide with ids that the worker has already seen.
         self.last_instance = self.last_instance.max(info.map_or(0, |info| info.last_instance));
         let ids: Vec<_> = (self.last_instance + 1..).map(InstanceId).take(heirs.len()).collect();
         self.last_instance += ids.len() as u64;
@@ -73,7 +73,8 @@ impl Engine {
         now: EntryTime,
     ) -> Option<()> {
         let (hosted, role) = (self.sessions.get_mut(&session)?, ledger.role);
-        // These count even if the instance does not continue. A repetition only changes a key that no attempt has used yet.
+        // Compensation notices apply even if the instance does not continue. A duplicate is harmless: it only changes an idempotency key
+        // that no attempt has used yet.
         for (line, body) in segments.iter().flat_map(|segment| &segment.lines) {
             if let Line::Output(header) = line
                 && header.is_undo_notice()
@@ -103,7 +104,7 @@ impl Engine {
         Some(())
     }
 
-    /// Passes on what an inherited instance wrote just before its end.
+    /// Passes the last frames of an inherited instance to its session, before the instance is removed.
     pub(super) fn drain_survivor(&mut self, id: InstanceId, now: EntryTime) -> Option<()> {
         let placed = self.instances.get(&id).filter(|placed| placed.abort_deadline.is_none())?;
         let hosted = self.sessions.get_mut(&placed.session)?;
@@ -113,7 +114,7 @@ impl Engine {
         Some(())
     }
 
-    /// Exchanges frames between a session and its inherited instances. Returns whether the session has got any news.
+    /// Exchanges frames between a session and its inherited instances. Returns whether the session has to be advanced again.
     pub(super) fn serve_survivors(&mut self, session: Generation, now: EntryTime) -> bool {
         let Some(hosted) = self.sessions.get_mut(&session) else { return false };
         let (mut has_news, mut gone) = (false, Vec::new());

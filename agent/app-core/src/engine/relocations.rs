@@ -6,7 +6,7 @@ use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 use super::Engine;
 
 impl Engine {
-    /// The leader repeats the requests for as long as the assignment lasts.
+    /// Applies restart and move requests. It is idempotent, because the leader repeats them for as long as the assignment lasts.
     pub(super) fn follow_relocations(
         &mut self,
         (session, epoch): (Generation, Epoch),

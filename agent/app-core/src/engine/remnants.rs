@@ -10,7 +10,7 @@ use crate::pools::ProcessId;
 
 #[derive(Debug, Default)]
 pub(super) struct Remnants {
-    /// The sessions about which the leader has asked.
+    /// The sessions whose end the leader is waiting for.
     awaited: BTreeSet<Generation>,
     /// The instances that did not confirm their `abort` in time and may still run, with their sessions.
     overdue: BTreeMap<(ProcessId, InstanceId), Generation>,
@@ -25,7 +25,8 @@ impl Remnants {
         self.overdue.insert((process, instance), session);
     }
 
-    /// The process of an overdue instance may serve other sessions for a long time yet.
+    /// Records a late confirmation of `abort`. Waiting for the process to exit instead could take long, because it may still serve other
+    /// sessions.
     pub(super) fn note_aborted(&mut self, process: ProcessId, instance: InstanceId) {
         self.overdue.remove(&(process, instance));
     }
@@ -34,7 +35,7 @@ impl Remnants {
         self.overdue.retain(|(its, _), _| *its != process);
     }
 
-    /// The answers that are due. `running` has the session of each instance.
+    /// The confirmations for awaited sessions of which no code runs any more. `running` yields the session of each live instance.
     pub(super) fn answers(&mut self, running: impl Iterator<Item = Generation>) -> Vec<ToLeader> {
         if self.awaited.is_empty() {
             return Vec::new();

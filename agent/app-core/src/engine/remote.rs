@@ -14,7 +14,7 @@ use crate::frames::{InstanceId, Restart, RestartKind, ToWorker};
 use crate::handover::{Mark, Survivor};
 use crate::pools::{ProcessId, SiteId};
 
-/// The process of an instance that waits for an agent. Real ones count from 1.
+/// The placeholder process of an instance that waits for an agent. Real process ids start at 1.
 pub(super) const NO_PROCESS: ProcessId = ProcessId(0);
 /// A session whose instance has waited this long for an agent returns to the queue. Otherwise two sessions could each hold the
 /// resources that the other is waiting for.
@@ -24,7 +24,7 @@ const PLACEMENT_TIMEOUT_MS: u64 = 30_000;
 #[derive(Clone, Debug)]
 pub struct Remote {
     pub session: Generation,
-    /// Set if its workers outlive this agent.
+    /// This agent's epoch as the session's home. Set only if the remote workers can outlive this agent.
     pub epoch: Option<Epoch>,
     pub delegation: Delegation,
 }
@@ -32,9 +32,9 @@ pub struct Remote {
 /// The engine's view of one session's layout.
 #[derive(Debug, Default)]
 pub(super) struct Spread {
-    /// Of the last notices.
+    /// The version of the last notices that were applied.
     version: u64,
-    /// By a number that is unique in the engine.
+    /// The delegations to other agents, keyed by a number that is unique in the engine.
     sites: BTreeMap<u64, Site>,
     unplaced: BTreeSet<Seat>,
     parked: BTreeMap<InstanceId, ParkedInstance>,
@@ -46,13 +46,13 @@ pub(super) struct Spread {
 
 #[derive(Debug)]
 struct Site {
-    /// Its stage may be ahead of the leader's.
+    /// The delegation, whose stage here may be ahead of the stage that the leader knows.
     delegation: Delegation,
     /// Why a stream to it broke.
     failure: Option<String>,
 }
 
-/// An instance without a process, and the frames for it so far.
+/// An instance that waits for a process, and the frames that are buffered for it.
 #[derive(Debug)]
 struct ParkedInstance {
     since: EntryTime,
@@ -99,7 +99,7 @@ impl Spread {
         self.survivors.remove(&id);
     }
 
-    /// What the leader may not have received on an earlier stream.
+    /// The requests to close delegations, which are resent on a new stream because the leader may have missed them.
     pub(super) fn closing(&self, session: Generation) -> impl Iterator<Item = Effect> {
         let closing = self.sites.values().filter(|site| site.delegation.stage == Stage::Closing);
         closing.map(move |site| close(site.delegation.id(session)))
@@ -117,7 +117,7 @@ impl PlacedInstance {
 }
 
 impl Engine {
-    /// The stream to a remote process has broken, so the process may still be running. The leader has its agent kill it.
+    /// Handles a broken stream to a remote process, which may still be running. The leader directs the process's agent to kill it.
     pub fn unreachable(&mut self, process: ProcessId, error: &str) {
         if let Some(site) = self.pools.get(process).and_then(|process| process.site) {
             self.close_site(site, error);
@@ -166,7 +166,7 @@ impl Engine {
         Some(())
     }
 
-    /// Passes notices to a session, and moves its instances as their layout says.
+    /// Passes notices to a session, and places its instances according to the layout in them.
     pub(super) fn notify(&mut self, (session, epoch): (Generation, Epoch), mut notices: Notices, now: EntryTime) {
         self.follow_layout((session, epoch), notices.version, notices.layout.take(), now);
         self.change(session, epoch, |session| session.notify(notices));
@@ -199,7 +199,7 @@ impl Engine {
         }
     }
 
-    /// The leader ends the delegations of a session that has left this agent.
+    /// Treats the remote processes of a session that has left this agent as lost. The leader ends their delegations.
     pub(super) fn abandon(&mut self, session: Generation, spread: Spread, now: EntryTime) {
         self.end_sites(session, spread.sites, now);
     }
@@ -230,7 +230,7 @@ impl Engine {
         Some(())
     }
 
-    /// Empties draining agents, and times out instances that wait for an agent. Returns when to call it again.
+    /// Moves instances off draining agents, and times out instances that wait for an agent. Returns when to call it again.
     pub(super) fn maintain_sites(&mut self, session: Generation, now: EntryTime) -> Option<EntryTime> {
         let hosted = self.sessions.get_mut(&session)?;
         for (number, site) in hosted.spread.sites.iter_mut().filter(|(_, it)| it.delegation.stage == Stage::Leaving) {

@@ -34,12 +34,12 @@ pub(super) struct Stalls {
 
 #[derive(Debug, Default)]
 struct Watch {
-    /// Unanswered.
+    /// The probe that the worker has not answered yet.
     probe: Option<InstanceId>,
     stalled_ms: u64,
     /// The instance whose code blocks, if the worker knows it.
     culprit: Option<InstanceId>,
-    /// Empty if a debugger has stopped the worker.
+    /// The stack that the worker reported. Empty if a debugger has stopped the worker.
     stack: Option<String>,
 }
 
@@ -49,12 +49,12 @@ pub(super) struct Verdict {
     pub(super) cause: String,
     /// The instance whose role alone is charged with the failure.
     pub(super) culprit: Option<InstanceId>,
-    /// A step fails in its place, so no role is charged.
+    /// The stall is treated as the timeout of a step, so no role is charged with a failure.
     pub(super) is_step_timeout: bool,
 }
 
 impl Stalls {
-    /// The process has been given something to do.
+    /// Starts watching a process, because a frame has been sent to it.
     pub(super) fn watch(&mut self, process: ProcessId) {
         if self.is_enabled {
             self.watches.entry(process).or_default();
@@ -66,7 +66,7 @@ impl Stalls {
         self.is_enabled && self.watches.get(&process).is_none_or(|watch| watch.stalled_ms < 2 * CHECK_INTERVAL_MS)
     }
 
-    /// Takes in the answer to a probe, or the stack of a stall. Returns false for any other frame.
+    /// Handles the reply to a probe, or the stack report of a stall. Returns false for any other frame.
     pub(super) fn accept(&mut self, process: ProcessId, instance: InstanceId, header: &FromWorker) -> bool {
         match header {
             FromWorker::Aborted => {
@@ -87,7 +87,7 @@ impl Stalls {
         self.warned.remove(&instance);
     }
 
-    /// A process has exited. Returns why, if a stall was the reason.
+    /// Stops watching a process that has exited. Returns the verdict if it was killed for a stall.
     pub(super) fn forget_process(&mut self, process: ProcessId) -> Option<Verdict> {
         self.watches.remove(&process);
         self.verdicts.remove(&process)
@@ -95,7 +95,7 @@ impl Stalls {
 }
 
 impl Engine {
-    /// Probes the workers. Their owner has to pass on the `abort` frames of unknown instances, in real time.
+    /// Enables stall probes. The engine's owner must then deliver `abort` frames for unknown instances, and run in real time.
     #[must_use]
     pub fn with_probes(mut self) -> Self {
         self.stalls.is_enabled = true;

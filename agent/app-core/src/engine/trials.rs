@@ -9,7 +9,7 @@ use crate::session::Output;
 
 impl Engine {
     pub(super) fn begin_trial(&mut self, assignment: Assignment, now: EntryTime) {
-        // The copy only repeats its past: it gets no signal or timer, runs no recovery hook, and stays on this agent.
+        // A trial only replays the session's journals: it gets no signal or timer, runs no recovery hook, and stays on this agent.
         let notices = Notices { stop: assignment.notices.stop.clone(), ..Notices::default() };
         let generation = assignment.generation;
         self.assign(Assignment { notices, loss: None, ..assignment }, now);

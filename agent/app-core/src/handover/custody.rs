@@ -9,11 +9,11 @@ use serde::{Deserialize, Serialize};
 use super::{Item, Ledger, Line, Mark, Segment, WorkerInfo, answered_request, checksum};
 use crate::frames::{Frame, FromWorker, InstanceId, ToWorker, credit_cost};
 
-/// Unique within a delegation.
+/// Identifies a worker within a delegation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct WorkerId(pub u64);
 
-/// Sees every frame of a delegation's workers.
+/// Records every frame to and from a delegation's workers.
 ///
 /// A worker knows an instance by the id that its first home agent chose. Later home agents choose their own, so frames are renamed here.
 #[derive(Debug, Default)]
@@ -27,15 +27,15 @@ pub struct Custody {
 #[derive(Debug)]
 struct Worker {
     info: WorkerInfo,
-    /// By the worker's ids.
+    /// Keyed by the worker's own instance ids.
     transcripts: BTreeMap<InstanceId, Transcript>,
-    /// The worker's id for each id of the home agent, where they differ.
+    /// Maps the home agent's instance ids to the worker's, where they differ.
     aliases: BTreeMap<InstanceId, InstanceId>,
 }
 
 #[derive(Debug)]
 struct Transcript {
-    /// The home agent's id.
+    /// The id by which the home agent knows the instance.
     alias: InstanceId,
     ledger: Ledger,
     /// Never empty.
@@ -47,7 +47,7 @@ struct Transcript {
 }
 
 impl Custody {
-    /// A worker starts for this pool of the revision.
+    /// Registers a worker that starts for this pool of the revision.
     pub fn launch(&mut self, pool: usize) -> WorkerId {
         self.last_worker += 1;
         let info = WorkerInfo { id: WorkerId(self.last_worker), pool, is_ready: false, last_instance: 0 };
@@ -114,12 +114,14 @@ impl Custody {
         }
     }
 
-    /// Whether a step of the worker holds a permit. The loss of the home agent frees that, so the worker must not continue alone.
+    /// Whether a step of the worker holds a permit. The permit is released when the home agent is lost, so such a worker must not outlive
+    /// its home agent.
     pub fn holds_permit(&self, worker: WorkerId) -> bool {
         self.workers.get(&worker).is_some_and(|worker| worker.transcripts.values().any(Transcript::holds_permit))
     }
 
-    /// Everything that a new home agent needs, and the workers that it may attach to. The others have no instance, and are to be killed.
+    /// Returns the transcripts for a new home agent, and the workers that it may attach to. The other workers have no instance, and the
+    /// caller must kill them.
     pub fn hand_over(&mut self) -> (Vec<Frame<Item>>, BTreeSet<WorkerId>) {
         for worker in self.workers.values_mut() {
             self.returned.extend(worker.transcripts.extract_if(.., |_, it| it.has_returned).map(|(_, it)| it));
@@ -203,7 +205,7 @@ impl Transcript {
         }
     }
 
-    /// The last segment stays, so that later ones get their numbers, but no replay can begin there.
+    /// Drops the oldest segment. The only segment is replaced by a gap, so that numbering continues but no replay can begin there.
     fn drop_oldest(&mut self) {
         let Some(oldest) = self.segments.pop_front() else { return };
         self.bytes -= oldest.lines.iter().map(|(_, body)| line_bytes(body)).sum::<usize>();

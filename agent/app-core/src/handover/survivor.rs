@@ -1,4 +1,4 @@
-//! Stands between a session and an instance that ran under an earlier home agent.
+//! A proxy between a session and an instance that ran under an earlier home agent.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,16 +9,16 @@ use rekindle_statemachine::apps::blobs::Reference;
 use super::{Expected, Ledger, Line, answered_request, checksum};
 use crate::frames::{FromWorker, ToWorker, credit_cost};
 
-/// It plays the transcript to the session, and afterwards only corrects the counts of frames and of credit.
+/// Replays an inherited instance's transcript to the session, and afterwards only adjusts frame counts and credit.
 #[derive(Debug)]
 pub(crate) struct Survivor {
-    /// Answers that the session has yet to repeat, and what the instance did after each. It is empty or begins with an answer.
+    /// The answers that the session has yet to repeat, each followed by the instance's next frames. It is empty or begins with an answer.
     script: VecDeque<(Line, Bytes)>,
     /// The steps that the instance has run or is running, by their requests.
     steps: BTreeMap<u64, EarlierStep>,
-    /// As the worker sees them.
+    /// The frame count and credit from the worker's point of view.
     ledger: Ledger,
-    /// The session's frames for the instance.
+    /// The number of frames that the session has sent to the instance.
     written: u64,
     /// The session knows that the instance is idle.
     is_idle_reported: bool,
@@ -31,14 +31,14 @@ pub(crate) struct Survivor {
 
 #[derive(Debug, Default)]
 struct EarlierStep {
-    /// The session has said that it may run.
+    /// Whether the session has permitted the step to run.
     is_granted: bool,
-    /// Its stream items and its outcome.
+    /// The step's stream items and outcome, held back until the session permits the step.
     held: Vec<(FromWorker, Bytes)>,
 }
 
 impl Survivor {
-    /// `lines` begin at the role's durable checkpoint. Returns `None` if they are not a whole run from there.
+    /// `lines` begin at the role's durable checkpoint. Returns `None` if they have a gap.
     pub(crate) fn new(ledger: Ledger, lines: impl Iterator<Item = (Line, Bytes)>) -> Option<Self> {
         let mut survivor = Survivor {
             script: VecDeque::new(),
@@ -56,7 +56,7 @@ impl Survivor {
             match line {
                 Line::Gap => return None,
                 Line::Run(request) => _ = survivor.steps.insert(request, EarlierStep::default()),
-                // The answer has crossed a checkpoint, at which the role stopped waiting for it.
+                // Skip an answer to a request from before the last checkpoint, at which the role stopped waiting for it.
                 Line::Answer(
                     ToWorker::Fired { request, .. }
                     | ToWorker::Child { request, .. }
@@ -77,12 +77,12 @@ impl Survivor {
                 }
             }
         }
-        // The session counts credit from the checkpoint on, so the worker must not owe any from before.
+        // The session counts credit from the checkpoint on, so return all credit that the worker has used so far.
         survivor.return_credit(ledger.spent);
         Some(survivor)
     }
 
-    /// Takes in a frame of the worker.
+    /// Handles a frame from the worker.
     pub(crate) fn accept(&mut self, header: FromWorker, body: Bytes) {
         self.ledger.spent += credit_cost(&header, &body);
         self.ledger.is_idle = matches!(header, FromWorker::Idle { seen } if seen == self.ledger.written);
@@ -111,7 +111,7 @@ impl Survivor {
         self.to_session.push((header, body));
     }
 
-    /// Takes in a frame of the session.
+    /// Handles a frame from the session.
     pub(crate) fn write(&mut self, header: ToWorker, body: Bytes) {
         (self.written, self.is_idle_reported) = (self.written + 1, false);
         match header {
@@ -169,7 +169,7 @@ impl Survivor {
         self.to_worker.push((header, body));
     }
 
-    /// The session does not continue with this instance. The outcomes of the steps that it has granted still count.
+    /// Gives up on continuing with this instance. The outcomes of steps that the session has permitted are still passed on.
     pub(crate) fn drop_transcript(&mut self) {
         self.is_dropped = true;
         for (line, body) in std::mem::take(&mut self.script) {
@@ -209,7 +209,7 @@ impl Survivor {
         self.is_dropped
     }
 
-    /// Whether its worker has forgotten it.
+    /// Whether the instance has returned, and so no longer exists in its worker.
     pub(crate) fn has_returned(&self) -> bool {
         self.has_returned
     }

@@ -8,13 +8,13 @@ use rekindle_statemachine::ids::EntryTime;
 
 use super::ProcessId;
 
-/// A spare starts this long after it is missed, so that it does not compete for the CPU with a start or a recovery.
+/// The delay before a missing spare is started, so that it does not compete for the CPU with a start or a recovery.
 const STANDBY_DELAY_MS: u64 = 100;
 const GENERAL_SPARE_DELAY_MS: u64 = 1_000;
 /// The delay doubles with each spare that dies, up to this.
 const MAX_DELAY_MS: u64 = 60_000;
 
-/// By the role for which they have loaded; `None` for the general spare.
+/// The spare processes, keyed by the role that they load; `None` for the general spare.
 #[derive(Debug, Default)]
 pub(super) struct Spares(BTreeMap<Option<usize>, SpareQueue>);
 
@@ -23,7 +23,7 @@ struct SpareQueue {
     /// Oldest first.
     processes: Vec<ProcessId>,
     start_at: Option<EntryTime>,
-    /// Recent deaths, and the time of the last.
+    /// The number of recent crashes of spares, and the time of the last.
     deaths: (u32, EntryTime),
 }
 
@@ -86,7 +86,7 @@ impl Spares {
         *deaths = (earlier + 1, now);
     }
 
-    /// How many to start now, and when to ask again.
+    /// The number of spares to start now, and when to call this again.
     pub(super) fn missing(
         &mut self,
         role: Option<usize>,

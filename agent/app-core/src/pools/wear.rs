@@ -10,9 +10,9 @@ pub(super) struct Usage {
     pub(super) memory_bytes: u64,
     /// Whether its instances have been asked to move.
     pub(super) is_vacating: bool,
-    /// Before its first session it is as good as a successor, whatever its age and size.
+    /// The number of sessions served. An unused process is never replaced, whatever its age and size, because a new one would be no better.
     sessions: u64,
-    /// Since when it has been both loaded and used.
+    /// When the process was first both loaded and in use.
     working_since: Option<EntryTime>,
     measure_at: EntryTime,
 }

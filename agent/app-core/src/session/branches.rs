@@ -36,7 +36,7 @@ pub(super) fn advance(slot: &mut Slot, network: &Network, context: &mut Context)
     let after =
         numbered().filter_map(|(at, it)| if let Trigger::After { ms } = it.trigger { Some((ms, at)) } else { None });
     let after = after.min();
-    // The number of messages so far is the same for as long as the role stands at this choice.
+    // The message count identifies the timer: it does not change while the role is at this choice.
     let messages = slot.track.progress.sent.sum() + slot.track.progress.received.sum();
     let key = after.map(|_| format!("{DEADLINE_KEY}{messages}"));
     if slot.track.recorded().is_none() && slot.deadline != key {
@@ -87,7 +87,7 @@ fn open_fallbacks<'a>(track: &Track, network: &'a Network, context: &Context) ->
     track.progress.cursor.fallbacks(track.machine(network))
 }
 
-/// The branch and the count of the role's `on failure`, if it stands at one.
+/// The index and the failure count of the role's `on failure` branch, if its current state has one.
 pub(super) fn on_failure(track: &Track, network: &Network, context: &Context) -> Option<(u16, u32)> {
     let numbered = (0..).zip(open_fallbacks(track, network, context));
     let counts = numbered
@@ -129,7 +129,8 @@ fn payload_keys(Payload { content_type, data }: &Payload) -> String {
     }
 }
 
-/// Returns false if the role could not continue afterwards, because it has a checkpoint inside the round that would be hidden.
+/// Takes a branch for the role. Returns false if the role could not continue afterwards, because it has a checkpoint inside the round that
+/// would be hidden.
 fn take(
     slot: &mut Slot,
     network: &Network,
@@ -162,7 +163,8 @@ fn take(
     true
 }
 
-/// Logs the steps since a position whose compensations only a replay could register, which will no longer reach them.
+/// Logs an error for each step since position `from` whose compensation is lost: only a replay could register it, and replay will no longer
+/// reach the step.
 fn report_lost_compensations(track: &Track, from: u64, context: &mut Context) {
     let Some(effects) = context.rollback.state.effects_of(track.role) else { return };
     let is_lost = |outcome: &&StepOutcome| {
@@ -180,7 +182,7 @@ fn report_lost_compensations(track: &Track, from: u64, context: &mut Context) {
     }
 }
 
-/// Makes the sends of a branch. The caller passes the event.
+/// Sends the messages of a branch. The caller then advances the track past the event.
 pub(super) fn perform(track: &mut Track, network: &Network, context: &mut Context, taken: &Taken) {
     track.progress = taken.progress.clone();
     track.progress.taken += 1;
@@ -196,7 +198,7 @@ pub(super) fn perform(track: &mut Track, network: &Network, context: &mut Contex
     track.set_ended(track.progress.cursor.is_final(machine));
 }
 
-/// The role never runs again. Its peers get the messages that it has sent, and then `crash`.
+/// Stops a role for good. Its peers get the messages that it has sent, and then `crash`.
 pub(super) fn stop_permanently(slot: &mut Slot, context: &mut Context) {
     let Slot { track, candidate, role, .. } = slot;
     *candidate = None;

@@ -16,14 +16,14 @@ use super::requests::shortened;
 use super::track::Track;
 use crate::frames::FromWorker;
 
-/// Of the arguments of a call, in the reason for a pause.
+/// The maximum length of a call's arguments in the reason for a pause.
 const SHOWN_BYTES: usize = 256;
 
-/// What happens to a requested attempt.
+/// The decision on a requested attempt of a step.
 pub(super) enum Admission {
-    /// `was_open`: it had begun before a rollback, and has no outcome.
+    /// Run the attempt. `was_open` is set if it began before a rollback and has no outcome.
     Run { execution: String, was_open: bool },
-    /// It has an outcome already. The change follows the event, so that a large value is always referred to.
+    /// The attempt already has an outcome. The change is recorded after the event, so that a large value is never left unreferenced.
     Answer(Box<StepOutcome>, Option<Change>),
     /// The session pauses.
     Blocked,
@@ -162,7 +162,7 @@ pub(super) fn admit_child(track: &Track, key: &str, request: &mut ChildRequest, 
     context.change(Change::Call { role, key: key.to_owned(), attempt: String::new(), call });
 }
 
-/// Whether this is news of a child that the role has replaced. Notices may have it until the state machine knows that.
+/// Whether this notice is about a child that the role has replaced. Such notices arrive until the state machine applies the replacement.
 pub(super) fn is_of_dropped_child(timer: &FiredTimer, context: &Context) -> bool {
     let id = timer.outcome.as_ref().map(|outcome| &outcome.id.0);
     let is_its = |dropped: &String| {

@@ -9,9 +9,9 @@ use rekindle_statemachine::apps::limits::{INLINE_BYTES, VALUE_BYTES};
 
 use super::reporter::Ticket;
 
-/// What storing a message in the blob store counts as: enough that a checkpoint first waits for the receiver's.
+/// The nominal cost of storing a message in the blob store: high enough that a checkpoint first waits for the receiver's checkpoint.
 const BLOB_COST: usize = 32 << 10;
-/// The same for a message that cannot be stored at all: more than any checkpoint accepts.
+/// The cost of a message that cannot be stored at all: more than any checkpoint accepts.
 pub(super) const PROHIBITIVE_COST: usize = 4 * VALUE_BYTES;
 
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub(super) struct Channels {
 /// Messages are numbered from 1.
 #[derive(Debug, Default)]
 pub(super) struct Channel {
-    /// Messages before the retained ones.
+    /// The number of messages that precede the retained ones.
     dropped: u64,
     dropped_totals: Totals,
     retained: VecDeque<Retained>,
@@ -41,18 +41,18 @@ pub(super) struct Channel {
 #[derive(Debug)]
 struct Retained {
     message: Message,
-    /// It is not delivered before this is durable.
+    /// The message is not delivered until this ticket's record is durable.
     ticket: Ticket,
-    /// Of the channel's messages up to and including this one.
+    /// The totals of the channel's messages up to and including this one.
     end: Totals,
-    /// The copies of a multicast share one payload, and each counts its part.
+    /// This message's share of memory: the copies of a multicast share one payload.
     memory: usize,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Totals {
     bytes: usize,
-    /// Of storing them, in bytes of the log.
+    /// The cost of storing the messages, in bytes of the log.
     cost: usize,
 }
 
@@ -116,7 +116,7 @@ impl Channels {
         Some(channel)
     }
 
-    /// The receiver's checkpoint is past these messages.
+    /// Drops the first `received` messages, which the receiver's checkpoint covers.
     pub(super) fn drop_through(&mut self, ends: (RoleId, RoleId), received: u64) {
         let channel = self.channels.entry(ends).or_default();
         while channel.dropped < received
@@ -130,7 +130,7 @@ impl Channels {
         channel.mark_delivered(received);
     }
 
-    /// A role has gone back to where it had sent so many messages.
+    /// Removes the messages of a sender that has rolled back, down to the counts in `sent`.
     pub(super) fn take_back(&mut self, from: RoleId, sent: &Counts) {
         for ((_, to), channel) in self.channels.range_mut((from, RoleId(0))..=(from, RoleId(u16::MAX))) {
             while channel.last() > sent.get(*to)
@@ -194,13 +194,13 @@ impl Channel {
         self.at(index.min(self.last())).map_or(self.dropped_totals, |retained| retained.end)
     }
 
-    /// Of the retained messages after one number and up to another.
+    /// The totals of the retained messages with numbers above `after` and up to `through`.
     fn between(&self, after: u64, through: u64) -> Totals {
         let (start, end) = (self.end_of(after), self.end_of(through));
         Totals { bytes: end.bytes.saturating_sub(start.bytes), cost: end.cost.saturating_sub(start.cost) }
     }
 
-    /// What has to be stored if the sender's checkpoint is at `sent` and the receiver's at `received`.
+    /// The cost of the messages that must be stored if the sender's checkpoint is at `sent` and the receiver's at `received`.
     pub(super) fn bytes_to_store(&self, received: u64, sent: u64) -> usize {
         self.between(self.stored.max(received), sent).cost
     }

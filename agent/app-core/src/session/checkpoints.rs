@@ -1,8 +1,8 @@
 //! Decides when the roles' checkpoints go to the log.
 //!
-//! Roles save independently. Any combination of their checkpoints is a valid place to replay from, provided that the messages in
-//! transit across it are stored too. A checkpoint therefore waits a little for those of its receivers, which make that set small.
-//! Those are asked to save too, as the markers of a Chandy-Lamport snapshot would ask them, and no role stops for it.
+//! Roles checkpoint independently. Replay can start from any combination of their checkpoints, provided that the messages in transit across
+//! it are stored too. A checkpoint therefore waits briefly for those of its receivers, which keep that set small. The receivers are asked
+//! to checkpoint, as by the markers of a Chandy-Lamport snapshot, and no role stops in the meantime.
 //!
 //! A message is in transit if it was sent before the sender's checkpoint and received after the receiver's. The sender's checkpoint
 //! waits if such messages exceed 16 KiB.
@@ -21,17 +21,17 @@ pub(super) const MAX_IMMEDIATE_BYTES: usize = 16 << 10;
 /// The same limit once the checkpoint has waited for [`RECEIVER_WAIT_MS`].
 const MAX_DELAYED_BYTES: usize = 2 * limits::VALUE_BYTES;
 pub(super) const RECEIVER_WAIT_MS: u64 = 1_000;
-/// Checkpoints that rely on each other share an entry, which has at most 8 MiB.
+/// The maximum total size of checkpoints that depend on each other. They share a log entry, which holds at most 8 MiB.
 const MAX_JOINT_BYTES: usize = 7 << 20;
 
 #[derive(Debug)]
 pub(super) struct Candidate {
     pub(super) checkpoint: Checkpoint,
-    /// Of the first of the checkpoints that have replaced each other.
+    /// When the wait began. A candidate inherits this time from the one that it replaces.
     since: EntryTime,
-    /// When its receivers are next asked to save.
+    /// When its receivers are next asked to checkpoint.
     ask_at: EntryTime,
-    /// How often it was requested again because it was expected to be behind.
+    /// The number of times that the checkpoint was requested again because it was expected to be outdated.
     pub(super) replacements: u8,
 }
 
@@ -42,7 +42,7 @@ impl Candidate {
         Candidate { checkpoint, since, ask_at, replacements }
     }
 
-    /// It does not wait for its receivers, because its role has stopped until it is committed.
+    /// Skips the wait for the receivers, because the role has stopped until this checkpoint is committed.
     pub(super) fn urgent(self) -> Self {
         Candidate { since: EntryTime(self.since.0.saturating_sub(RECEIVER_WAIT_MS)), ..self }
     }
@@ -51,13 +51,13 @@ impl Candidate {
         now.0 >= self.since.0 + 3 * RECEIVER_WAIT_MS
     }
 
-    /// When time alone changes what happens to it.
+    /// The next time at which one of the candidate's waiting periods ends.
     pub(super) fn deadline(&self, now: EntryTime) -> Option<EntryTime> {
         [RECEIVER_WAIT_MS, 3 * RECEIVER_WAIT_MS].into_iter().map(|ms| EntryTime(self.since.0 + ms)).find(|at| *at > now)
     }
 }
 
-/// Commits the place of a role that has no state, whatever that costs.
+/// Commits the position of a stateless role, however many messages must be stored with it.
 pub(super) fn commit_stateless(track: &mut Track, context: &mut Context) {
     commit_now(track, Checkpoint { progress: track.progress.clone(), state: Payload::default() }, context);
 }
@@ -118,7 +118,8 @@ pub(super) fn commit(roles: &mut [(&mut Track, &mut Option<Candidate>)], context
     ask_receivers(roles, context);
 }
 
-/// A candidate that still waits asks its receivers for checkpoints: at first those that have none waiting, later all that are behind.
+/// Requests checkpoints from the lagging receivers of each waiting candidate: the first time only from those without a candidate, later
+/// from all of them.
 fn ask_receivers(roles: &mut [(&mut Track, &mut Option<Candidate>)], context: &mut Context) {
     let (all, now) = (vec![true; roles.len()], context.now);
     for at in 0..roles.len() {
