@@ -45,7 +45,7 @@ type Stage = fn(&Program, &Global) -> Vec<Diagnostic>;
 /// The checks that a protocol must pass in order to run.
 const RUNTIME_CHECKS: CheckOptions = CheckOptions { fair: true, complete: true };
 
-/// What to check.
+/// Options that select the checks to run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CheckOptions {
     /// Assume that choices in a loop are fair. Skips the worst case, in which a choice always takes the same branch.
@@ -220,7 +220,7 @@ impl Program {
         }
     }
 
-    /// Without findings that follow from others, or that repeat one for another member of a family.
+    /// Removes findings that follow from others, or that repeat a finding for another member of a family.
     pub(crate) fn concise(&self, global: &Global, mut findings: Vec<Diagnostic>) -> Vec<Diagnostic> {
         if self.dialect() == Dialect::Lenient {
             drop_secondary_findings(&mut findings);
@@ -273,7 +273,7 @@ impl Program {
         let Ok(merged) = locals.iter().cloned().map(determinise).collect::<Result<Vec<Local>, _>>() else {
             return Err(findings);
         };
-        // Such machines can be safe together by always guessing the same branch, which is not the protocol.
+        // Machines that always guess the same branch can be safe together, but do not implement the protocol.
         if locals.iter().any(must_guess) {
             return Err(findings);
         }
@@ -302,7 +302,7 @@ impl Program {
         Ok(locals)
     }
 
-    /// Safety and progress of the machines together.
+    /// Checks safety and progress of the composed machines.
     fn behaviour(&self, global: &Global, locals: &[Local], options: CheckOptions) -> Result<(), Vec<Diagnostic>> {
         none(safety::check(self, global, &minimise_if_large(locals)))?;
         none(par::unproved(global))?;

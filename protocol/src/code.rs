@@ -1,6 +1,6 @@
 //! The rules of the front end, each with a code that never changes its meaning.
 
-/// Which rule a finding is about.
+/// The rule that a finding refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Code {
@@ -10,7 +10,7 @@ pub enum Code {
     TooDeep,
     /// A feature of a Scribble dialect that is recognised and rejected.
     Unsupported,
-    /// The protocol grows beyond the stated size once its subprotocols are inlined.
+    /// The protocol exceeds the size limit once its subprotocols are inlined.
     TooLarge,
     /// An annotation has no effect.
     AnnotationIgnored,
@@ -58,7 +58,7 @@ pub enum Code {
     CrashUnhandled,
     /// A role would send after it has crashed.
     CrashedActs,
-    /// The runtime cannot carry out a branch that it is to take.
+    /// The runtime cannot execute a runtime-taken branch on the role's behalf.
     RuntimeBranch,
     /// An on-demand role would have to send before its first message.
     OnDemand,
@@ -78,13 +78,13 @@ pub enum Code {
     OrphanMessage,
     /// A role waits forever because all others are done or stuck.
     UnfinishedRole,
-    /// A role may never get a turn again.
+    /// A role may starve while the others continue.
     RoleProgress,
     /// A message may never be received.
     EventualReception,
-    /// The stated bound was reached before the check finished.
+    /// The check reached its bound before it finished.
     NotProved,
-    /// The protocol is fine, but it uses what the runtime cannot execute.
+    /// The protocol is valid, but uses a construct that the runtime cannot execute.
     NotRunnable,
     /// No such protocol to compile, or none was named and there are several.
     NoSuchProtocol,
@@ -185,7 +185,7 @@ impl Code {
         }
     }
 
-    /// The kind of the finding, in the words of the corpus of existing protocols.
+    /// The category of the finding, as named in the corpus of existing protocols.
     pub fn kind(self) -> &'static str {
         match self {
             Code::Syntax | Code::TooDeep => "syntax",
@@ -235,7 +235,7 @@ impl Code {
         )
     }
 
-    /// The code with that text, in either case.
+    /// Parses a code such as `S031`, ignoring case.
     pub fn parse(text: &str) -> Option<Code> {
         Code::ALL.into_iter().find(|code| code.as_str().eq_ignore_ascii_case(text))
     }

@@ -1,4 +1,4 @@
-//! Compiles a checked protocol to what agents execute: an image for deployment files, a network for apps.
+//! Compiles a checked protocol to the form that agents execute: an image for deployment files, a network for apps.
 
 mod machine;
 mod network;
@@ -36,8 +36,8 @@ impl Program {
         self.image(valid)
     }
 
-    /// Like [`Program::compile`], for the recovery table and its relatives. To recovery, a branch that the runtime takes is a plain
-    /// one, and a quorum is a whole gather.
+    /// Like [`Program::compile`], for the recovery table and the other recovery analyses. They treat a runtime-taken
+    /// branch as an ordinary branch, and a quorum as a gather from all members.
     pub fn compile_for_analysis(&self, protocol: Option<&str>) -> Result<Image, Report> {
         let valid = self.valid(self.choose(protocol)?, &self.sizes)?;
         self.runnable(&valid.global, |feature| match feature {
@@ -49,7 +49,7 @@ impl Program {
 
     /// Like [`Program::compile`], for applications. A key of `sizes` names a family or a size parameter.
     pub fn compile_network(&self, protocol: Option<&str>, sizes: &BTreeMap<String, u16>) -> Result<Network, Report> {
-        // A protocol that is valid as written keeps its network.
+        // Adapt the protocol to its external roles only if it is invalid as written, so that a valid protocol's network is unchanged.
         self.network_as_written(protocol, sizes).or_else(|report| {
             self.adapted().and_then(|adapted| adapted.network_as_written(protocol, sizes).ok()).ok_or(report)
         })
@@ -172,7 +172,7 @@ fn only_for_apps(feature: Feature) -> Option<Refusal> {
     Some((format!("the runtime cannot execute {what}"), USE_AN_APP_HINT))
 }
 
-/// Refuses a `par` whose interleavings, which an image spells out, are too many.
+/// Rejects a `par` with too many interleavings, because an image enumerates them all.
 fn too_many_lanes(global: &Global) -> Option<Diagnostic> {
     let crowded = machine::parts(global).into_iter().filter(|((par, role), parts)| {
         let blocks = global.node(*par).kind.blocks();

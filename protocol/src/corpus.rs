@@ -23,7 +23,7 @@ pub struct CorpusReport {
 pub struct Disagreement {
     /// Path, as in the manifest.
     pub path: String,
-    /// What the manifest says: `valid`, or the kinds of findings.
+    /// The manifest's verdict: `valid`, or the kinds of findings.
     pub expected: String,
     /// The checker's result, in the same form.
     pub got: String,

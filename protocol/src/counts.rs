@@ -11,12 +11,12 @@ use crate::image::RoleId;
 pub struct Counts(Vec<(RoleId, u64)>);
 
 impl Counts {
-    /// The number for a peer.
+    /// The count for a peer.
     pub fn get(&self, peer: RoleId) -> u64 {
         self.place(peer).map_or(0, |place| self.0[place].1)
     }
 
-    /// Sets the number for a peer.
+    /// Sets the count for a peer.
     pub fn set(&mut self, peer: RoleId, count: u64) {
         match self.place(peer) {
             Ok(place) if count == 0 => drop(self.0.remove(place)),
@@ -33,7 +33,7 @@ impl Counts {
         count
     }
 
-    /// The peers with a number above 0, in order.
+    /// The peers with a non-zero count, in order.
     pub fn iter(&self) -> impl Iterator<Item = (RoleId, u64)> + '_ {
         self.0.iter().copied()
     }
@@ -43,12 +43,12 @@ impl Counts {
         self.iter().map(|(_, count)| count).sum()
     }
 
-    /// Whether every number is 0.
+    /// Whether every count is 0.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// Whether no number is below that of `other`.
+    /// Whether every count is at least the corresponding count in `other`.
     pub fn covers(&self, other: &Counts) -> bool {
         other.iter().all(|(peer, count)| count <= self.get(peer))
     }

@@ -23,7 +23,7 @@ mod place;
 /// How many characters of a message, label or hint are shown.
 const MAX_TEXT: usize = 1_000;
 
-/// The most findings that are shown, as text or JSON; the rest are only counted.
+/// Maximum number of findings shown, as text or JSON; the rest are only counted.
 pub const MAX_SHOWN: usize = 200;
 
 /// How many names a hint lists.
@@ -57,7 +57,7 @@ pub struct SourceFile {
     pub text: String,
 }
 
-/// How much a finding matters.
+/// The severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Severity {
@@ -70,7 +70,7 @@ pub enum Severity {
 }
 
 impl Severity {
-    /// How it is written before the code of a finding.
+    /// The word printed before a finding's code.
     pub fn as_str(self) -> &'static str {
         match self {
             Severity::Error => "error",
@@ -85,14 +85,14 @@ impl Severity {
 pub struct Diagnostic {
     /// The rule that is violated.
     pub code: Code,
-    /// Whether the source is refused for it.
+    /// Only an error causes the source to be rejected.
     pub severity: Severity,
-    /// What is wrong, in one sentence without a full stop.
+    /// The problem, in one sentence without a full stop.
     pub message: String,
     pub span: Span,
     /// The text below the caret; may be empty.
     pub label: String,
-    /// What to do about it.
+    /// A suggested fix.
     pub hint: Option<String>,
 }
 
@@ -112,9 +112,9 @@ pub struct Located {
     pub code: &'static str,
     /// For example `role-enabling`.
     pub kind: &'static str,
-    /// Whether the source is refused for it.
+    /// Only an error causes the source to be rejected.
     pub severity: Severity,
-    /// What is wrong.
+    /// A description of the problem.
     pub message: String,
     /// Path of the source.
     pub file: String,
@@ -122,7 +122,7 @@ pub struct Located {
     pub line: u32,
     /// Column in characters, from 1.
     pub column: u32,
-    /// What to do about it.
+    /// A suggested fix.
     pub hint: Option<String>,
 }
 
@@ -203,7 +203,7 @@ impl Report {
         Report::new(self.diagnostics, self.sources)
     }
 
-    /// How many findings are beyond the [`MAX_SHOWN`] that are shown.
+    /// The number of findings omitted because of [`MAX_SHOWN`].
     pub fn more(&self) -> usize {
         self.diagnostics.len().saturating_sub(MAX_SHOWN)
     }

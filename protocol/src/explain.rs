@@ -1,4 +1,4 @@
-//! What each rule is, with a bad example, a good one, and why it matters: `protocol explain CODE`.
+//! The output of `protocol explain CODE`: each rule with a bad example, a good example and its rationale.
 
 mod texts;
 
@@ -13,14 +13,14 @@ pub struct Explanation {
     pub rule: &'static str,
     /// A source that breaks it.
     pub bad: &'static str,
-    /// The same, repaired.
+    /// The corrected source.
     pub good: &'static str,
-    /// What would go wrong.
+    /// The consequence of breaking the rule.
     pub why: &'static str,
 }
 
 impl Code {
-    /// What the rule is about.
+    /// The rule behind this code, with examples.
     pub fn explanation(self) -> Explanation {
         texts::of(self)
     }

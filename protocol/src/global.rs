@@ -2,7 +2,7 @@
 //!
 //! Invariants
 //! * a [`NodeKind::Continue`] is inside the loop that it names;
-//! * a [`NodeKind::Rec`] is in a sequence only if something continues it; a choice holds no empty branch;
+//! * a [`NodeKind::Rec`] is in a sequence only if a `continue` targets it; a choice holds no empty branch;
 //! * nesting is bounded by [`MAX_DEPTH`](inline::MAX_DEPTH), which bounds recursion over it; sequences are flat
 //!   vectors.
 
@@ -47,7 +47,7 @@ pub(crate) struct Global {
     pub(crate) reliable: Vec<bool>,
     /// The non-basic constructs that the protocol uses, with the first occurrence of each.
     pub(crate) features: Vec<(Feature, Span)>,
-    /// Warnings about what inlining dropped: harmless, but possibly unintended.
+    /// Warnings about constructs that inlining dropped: harmless, but possibly unintended.
     pub(crate) warnings: Vec<Diagnostic>,
     /// The node of each interaction; interaction `n` is at index `n - 1`.
     pub(crate) interactions: Vec<NodeId>,
@@ -56,7 +56,8 @@ pub(crate) struct Global {
     pub(crate) groups: BTreeMap<NodeId, Group>,
     /// The branches that the runtime takes, by choice and block.
     pub(crate) triggers: BTreeMap<(NodeId, usize), (Trigger, Span)>,
-    /// The names of the loops that are in no `par` and no `foreach`. A pool counts as one: a `par` whose parts are loops of one name.
+    /// The names of the loops outside any `par` or `foreach`. A pool, which is a `par` whose parts are loops of the
+    /// same name, counts as one loop.
     pub(crate) loops: BTreeMap<NodeId, Name>,
     /// All members of each family are interchangeable: they are only named by `W[*]`, or by `W[i]` inside `par i in W`
     /// or a `foreach i in W` whose copies share no channel.
@@ -72,12 +73,12 @@ pub(crate) struct FamilyInfo {
 
 /// A multicast or a gather: consecutive messages of a sequence, one between `hub` and each of at least two members.
 ///
-/// The checks take them in that order. In a network the hub may take them in any.
+/// The checks assume that order. In a network the hub may send or receive them in any order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Group {
     pub(crate) hub: Role,
     pub(crate) members: Members,
-    /// Less than the number of members.
+    /// The number of messages that completes a gather, if less than the number of members.
     pub(crate) quorum: Option<u16>,
 }
 
@@ -89,11 +90,11 @@ pub(crate) struct RoleInfo {
     /// Its public name, for running and drawing the protocol.
     pub(crate) public: String,
     pub(crate) span: Span,
-    /// It need not be told of branches that leave it out.
+    /// Whether the role is on demand, so that it need not be notified of branches in which it takes no part.
     pub(crate) on_demand: bool,
 }
 
-/// A construct that some check or the runtime must know of.
+/// A construct that a check or the runtime must handle specially.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Feature {
     Connections,
@@ -167,7 +168,7 @@ impl Global {
         self.features.iter().any(|(feature, _)| *feature == wanted)
     }
 
-    /// Whether the protocol goes beyond Scribble. It is then checked part by part, and as a network.
+    /// Whether the protocol uses extensions to Scribble. It is then checked compositionally, and as a network.
     pub(crate) fn is_extended(&self) -> bool {
         [Feature::Family, Feature::Trigger, Feature::OnDemand].into_iter().any(|feature| self.uses(feature))
     }
@@ -177,7 +178,7 @@ impl Global {
         self.uses(Feature::Crash) || self.uses(Feature::Reliable)
     }
 
-    /// Whether a role takes part in a node that is no block: sends, receives, connects and so on.
+    /// Whether a role sends, receives, connects or otherwise acts in a leaf node.
     pub(crate) fn takes_part(&self, role: Role, node: NodeId) -> bool {
         match self.node(node).kind {
             NodeKind::Message { from, to, .. }

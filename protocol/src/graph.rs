@@ -1,6 +1,6 @@
 //! A global protocol as a picture: a message sequence chart in SVG, a Graphviz digraph, a listing, JSON.
 //!
-//! What is drawn is the protocol with its calls inlined, so the numbers are those by which states are named. Names must
+//! The protocol is drawn with its calls inlined, so the interaction numbers match those in state names. Names must
 //! resolve, but a protocol that fails the checks can still be drawn.
 //!
 //! Invariants
@@ -87,11 +87,11 @@ struct Interaction {
     number: u32,
     label: String,
     payload: Vec<String>,
-    /// For a gather: after how many messages it ends.
+    /// For a gather with a quorum: the number of messages that completes it.
     quorum: Option<u16>,
 }
 
-/// Steps that belong together.
+/// A choice, loop or `par`, drawn as a box around its steps.
 #[derive(Clone, Debug)]
 struct Frame {
     kind: FrameKind,
@@ -99,7 +99,7 @@ struct Frame {
     columns: Option<Columns>,
     /// The branches; a loop has exactly one.
     branches: Vec<Vec<Step>>,
-    /// For each branch, what makes the runtime take it, as in the source.
+    /// For each branch, the source text of its trigger, if it has one.
     triggers: Vec<Option<String>>,
 }
 
@@ -119,7 +119,7 @@ struct Columns {
 }
 
 impl Program {
-    /// A protocol of the main source, `aux` ones too, as something to draw; the only one that is not `aux` if none is named.
+    /// Builds the graph of the named protocol of the main source, which may be `aux`. Without a name, uses the only one that is not `aux`.
     ///
     /// Checks nothing but the size: see [`Program::flaws`].
     pub fn graph(&self, protocol: Option<&str>) -> Result<Graph, Report> {

@@ -11,8 +11,8 @@ pub const MAX_POSITION: u64 = 1 << 53;
 
 /// The events that a role has completed: a [`Base`] that summarizes the early ones, followed by individual events.
 ///
-/// An event is the index of the edge taken in the state reached so far: one small number, and with the [`Machine`] it
-/// yields direction, peer, label and state of each.
+/// An event is stored as the index of the edge taken from the state reached so far. Together with the [`Machine`], this
+/// one small number determines the event's direction, peer, label and state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct History {
     /// Where the known events begin.
@@ -37,7 +37,7 @@ pub struct Base {
     pub sent: Counts,
     /// How many of them are receives, by sender.
     pub received: Counts,
-    /// The number of the last border passed: how many, unless a message carried a higher number.
+    /// The number of the last border passed. It equals the count of borders passed, unless a message carried a higher number.
     pub border: u64,
 }
 
@@ -68,7 +68,7 @@ impl History {
 
     /// The path in `machine`: each known event's action, and the state after it.
     ///
-    /// Ends with an `Err` holding the position of the first step that is no edge of the machine.
+    /// Ends with an `Err` holding the position of the first step that is not an edge of the machine.
     pub fn walk<'a>(&'a self, machine: &'a Machine) -> Walk<'a> {
         let state = self.base.state.unwrap_or(machine.initial);
         Walk { machine, steps: self.steps.iter(), state, position: self.base.position, broken: false }
@@ -88,7 +88,7 @@ impl History {
 
     /// The [`Base`] at `position`, or at the end if that comes first.
     ///
-    /// The error is the position of the first step that is no edge of the machine.
+    /// The error is the position of the first step that is not an edge of the machine.
     pub fn at(&self, machine: &Machine, position: u64) -> Result<Base, u64> {
         let mut place = self.base.clone();
         let known = usize::try_from(position.saturating_sub(place.position)).unwrap_or(usize::MAX);

@@ -1,10 +1,9 @@
-//! A compiled protocol: what a node stores and an agent monitors.
+//! A compiled protocol, as stored by nodes and monitored by agents.
 //!
 //! Invariants
 //! * `machines` is parallel to `roles`; a [`RoleId`] indexes both;
 //! * every `to` and `initial` is an index into `states`;
-//! * no two edges of a state have the same direction, peer and label; only in parts of a `par` do some send and some
-//!   receive;
+//! * no two edges of a state have the same direction, peer and label; a state has both sends and receives only inside a `par`;
 //! * a state without edges is final.
 
 use std::fmt;
@@ -47,7 +46,7 @@ pub struct Image {
 /// The communicating finite state machine (EFSM) of one role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Machine {
-    /// Where a run starts.
+    /// The initial state.
     pub initial: StateId,
     /// All states.
     pub states: Vec<State>,
@@ -58,7 +57,7 @@ pub struct Machine {
 pub struct State {
     /// The numbers, in text order, of the next interactions: `3`, `3|5`, or `end`.
     pub name: String,
-    /// What may happen next.
+    /// The outgoing transitions.
     pub edges: Vec<Edge>,
     /// The role is at a border: between two statements of the protocol, or at the head of a loop. Every message that
     /// comes before it in the protocol is both sent and received before it. See `docs/internals/recovery.md`.
@@ -140,7 +139,7 @@ impl Machine {
         self.states.get(id.index())
     }
 
-    /// Whether a state is one of the machine and a border.
+    /// Whether the state exists in this machine and is a border.
     pub fn is_border(&self, id: StateId) -> bool {
         self.state(id).is_some_and(|state| state.border)
     }
@@ -155,7 +154,8 @@ impl Machine {
         self.has_cycle(|state| state.border)
     }
 
-    /// Whether any state remains after repeatedly removing those that lead nowhere, or only to states that are `out`.
+    /// Whether the machine has a cycle that avoids the states for which `out` holds. Repeatedly removes states without
+    /// successors; any that remain lead to a cycle.
     fn has_cycle(&self, out: impl Fn(&State) -> bool) -> bool {
         let edges = |state: &State| if out(state) { 0 } else { state.edges.len() };
         let mut waiting: Vec<usize> = self.states.iter().map(edges).collect();

@@ -19,12 +19,12 @@ pub(crate) struct Local<A = Act> {
     pub(crate) states: Vec<LocalState<A>>,
 }
 
-/// What labels the moves of a machine.
+/// The type of a machine's move labels.
 pub(crate) trait Alphabet: Copy + Ord + Hash {}
 
 impl Alphabet for Act {}
 
-/// A state: what may happen next. No moves: the role is done.
+/// A state with its outgoing moves. A state without moves is final.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct LocalState<A = Act> {
     pub(crate) moves: Vec<Move<A>>,
@@ -38,7 +38,7 @@ pub(crate) struct LocalState<A = Act> {
 }
 
 impl Local {
-    /// Whether the role only waits in a state, for its first message or at a border.
+    /// Whether a state is the initial one or a border, and the role can only wait in it.
     pub(crate) fn is_idle(&self, state: u32) -> bool {
         let LocalState { moves, border, .. } = &self.states[state as usize];
         let waits = |step: &Move| matches!(step.act.kind, ActKind::Receive | ActKind::Detect | ActKind::Crash);
@@ -115,7 +115,7 @@ impl ActKind {
         !matches!(self, ActKind::Receive | ActKind::Detect | ActKind::Accept | ActKind::WrapServer)
     }
 
-    /// How it is written between peer and label.
+    /// The symbol printed between peer and label.
     pub(crate) fn sign(self) -> &'static str {
         match self {
             ActKind::Send => "!",

@@ -32,11 +32,11 @@ pub enum Mutant {
     AnswerToAnyQuestion,
     /// A role that approaches a limit requests no checkpoints.
     NoCheckpointBeforeLimit,
-    /// The next instance of an application's role starts at once after `abort`, and the frames of the old one count for it.
+    /// The next instance of an application's role starts immediately after `abort`, and frames from the old instance are attributed to it.
     AbortedInstanceHeard,
     /// A timer that has fired is left out of the journal, so replay sets it again.
     TimerFiresTwice,
-    /// The id of a finished application session starts another one.
+    /// Reusing the id of a finished application session starts a new session.
     IdRunsTwice,
     /// A standby takes over a role before the instance that it replaces has confirmed `abort`.
     StandbyActsEarly,
@@ -48,9 +48,9 @@ pub enum Mutant {
     StoredDeletedEarly,
     /// A checkpoint of an application's role deletes no stored message.
     StoredNeverDeleted,
-    /// A rollback leaves a message that is no longer sent in its channel.
+    /// A rollback leaves a message in its channel although the send was undone.
     OrphanSurvives,
-    /// A new home agent continues with an instance that has had another answer.
+    /// A new home agent keeps a surviving instance although the response that it had received differs from the replayed one.
     SurvivorKeepsOrphan,
     /// An output is released before the stable line has passed it.
     OutputReleasedEarly,
@@ -63,18 +63,18 @@ impl Mutant {
     pub const APPLICATION_MUTANTS: [Mutant; 3] =
         [Mutant::AbortedInstanceHeard, Mutant::TimerFiresTwice, Mutant::IdRunsTwice];
 
-    /// The mutants that it must detect with standbys and voting.
+    /// The mutants that the same simulation must detect with standbys and voting.
     pub const REPLICATION_MUTANTS: [Mutant; 2] = [Mutant::StandbyActsEarly, Mutant::MinorityDelivered];
 
-    /// The mutants that its comparison of checkpoints with brute force must detect.
+    /// The mutants that the brute-force comparison of checkpoints in `agent/app-core/tests` must detect.
     pub const CHECKPOINT_MUTANTS: [Mutant; 3] =
         [Mutant::InTransitNotStored, Mutant::StoredDeletedEarly, Mutant::StoredNeverDeleted];
 
-    /// The mutants that its simulation of rollbacks must detect.
+    /// The mutants that the rollback simulation in `agent/app-core/tests` must detect.
     pub const ROLLBACK_MUTANTS: [Mutant; 3] =
         [Mutant::OrphanSurvives, Mutant::OutputReleasedEarly, Mutant::CompensationLost];
 
-    /// All others.
+    /// All mutants that are not in one of the lists above.
     pub const ALL: [Mutant; 13] = [
         Mutant::LineOffByOne,
         Mutant::StableLineTooHigh,

@@ -1,6 +1,7 @@
 //! A protocol compiled for applications, at one size of each role family.
 //!
-//! It extends an [`Image`] by forks, which keep a role with N independent peers linear in N, and by branches that the runtime takes.
+//! It extends an [`Image`] with runtime-taken branches, and with forks, which keep the machine of a role with N
+//! independent peers linear in N.
 //!
 //! Invariants
 //! * a [`RoleId`] indexes `roles`, and a [`StateId`] indexes the `nodes` of its role;
@@ -49,15 +50,16 @@ pub struct Family {
 pub struct Participant {
     /// `shop`, or `trainer[3]`.
     pub name: String,
-    /// It starts with its first message.
+    /// Whether the role starts only when its first message arrives.
     pub on_demand: bool,
-    /// It stays down after a failure, and its peers take their [`CRASH`] edges. It has no edges for that itself.
+    /// Whether the role stays down after a failure, so that its peers take their [`CRASH`] edges. Its own machine has
+    /// no edge for the crash.
     pub may_crash: bool,
     pub initial: StateId,
     pub nodes: Vec<Node>,
-    /// By `rec` label: where the role is when all roles are at the head of that loop and no message is in transit. Every role has the
-    /// same labels, also one that takes no part in the loop. A loop inside a lane has an entry only if it is all of every lane, as
-    /// in a pool; a role in several of those lanes is then at their fork.
+    /// By `rec` label: the role's node when all roles are at the head of that loop and no message is in transit. Every
+    /// role has the same labels, even one that takes no part in the loop. A loop inside a lane has an entry only if it
+    /// makes up the whole of every lane, as in a pool; a role in several of those lanes is then at their fork.
     pub loops: BTreeMap<String, StateId>,
 }
 
@@ -66,7 +68,7 @@ pub struct Node {
     pub edges: Vec<Edge>,
     /// Alternatives to `edges`. The first action of any lane enters its fork.
     pub forks: Vec<Fork>,
-    /// Each is also an ordinary path from this node.
+    /// The runtime-taken branches. Each is also an ordinary path from this node.
     pub fallbacks: Vec<Fallback>,
     /// The session may end while an on-demand role waits here.
     pub may_end: bool,
@@ -79,7 +81,7 @@ pub struct Fork {
     pub lanes: Vec<StateId>,
     /// Only for a gather: it ends after this many messages, and the others are discarded.
     pub quorum: Option<u16>,
-    /// Where the role continues when the fork has ended.
+    /// The node at which the role continues when the fork has ended.
     pub join: StateId,
     /// Each peer with the lanes in which it occurs, sorted.
     peers: Vec<(RoleId, u16)>,
@@ -89,19 +91,19 @@ pub struct Fork {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fallback {
     pub trigger: Trigger,
-    /// What the runtime sends for the role, in order. Not empty.
+    /// The messages that the runtime sends on the role's behalf, in order. Not empty.
     pub sends: Vec<Action>,
-    /// The node after them. A role with code can continue only if that is final, or the head of a loop around the choice.
+    /// The node after those sends. A role with code can continue only if it is final, or the head of a loop around the choice.
     pub to: StateId,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Trigger {
-    /// Counted from the role's arrival at the choice.
+    /// A timeout, measured from the role's arrival at the choice.
     After {
         ms: u64,
     },
-    /// This many failures at the same position.
+    /// Fires after this many failures at the same position.
     Failure {
         count: u32,
     },
@@ -138,7 +140,7 @@ impl Network {
         self.families.iter().find(|family| family.name == name)
     }
 
-    /// `?` for a role that is not of this protocol.
+    /// The name of a role; `?` for an id that is not in this protocol.
     pub fn role_name(&self, role: RoleId) -> &str {
         self.roles.get(role.index()).map_or("?", |role| &role.name)
     }
@@ -154,7 +156,7 @@ impl Network {
         self.families.iter().map(|family| (family.name.clone(), size(family))).collect()
     }
 
-    /// This network with the ids that its roles have in `previous`. Roles that only `previous` has stay, with nothing to do.
+    /// A copy in which roles keep the ids that they have in `previous`. Roles that exist only in `previous` remain, with empty machines.
     #[must_use]
     pub fn renumbered(&self, previous: &Network) -> Network {
         let mut roles: Vec<Participant> = previous.roles.iter().map(|role| Participant::retired(&role.name)).collect();
@@ -183,7 +185,7 @@ pub fn split_member(name: &str) -> Option<(&str, usize)> {
     Some((family, index.parse().ok()?))
 }
 
-/// Names with each run of consecutive members as one: `ps, trainer[1..8]`.
+/// Joins names, collapsing each run of consecutive members into a range: `ps, trainer[1..8]`.
 pub fn folded<S: AsRef<str>>(names: &[S]) -> String {
     let follows = |one: &S, next: &S| {
         split_member(one.as_ref())
@@ -223,7 +225,8 @@ impl Participant {
         self.nodes.get(id.index()).unwrap_or(&FINAL)
     }
 
-    /// Code cannot jump: after a branch that the runtime takes, its role must have ended or be back where it has been before.
+    /// Whether a role's code can continue after a runtime-taken branch. Code cannot jump ahead, so the branch must end
+    /// the role or return to a node that every path to the choice passes.
     pub fn code_can_continue(&self, choice: StateId, fallback: &Fallback) -> bool {
         self.node(fallback.to).is_final() || !self.reaches(self.initial, choice, Some(fallback.to))
     }

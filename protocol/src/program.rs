@@ -32,7 +32,7 @@ pub struct Program {
     pub(crate) roles_with_code: Vec<String>,
     /// The roles whose messages clients send.
     pub(crate) external_roles: Vec<String>,
-    /// Set if protocols are adapted to those roles: the label of their prompts.
+    /// The label of prompts, set if the protocols are adapted to the external roles.
     pub(crate) prompt: Option<crate::syntax::names::Name>,
 }
 
@@ -175,13 +175,14 @@ impl Program {
         Program { roles_with_code, ..self }
     }
 
-    /// Lets [`Program::compile_network`] accept that these roles send without being asked, and are not told of choices.
+    /// Declares the external roles. [`Program::compile_network`] lets them send unprompted, and does not require that
+    /// they learn of choices.
     #[must_use]
     pub fn with_external(self, external_roles: Vec<String>) -> Self {
         Program { external_roles, ..self }
     }
 
-    /// What [`Program::with_sizes`] has set.
+    /// The sizes set by [`Program::with_sizes`].
     pub fn sizes(&self) -> &BTreeMap<String, u16> {
         &self.sizes
     }

@@ -25,18 +25,18 @@ pub struct Projection {
     pub protocol: String,
     /// Name of the role.
     pub role: String,
-    /// Where it starts.
+    /// The initial state.
     pub initial: u32,
     /// The name of each state: the numbers of its next interactions, or `end`.
     pub states: Vec<String>,
-    /// From, event, to; ascending by the first.
+    /// The transitions as (source, event, target), sorted by source.
     pub edges: Vec<(u32, String, u32)>,
     /// The states that are borders of the protocol, ascending.
     pub borders: Vec<u32>,
 }
 
 impl Program {
-    /// Whether a protocol has families, runtime-taken branches or on-demand roles, so that a network shows it best.
+    /// Whether a protocol has families, runtime-taken branches or on-demand roles, and should therefore be displayed as a network.
     pub fn is_extended(&self, protocol: Option<&str>) -> bool {
         let global =
             self.choose(protocol).ok().and_then(|id| inline::inline(self, id, &mut CallBudget::default()).ok());

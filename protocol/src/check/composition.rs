@@ -1,10 +1,11 @@
-//! The checks on a protocol with families, runtime-taken branches or on-demand roles, without a product of the members.
+//! Compositional checks for protocols with families, runtime-taken branches or on-demand roles. They avoid exploring
+//! the product of all members' states.
 //!
 //! * A multicast and a gather are checked in index order.
-//! * Each lane is checked as a protocol of its own, and the protocol around the lanes with one lane after another.
+//! * Each lane is checked as a separate protocol. The enclosing protocol is checked with its lanes run sequentially.
 //! * A symmetric protocol is checked with at most [`CUTOFF`] members in each family.
 //!
-//! Order hides races between senders. The construction of the network, at the full size, looks for those.
+//! A fixed order hides races between senders. Those are detected when the network is built, at the full size.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -17,7 +18,7 @@ use crate::global::{Global, NodeId, NodeKind, Role};
 use crate::local::project::Presence;
 use crate::program::{Program, ProtocolId};
 
-/// A first member, a last one, and one between them.
+/// The family size that stands for all larger ones: a first member, a last member, and one between them.
 const CUTOFF: u16 = 3;
 
 /// How many sizes are checked when none is given.
@@ -26,11 +27,12 @@ const SMALL_SIZES: usize = 4;
 /// The largest size that is tried when none is given.
 const MAX_SMALL_SIZE: u16 = 64;
 
-/// The size at which an error is reported that no small size avoids, and at which a family is shown.
+/// The family size used for display, and for reporting an error that occurs at every small size.
 const TYPICAL_SIZE: u16 = 3;
 
 impl Program {
-    /// The size of every family if some have none yet: those get a small one at which all indices are in range.
+    /// The size of every family, where those without a given size get a small one at which all indices are in range.
+    /// `None` if all sizes are already known.
     pub fn typical_sizes(&self, protocol: Option<&str>) -> Option<BTreeMap<String, u16>> {
         let id = self.choose(protocol).ok()?;
         let sizings = self.sizings(id, &mut CallBudget::default());
@@ -82,7 +84,7 @@ impl Program {
         global.role_ids().for_each(|role| sequences.inspect(global, &Presence::of(global, role)));
         none(sequences.findings(self, global))?;
 
-        // Lanes that nothing follows need not end, and their on-demand roles need not learn that they have.
+        // Lanes at the end of the protocol need not terminate, and their on-demand roles need not be notified when they do.
         if let Some((last, before)) = global.root.split_last().filter(|(last, _)| pars.contains(last)) {
             let later = global.roles_in(&[*last]);
             let before = global.piece(before, &HashSet::new(), |role| !later.contains(&role));
@@ -91,7 +93,7 @@ impl Program {
             }
         }
         let method = self.each_lane(global, &pars, |_| false, options)?;
-        // In order, a lane that loops would starve the next one. It does not in the protocol.
+        // Run sequentially, a looping lane would starve the next one, although the real lanes are concurrent. So assume fairness.
         let mut fair = options.fair;
         global.walk(&pars, &mut |kind| fair |= matches!(kind, NodeKind::Continue { .. }));
         let ordered = global.piece(&global.root, &pars.into_iter().collect(), |_| true);

@@ -109,7 +109,7 @@ impl Checker<'_> {
         }
     }
 
-    /// What one part of a `par` opens or closes is unclear to the others.
+    /// A connection that one part of a `par` opens or closes has the status `Unclear` in the other parts.
     fn par(&mut self, blocks: &[Vec<NodeId>], connections: &mut Connections) {
         let before = connections.clone();
         let changed: Vec<HashSet<usize>> = blocks.iter().map(|block| self.changed(block)).collect();

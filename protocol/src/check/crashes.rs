@@ -62,12 +62,12 @@ impl<'a> Checker<'a> {
         self.global.role_name(role)
     }
 
-    /// `handled` holds for the first message of the sequence.
+    /// Checks a sequence. `handled` applies only to its first message.
     fn sequence(&mut self, nodes: &[NodeId], handled: &HandledCrashes) {
         let global = self.global;
         let dead = self.dead.len();
         let none = HandledCrashes::new();
-        // One message to several receivers is handled as one.
+        // A message to several receivers counts as a single first message.
         let mut beginning = true;
         let mut sender = None;
         let mut receivers = BTreeSet::new();
@@ -209,7 +209,7 @@ impl<'a> Checker<'a> {
         reported.into_iter().map(|(node, _)| node).collect()
     }
 
-    /// Whether a role would have to do something.
+    /// Whether `role` must act at `node`.
     fn acts(&self, role: Role, node: NodeId) -> bool {
         match self.global.node(node).kind {
             NodeKind::Message { from, crash, .. } => from == role && !crash,

@@ -43,7 +43,7 @@ pub(super) enum Decision {
     Undecided(Role),
 }
 
-/// What is left of [`MAX_STEPS`].
+/// The remaining steps out of [`MAX_STEPS`].
 #[derive(Debug)]
 struct Budget(usize);
 

@@ -95,7 +95,7 @@ fn channels(global: &Global, nodes: &[NodeId], shared: &mut BTreeSet<(Role, Role
     all
 }
 
-/// Sender, receiver and label; the empty label is none.
+/// Sender, receiver and label; `None` for the empty label.
 type Key = (Role, Role, Option<Name>);
 
 /// The messages of a part, each with its first occurrence.

@@ -119,7 +119,7 @@ impl<'a> Reporter<'a> {
         self.wording().place(system.members()[member], numbers)
     }
 
-    /// What a member does next.
+    /// Describes a member's next events.
     fn next(&self, system: &System<'_>, member: usize, state: u32) -> String {
         self.wording().next(&system.machine(member).states[state as usize].moves)
     }
@@ -209,7 +209,7 @@ impl<'a> Reporter<'a> {
         }
     }
 
-    /// Roles that starve, and messages that are never received, while others run forever.
+    /// Reports roles that starve, and messages that are never received, while other roles run forever.
     pub(super) fn trap(&mut self, system: &System<'_>, trap: &Trap) {
         let config = &trap.sample;
         for member in (0..system.members().len()).filter(|member| !trap.acts[*member]) {

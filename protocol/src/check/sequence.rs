@@ -9,7 +9,7 @@ use crate::local::project::Presence;
 use crate::local::reachability::unreachable;
 use crate::program::Program;
 
-/// Statements that can never be reached by some role, with what they follow and for which roles.
+/// Statements that some role can never reach, each with the preceding statement and the affected roles.
 #[derive(Default)]
 pub(super) struct Sequences<'a> {
     found: BTreeMap<NodeId, (NodeId, Vec<&'a str>)>,

@@ -1,7 +1,7 @@
 //! The machines of some roles running together over channels of capacity one.
 //!
-//! A configuration is a row of numbers: the state of each member, then what each channel holds (0: nothing), then, for
-//! protocols with explicit connections, each member's view of its connections.
+//! A configuration is a row of numbers: the state of each member, then the content of each channel (0 if empty), then,
+//! for protocols with explicit connections, each member's view of its connections.
 
 pub(super) mod crashes;
 pub(super) mod explore;
@@ -28,7 +28,7 @@ pub(super) struct System<'a> {
     incoming: Vec<Vec<usize>>,
     /// Channel from member to member, at `from * members + to`; `usize::MAX` where there is none.
     channel_index: Vec<usize>,
-    /// Connections are explicit: configurations hold them.
+    /// Whether connections are explicit, and therefore part of each configuration.
     connections: bool,
     /// Disables partial-order reduction.
     all_orders: bool,
@@ -39,7 +39,7 @@ pub(super) struct System<'a> {
     loop_heads: Vec<Vec<bool>>,
     /// Per member and state: whether the state lies on a cycle.
     in_loops: Vec<Vec<bool>>,
-    /// Per member and state: what kind of state it is.
+    /// Per member and state: the state's [`Kind`].
     kinds: Vec<Vec<Kind>>,
 }
 
@@ -65,7 +65,7 @@ pub(super) struct Actor {
     pub(super) freed: Option<usize>,
     /// The step is the member's crash, which is possible but never required.
     pub(super) crash: bool,
-    /// The second member of a step that two take together.
+    /// The second member of a synchronous step.
     pub(super) partner: Option<usize>,
 }
 
@@ -168,7 +168,7 @@ impl<'a> System<'a> {
         &self.incoming[member]
     }
 
-    /// What a channel holds.
+    /// The message in a channel, if any.
     pub(super) fn slot(&self, config: &[u32], channel: usize) -> Option<MessageId> {
         MessageId::from_slot(config[self.members.len() + channel])
     }
@@ -282,7 +282,7 @@ impl<'a> System<'a> {
         self.state(config, peer).moves.iter().find(wanted).copied()
     }
 
-    /// Whether a peer offers what a request, wrap, accept of `member` waits for, connected or not.
+    /// Whether the peer offers the counterpart of a request, accept or wrap by `member`, regardless of the connection's status.
     fn answered(&self, config: &[u32], member: usize, step: &Move) -> bool {
         let peer = self.place(step.act.peer);
         let answer = match step.act.kind {
@@ -296,7 +296,7 @@ impl<'a> System<'a> {
         })
     }
 
-    /// All configurations that `member` can lead to with its next event.
+    /// Appends to `out` every configuration that results from one event of `member`.
     fn steps_of(&self, config: &[u32], member: usize, out: &mut Vec<(Config, Actor)>) {
         if let Some(peers) = self.receives_from(config, member) {
             for step in peers.iter().flat_map(|peer| self.receive_moves(config, member, *peer)) {

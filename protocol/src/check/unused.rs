@@ -1,7 +1,7 @@
 //! Check 2: every declared role takes part.
 //!
-//! Found without inlining: a role takes part where it is named, or where a call passes it for a role that takes part.
-//! So it is linear in the text, and the same for protocols that are only called.
+//! The check needs no inlining: a role takes part if a statement names it, or if a call passes it for a role that takes
+//! part. It is therefore linear in the source, and also works for protocols that are only called.
 
 use std::collections::HashMap;
 
@@ -11,14 +11,14 @@ use crate::program::{Program, ProtocolId};
 use crate::syntax::ast::{Block, Ident, QName, StatementKind};
 use crate::syntax::names::Name;
 
-/// Which roles of each protocol of a program send, receive or choose.
+/// For each protocol of a program, the roles that send, receive or choose.
 pub(crate) struct Participation {
     first: Vec<usize>,
     takes_part: Vec<Vec<bool>>,
 }
 
 impl Participation {
-    /// Computes it for all protocols.
+    /// Computes the participating roles of all protocols.
     pub(crate) fn of(program: &Program) -> Self {
         let calls = Calls::of(program);
         let silent = calls.silent();
@@ -91,7 +91,7 @@ impl<'a> Calls<'a> {
         }
     }
 
-    /// Which protocols are empty once inlined. A recursive one is not, because the call becomes a `continue`.
+    /// For each protocol, whether it is empty once inlined. A recursive one is not, because the call becomes a `continue`.
     ///
     /// Callees are visited first; a protocol that is still open when it is reached again is recursive.
     fn silent(&self) -> Vec<bool> {

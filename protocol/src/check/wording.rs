@@ -1,4 +1,4 @@
-//! Findings that more than one check makes.
+//! Formats the findings that several checks share.
 
 use std::collections::BTreeSet;
 
@@ -32,7 +32,7 @@ impl<'a> FindingFormatter<'a> {
         }
     }
 
-    /// What a role does next, as "waits for `a()`, `b()` from `A`" or "sends `a()`".
+    /// Describes a role's next events, as in "waits for `a()`, `b()` from `A`" or "sends `a()`".
     pub(super) fn next<'m>(self, moves: impl IntoIterator<Item = &'m Move>) -> String {
         // Group receives by peer.
         let mut said: Vec<(ActKind, Role, BTreeSet<MessageId>)> = Vec::new();
@@ -80,7 +80,7 @@ impl<'a> FindingFormatter<'a> {
         }
     }
 
-    /// A role that is unfinished in a terminal configuration.
+    /// The finding for a role that is unfinished in a terminal configuration.
     pub(super) fn unfinished(self, role: Role, place: Span, next: &str) -> Diagnostic {
         let role = self.role(role);
         Diagnostic::new(Code::UnfinishedRole, place, format!("`{role}` may never finish"))
@@ -88,7 +88,7 @@ impl<'a> FindingFormatter<'a> {
             .hint(format!("inform `{role}` in every branch"))
     }
 
-    /// A role that never finishes while others run forever, with fair choices or in the worst case.
+    /// The finding for a role that never finishes while others run forever, with fair choices or in the worst case.
     pub(super) fn starving(self, role: Role, place: Span, next: &str, fair: bool) -> Diagnostic {
         let role = self.role(role);
         Diagnostic::new(Code::RoleProgress, place, format!("`{role}` may never get a turn again"))
@@ -102,7 +102,7 @@ impl<'a> FindingFormatter<'a> {
             })
     }
 
-    /// The check would exceed its bound.
+    /// The finding for a check that would exceed its bound.
     pub(super) fn not_proved(self, what: &str) -> Diagnostic {
         let name = self.program.names.text(self.global.name);
         Diagnostic::new(Code::NotProved, self.global.span, format!("not proved: `{name}` has {what}"))

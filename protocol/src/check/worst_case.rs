@@ -18,9 +18,9 @@ use crate::program::Program;
 
 /// How many states a rewritten machine may have.
 const MAX_STATES: usize = 20_000;
-/// How many choices they may remember in all.
+/// Maximum total number of choices that the states of a rewritten machine remember.
 const MAX_COMMITMENTS: usize = 2_000_000;
-/// The most configurations of the rewritten system that are stored.
+/// Maximum number of stored configurations of the rewritten system.
 const MAX_CONFIGURATIONS: usize = 100_000;
 
 /// Reports roles that starve, and messages that are never received, in the worst case.
@@ -70,12 +70,12 @@ impl Choice {
 struct Commitment {
     choice: Choice,
     act: Act,
-    /// Where the move leads; parts of a `par` lead elsewhere in other states.
+    /// The move's target. `None` in a part of a `par`, where the target also depends on the other parts.
     to: Option<u32>,
     at: u32,
 }
 
-/// Which moves of a state belong to a choice between several sends.
+/// For each move of a state, whether it belongs to a choice between several sends.
 fn chosen(number: u32, state: &LocalState) -> Vec<bool> {
     let mut choices: HashMap<Choice, (usize, bool)> = HashMap::new();
     for (index, step) in state.moves.iter().enumerate() {

@@ -133,7 +133,7 @@ impl<'a> Model<'a> {
         }
     }
 
-    /// What can happen in a state, in words: "sends `order(Item)` or `bye()` to B".
+    /// Describes the events of a state, as in "sends `order(Item)` or `bye()` to B".
     pub(super) fn describe(&self, place: &StateModel<'_>) -> String {
         let ways = [(Direction::Send, "sends", "to"), (Direction::Receive, "receives", "from")];
         let ways = ways.map(|(direction, verb, preposition)| {
@@ -153,7 +153,7 @@ impl<'a> Model<'a> {
     }
 }
 
-/// The first few, and how many more there are.
+/// Lists the first few texts, followed by the number of omitted ones.
 fn some(texts: &[String]) -> String {
     match texts.len() {
         count if count > MAX_NAMED_MESSAGES + 1 => {

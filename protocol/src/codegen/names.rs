@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-/// The most characters taken from one name. Names may have 256, and a line can contain several.
+/// Maximum number of characters used from one name. Names may have 256, and a line can contain several.
 const MAX_NAME_CHARS: usize = 30;
 
 /// Words that cannot be identifiers in Python or in Rust. An API has the same names in both languages.

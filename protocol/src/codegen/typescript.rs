@@ -1,6 +1,6 @@
 //! A class for each state of each role of an app, so that `tsc` rejects a program that breaks the protocol.
 //!
-//! The classes rest on `clients/typescript/src/typed.ts`.
+//! The classes build on `clients/typescript/src/typed.ts`.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -42,7 +42,7 @@ pub fn module(network: &Network, source: &str, types: Option<&str>) -> String {
     )
 }
 
-/// A way to leave a state.
+/// A transition out of a state.
 struct Move<'a> {
     kind: Kind<'a>,
     to: StateId,
@@ -112,7 +112,7 @@ impl<'a> Writer<'a> {
         moves
     }
 
-    /// The family and the action of a fork that exchanges the same one message with each member.
+    /// If a fork exchanges one identical message with each member of a family, returns that family and the action.
     fn common_action(&self, role: &'a Participant, fork: &Fork) -> Option<(&'a str, &'a Action)> {
         let only_action = |lane: &StateId| match &role.node(*lane).edges[..] {
             [edge] if role.node(edge.to).is_final() => Some(&edge.action),
@@ -129,7 +129,7 @@ impl<'a> Writer<'a> {
     }
 
     fn class(&self, name: &str, moves: &[Move<'_>], classes: &BTreeMap<StateId, String>) -> String {
-        // Types are structural, so without such a member any state could stand for one with fewer methods.
+        // TypeScript types are structural: without this unique member, a state would be assignable to any with a subset of its methods.
         let mut members = vec![format!("  protected declare readonly $state: {name:?};")];
         let mut method = |signature: String, call: String| {
             members.push(format!("  {signature} {{\n    return this.${call};\n  }}"));
@@ -198,7 +198,7 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Names a state after what happens in it.
+/// Names a state after its events.
 fn stem(moves: &[Move<'_>]) -> String {
     let words = moves.iter().map(|it| match it.kind {
         Kind::Send(_, action) => ("Send", camel(&action.label)),

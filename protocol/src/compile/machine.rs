@@ -1,7 +1,7 @@
 //! One role's machine in a network, with each fork as a single move.
 //!
-//! The projection erases what the role takes no part in, and is then determinised and minimised. Facts about a state that must
-//! survive both are moves to a sink: see [`Symbol`].
+//! The projection erases the interactions in which the role takes no part, and is then determinised and minimised.
+//! Facts about a state that must survive both steps are encoded as moves to a sink state: see [`Symbol`].
 
 use std::collections::{BTreeMap, HashMap};
 
@@ -18,7 +18,7 @@ pub(super) enum Symbol {
     Act(Act),
     /// An index into [`Projector::forks`].
     Fork(usize),
-    /// The protocol, or the lane, may be over.
+    /// The protocol, or the lane, may end in this state.
     End,
     /// The protocol may be at the head of this loop.
     Head(NodeId),
@@ -31,7 +31,7 @@ impl Alphabet for Symbol {}
 pub(super) type Machine = Local<Symbol>;
 
 impl Machine {
-    /// The moves of a state in which the role does something.
+    /// A state's actions and forks, without the moves that only encode facts.
     pub(super) fn steps(&self, state: u32) -> &[Move<Symbol>] {
         let moves = &self.states[state as usize].moves;
         &moves[..moves.partition_point(|step| step.act < Symbol::End)]
@@ -52,7 +52,7 @@ impl Machine {
 }
 
 pub(super) struct Fork {
-    /// Without forks and fallbacks.
+    /// The machine of each lane. Lanes contain neither forks nor fallbacks.
     pub(super) lanes: Vec<Machine>,
     pub(super) quorum: Option<u16>,
     /// The lanes in which each peer occurs.
@@ -62,7 +62,7 @@ pub(super) struct Fork {
 
 pub(super) struct Fallback {
     pub(super) trigger: Trigger,
-    /// Sends and multicasts.
+    /// The sends and multicasts that the runtime performs for the role.
     pub(super) path: Vec<Symbol>,
     pub(super) span: Span,
 }
@@ -86,10 +86,10 @@ pub(super) struct Projector<'a> {
     pub(super) global: &'a Global,
     parts: &'a Parts,
     pub(super) role: Role,
-    /// Multicasts and gathers without a quorum are sequences.
+    /// Whether multicasts, and gathers without a quorum, are projected as sequences in index order instead of as forks.
     ordered: bool,
     pub(super) forks: Vec<Fork>,
-    /// Equal forks are one symbol, so that branches which begin with them merge.
+    /// Interns forks: equal forks share one symbol, so that branches which begin with them merge.
     known: HashMap<(Vec<Machine>, Option<u16>), usize>,
     pub(super) fallbacks: Vec<Fallback>,
 }
@@ -175,7 +175,8 @@ impl<'a> Projector<'a> {
         }
     }
 
-    /// The head of a pool is that of the loop for a role in one part, and the entry for any other.
+    /// Projects a `par`. For a pool, it also marks the loop head: that of the role's own part if the role is in exactly
+    /// one part, otherwise `entry`.
     fn par(&mut self, nfa: &mut Nfa, id: NodeId, blocks: &[Vec<NodeId>], entry: u32) -> Exit {
         let global = self.global;
         let is_pool = global.loops.contains_key(&id) && global.root.contains(&id);
@@ -275,7 +276,7 @@ impl<'a> Projector<'a> {
         exit
     }
 
-    /// What the role sends from a state up to its next border; otherwise what it does instead.
+    /// The role's sends from `state` up to its next border. Fails with the reason if the path is not a fixed, non-empty sequence of sends.
     fn sends(&self, nfa: &Nfa, mut state: u32) -> Result<Vec<Symbol>, &'static str> {
         let mut path = Vec::new();
         while !nfa.is_border(state) {

@@ -1,4 +1,4 @@
-//! From a checked protocol to a [`Network`].
+//! Compiles a checked protocol to a [`Network`].
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::mem::discriminant;
@@ -14,7 +14,7 @@ use crate::network::{Fallback, Family, Fork, Network, Node, Participant, Trigger
 use crate::program::Program;
 
 impl Program {
-    /// Fails where a role could enter the wrong branch, or the runtime could not do what the protocol asks of it.
+    /// Builds the network. Fails if a role could enter the wrong branch, or if the runtime cannot execute a construct.
     pub(crate) fn network(&self, global: &Global) -> Result<Network, Vec<Diagnostic>> {
         let mut findings = triggers(global);
         let parts = machine::parts(global);
@@ -30,7 +30,7 @@ impl Program {
                 Emitter { projector: &projector, nodes: Vec::new(), heads: BTreeMap::new(), branches: Vec::new() }
                     .participant(&machine)
             };
-            // In index order, a multicast or a gather is exactly what the checks have accepted.
+            // If the unordered form fails, fall back to index order, in which the checks have accepted multicasts and gathers.
             match participant(false).or_else(|finding| participant(true).map_err(|_| finding)) {
                 Ok((participant, own)) => {
                     roles.push(participant);
@@ -51,7 +51,8 @@ impl Program {
         Ok(Network { name: self.names.text(global.name).to_owned(), roles, families })
     }
 
-    /// Enters the loops at whose head every role has a node. Later loops of the same name are numbered: `X`, `X (2)`.
+    /// Fills each role's `loops` with the loops at whose head every role has a node. Later loops of the same name are
+    /// numbered: `X`, `X (2)`.
     fn name_loops(&self, global: &Global, roles: &mut [Participant], heads: &[Heads]) {
         let mut counts = HashMap::new();
         for (id, name) in &global.loops {
@@ -83,14 +84,15 @@ fn triggers(global: &Global) -> Vec<Diagnostic> {
     findings
 }
 
-/// For each loop, the border at its head with the fewest moves, and their number. A border with more precedes other loops too.
+/// For each loop, the number of moves and the id of its head: of the borders marked as its head, the one with the
+/// fewest moves. A border with more moves also precedes other loops.
 type Heads = BTreeMap<NodeId, (usize, StateId)>;
 
 struct Emitter<'a> {
     projector: &'a Projector<'a>,
     nodes: Vec<Node>,
     heads: Heads,
-    /// Each runtime-taken branch: its node, and its number there and in the projector.
+    /// For each runtime-taken branch: its node, its index in that node's fallbacks, and its index in the projector's.
     branches: Vec<(StateId, usize, usize)>,
 }
 
@@ -128,7 +130,7 @@ impl Emitter<'_> {
         Ok((participant, self.heads))
     }
 
-    /// Appends the nodes of a machine, and then those of its lanes. Returns the first.
+    /// Appends the nodes of a machine, and then those of its lanes. Returns the machine's initial node.
     fn machine(&mut self, machine: &Machine) -> Result<StateId, Diagnostic> {
         let (mut order, mut ids) = (vec![machine.initial], HashMap::from([(machine.initial, self.reserve())]));
         let mut next = 0;

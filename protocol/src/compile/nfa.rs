@@ -1,4 +1,4 @@
-//! A role's machine while it is being projected: with silent moves for what the role takes no part in.
+//! A role's non-deterministic machine during projection. Silent moves replace the interactions in which the role takes no part.
 
 use std::collections::{HashMap, HashSet};
 
@@ -11,9 +11,9 @@ use crate::local::{Act, LocalState, Move};
 pub(super) struct Nfa {
     states: Vec<State>,
     heads: HashMap<NodeId, u32>,
-    /// How many moves the role has so far, facts not counted.
+    /// The number of moves added so far, excluding those that encode facts.
     steps: usize,
-    /// The outermost loop that is continued within the innermost open one. An outer loop has a smaller id.
+    /// The outermost loop that a `continue` in the innermost open loop targets. An outer loop has a smaller id.
     continued: NodeId,
     /// For each runtime-taken branch: the state of the choice, the first state of the branch, and its key.
     pub(super) triggered: Vec<(u32, u32, (NodeId, usize))>,
@@ -26,7 +26,7 @@ struct State {
     border: bool,
 }
 
-/// A loop that is being projected, with the counters from before it.
+/// A loop that is being projected, with the values that `steps` and `continued` had when it was opened.
 pub(super) struct OpenLoop {
     pub(super) head: u32,
     id: NodeId,
@@ -124,7 +124,7 @@ impl Nfa {
         true
     }
 
-    /// The moves of all states that one reaches silently, in order and each once.
+    /// The moves of all states that `state` reaches silently, sorted and deduplicated.
     pub(super) fn closure(&self, state: u32) -> Vec<Move<Symbol>> {
         let (mut open, mut seen, mut moves) = (vec![state], HashSet::from([state]), Vec::new());
         while let Some(id) = open.pop() {
@@ -137,7 +137,8 @@ impl Nfa {
         moves
     }
 
-    /// The first state that silent moves without an alternative lead to: many states would each copy its moves.
+    /// Follows a chain of states that have only one silent move, and returns its end. Otherwise each state of the chain
+    /// would get a copy of the last one's moves.
     fn forwarded(&self, mut id: u32) -> u32 {
         while let State { moves, silent, border: false } = &self.states[id as usize]
             && let ([], [only]) = (&moves[..], &silent[..])

@@ -1,8 +1,8 @@
-//! Whether a role that takes the first message of any lane can enter the wrong branch.
+//! Detects races in which a role enters the wrong branch because any lane's first message may arrive first.
 //!
-//! The checks see gathers and lanes in index order, in which a role learns of a choice from the first member. In a network any member
-//! may be first, and after a quorum or in lanes a sender may be further ahead than in that order. The condition here needs no
-//! knowledge of timing: a message that selects one alternative is not the next one from its sender in another.
+//! The other checks treat gathers and lanes in index order, so a role learns of a choice from the first member. In a network any member may
+//! be first, and after a quorum or in lanes a sender may be further ahead than index order allows. This check uses a condition that is
+//! independent of timing: a message that selects one alternative must not be its sender's next message in another alternative.
 
 use std::collections::{HashMap, HashSet};
 
@@ -13,16 +13,16 @@ use crate::local::{Act, ActKind, Move};
 
 pub(super) struct Races<'a> {
     pub(super) projector: &'a Projector<'a>,
-    /// The checks have seen an order that the network does not keep, so plain edges are examined too.
+    /// Whether the other checks assumed an order that the network does not enforce. If so, plain edges are examined too.
     pub(super) reordered: bool,
 }
 
-/// What can happen before the next message from a sender.
+/// The result of looking ahead to the next message from one sender.
 #[derive(Default)]
 struct Lookahead {
-    /// That message may be the one in question.
+    /// The next message may have the label that is searched for.
     matches: bool,
-    /// The machine may end first.
+    /// The machine may end before any message from that sender.
     ends: bool,
 }
 

@@ -10,7 +10,7 @@ use super::{Global, MessageId, NodeId, NodeKind, Role};
 /// A state of an [`Automaton`].
 pub(crate) type StateId = u32;
 
-/// A message that is sent and received, and where that leads.
+/// A transition: one message, both sent and received, with its target state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Event {
     pub(crate) from: Role,
@@ -88,7 +88,7 @@ fn decided(events: &mut Vec<Event>) -> bool {
 }
 
 struct SilentClosure {
-    /// The last point from which each point was reached.
+    /// Per point: the start of the last search that visited it.
     seen: Vec<u32>,
     stack: Vec<u32>,
 }

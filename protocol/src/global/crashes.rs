@@ -1,8 +1,8 @@
 //! Finds the pseudo-messages that stand for a crash: nothing is sent, and the receiver detects that the sender has
 //! crashed permanently.
 //!
-//! An empty message `crash` is one if it begins a branch of a choice at its sender, or if it follows such a message
-//! from the same sender, in which case another role detects the crash too.
+//! An empty message labelled `crash` is such a pseudo-message if it begins a branch of a choice at its sender, or if it
+//! follows another one from the same sender, in which case a further role detects the crash.
 
 use std::collections::BTreeSet;
 

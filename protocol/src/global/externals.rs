@@ -1,7 +1,7 @@
-//! Adapts a protocol to its external roles, which have no code that must learn of a choice.
+//! Adapts a protocol to its external roles. They run no code, so they need not be notified of choices.
 //!
-//! Such a role becomes on demand. Before it sends without having been asked, its receiver sends it a [`PROMPT`]. The result is checked
-//! like any other protocol.
+//! Each external role becomes on-demand. Where it would send without a preceding request, a [`PROMPT`] from the
+//! receiver is inserted. The result is checked like any other protocol.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -10,7 +10,7 @@ use crate::network::PROMPT;
 use crate::program::Program;
 use crate::syntax::names::Name;
 
-/// The external roles that know that it is their turn.
+/// The external roles that may send without a prompt, because they have already received a message in this branch.
 type Asked = BTreeSet<Role>;
 
 impl Program {
@@ -41,9 +41,9 @@ struct Adapter<'a> {
     global: &'a mut Global,
     externals: BTreeSet<Role>,
     prompt: Name,
-    /// By loop: the roles that are asked wherever it is continued.
+    /// By loop: the roles that need no prompt at any `continue` of that loop.
     at_continue: HashMap<NodeId, Asked>,
-    /// Nothing is changed, and only `at_continue` is of interest.
+    /// Whether this is a dry run, which only computes `at_continue` and changes no node.
     is_trial: bool,
 }
 

@@ -4,15 +4,15 @@
 
 use super::{Global, NodeId, NodeKind};
 
-/// Where a step leads, and the construct that is done on the way; none for a silent step.
+/// A step's target point, and the node that it executes; `None` for a silent step.
 pub(crate) type Step = (u32, Option<NodeId>);
 
 /// Points and steps; point 0 is the start, point 1 the end.
 #[derive(Clone, Debug)]
 pub(crate) struct Flow {
-    /// Per point, where it leads.
+    /// The outgoing steps of each point.
     pub(crate) steps: Vec<Vec<Step>>,
-    /// Per node: the innermost loop around it, for loops the next one.
+    /// Per node: the innermost loop that encloses it, not counting the node itself.
     loops: Vec<NodeId>,
     /// Per node that is a loop: the point of its head.
     heads: Vec<u32>,
@@ -20,7 +20,7 @@ pub(crate) struct Flow {
     borders: Vec<bool>,
 }
 
-/// No loop.
+/// The entry in `loops` for a node outside any loop.
 const OUTSIDE: NodeId = NodeId::MAX;
 
 impl Flow {
@@ -52,7 +52,7 @@ impl Flow {
         self.heads[node as usize]
     }
 
-    /// Whether a point is a border, or nothing happens between it and one.
+    /// Whether a point is a border, or leads to one by a silent step.
     pub(crate) fn is_border(&self, point: u32) -> bool {
         match self.steps[point as usize].as_slice() {
             _ if self.borders[point as usize] => true,

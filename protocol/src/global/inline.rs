@@ -31,8 +31,8 @@ pub const MAX_ROLES: usize = 1_024;
 /// How many steps it may take to inline all calls of one file: a step for each construct, role, argument and payload type.
 pub(crate) const MAX_CALL_STEPS: usize = 4_000_000;
 
-/// What is left of [`MAX_CALL_STEPS`] for the protocols of a file. A protocol's own body is free, since it is bounded
-/// by the length of the text.
+/// The remaining steps out of [`MAX_CALL_STEPS`] for the protocols of a file. A protocol's own body is free, since it
+/// is bounded by the length of the text.
 pub(crate) struct CallBudget {
     steps: usize,
 }
@@ -99,7 +99,7 @@ pub(crate) fn expand(
     Ok(inliner.global)
 }
 
-/// What a `do` passes for a parameter.
+/// The argument that a `do` passes for a parameter.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Value {
     Message(MessageId),
@@ -114,7 +114,7 @@ struct Call {
     arguments: Vec<Value>,
 }
 
-/// What names mean inside one call.
+/// The name bindings of one call.
 struct Frame {
     module: usize,
     roles: HashMap<Name, Members>,
@@ -129,7 +129,7 @@ struct Inliner<'a> {
     global: Global,
     /// Calls in progress, each with its loop.
     calls: HashMap<Call, NodeId>,
-    /// Loops that something continues.
+    /// Loops that are the target of a `continue`.
     continued: HashSet<NodeId>,
     /// The names of the loops that are in a `par` or a `foreach`.
     inner_loops: HashMap<NodeId, Name>,
@@ -153,7 +153,7 @@ impl Inliner<'_> {
         Ok(())
     }
 
-    /// Begins a call with a loop, unless it continues one that is in progress.
+    /// Opens a call as a new loop. If the same call is already in progress, emits a `continue` instead and returns `None`.
     fn open(&mut self, call: &Call, span: Span, out: &mut Vec<NodeId>) -> Inlined<Option<(Box<Frame>, NodeId)>> {
         if let Some(&target) = self.calls.get(call) {
             self.continued.insert(target);
@@ -177,7 +177,7 @@ impl Inliner<'_> {
         Ok(Some((Box::new(frame), node)))
     }
 
-    /// Ends a loop: its body takes its place if nothing continues it.
+    /// Closes a loop. If no `continue` targets it, its body replaces it.
     fn close(&mut self, (node, name): (NodeId, Name), inner: Vec<NodeId>, out: &mut Vec<NodeId>) {
         if !self.continued.contains(&node) {
             out.extend(inner);
@@ -410,7 +410,7 @@ impl Inliner<'_> {
         Ok(Some(Call { protocol: called, roles, arguments }))
     }
 
-    /// What a `do` passes for each role of the called protocol, in the order in which that declares them.
+    /// The roles that a `do` passes, in the order in which the called protocol declares its roles.
     fn in_order(&mut self, frame: &Frame, called: ProtocolId, arguments: &[RoleArgument]) -> Inlined<Vec<Members>> {
         let called = self.program.protocol(called);
         let mut roles = vec![Members::default(); called.roles.len()];
@@ -526,7 +526,7 @@ impl Inliner<'_> {
         }
     }
 
-    /// A type of the main module is called by its simple name, others by their full one, however they are spelled here.
+    /// The display name of a type: simple if the main module declares it, otherwise fully qualified, regardless of the spelling here.
     fn spelled(&self, id: DeclarationId) -> String {
         let module = &self.program.modules[id.module];
         let text = self.program.names.text(module.declarations[id.index].name.name);

@@ -24,14 +24,14 @@ impl MessageId {
     }
 }
 
-/// What makes two payload types the same.
+/// The identity of a payload type: types with equal keys are the same.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum TypeKey {
     /// A declared type, however it is spelled.
     Declared(DeclarationId),
     /// A type without declaration: a parameter of the outermost protocol, or of a dialect without declarations.
     Free(Name),
-    /// A role of a session that is handed over.
+    /// A role of a delegated session.
     Delegated(ProtocolId, Name),
 }
 
@@ -56,7 +56,7 @@ struct Entry {
 }
 
 impl Messages {
-    /// The number of a message, new or known. The first spelling of its types is kept.
+    /// Returns a message's id, allocating one if it is new. The first spelling of its types is kept.
     pub(crate) fn intern(&mut self, label: Option<Name>, payload: &[PayloadType]) -> MessageId {
         let key = (label, payload.iter().map(|element| element.key).collect());
         if let Some(&id) = self.index.get(&key) {

@@ -1,4 +1,4 @@
-//! The parts of a `par`, and pieces of a protocol as protocols of their own.
+//! Finds the lanes of a `par`, and extracts pieces of a protocol as standalone protocols.
 //!
 //! *Lanes* are the parts of a `par` in which no two parts use the same channel.
 
@@ -47,7 +47,7 @@ impl Global {
         disjoint
     }
 
-    /// Every `par` of lanes in a sequence that is in no other `par`.
+    /// The outermost `par` nodes of a sequence, if their parts are lanes.
     pub(crate) fn outermost_lanes(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         let within = |&node: &NodeId| match &self.node(node).kind {
             NodeKind::Par { .. } => self.lanes(node).map(|_| node).into_iter().collect(),
@@ -56,8 +56,8 @@ impl Global {
         nodes.iter().flat_map(within).collect()
     }
 
-    /// A sequence that continues no loop around it, as a protocol of the roles in it. The lanes of each `par` in `ordered` come
-    /// one after another. An on-demand role stays so if `on_demand` holds for it.
+    /// Extracts a sequence as a standalone protocol of the roles in it. The sequence must not continue an enclosing loop. The lanes of each
+    /// `par` in `ordered` become sequential. An on-demand role stays on demand only if `on_demand` returns `true` for it.
     pub(crate) fn piece(
         &self,
         nodes: &[NodeId],
@@ -93,7 +93,7 @@ impl Global {
 }
 
 impl NodeKind {
-    /// The sequences in it.
+    /// The sequences nested directly in this node.
     pub(crate) fn blocks(&self) -> &[Vec<NodeId>] {
         match self {
             NodeKind::Choice { blocks, .. } | NodeKind::Par { blocks } => blocks,

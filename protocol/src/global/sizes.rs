@@ -13,11 +13,11 @@ use crate::syntax::names::Name;
 /// The sizes at which a protocol is expanded.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sizing<'a> {
-    /// By the name of a family or of a size parameter.
+    /// The given sizes, by the name of a family or of a size parameter.
     pub(crate) given: &'a BTreeMap<String, u16>,
-    /// For the parameters that are not given.
+    /// The default for size parameters that are not given.
     pub(crate) otherwise: Option<u16>,
-    /// No family is larger, whatever its size. Only for [symmetric](super::Global::symmetric) protocols.
+    /// An upper bound that overrides every family's size. Only for [symmetric](super::Global::symmetric) protocols.
     pub(crate) cap: Option<u16>,
 }
 
@@ -86,7 +86,7 @@ impl<'a> Sizing<'a> {
         Ok(families.into_iter().map(|family| (family.name, family.members.count)).collect())
     }
 
-    /// The value of each size parameter that is given, with the name under which it is.
+    /// The value of each given size parameter, with the key under which it was given.
     fn parameters(self, program: &Program, protocol: &Protocol) -> Result<HashMap<Name, (&'a str, u16)>, Diagnostic> {
         let mut values = HashMap::new();
         for role in &protocol.roles {
@@ -105,7 +105,7 @@ impl<'a> Sizing<'a> {
         Ok(values)
     }
 
-    /// `None` for a role that is not a family.
+    /// The size of a family; `None` for a role that is not a family.
     fn size(
         self,
         program: &Program,
@@ -137,7 +137,7 @@ impl<'a> Sizing<'a> {
         Ok(Some(size))
     }
 
-    /// Refuses a size that no family of `protocols` has.
+    /// Rejects a given size whose key names no family or size parameter of `protocols`.
     pub(crate) fn all_known(self, program: &Program, protocols: &[Protocol]) -> Result<(), Diagnostic> {
         let families = || protocols.iter().flat_map(|protocol| &protocol.roles).filter(|role| role.size.is_some());
         let is = |name: Ident, key: &str| program.names.text(name.name) == key;

@@ -198,8 +198,8 @@ fn joined(one: Option<Columns>, other: Option<Columns>) -> Option<Columns> {
     }
 }
 
-/// What the loops of a source are called, by the span that inlining gives them: a `rec` by its variable, recursion
-/// through calls by the protocol that calls itself.
+/// The names of the loops, keyed by the span that inlining gives them. A `rec` is named after its variable, and
+/// recursion through calls after the protocol that calls itself.
 fn loop_names(program: &Program) -> HashMap<Span, Name> {
     let mut names = HashMap::new();
     for protocol in program.modules.iter().flat_map(|module| &module.protocols) {

@@ -82,7 +82,7 @@ pub(super) struct FrameBox {
     pub(super) subject: Text,
     /// The width of the title tab.
     pub(super) tab: i32,
-    /// Lines between branches, with their words.
+    /// The dividing lines between branches, with their captions.
     pub(super) separators: Vec<(i32, String)>,
 }
 
@@ -129,11 +129,11 @@ pub(super) fn picture(graph: &Graph) -> Picture {
     rows::picture(graph, lifelines.collect(), right, &extents)
 }
 
-/// How far a frame reaches.
+/// The horizontal extent of a frame.
 #[derive(Clone, Copy, Debug)]
 struct Extent {
     columns: Columns,
-    /// Beyond the first lifeline, and beyond the last.
+    /// The overhang beyond the first lifeline, and beyond the last.
     left: i32,
     right: i32,
 }

@@ -15,8 +15,8 @@ const MAX_MEMBERS: usize = 4_000_000;
 #[derive(Debug)]
 pub(crate) struct TooManyStates;
 
-/// A machine in which no state has two moves of the same act, with the same traces. Numbers are united; a state is a border
-/// if all that it stands for are.
+/// An equivalent machine in which no state has two moves with the same action. Each new state has the interaction
+/// numbers of all states in its subset, and is a border if all of them are.
 pub(crate) fn determinise<A: Alphabet>(machine: Local<A>) -> Result<Local<A>, TooManyStates> {
     let deterministic =
         machine.states.iter().all(|state| state.moves.windows(2).all(|pair| pair[0].act != pair[1].act));

@@ -15,7 +15,7 @@ pub(crate) fn minimise<A: Alphabet>(machine: &Local<A>) -> Local<A> {
     quotient(machine, &classes)
 }
 
-/// The classes of a machine without loops, from its ends backwards; `None` if there is a loop.
+/// Computes the classes of an acyclic machine, backwards from its final states; `None` if there is a loop.
 fn without_loops<A: Alphabet>(machine: &Local<A>) -> Option<Vec<u32>> {
     let mut waiting: Vec<usize> = machine.states.iter().map(|state| state.moves.len()).collect();
     let mut before: Vec<Vec<u32>> = vec![Vec::new(); machine.states.len()];
@@ -60,7 +60,7 @@ struct Refinement<'a, A> {
     queue: Vec<u32>,
 }
 
-/// What tells states apart: whether they are borders, and what they can do.
+/// The key that distinguishes states: the border flag, and each move with the class of its target.
 type Signature<A> = (bool, Vec<(A, u32)>);
 
 /// States with the same signature.
@@ -131,7 +131,7 @@ impl<'a, A: Alphabet> Refinement<'a, A> {
         signature(self.machine, &self.class, state as usize)
     }
 
-    /// Gives every group but one a class of its own. A group without states stands for those that stay.
+    /// Moves every group but one to a new class. An empty group is a placeholder for the states that keep the old class.
     fn split(&mut self, class: u32, mut groups: Vec<Group<A>>) {
         let stays = match groups.iter().position(|(_, states)| states.is_empty()) {
             Some(stays) => stays,
@@ -170,7 +170,8 @@ impl<'a, A: Alphabet> Refinement<'a, A> {
     }
 }
 
-/// Adds the untouched states: to the group that they belong to, as a group of their own only if that is small.
+/// Adds the untouched states to the group with their signature. If that group is the largest, it keeps the class and is
+/// represented by an empty placeholder, so that its states need not be listed.
 fn with_rest<A: Alphabet>(
     mut groups: Vec<Group<A>>,
     signature: &Signature<A>,

@@ -1,9 +1,8 @@
-//! Projection: what a role sees of a global protocol.
+//! Projection: derives one role's local machine from a global protocol.
 //!
-//! Branches and loops in which the role has no part vanish; in particular a choice with one such branch leaves the role
-//! only the others, so that it waits for a message it may never get, which the later checks report; an on-demand role
-//! may skip such a choice. Parts of a `par` are
-//! interleaved in every way.
+//! Branches and loops in which the role takes no part are erased. A choice with such a branch leaves the role only the
+//! other branches, so it waits for a message that may never arrive, which the later checks report. An on-demand role
+//! may skip such a choice. The parts of a `par` are interleaved in all possible orders.
 
 use std::collections::{HashMap, HashSet};
 
@@ -14,7 +13,7 @@ use crate::global::{Global, MessageId, NodeId, NodeKind, Role};
 /// Bounds the interleavings of one `par`: their moves, plus the states of all parts in each.
 const MAX_PAR: usize = 4_000_000;
 
-/// Which nodes appear in the projection to one role.
+/// The set of nodes that appear in the projection to one role.
 pub(crate) struct Presence<'a> {
     global: &'a Global,
     role: Role,
@@ -22,7 +21,7 @@ pub(crate) struct Presence<'a> {
 }
 
 impl<'a> Presence<'a> {
-    /// Computes it for one role.
+    /// Computes the nodes that appear for `role`.
     pub(crate) fn of(global: &'a Global, role: Role) -> Self {
         let mut presence = Presence { global, role, present: vec![false; global.nodes.len()] };
         presence.mark_all(&global.root);
@@ -114,10 +113,10 @@ pub(crate) fn project(presence: &Presence<'_>) -> Result<Local, TooManyStates> {
     Ok(builder.close(initial, end).into_local())
 }
 
-/// Where the constructs being projected are nested, which determines which of their states are borders.
+/// The nesting of the constructs being projected. It determines which of their states are borders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Nesting {
-    /// In the sequence that is the protocol: each state between two statements is a border.
+    /// In the protocol's top-level sequence: each state between two statements is a border.
     Outside,
     /// In a choice or a loop: the heads of loops are borders.
     Inside,
@@ -130,9 +129,9 @@ struct Builder<'a> {
     presence: &'a Presence<'a>,
     place: Nesting,
     moves: Vec<Vec<Step>>,
-    /// Per state: where it may go silently.
+    /// Per state: the targets of its silent moves.
     silent: Vec<Vec<u32>>,
-    /// How many states of parts of a `par` there are.
+    /// The number of choice ids assigned so far, one per state of each part of a `par`.
     choices: u32,
     /// The state of each loop.
     entries: HashMap<NodeId, u32>,
@@ -253,7 +252,7 @@ impl<'a> Builder<'a> {
         self.moves[entry as usize].push(Step { act, to: exit, number, choice: None });
     }
 
-    /// All interleavings of the parts: a state for each combination of theirs that can be reached.
+    /// Projects a `par` as all interleavings of its parts, with one state per reachable combination of their states.
     fn par(&mut self, blocks: &[Vec<NodeId>], entry: u32, exit: u32) -> Result<(), TooManyStates> {
         let presence = self.presence;
         let mut parts = Vec::new();
@@ -357,7 +356,7 @@ struct Step {
 /// A machine without silent moves; its initial state is 0.
 struct Closed {
     states: Vec<ClosedState>,
-    /// How many choices the moves tell apart.
+    /// The number of distinct choices that the moves belong to.
     choices: u32,
 }
 
@@ -391,7 +390,7 @@ impl ClosedState {
 }
 
 struct Closure {
-    /// The last state from which each state was reached.
+    /// Per state: the start of the last search that visited it.
     seen: Vec<u32>,
     stack: Vec<u32>,
 }

@@ -1,4 +1,4 @@
-//! The monitor: where a role is in its state machine, and what it may do next.
+//! The protocol monitor: tracks a role's position in its state machine, and the transitions that it may take next.
 
 use serde::{Deserialize, Serialize};
 
@@ -6,7 +6,7 @@ use super::stranded::{CrashPath, IsSilent};
 use super::{Fallback, Fork, Participant};
 use crate::image::{Direction, Edge, RoleId, StateId};
 
-/// Every method takes the role for which the cursor was made.
+/// A role's position in its machine. Every method must be given the role for which the cursor was created.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Cursor {
     node: StateId,
@@ -40,17 +40,18 @@ impl Cursor {
         Cursor { node, open: None }
     }
 
-    /// The node, unless the role is inside a fork.
+    /// The current node; `None` while the role is inside a fork.
     pub fn node(&self) -> Option<StateId> {
         self.open.is_none().then_some(self.node)
     }
 
-    /// The node, or the one whose fork the role is in.
+    /// The current node or, inside a fork, the node that owns the fork.
     pub fn state(&self) -> StateId {
         self.node
     }
 
-    /// The node, also if the role is inside a fork and can do the same as before it, because every lane is back at its start.
+    /// Like [`Cursor::node`], but also returns the node from inside a fork if the fork is its only transition and every
+    /// lane is back at its start, because the role then has the same options as at the node.
     pub fn head(&self, role: &Participant) -> Option<StateId> {
         let node = role.node(self.node);
         let is_back =
@@ -58,7 +59,7 @@ impl Cursor {
         self.open.as_deref().is_none_or(is_back).then_some(self.node)
     }
 
-    /// Whether the role is inside a fork of this node, in which a lane with the peer is not at its start.
+    /// Whether the role is inside a fork of `node`, and a lane that involves `peer` is not at its start.
     pub fn is_mid_lane(&self, role: &Participant, node: StateId, peer: RoleId) -> bool {
         let Some(((_, fork), open)) = self.forks(role).next().zip(self.open.as_ref()) else { return false };
         self.node == node && fork.lanes_with(peer).map(usize::from).any(|lane| open.lanes[lane] != fork.lanes[lane])
@@ -90,7 +91,7 @@ impl Cursor {
         self.node().map_or(&[], |node| &role.node(node).fallbacks)
     }
 
-    /// Everything that the role may do next.
+    /// All transitions that the role may take next.
     pub fn transitions<'a>(&self, role: &'a Participant) -> impl Iterator<Item = Transition<'a>> {
         let lanes = self.forks(role).flat_map(move |(at, fork)| {
             (0..).zip(&fork.lanes).flat_map(move |(lane, _)| self.in_lane(role, (at, fork), lane))
@@ -98,7 +99,7 @@ impl Cursor {
         self.plain(role).chain(lanes)
     }
 
-    /// What the role may do next with one peer. The cost does not grow with the number of lanes.
+    /// The transitions that the role may take next with one peer. The cost does not grow with the number of lanes.
     pub fn transitions_with<'a>(&self, role: &'a Participant, peer: RoleId) -> impl Iterator<Item = Transition<'a>> {
         let lanes = self.forks(role).flat_map(move |(at, fork)| {
             fork.lanes_with(peer).flat_map(move |lane| self.in_lane(role, (at, fork), lane))
@@ -106,7 +107,7 @@ impl Cursor {
         self.plain(role).chain(lanes).filter(move |transition| transition.edge.action.peer == peer)
     }
 
-    /// The sends that a client can make for an external role: all but those that begin a branch of the runtime.
+    /// The sends that a client can make for an external role: all except those that begin a runtime-taken branch.
     pub fn answers<'a>(&self, role: &'a Participant) -> impl Iterator<Item = Transition<'a>> {
         self.transitions(role).filter(move |it| {
             it.edge.action.direction == Direction::Send

@@ -12,12 +12,12 @@ use crate::image::{Direction, Edge, RoleId, StateId};
 pub struct Pool {
     pub item: String,
     pub stop: String,
-    /// A member asks for its first item.
+    /// Whether a member must request its first item.
     pub asks_first: bool,
 }
 
 impl Participant {
-    /// One for each item label.
+    /// The pools through which this role feeds `family`, one for each item label.
     pub fn pools(&self, family: &Family) -> Vec<Pool> {
         let Some(&member) = family.members.first() else { return Vec::new() };
         let sends = |edge: &Edge| edge.action.direction == Direction::Send && edge.action.peer == member;
@@ -29,8 +29,8 @@ impl Participant {
         found.filter(|pool| labels.insert(pool.item.clone())).collect()
     }
 
-    /// With one member there are no lanes, so a loop around a pool looks like a pool too, and `stop` also leads back to the choice.
-    /// A pool's item is therefore the shortest way back that passes no other choice.
+    /// Recognises a pool at the choice `id`. With one member there are no lanes, so a loop around a pool also looks like a pool, and `stop`
+    /// also leads back to the choice. The item is therefore the message with the shortest path back that passes no other choice.
     fn pool_at(&self, id: StateId, member: RoleId, choices: &BTreeSet<StateId>) -> Option<Pool> {
         let [first, second] = &self.node(id).edges[..] else { return None };
         let rounds = [(first, second), (second, first)].into_iter();

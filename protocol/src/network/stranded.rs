@@ -1,11 +1,11 @@
-//! Recognises a role that crashed peers have left in a loop: it can only receive `crash`, again and again, and never reach its end.
+//! Detects a stranded role: its peers have crashed, and it would receive `crash` in a loop forever without reaching its end.
 
 use std::collections::BTreeSet;
 
 use super::{CRASH, Participant};
 use crate::image::{Direction, RoleId, StateId};
 
-/// Where a path of only `crash` receives leads.
+/// The outcome of a path that consists only of `crash` receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum CrashPath {
     Ends,
@@ -16,12 +16,12 @@ pub(super) enum CrashPath {
 pub type IsSilent<'a> = &'a dyn Fn(RoleId) -> bool;
 
 impl Participant {
-    /// Whether the role, or the lane that the node is in, can from there only receive `crash` for ever.
+    /// Whether, from `node`, the role or its lane can only receive `crash` forever.
     pub fn is_stranded_at(&self, node: StateId, is_silent: IsSilent<'_>) -> bool {
         self.crash_path(node, is_silent) == Some(CrashPath::Loops)
     }
 
-    /// `None` if the role has something else to do on the way.
+    /// Follows `crash` receives from `at`; `None` if the role can do anything else on the way.
     fn crash_path(&self, mut at: StateId, is_silent: IsSilent<'_>) -> Option<CrashPath> {
         let mut seen = BTreeSet::new();
         loop {
@@ -46,7 +46,7 @@ impl Participant {
         }
     }
 
-    /// A fork ends only if all its lanes do.
+    /// The combined outcome of a fork's lanes. The fork ends only if all its lanes do.
     pub(super) fn crash_paths(&self, lanes: &[StateId], is_silent: IsSilent<'_>) -> Option<CrashPath> {
         lanes.iter().try_fold(CrashPath::Ends, |all, lane| match self.crash_path(*lane, is_silent)? {
             CrashPath::Ends => Some(all),

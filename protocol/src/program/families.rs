@@ -26,7 +26,7 @@ pub(super) fn check(program: &Program, module: usize, protocol: &Protocol, findi
 struct Checker<'a> {
     program: &'a Program,
     module: usize,
-    /// Unknown roles are reported elsewhere.
+    /// Whether each declared role is a family. Unknown roles are reported elsewhere.
     is_family: HashMap<Name, bool>,
     /// Sizes, then the indices of the enclosing blocks.
     variables: Vec<Name>,

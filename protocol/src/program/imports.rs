@@ -8,7 +8,7 @@ use crate::syntax::ast::{Module, QName};
 use crate::syntax::names::Names;
 use crate::syntax::parser;
 
-/// The most modules in a program. Symbolic links between directories can give one file infinitely many paths.
+/// Maximum number of modules in a program. Symbolic links between directories can give one file infinitely many paths.
 const MAX_MODULES: usize = 1_000;
 
 /// Reads imported sources until nothing new is imported.

@@ -62,7 +62,7 @@ struct Checker<'a> {
     roles: HashSet<Name>,
     parameters: HashMap<Name, ParameterKind>,
     loops: Vec<Name>,
-    /// The types of the module that have been reported.
+    /// The module's undeclared types that have already been reported.
     undeclared: &'a mut HashSet<Vec<Name>>,
     findings: &'a mut Vec<Diagnostic>,
 }
@@ -167,7 +167,7 @@ impl<'a> Checker<'a> {
         let mut named = HashSet::new();
         for RoleReference { name: receiver, index, .. } in to {
             self.role(*receiver);
-            // Members are compared when their indices are known.
+            // Members of a family are checked for duplicates later, once their indices are known.
             if index.is_some() {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! What each module can name: its own declarations and protocols, and those of the modules it imports.
+//! The scope of each module: its own declarations and protocols, and those of the modules it imports.
 
 use std::collections::hash_map::Entry;
 use std::collections::{HashMap, HashSet};
@@ -33,7 +33,7 @@ pub(crate) struct Scope {
     failed: HashSet<Vec<Name>>,
 }
 
-/// The scopes of all modules. Reports what is declared twice, and imports that hide a name.
+/// Builds the scopes of all modules. Reports duplicate declarations, and imports that hide a name.
 pub(super) fn build(
     modules: &[Module],
     links: &[Vec<Option<usize>>],

@@ -91,7 +91,7 @@ pub enum RollbackDepth {
     Start,
 }
 
-/// What a crash of one role in one state does to another role, or to itself.
+/// The effect of one role's crash in one state on another role, or on itself.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effect {
     /// How many of the crashes restart it.
@@ -181,22 +181,22 @@ pub fn analyse(image: &Image, deployment: &Deployment) -> Analysis {
 #[derive(Clone, Copy)]
 struct Sampling {
     runs: u64,
-    /// Events of one run, at most.
+    /// Maximum number of events in one run.
     most: u64,
-    /// Events between two moments of a run at which roles crash.
+    /// The number of events between consecutive crash points of a run.
     stride: u64,
-    /// At each point, one role in this many crashes; which ones rotates between runs.
+    /// At each crash point, one role in this many crashes. The selection rotates between runs.
     thinning: u64,
 }
 
 impl Sampling {
-    /// Every role crashes in some run.
+    /// The sampling for the full analysis, in which every role crashes in at least one run.
     fn full(image: &Image) -> Self {
         let sampling = Sampling::of(image, EVENT_BUDGET, |_| SIMULATED_RUNS);
         Sampling { thinning: sampling.thinning.min(SIMULATED_RUNS), ..sampling }
     }
 
-    /// Enough to compare two deployments. Simulating an event costs about as much as analysing ten.
+    /// A coarser sampling that suffices to compare two deployments. Simulating an event costs about as much as analysing ten.
     fn rough(image: &Image, budget: u64) -> Self {
         Sampling::of(image, budget, |most| (budget / 10 / most).clamp(2, SIMULATED_RUNS))
     }

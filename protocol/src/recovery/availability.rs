@@ -18,7 +18,7 @@ pub(super) fn kept(run: &Run<'_>, from: usize, to: usize, index: usize) -> bool 
     }
 }
 
-/// Whether an earlier failure took message `index` of the channel from its receiver's store.
+/// Whether an earlier failure removed message `index` of the channel from its receiver's store.
 pub(super) fn lost_earlier(run: &Run<'_>, from: usize, to: usize, index: usize) -> bool {
     index as u64 <= lost_through(run.roles[to].as_ref(), from, |lost| &lost.received)
 }

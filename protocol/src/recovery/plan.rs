@@ -5,8 +5,8 @@
 //! out of `roles` is in mode `restart` without checkpoints, a role left out of `histories` has done nothing. Anything
 //! unknown, duplicated or impossible is rejected with its location in the input.
 //!
-//! What lies below a stable line may be left out: `forgotten` has its positions, and histories begin there. Messages
-//! are then counted from there.
+//! Events below a stable line may be omitted: `forgotten` gives the line's positions, and the histories begin there.
+//! Messages are then counted from that line.
 
 use std::collections::BTreeMap;
 
@@ -73,7 +73,7 @@ pub struct PlanRole {
 pub struct PlanFailure {
     /// Name of the role.
     pub role: String,
-    /// How much the failure lost.
+    /// The kind of failure, which determines how much state is lost.
     #[serde(deserialize_with = "objects::word")]
     pub kind: FailureKind,
 }
@@ -126,9 +126,9 @@ pub struct PlanReason {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("{place}: {problem}")]
 pub struct PlanError {
-    /// Where in the input.
+    /// The location in the input.
     pub place: String,
-    /// What is wrong there.
+    /// A description of the problem.
     pub problem: String,
 }
 

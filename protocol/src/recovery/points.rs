@@ -1,4 +1,4 @@
-//! Where a role may resume.
+//! Recovery points: the positions at which a role may resume.
 
 use std::collections::BTreeSet;
 
@@ -63,9 +63,9 @@ impl Points {
     }
 }
 
-/// The greatest base from which a role in mode `replay` can run again up to its place in the cut, a recovery point.
+/// The greatest base from which a role in mode `replay` can replay up to its position in the cut, which is a recovery point.
 ///
-/// If any base reaches it, the latest one does: it has the fewest messages to be fed.
+/// If replay can reach the position from any base, it can from the latest one, which needs the fewest redelivered messages.
 pub(super) fn latest_base(image: &Image, queried: &QueriedRole<'_>) -> usize {
     bases(image, queried).take_while(|&base| base <= queried.position).last().unwrap_or(0)
 }

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// Where a role may resume.
+/// The recovery mode, which determines the positions at which a role may resume.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Mode {
@@ -13,7 +13,7 @@ pub enum Mode {
     Checkpoint,
     /// At any position, from the name of the state alone.
     Stateless,
-    /// Runs again from a base and is fed the same messages.
+    /// Replays from its start or a checkpoint, and receives the same messages again.
     Replay,
 }
 
@@ -22,7 +22,7 @@ impl Mode {
     pub const ALL: [Mode; 4] = [Mode::Restart, Mode::Checkpoint, Mode::Stateless, Mode::Replay];
 }
 
-/// What agents keep of each message.
+/// Determines where agents keep messages for redelivery.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Retention {
@@ -35,14 +35,14 @@ pub enum Retention {
     Durable,
 }
 
-/// How much a failure loses.
+/// The kind of a failure, by how much state it destroys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum FailureKind {
-    /// The worker process; its agent lives.
+    /// The worker process is lost; its agent survives.
     Worker,
-    /// Also the memory of its agent.
+    /// The memory of the worker's agent is lost too.
     Supervisor,
-    /// Also the disk of its agent.
+    /// The disk of the worker's agent is lost too.
     Host,
 }

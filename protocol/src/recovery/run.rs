@@ -21,9 +21,9 @@ pub struct Run<'a> {
     pub image: &'a Image,
     /// How messages are retained.
     pub retention: Retention,
-    /// One per role, in the order of [`Image::roles`]. `None`: outside the row of the recovery table, so it is neither
-    /// queried nor moved, and its channels impose no constraints. That is right only while the table's row holds: every
-    /// failure is of kind `worker`, and nothing is [`Lost`].
+    /// One per role, in the order of [`Image::roles`]. `None` for a role that the recovery table's row marks as
+    /// unaffected: it is neither queried nor rolled back, and its channels impose no constraints. That is valid only
+    /// while the row's assumptions hold: every failure is of kind `worker`, and nothing is [`Lost`].
     pub roles: Vec<Option<RoleRun>>,
 }
 
@@ -75,7 +75,7 @@ impl Lost {
     }
 }
 
-/// Which roles roll back, to where, and why.
+/// The roles that roll back, with their positions and causes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryLine {
     /// One per role, in the order of [`Image::roles`].
@@ -122,7 +122,7 @@ pub struct InTransit {
 /// The cause of a role's position on the line: the last constraint that moved it, or why none did.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Cause {
-    /// Outside the row of the recovery table: nothing this failure can undo reaches it.
+    /// The recovery table's row marks the role as unaffected by this failure.
     NotConcerned,
     /// Queried, but nothing that it received is undone, and nothing that it sent is lost.
     NothingUndone,
@@ -152,7 +152,7 @@ pub enum Cause {
         index: u64,
         /// Its label.
         label: String,
-        /// Whether the receiver failed, or was merely moved back and its mailbox with it.
+        /// `true` if the receiver failed; `false` if it was only rolled back, which also discards its mailbox.
         receiver_failed: bool,
         /// Whether the receiver had received it, and is now rolled back to before that.
         consumed: bool,
@@ -174,7 +174,7 @@ pub enum RunError {
         /// Entries of the run.
         found: usize,
     },
-    /// An event of a role is no edge of its machine.
+    /// An event of a role is not an edge of its machine.
     #[error("the history of role {} is no path of its machine: event {} does not exist there", .role.0, .position + 1)]
     NotAPath {
         /// The role.

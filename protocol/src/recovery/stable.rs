@@ -1,8 +1,8 @@
 //! The stable line: below it, no failure can ever roll a role back.
 //!
-//! It is the recovery line that would result if every role failed at once and took its host with it. Only what survives
-//! that counts as a recovery point, and no message in transit does. So nothing that is lost later can move it, and all
-//! that lies before it may be garbage-collected: see `docs/internals/recovery.md`.
+//! It is the recovery line that would result if every role failed at once and its host were lost. Only recovery points
+//! that survive this count, and no message may be in transit. No later loss can therefore move the line back, and
+//! everything before it may be garbage-collected: see `docs/internals/recovery.md`.
 //!
 //! Roles agree on where to checkpoint by index-based checkpointing (Briatico, Ciuffoletti and Simoncini, 1984). Each
 //! role counts the borders that it passes. Every message carries its sender's count, and a receiver that is behind

@@ -1,10 +1,9 @@
-//! The global recovery table: what a failure can cost at worst, known before anything runs.
+//! The global recovery table: the worst-case effect of each failure, computed before anything runs.
 //!
 //! Invariants
 //! * sound: for every run that ends with role `r` in state `s` and every set of stored checkpoints, the recovery line
 //!   for a `worker` failure of `r` leaves each role untouched or in a state that the row names;
-//! * for several such failures at once the rows' union is sound, for their line is the pointwise minimum of their
-//!   lines;
+//! * for several such failures at once the union of their rows is sound, because their line is the pointwise minimum of their lines;
 //! * a row always names the failed role;
 //! * a table has at most [`MAX_ENTRIES`] entries, and where it has no row, every role may be affected.
 //!
@@ -31,15 +30,15 @@ mod rows;
 mod space;
 mod undo;
 
-/// The most entries in a table. Each row counts one per role, plus one per state in which a role may resume.
+/// Maximum number of entries in a table. Each row counts one per role, plus one per state in which a role may resume.
 pub const MAX_ENTRIES: usize = 1 << 17;
 
 /// Limits on the work of computing a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TableBudget {
-    /// Configurations of one group of roles, at most.
+    /// Maximum number of configurations for one group of roles.
     pub configurations: usize,
-    /// Nodes visited backwards for one group of roles, at most.
+    /// Maximum number of nodes that the backward search visits for one group of roles.
     pub visits: usize,
 }
 
@@ -127,7 +126,7 @@ impl TableBuilder<'_> {
     }
 }
 
-/// The most roles in a group, so that a set of them fits in a bit mask.
+/// Maximum number of roles in a group, so that a set of them fits in a bit mask.
 const MAX_GROUP: usize = 64;
 
 /// Where a role may resume after any role's `worker` failure.

@@ -58,7 +58,7 @@ pub(crate) struct External {
     pub(crate) text: Span,
 }
 
-/// What a declared name or a parameter stands for.
+/// The kind of a declared name or a parameter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ParameterKind {
     /// A payload type (`type` or `data`).
@@ -189,7 +189,7 @@ pub(crate) enum StatementKind {
         from: Ident,
         to: Ident,
     },
-    /// `opens`: the `{` of each block. `triggers`: for each block, what makes the runtime take it.
+    /// `opens`: the `{` of each block. `triggers`: for each block, the trigger on which the runtime takes it.
     Choice {
         at: RoleReference,
         blocks: Vec<Block>,
@@ -242,7 +242,7 @@ pub(crate) struct Message {
 pub(crate) enum Payload {
     /// A type.
     Type(QName),
-    /// `Protocol@Role`: a session end that is handed over.
+    /// `Protocol@Role`: a delegated session endpoint.
     Delegation { protocol: QName, role: Ident },
 }
 

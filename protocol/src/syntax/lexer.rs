@@ -9,7 +9,7 @@ pub(crate) const MAX_WORD: usize = 256;
 /// Starts a line comment in nuscr's syntax. Inside a comment, it neither opens nor closes one.
 const LINE_COMMENT: &[u8] = b"(*)";
 
-/// What a token is.
+/// The kind of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TokenKind {
     /// Letters, digits and underscores, in any order: an identifier may start with a digit. After the first character
@@ -99,7 +99,7 @@ impl Lexer<'_> {
         if shaft > 0 && rest.get(shaft) == Some(&b'>') { shaft + 1 } else { 0 }
     }
 
-    /// The length of a non-ASCII space or invisible character that starts here, as copied web pages have them; 0 if none does.
+    /// The length of the non-ASCII space or invisible character that starts here, or 0. Text copied from web pages often has them.
     fn space(&self) -> usize {
         let rest = &self.bytes[self.at..];
         let first = rest[..rest.len().min(4)].utf8_chunks().next().and_then(|chunk| chunk.valid().chars().next());

@@ -14,7 +14,7 @@ pub(crate) struct Names {
 }
 
 impl Names {
-    /// The number of a spelling, new or known.
+    /// Returns the id of a spelling, allocating one if it is new.
     pub(crate) fn intern(&mut self, text: &str) -> Name {
         if let Some(&name) = self.index.get(text) {
             return name;

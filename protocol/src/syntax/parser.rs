@@ -19,7 +19,7 @@ use crate::syntax::names::Names;
 /// How deep blocks may be nested in a source.
 pub(crate) const MAX_NESTING: usize = 200;
 
-/// Parses one file. The tree holds what could be understood, the findings say what could not.
+/// Parses one file. The tree holds the constructs that parsed; errors in the rest are added to `findings`.
 pub(crate) fn parse(file: u32, text: &str, names: &mut Names, findings: &mut Vec<Diagnostic>) -> Module {
     let first = findings.len();
     let tokens = lexer::tokens(file, text, findings);
@@ -146,7 +146,7 @@ impl Parser<'_> {
         Ok(items)
     }
 
-    /// Reports that `what` was expected here, and says what is here instead.
+    /// Reports that `what` was expected here, and names the token found instead.
     fn expected(&mut self, what: &str, after: &str) -> ParseFailure {
         let token = self.token();
         if let Some(feature) = self.stray_feature() {

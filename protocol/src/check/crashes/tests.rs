@@ -126,13 +126,13 @@ impl Writer {
     }
 }
 
-/// The machines of some roles, running.
+/// One execution of the roles' machines.
 struct Run<'a> {
     machines: &'a [Local],
     reliable: &'a [bool],
     states: Vec<usize>,
     dead: Vec<bool>,
-    /// From role to role, at `from * roles + to`.
+    /// The channel from one role to another is at index `from * roles + to`.
     channels: Vec<VecDeque<MessageId>>,
 }
 

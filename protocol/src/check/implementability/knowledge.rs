@@ -10,17 +10,17 @@ use crate::local::{Act, ActKind, Local, LocalState, Move};
 /// The deterministic machine of one role. Each state lists the protocol states that it represents.
 pub(in crate::check) struct Knowledge {
     pub(super) role: Role,
-    /// The first is the initial one.
+    /// The machine's states; the first is the initial state.
     pub(super) sets: Vec<Set>,
 }
 
 /// The protocol states that the role considers possible.
 pub(super) struct Set {
-    /// States of the automaton, ascending; closed under the events of others.
+    /// States of the automaton, ascending; closed under the events of other roles.
     pub(super) members: Vec<StateId>,
     /// The role's next events, with the set each leads to and the states of the automaton right after it.
     pub(super) moves: BTreeMap<Act, Successor>,
-    /// Numbers of these interactions, ascending.
+    /// The interaction numbers of those events, ascending.
     pub(super) numbers: Vec<u32>,
     /// Whether the protocol passes a border before each of these events, from every member state.
     border: bool,
@@ -150,7 +150,7 @@ fn is_border(
     Ok(true)
 }
 
-/// The events of some states.
+/// The outgoing events of the given states.
 pub(super) fn events<'a>(automaton: &'a Automaton, members: &'a [StateId]) -> impl Iterator<Item = &'a Event> {
     members.iter().flat_map(|member| &automaton.states[*member as usize])
 }
@@ -161,7 +161,7 @@ pub(super) fn act(role: Role, event: &Event) -> Act {
     Act { kind, peer, message: event.message }
 }
 
-/// Sets of states closed under the events of others.
+/// Computes the closure of a set of states under the events of other roles.
 pub(super) struct Closure {
     seen: Vec<bool>,
 }

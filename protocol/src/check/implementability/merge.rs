@@ -1,5 +1,5 @@
-//! Merge-based projection: whether a role's views of the branches of a choice that it is not told of at once can be
-//! merged into one local type.
+//! Merge-based projection: decides whether a role that is not immediately notified of a choice has views of the
+//! branches that merge into one local type.
 //!
 //! This is the full merge of multiparty session types. Receives from one peer are united by label; everything else must
 //! be equal in all branches. `continue` stands for its loop, unfolded as often as needed. Equal events in two different
@@ -85,7 +85,8 @@ impl<'a> Merger<'a> {
         (!own.is_empty() || events.is_empty()).then_some(own)
     }
 
-    /// Whether the loops that contain only some of these events are all at their heads together.
+    /// Whether the events are positioned alike outside their common loops: all in no further loop, all at the start of
+    /// one, or all later in one.
     fn loops_are_aligned(&mut self, events: &[&Event], budget: &mut Budget) -> Result<bool, BudgetExhausted> {
         let around = |event: &&Event| -> Vec<NodeId> {
             let mut loops: Vec<NodeId> = self.flow.loops_around(event.node).collect();
@@ -107,7 +108,7 @@ impl<'a> Merger<'a> {
         Ok(places.len() == 1)
     }
 
-    /// Whether an interaction may come first for the role in a loop.
+    /// Whether interaction `node` can be the role's first event in the loop `own`.
     fn begins(&mut self, own: NodeId, node: NodeId, budget: &mut Budget) -> Result<bool, BudgetExhausted> {
         if !self.beginnings.contains_key(&own) {
             let beginning = self.beginning(own, budget)?;

@@ -11,7 +11,7 @@ use crate::program::Program;
 
 use super::knowledge::{Knowledge, Set, events};
 
-/// Reports such roles, each place once.
+/// Reports roles that are left waiting, once per source location.
 pub(super) fn check(program: &Program, global: &Global, automaton: &Automaton, all: &[Knowledge]) -> Vec<Diagnostic> {
     let wording = FindingFormatter { program, global };
     let loops = Loops::of(automaton);
@@ -45,7 +45,7 @@ fn moves(set: &Set) -> Vec<Move> {
 
 /// The terminal cycles of an automaton: components that are never left, and in which events continue forever.
 struct Loops {
-    /// Per state: the part that it belongs to.
+    /// Per state: its terminal component, as an index into `parts`.
     of: Vec<Option<usize>>,
     parts: Vec<Vec<u32>>,
 }
@@ -69,7 +69,7 @@ impl Loops {
         loops
     }
 
-    /// In which parts a role acts.
+    /// For each terminal component, whether the role acts in it.
     fn acts(&self, automaton: &Automaton, knowledge: &Knowledge) -> Vec<bool> {
         let acts = |states: &Vec<u32>| events(automaton, states).any(|event| event.involves(knowledge.role));
         self.parts.iter().map(acts).collect()

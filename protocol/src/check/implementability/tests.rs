@@ -15,7 +15,7 @@ use crate::global::{Global, MessageId, Role};
 use crate::local::{Act, ActKind, Local};
 use crate::program::{Program, ProtocolId};
 
-/// What each role did.
+/// The events of each role so far.
 type Histories = Vec<Vec<Act>>;
 
 fn program(text: &str) -> Program {
@@ -102,7 +102,7 @@ fn can_be_implemented(runs: &HashSet<Histories>, roles: usize) -> bool {
     true
 }
 
-/// Choices at one role with messages that differ, a sequence of messages otherwise.
+/// Generates protocols from sequences of messages and from choices whose branches begin with distinct messages.
 fn protocol() -> impl Strategy<Value = String> {
     let pair = || prop::sample::select(vec![("A", "B"), ("B", "A"), ("A", "C"), ("C", "A"), ("B", "C"), ("C", "B")]);
     let message = (prop::sample::select(vec!["m", "n"]), pair())
@@ -200,7 +200,7 @@ fn a_role_may_count_rounds_to_know_the_branch() {
 }
 
 #[test]
-fn a_choice_whose_messages_do_not_differ_has_no_answer() {
+fn the_check_is_undefined_for_a_choice_with_equal_messages() {
     let text = "global protocol P(role A, role B) {
         choice at A { x() from A to B; m() from A to B; } or { x() from A to B; n() from A to B; } }";
     assert_eq!(answer(text), None);
@@ -235,7 +235,7 @@ fn richer() -> impl Strategy<Value = String> {
 }
 
 #[test]
-fn what_projection_accepts_can_be_implemented() {
+fn protocols_accepted_by_projection_are_implementable() {
     let mut accepted = 0;
     for body in texts(richer(), 20_000) {
         let text = format!("global protocol P(role A, role B, role C) {{ s() from A to B; s() from B to C; {body} }}");

@@ -18,10 +18,10 @@ use super::store::Store;
 use super::{Actor, Config, System};
 use crate::components::{components, numbers};
 
-/// The most configurations that are stored.
+/// Maximum number of stored configurations.
 pub(in crate::check) const MAX_CONFIGURATIONS: usize = 500_000;
 
-/// The most numbers in all stored configurations together: 128 MiB.
+/// Maximum total length of all stored configurations: 128 MiB.
 const MAX_NUMBERS: usize = 32 << 20;
 
 /// The first fault decides the verdict. This many further configurations are searched for other faults.
@@ -31,9 +31,9 @@ const MAX_CONFIGURATIONS_AFTER_FAULT: usize = 20_000;
 pub(in crate::check) struct Exploration {
     /// Faults of single configurations.
     pub(in crate::check) faults: Vec<Fault>,
-    /// Configurations in which nothing can happen any more.
+    /// Terminal configurations, in which no event is enabled.
     pub(in crate::check) ends: Vec<Config>,
-    /// Sets of configurations that are never left.
+    /// Terminal cycles: sets of configurations that are never left.
     pub(in crate::check) traps: Vec<Trap>,
     /// Why the search stopped early, if it did. There may then be more faults.
     pub(in crate::check) stopped: Option<Stop>,
@@ -85,7 +85,7 @@ enum Expansion {
 pub(in crate::check) enum Stop {
     /// The bound was reached.
     Bound,
-    /// Faults were found before.
+    /// The search has reached its limit of configurations after the first fault.
     EnoughFaults,
 }
 
@@ -119,7 +119,7 @@ struct Node {
 const NONE: u32 = u32::MAX;
 
 impl Explorer<'_> {
-    /// Explores until nothing is left and no member is ignored, or until it must stop.
+    /// Explores until the worklist is empty and no member is ignored. Returns the reason if it stops early.
     fn run(&mut self) -> Option<Stop> {
         loop {
             while let Some((number, members)) = self.todo.pop() {
@@ -200,7 +200,7 @@ impl Explorer<'_> {
         std::iter::once(self.nodes[node as usize].expansion).chain(later.copied())
     }
 
-    /// Components with an edge inside and none to the outside.
+    /// The strongly connected components that have an internal edge and no outgoing one.
     fn bottom_components(&self) -> Vec<Vec<u32>> {
         let components = components(self.store.len(), |node| self.successors(node));
         let of = numbers(self.store.len(), &components);

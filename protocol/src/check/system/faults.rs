@@ -12,13 +12,13 @@ use crate::local::ActKind;
 pub(in crate::check) enum Fault {
     /// A message arrives that the receiver cannot take in its state.
     Stuck { member: usize, state: u32, from: usize, message: MessageId },
-    /// Each of these waits for another of them.
+    /// Each of these members waits for another one of them.
     Deadlock { waiting: Vec<(usize, u32)> },
     /// A message is left in the channel to a role that is done, or that closed the connection.
     Orphan { member: usize, from: usize, message: MessageId },
 }
 
-/// The distinct faults met.
+/// The distinct faults found so far.
 #[derive(Default)]
 pub(super) struct Faults {
     known: HashSet<Fault>,
@@ -42,7 +42,7 @@ impl Faults {
         self.deadlocks(system, config);
     }
 
-    /// Whether any was found.
+    /// Whether any fault was found.
     pub(super) fn any(&self) -> bool {
         !self.found.is_empty()
     }
@@ -57,7 +57,7 @@ impl Faults {
         }
     }
 
-    /// The smallest sets of members that all wait for each other. Others that wait for one of them are not named.
+    /// Records the minimal sets of members that wait for each other. Members that only wait for such a set are not included.
     fn deadlocks(&mut self, system: &System<'_>, config: &[u32]) {
         let waiting: Vec<Option<Vec<usize>>> =
             (0..system.members().len()).map(|member| waits_for(system, config, member)).collect();
@@ -104,7 +104,7 @@ fn stuck(system: &System<'_>, config: &[u32], member: usize) -> Option<Fault> {
     Some(Fault::Stuck { member, state: config[member], from, message })
 }
 
-/// The peers of which one must act before `member` can; `None` if it is not blocked.
+/// The peers that block `member` until one of them acts; `None` if it is not blocked.
 fn waits_for(system: &System<'_>, config: &[u32], member: usize) -> Option<Vec<usize>> {
     if let Some(peers) = system.waits_on(config, member) {
         let comes =

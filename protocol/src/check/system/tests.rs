@@ -15,7 +15,7 @@ use crate::local::Local;
 use crate::local::project::{Presence, project};
 use crate::program::ProtocolId;
 
-/// What matters of an exploration, in a form that does not depend on its order.
+/// The results of an exploration, in a form that does not depend on its order.
 #[derive(Debug, PartialEq, Eq)]
 struct Outcome {
     faults: BTreeSet<String>,
@@ -42,7 +42,7 @@ fn outcome(system: &System<'_>, explored: &Exploration) -> Option<Outcome> {
     };
     for fault in &explored.faults {
         match fault {
-            // Which roles wait on a cycle without being part of it depends on the order of exploration.
+            // The roles that wait on a cycle without being part of it vary with the order of exploration.
             Fault::Deadlock { .. } => outcome.deadlock = true,
             other => {
                 outcome.faults.insert(format!("{other:?}"));
@@ -108,7 +108,7 @@ proptest! {
 }
 
 #[test]
-fn loops_beside_others_are_not_ignored() {
+fn reduction_does_not_ignore_concurrent_loops() {
     compare(
         "global protocol P(role A, role B, role C, role D) {
             s() from C to A;

@@ -1,4 +1,4 @@
-//! Expansion of what refers to role families: indices, multicasts, gathers, `foreach` and `par i in`.
+//! Expands the constructs that refer to role families: indices, multicasts, gathers, `foreach` and `par i in`.
 
 use super::{Frame, Inlined, Inliner, MAX_ROLES};
 use crate::code::Code;
@@ -142,10 +142,10 @@ impl Inliner<'_> {
         senders.roles().try_for_each(|sender| messages(sender, receivers, false))
     }
 
-    /// `None` if all senders are needed.
+    /// Evaluates a quorum; `None` if all senders are needed.
     fn quorum(&mut self, frame: &Frame, quorum: &Expression, senders: u16) -> Inlined<Option<u16>> {
         self.feature(Feature::Quorum, quorum.span);
-        // The check of a smaller instance takes a gather as a sequence, whatever its quorum.
+        // At a capped size, a gather is checked as a sequence and its quorum is ignored.
         if self.capped {
             return Ok(None);
         }
@@ -192,7 +192,8 @@ impl Inliner<'_> {
             copies.push(self.part(frame, body, span)?);
             frame.variables.pop();
         }
-        // The copies of a `foreach` must be lanes in order: on a shared channel, a role could count the members.
+        // A `foreach` stays symmetric only if its copies share no channel, on which a role could count the members, and
+        // none of them continues an outer loop.
         if !parallel && self.global.symmetric {
             let leaves =
                 |node: &Node| matches!(node.kind, NodeKind::Continue { target } if (target as usize) < earlier_nodes);
@@ -204,7 +205,7 @@ impl Inliner<'_> {
 }
 
 impl Frame {
-    /// Names are resolved before, so every role is known.
+    /// The roles bound to a name. Name resolution has already run, so every role is known.
     pub(super) fn members(&self, role: Ident) -> Members {
         self.roles.get(&role.name).copied().unwrap_or_default()
     }

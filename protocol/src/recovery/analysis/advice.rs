@@ -19,7 +19,8 @@ const MIN_SAVING: f64 = 0.05;
 pub enum Change {
     /// `mode` of a role.
     Mode(RoleId, Mode),
-    /// Mode `checkpoint` for this role and every other one in mode `restart`. One alone gains nothing if its peers start over.
+    /// Mode `checkpoint` for this role and every other one in mode `restart`. Changing one role gains nothing if its
+    /// peers still restart from the beginning.
     CheckpointAll(RoleId),
     /// `retention`.
     Retention(Retention),

@@ -11,7 +11,7 @@ const STYLE: &str = include_str!("heat.css");
 /// A larger heat map would be unreadable.
 const MAX_ROWS: usize = 400;
 const MAX_COLUMNS: usize = 100;
-/// The most cells of a name that are shown.
+/// Maximum displayed width of a name, in cells.
 const MAX_NAME_CELLS: usize = 24;
 /// The width of a text cell, in pixels.
 const CELL_WIDTH: usize = 7;

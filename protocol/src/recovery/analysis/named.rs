@@ -5,7 +5,7 @@ use serde::Serialize;
 use super::{Advice, Analysis, Change, Cost, Crash, RollbackDepth};
 use crate::image::{Image, RoleId};
 
-/// What crashes of a protocol cost.
+/// The cost of crashes in one protocol.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct NamedAnalysis {
     /// Name of the protocol.
@@ -39,7 +39,7 @@ pub struct NamedAdvice {
     pub with_other_roles: bool,
 }
 
-/// What crashes cost on average.
+/// The average cost of a crash.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct NamedCost {
     /// Work that is done again.
@@ -76,7 +76,7 @@ pub struct NamedCrash {
     pub restarts: Vec<NamedEffect>,
 }
 
-/// What crashes of one role do to another one, or to itself.
+/// The effect of one role's crashes on another role, or on itself.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct NamedEffect {
     /// The role that is restarted.

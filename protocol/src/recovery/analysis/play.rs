@@ -44,7 +44,7 @@ struct SimulatedRole {
     checkpoints: BTreeSet<u64>,
     /// The last border at which the role decided whether to checkpoint.
     decided: u64,
-    /// How many events it had done at the last border.
+    /// The role's position at its last border.
     border_at: u64,
 }
 
@@ -89,7 +89,7 @@ impl<'a> Simulation<'a> {
         self.rng.one_of(if leaves { &on } else { &round }).copied()
     }
 
-    /// The work that `events` events of a role count as.
+    /// The work that `events` events of a role represent: microseconds if durations are known, otherwise events.
     pub(super) fn work(&self, role: RoleId, events: u64) -> u64 {
         let event = self.deployment.event_us.as_ref().and_then(|event_us| event_us.get(role.index()));
         events * event.copied().unwrap_or(1)

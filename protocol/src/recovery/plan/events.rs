@@ -1,12 +1,11 @@
-//! Written events, `peer!label` and `peer?label`, as a path of the role's machine.
+//! Parses events written as `peer!label` and `peer?label` into a path of the role's machine.
 
 use crate::history::{Base, History};
 use crate::image::{Direction, Edge, Image, RoleId, State};
 use crate::recovery::plan::PlanError;
 use crate::recovery::plan::forgotten::beginning;
 
-/// Reads the events of one role, which come after `forgotten` others; each must be possible in the state that those before it
-/// reach.
+/// Reads the events of one role, which follow `forgotten` omitted ones. Each must be possible in the state that its predecessors reach.
 pub(super) fn read_history(
     image: &Image,
     role: RoleId,

@@ -1,4 +1,4 @@
-//! Whether the histories of a run can have happened together.
+//! Checks that the histories of a run are consistent with a single execution.
 
 use std::collections::{BTreeMap, VecDeque};
 

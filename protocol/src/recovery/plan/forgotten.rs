@@ -1,18 +1,18 @@
 //! Infers the state in which a history begins when its first events are omitted.
 //!
-//! The input does not give it, so it is a state that exactly that many events can reach, and from which the known
-//! events are possible. If there are several, what follows is the same from each.
+//! The input does not give the state, so this picks one that exactly that many events can reach, and from which the
+//! known events are possible. If several qualify, they all give the same result.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::image::{Image, Machine, StateId};
 use crate::recovery::plan::events::{edge, parts};
 
-/// The most states visited to find those that an exact number of events reaches. Beyond it, all reachable states count.
+/// Maximum number of states visited to find those that an exact number of events reaches. Beyond it, all reachable states qualify.
 const MAX_VISITS: usize = 1_000_000;
 
-/// A state after `forgotten` events from which as many as possible of `events` can happen; a border before others.
-/// `None` if the machine cannot perform that many events.
+/// The state after `forgotten` events that allows the longest prefix of `events`, preferring a border. `None` if the
+/// machine cannot perform that many events.
 pub(super) fn beginning(image: &Image, machine: &Machine, forgotten: u64, events: &[String]) -> Option<StateId> {
     let starts = reached(machine, forgotten);
     let first =

@@ -54,7 +54,7 @@ impl SendGraph {
                 reached.extend((0..granularities.len()).filter(|&peer| self.sends[peer].contains(&next)));
             }
             for peer in reached {
-                // A peer that is no role of the protocol cannot be moved.
+                // Ignore a peer that is not a role of the protocol.
                 if moved.get(peer) == Some(&false) {
                     moved[peer] = true;
                     open.push(peer);

@@ -12,7 +12,7 @@ use crate::recovery::table::rows::{RecoveryTable, Row};
 
 /// A table with names in place of numbers, as `-o json` prints it.
 ///
-/// Two states of a role can have the same name; their rows are then one, which holds for both.
+/// Two states of a role can have the same name; their rows are then merged into one that holds for both.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NamedTable {
     /// Name of the protocol.
@@ -26,7 +26,7 @@ pub struct NamedTable {
     pub borders: Vec<(String, Vec<String>)>,
 }
 
-/// What a `worker` failure of `role` in `state` can do.
+/// The worst-case effect of a `worker` failure of `role` in `state`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct NamedRow {
     /// The role that fails.
@@ -109,7 +109,7 @@ fn row_text(row: &NamedRow) -> String {
     format!("failure of {} at {}   →   {}{untouched}\n", row.role, row.state, resumes.join(", "))
 }
 
-/// Whether the failures of two members of a family roll back as many roles of each family, and as far.
+/// Whether the failures of two members of a family roll back the same number of roles in each family, to the same depth.
 fn are_alike((one, other): (&NamedRow, &NamedRow)) -> bool {
     fn effects(row: &NamedRow) -> Vec<(&str, Option<&String>)> {
         let back = |role: &String| row.back_to.iter().find(|(name, _)| name == role).map(|(_, back)| back);
@@ -126,7 +126,7 @@ fn border_names(image: &Image, role: RoleId) -> Vec<String> {
     states.filter(|state| seen.insert(&state.name)).map(|state| state.name.clone()).collect()
 }
 
-/// The rows of one role, those of states with the same name united, in the order of the states.
+/// The rows of one role in state order, with the rows of equally named states merged.
 fn named_rows(image: &Image, role: RoleId, rows: &[Row]) -> Vec<NamedRow> {
     let mut names: Vec<&str> = Vec::new();
     let mut united: BTreeMap<&str, Vec<BTreeSet<StateId>>> = BTreeMap::new();

@@ -1,4 +1,4 @@
-//! A recovery table, and what it is computed for.
+//! The recovery table's types, and the policy for which a table is computed.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::image::{RoleId, StateId};
 use crate::recovery::policy::{Mode, Retention};
 
-/// For each role and each state of its machine, what a `worker` failure there can do to each role at worst.
+/// For each role and each state of its machine, the worst-case effect of a `worker` failure there on every role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RecoveryTable {
     /// `rows[role][state]`. A role whose rows would be too large has none, and its failure may affect every role.
@@ -17,12 +17,12 @@ pub struct RecoveryTable {
 /// One row of the table.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Row {
-    /// One per role: empty for untouched, else the states in which it may have to resume.
+    /// For each role, the states in which it may have to resume; empty if it is unaffected.
     pub roles: Vec<BTreeSet<StateId>>,
 }
 
 impl Row {
-    /// Its share of [`MAX_ENTRIES`](crate::recovery::table::MAX_ENTRIES).
+    /// The number of entries that the row counts towards [`MAX_ENTRIES`](crate::recovery::table::MAX_ENTRIES).
     pub(super) fn entries(&self) -> usize {
         self.roles.iter().map(|states| states.len() + 1).sum()
     }
@@ -33,7 +33,7 @@ impl Row {
     }
 }
 
-/// What a table is computed for, besides the protocol.
+/// The deployment settings for which a table is computed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Policy {
     /// How messages are retained.

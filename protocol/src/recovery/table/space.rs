@@ -14,7 +14,7 @@ use crate::recovery::table::rows::Policy;
 /// Set in a role's word of a configuration once it has performed an event, if its state alone does not show that.
 const STARTED: u32 = 1 << 31;
 
-/// The most words in all configurations of a group, not counting the contents of channels.
+/// Maximum total number of words in all configurations of a group, not counting the contents of channels.
 const MAX_WORDS: usize = 1 << 20;
 
 /// An edge of one role's machine.

@@ -1,13 +1,13 @@
-//! What a failure undoes, found by running a configuration's possible pasts backwards.
+//! Computes the rollback that a failure causes, by searching backwards through the histories that can lead to a configuration.
 //!
-//! A node is a configuration, the roles that have failed or been moved back so far, and *claims*: "the last event of
-//! this role was that send, and it has been received". An obligation says which role must go back next; each event that
-//! may have been its last gives one successor. Every walk from a configuration with a failed role to a node without
-//! obligations is the recovery of one real run, so together they give exactly the lines of all runs. The order of the
-//! obligations is fixed, for a line does not depend on it.
+//! A node consists of a configuration, the roles that have failed or rolled back so far, and *claims*: assumptions that
+//! a role's last event was a certain send, whose message has been received. An obligation names the role that must roll
+//! back next; each event that may have been its last gives one successor. Every path from a configuration with a failed
+//! role to a node without obligations is the recovery of one real run, so together the paths give exactly the recovery
+//! lines of all runs. Obligations are handled in a fixed order, because the line does not depend on it.
 //!
-//! Where stored checkpoints decide, the row must hold for every set of them: a role may then stop wherever nothing
-//! forces it further, or roll back further.
+//! If the line depends on stored checkpoints, the row must hold for every set of them: a role may then stop wherever no
+//! obligation remains, or roll back further.
 
 use std::collections::{BTreeSet, HashMap};
 
@@ -19,7 +19,7 @@ use crate::recovery::table::space::Space;
 pub(super) enum Granularity {
     /// Every position is a recovery point.
     Fine,
-    /// Some positions are: which ones depends on what was saved.
+    /// Only checkpointed positions are recovery points.
     Saved,
     /// Only the start.
     Start,
@@ -28,19 +28,19 @@ pub(super) enum Granularity {
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Node {
     configuration: usize,
-    /// Failed or moved, one bit for each role of the group.
+    /// The roles that have failed or rolled back, one bit for each role of the group.
     moved: u64,
     /// The claims as (role, step), sorted by role.
     claims: Vec<(usize, usize)>,
 }
 
-/// What must happen at a node.
+/// The next rollback step that a node requires.
 enum Obligation {
     /// This role must undo its last event.
     Undo(usize),
     /// This role must undo this step, which it has claimed.
     Unsend(usize, usize),
-    /// Claims contradict each other: no run has this past.
+    /// The claims contradict each other, so no run has this history.
     Impossible,
     /// Nothing: the node is a possible result.
     Done,
@@ -54,7 +54,7 @@ pub(super) struct Undo<'s> {
     volatile: bool,
     numbers: HashMap<Node, usize>,
     nodes: Vec<Node>,
-    /// By node, once it has been visited: whether nothing is left to undo there, and what can follow.
+    /// By node, once it has been visited: whether it has no obligation left, and its successors.
     outcomes: Vec<Option<(bool, Vec<usize>)>>,
     /// By node, the number of the last row that visited it.
     visited: Vec<usize>,
@@ -78,7 +78,7 @@ impl<'s> Undo<'s> {
         }
     }
 
-    /// The row for a failure of `role` in `state`; `None` if it takes more than what is left of `budget` to find it.
+    /// The row for a failure of `role` in `state`; `None` if the search exhausts `budget`.
     pub(super) fn row(&mut self, role: usize, state: StateId, budget: &mut usize) -> Option<ResumeStates> {
         self.rows += 1;
         let mut resumes = vec![BTreeSet::new(); self.granularities.len()];
@@ -188,7 +188,8 @@ impl<'s> Undo<'s> {
         Obligation::Impossible
     }
 
-    /// Each event that may have been the role's last: undone, or claimed where its message has been received.
+    /// Adds a successor for each event that may have been the role's last. The event is undone or, if it is a send
+    /// whose message has been received, claimed.
     fn undo_last(&self, node: &Node, role: usize, found: &mut Vec<Node>) {
         for arrival in &self.space.arrivals[node.configuration] {
             if arrival.role == role {

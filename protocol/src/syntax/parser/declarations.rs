@@ -7,7 +7,7 @@ use crate::diagnostics::{Diagnostic, Span};
 use crate::syntax::ast::{Declaration, External, Import, Module, ParameterKind, Protocol, QName, RoleDeclaration};
 use crate::syntax::lexer::TokenKind;
 
-/// What a file may hold, in this order.
+/// The sections of a file, in their required order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Section {
     Imports,
@@ -191,7 +191,7 @@ impl Parser<'_> {
     }
 
     fn role_declaration(&mut self) -> Parsed<RoleDeclaration> {
-        // Older files of nuscr say `safe`.
+        // Older nuscr files use `safe` for `reliable`.
         let reliable = self.eat_word("reliable").or_else(|| self.eat_word("safe"));
         self.expect_word("role", "before the name of a role")?;
         let public = self.ident("the name of a role")?;
@@ -207,7 +207,7 @@ impl Parser<'_> {
         Ok(RoleDeclaration { name, public, reliable, size, on_demand })
     }
 
-    /// Skips to what may start the next declaration.
+    /// Skips to the next token that can start a declaration.
     fn next_item(&mut self) {
         let mut first = true;
         loop {

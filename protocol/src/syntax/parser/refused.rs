@@ -10,7 +10,7 @@ use crate::syntax::lexer::TokenKind;
 /// How many tokens are looked at to see which construct a statement is.
 const LOOKAHEAD: usize = 64;
 
-/// What has been refused so far.
+/// The unsupported constructs rejected so far.
 #[derive(Default)]
 pub(super) struct Refused {
     features: HashSet<&'static str>,
@@ -18,7 +18,7 @@ pub(super) struct Refused {
     skipped: Vec<Span>,
 }
 
-/// A construct and what to write instead.
+/// An unsupported construct, with a hint on what to write instead.
 #[derive(Clone, Copy)]
 pub(super) struct Feature {
     name: &'static str,
@@ -173,7 +173,7 @@ impl Parser<'_> {
         self.refused.skipped.push(start.to(end));
     }
 
-    /// Removes the lexer's findings inside skipped text; they begin at `first`.
+    /// Removes the lexer's findings inside skipped text. This file's findings begin at index `first`.
     pub(super) fn drop_skipped_findings(&mut self, first: usize) {
         let mut skipped = std::mem::take(&mut self.refused.skipped);
         skipped.sort_unstable();
@@ -254,7 +254,7 @@ impl Parser<'_> {
         Some(format!("write `{message} from {from} to {to};`"))
     }
 
-    /// Refuses what follows the receivers of a message, if anything known does.
+    /// Rejects a known but unsupported construct after the receivers of a message.
     pub(super) fn refused_suffix(&mut self) -> Parsed<()> {
         let span = self.token().span;
         if self.mark_at(0, b'{') {
@@ -269,9 +269,9 @@ impl Parser<'_> {
         }
     }
 
-    /// The construct of another dialect that explains why the grammar has no place for the current token, if there is one.
+    /// The construct of another dialect that the current, unexpected token belongs to, if any.
     ///
-    /// Every syntax error is tried here first, so a construct is named wherever it appears.
+    /// The parser tries this before reporting any syntax error, so such a construct is named wherever it appears.
     pub(super) fn stray_feature(&self) -> Option<Feature> {
         let behind = |back: usize| self.at.checked_sub(back).map_or("", |at| self.text_of(self.tokens[at]));
         let (here, next) = (self.text_of(self.token()), self.text_of(self.peek(1)));

@@ -55,7 +55,7 @@ impl Parser<'_> {
         }
     }
 
-    /// Whether a broken block was left and the next protocol begins.
+    /// Whether the next protocol begins here, which means that the current block was not closed.
     fn declaration_starts(&self) -> bool {
         let header = |ahead| self.word_at(ahead, "protocol") && self.mark_at(ahead + 2, b'(');
         (self.word_at(0, "global") || self.word_at(0, "aux") || self.word_at(0, "explicit"))

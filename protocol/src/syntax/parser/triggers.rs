@@ -1,4 +1,4 @@
-//! What makes the runtime take a branch: `after 24h`, `on failure 3`, `on signal skip`.
+//! Parses the triggers on which the runtime takes a branch: `after 24h`, `on failure 3`, `on signal skip`.
 
 use super::{Parsed, Parser};
 use crate::code::Code;
@@ -53,7 +53,7 @@ impl Trigger {
     /// The units of a duration, largest first, in milliseconds.
     const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
-    /// As it is written in a protocol.
+    /// Formats the trigger as it is written in a protocol.
     pub fn source(&self) -> String {
         match self {
             Trigger::After { ms } => {
