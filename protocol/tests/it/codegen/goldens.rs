@@ -50,7 +50,7 @@ fn every_golden_holds() {
 }
 
 #[test]
-fn the_goldens_of_the_calculator_are_those_of_its_protocol() {
+fn the_calculator_modules_match_their_protocol() {
     let folder = root().join("../examples/calculator");
     for (role, mode) in [("C", Mode::Restart), ("A", Mode::Replay), ("K", Mode::Stateless)] {
         let command = format!("rekindle protocol codegen ../calculator.toml --role {role} --lang rust -d .");
@@ -60,7 +60,7 @@ fn the_goldens_of_the_calculator_are_those_of_its_protocol() {
 
 /// The Python library's tests use this module to play a role.
 #[test]
-fn the_golden_of_the_python_library_is_that_of_its_protocol() {
+fn the_python_library_module_matches_its_protocol() {
     let command = "rekindle protocol codegen ../../../examples/booking-python/booking.scr --role A --lang python -d .";
     let source = root().join("../examples/booking-python/booking.scr");
     check(&source, &root().join("../clients/python/tests"), ("A", Mode::Checkpoint), Language::Python, command);

@@ -15,7 +15,7 @@ use super::code;
 use crate::frontend::soundness::protocol;
 use crate::recovery::random::Rng;
 
-/// A role's code grows with its number of states.
+/// The limit on a role's states, because its generated code grows with their number.
 const STATES: usize = 1_000;
 
 /// Generated files that are checked in one batch, because the tools are slow to start.

@@ -33,7 +33,7 @@ const CONSTRUCTS: [(&str, &str); 14] = [
     ("crash", "crash"),
 ];
 
-/// A source, and the program at its size.
+/// Generates a random protocol: its source, the loaded program and its family sizes.
 pub(crate) fn protocol(rng: &mut Rng) -> (String, Program, BTreeMap<String, u16>) {
     let (text, size) = writer::source(&mut |bound| rng.below(bound));
     let sizes = BTreeMap::from([("W".to_owned(), size)]);
@@ -42,7 +42,7 @@ pub(crate) fn protocol(rng: &mut Rng) -> (String, Program, BTreeMap<String, u16>
 }
 
 #[test]
-fn what_is_accepted_piece_by_piece_survives_exploration() {
+fn compositionally_accepted_protocols_pass_exhaustive_exploration() {
     // By construct: accepted, rejected.
     let counts = RefCell::new([[0; 2]; CONSTRUCTS.len()]);
     let (distinct, configurations, bounded) = (RefCell::new(BTreeSet::new()), Cell::new(0), Cell::new(0));

@@ -537,7 +537,7 @@ fn errors(text: &str) -> Vec<Code> {
 }
 
 #[test]
-fn protocols_of_the_shapes_that_teatrino_shows_are_accepted_or_refused_for_a_reason() {
+fn teatrino_shaped_protocols_get_their_expected_verdicts() {
     let mut wrong = Vec::new();
     for Shape { name, text, verdict } in &SHAPES {
         let (expected, why) = match verdict {

@@ -43,7 +43,7 @@ fn strict_mode_makes_name_warnings_errors_and_leaves_other_warnings() {
 }
 
 #[test]
-fn a_note_is_not_denied() {
+fn deny_warnings_does_not_turn_notes_into_errors() {
     let text = "global protocol P(role A, role B) { x() from A to B; @\"x\" @\"y\" }";
     let report = said(Dialect::Strict, "p.scr", text).deny_warnings();
     assert_eq!(codes(&report), [(Severity::Note, Code::AnnotationIgnored)], "{report}");
@@ -81,7 +81,7 @@ fn misdelivered_messages_are_the_only_finding_unless_strict() {
 }
 
 #[test]
-fn roles_are_called_from_outside_by_their_public_names() {
+fn roles_are_exposed_under_their_public_names() {
     let text =
         "global protocol P(role Customer as C, role Shop') { pay() from C to Shop'; do Q(Shop' as Two, C as One); }
         aux global protocol Q(role One, role Two as T) { x() from T to One; }";
@@ -115,7 +115,7 @@ fn only_complete(code: Code, text: &str) {
 }
 
 #[test]
-fn the_complete_check_is_asked_where_a_role_is_not_told_or_told_by_several() {
+fn the_complete_check_runs_if_no_peer_or_several_peers_announce_a_choice() {
     only_complete(
         Code::NotEnabled,
         "global protocol P(role A, role B, role S) {
@@ -139,7 +139,7 @@ fn the_complete_check_is_asked_where_a_role_is_not_told_or_told_by_several() {
 }
 
 #[test]
-fn where_crashes_are_handled_the_merged_machines_decide() {
+fn protocols_with_crashes_are_checked_on_the_merged_machines() {
     let text = "global protocol P(role A, reliable role B) {
         choice at A { m() from A to B; choice at A { x() from A to B; } or { crash from A to B; } }
         or { m() from A to B; choice at A { y() from A to B; } or { crash from A to B; } }
@@ -154,7 +154,7 @@ fn where_crashes_are_handled_the_merged_machines_decide() {
 }
 
 #[test]
-fn the_complete_check_refuses_what_a_role_cannot_know_and_unreachable_text() {
+fn the_complete_check_rejects_uninformed_roles_and_unreachable_statements() {
     let refused = |code: Code, text: &str| {
         let report = load(text).unwrap().check(CheckOptions { complete: true, fair: true });
         assert!(report.diagnostics.iter().any(|finding| finding.code == code), "{text}\n{report}");
@@ -173,7 +173,7 @@ fn the_complete_check_refuses_what_a_role_cannot_know_and_unreachable_text() {
 
 /// A message from one role may overtake an earlier one from another role, whatever lies between them.
 #[test]
-fn a_branch_that_ends_before_earlier_messages_have_come_is_refused() {
+fn a_branch_whose_end_can_overtake_earlier_messages_is_rejected() {
     let with = |rest: &str| {
         let text = format!(
             "global protocol P(role A, role B, role C) {{ rec X {{ m() from A to C; x() from A to C;

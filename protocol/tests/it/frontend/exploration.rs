@@ -24,7 +24,7 @@ pub(super) enum Orders {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Channel<'a> {
     labels: Vec<&'a str>,
-    /// How many of the next messages came too late for a quorum.
+    /// The number of upcoming messages to discard, because their quorum has already completed.
     discards: usize,
 }
 
@@ -70,7 +70,7 @@ pub(super) fn search(network: &Network, orders: Orders) -> Result<usize, String>
     Ok(next)
 }
 
-/// What a role, or one of its lanes, can do in a configuration.
+/// The transitions of a role, or of one of its lanes, in a configuration.
 struct Options<'a> {
     id: RoleId,
     enabled: Vec<Transition<'a>>,

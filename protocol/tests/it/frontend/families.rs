@@ -1,4 +1,4 @@
-//! Families, runtime-taken branches and on-demand roles: what they compile to.
+//! Compilation of families, runtime-taken branches and on-demand roles.
 
 use std::collections::BTreeMap;
 
@@ -92,7 +92,7 @@ fn a_thousand_members_take_a_constant_number_of_nodes_each() {
 
 #[test]
 fn a_foreach_over_a_thousand_members_is_checked_with_three() {
-    // At full size, the search over the members' choices meets its bound.
+    // At full size, the search over the members' choices would exceed its bound.
     let text = "protocol P(role A, role W[N]) { foreach i in W {
         ask() from A to W[i]; choice at W[i] { yes() from W[i] to A; } or { no() from W[i] to A; } } }";
     assert_eq!(role(&network(text, &[("W", 1_000)]), "A").nodes.len(), 2_001);
@@ -171,7 +171,7 @@ fn a_gather_that_could_be_entered_by_mistake_is_taken_in_order() {
 }
 
 #[test]
-fn sizes_come_by_family_or_by_parameter() {
+fn sizes_are_given_by_family_or_parameter_name() {
     let text =
         "protocol P(role A[N], role B[N], role C[2]) { par i in A { m() from A[i] to B[i]; } n() from C[1] to C[2]; }";
     for given in [&[("A", 4)][..], &[("N", 4)], &[("A", 4), ("B", 4), ("C", 2)]] {
@@ -208,7 +208,7 @@ fn the_new_keywords_are_still_names() {
 }
 
 #[test]
-fn an_image_has_the_members_in_order_and_refuses_what_only_apps_run() {
+fn an_image_orders_members_and_rejects_app_only_features() {
     let image = |text: &str, size| load(text).unwrap().with_sizes(sizes(&[size])).compile(None);
     assert_eq!(image(TRAIN, ("trainer", 2)).unwrap().roles, ["ps", "trainer[1]", "trainer[2]"]);
     let lanes = "protocol P(role A, role W[N]) { par i in W { a() from A to W[i]; b() from W[i] to A; } }";

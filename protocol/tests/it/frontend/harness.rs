@@ -68,7 +68,7 @@ pub(crate) fn pipeline(text: &str) -> Report {
     if fair.diagnostics.is_empty() {
         program.protocols().filter(|protocol| !protocol.aux).for_each(|protocol| compiled(&program, &protocol));
     } else {
-        // The complete check accepts more; what it accepts compiles.
+        // The complete check accepts more protocols, and each of them must compile.
         let complete = program.verdict(CheckOptions { fair: true, complete: true });
         look_at(&complete.report);
         for protocol in program.protocols() {

@@ -30,7 +30,7 @@ fn interactions_are_numbered_in_the_order_of_the_text() {
 }
 
 #[test]
-fn each_receiver_of_a_message_counts() {
+fn each_receiver_of_a_message_gets_its_own_interaction_number() {
     let text = "global protocol P(role A, role B, role C) { x() from A to B, C; y() from C to A; }";
     check(text, "A", "1: B!x>1\n2: C!x>2\n3: C?y>3\nend: ");
     check(text, "C", "2: A?x>1\n3: A!y>2\nend: ");
@@ -64,7 +64,7 @@ fn branches_that_begin_alike_are_merged() {
 }
 
 #[test]
-fn states_that_behave_alike_are_one_and_carry_both_numbers() {
+fn equivalent_states_are_merged_and_keep_both_numbers() {
     let text = "global protocol P(role A, role B) {
         choice at A { a() from A to B; x() from A to B; } or { b() from A to B; x() from A to B; }
     }";
@@ -125,7 +125,7 @@ fn a_role_with_no_part_in_a_loop_skips_it() {
 }
 
 #[test]
-fn what_the_runtime_cannot_execute_is_refused_by_name() {
+fn features_that_the_runtime_cannot_execute_are_rejected_by_name() {
     let cases = [
         ("explicit global protocol P(role A, role B) { connect A to B; x() from A to B; }", "explicit connections"),
         (

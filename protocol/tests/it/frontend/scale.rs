@@ -126,7 +126,7 @@ fn endless_imports_are_refused() {
 }
 
 #[test]
-fn what_is_too_large_is_refused_once() {
+fn an_oversized_protocol_is_reported_once() {
     let text = format!("{} global protocol P(role A, role B) {{ do Q0(A, B); }}", doubling("aux"));
     let report = load(&text).unwrap().check(CheckOptions::default());
     let messages: Vec<&str> = report.diagnostics.iter().map(|finding| finding.message.as_str()).collect();
@@ -134,7 +134,7 @@ fn what_is_too_large_is_refused_once() {
 }
 
 #[test]
-fn all_calls_of_a_file_have_one_bound() {
+fn all_calls_of_a_file_share_one_inlining_budget() {
     let report = load(&doubling("")).unwrap().check(CheckOptions::default());
     let last = &report.diagnostics.last().unwrap().message;
     assert_eq!(last, "the calls of this file take more than 4000000 steps to inline");

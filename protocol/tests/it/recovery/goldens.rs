@@ -51,7 +51,7 @@ fn is_recorded(file: &str, said: &str) {
 }
 
 #[test]
-fn the_example_of_the_paper_costs_what_a_reader_expects() {
+fn the_analysis_of_the_talk_example_matches_its_golden() {
     let image = compiled(TALK);
     says("talk", &image, &uniform(&image, Mode::Stateless, Retention::Volatile));
 }
@@ -64,7 +64,7 @@ fn the_crawler_analysis_matches_its_golden() {
 
 /// Costs in time, where a fetcher's events take a hundred times as long as others.
 #[test]
-fn what_takes_longer_weighs_more() {
+fn costs_are_weighted_by_event_duration() {
     let image = compiled(CRAWLER);
     let event_us = image.roles.iter().map(|name| if name.starts_with('F') { 100_000 } else { 1_000 }).collect();
     says("crawler_timed", &image, &Deployment { event_us: Some(event_us), ..crawler(&image) });

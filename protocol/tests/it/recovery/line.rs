@@ -70,7 +70,7 @@ fn random_case(rng: &mut Rng, image: &Image) -> Case {
     case
 }
 
-/// Adds what only repeated recoveries produce: lost messages, and positions that no surviving record proves.
+/// Adds conditions that only repeated recoveries produce: lost messages, and positions that no surviving record proves.
 fn disturb(rng: &mut Rng, case: &mut Case) {
     let roles = case.players.len();
     for role in 0..roles {

@@ -1,7 +1,7 @@
 //! An oracle that computes the recovery line from its definition, by examining every cut.
 //!
-//! Written from `docs/internals/recovery.md` alone, and counting wherever the definition counts. It shares only the
-//! names of modes, retentions and kinds with the crate.
+//! Written from `docs/internals/recovery.md` alone; it counts events literally, as the definition does. It shares only
+//! the names of modes, retentions and kinds with the crate.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +15,7 @@ pub(crate) struct Player {
     pub(crate) done: Vec<Done>,
     pub(crate) mode: Mode,
     pub(crate) checkpoints: BTreeSet<usize>,
-    /// Borders at which it has no state that matters.
+    /// The positions of the borders at which the role is stateless.
     pub(crate) fresh: BTreeSet<usize>,
     pub(crate) failed: Option<FailureKind>,
     /// By peer: messages to it up to this index are gone from this role's store.
@@ -54,7 +54,7 @@ impl Case {
         self.players[role].failed.is_some_and(|kind| kinds.contains(&kind))
     }
 
-    /// Whether message `i` of `p→q` is still where the retention keeps it.
+    /// Whether message `i` of `p→q` is still stored under this retention.
     fn kept(&self, p: usize, q: usize, i: usize) -> bool {
         let (sender, receiver) = (&self.players[p], &self.players[q]);
         let memory = [FailureKind::Supervisor, FailureKind::Host];
@@ -139,7 +139,7 @@ impl Case {
         cuts
     }
 
-    /// The greatest cut of what survives the loss of every host, with nothing in transit.
+    /// The stable line: the greatest cut of recovery points that survive the loss of every host, with nothing in transit.
     pub(crate) fn stable(&self) -> Vec<usize> {
         let mut cuts = self.cuts(|role, k| self.is_stable_point(role, k));
         cuts.retain(|cut| {

@@ -71,7 +71,7 @@ fn rounds() -> Image {
 }
 
 #[test]
-fn what_lies_below_the_stable_line_can_be_left_out() {
+fn events_below_the_stable_line_can_be_omitted() {
     let ask = |histories: &str, forgotten: &str| {
         let text = format!(
             r#"{{ "protocol": "r.scr", "name": "Rounds", "roles": {{ "A": {{ "recovery": "checkpoint", "checkpoints": [4] }},
@@ -126,7 +126,7 @@ fn malformed_input_names_line_and_column() {
 }
 
 #[test]
-fn an_array_is_no_object() {
+fn an_array_is_rejected_where_an_object_is_expected() {
     let refused = |answer: String, expected: &str, place: &str| {
         assert_eq!(answer, format!("run: invalid type: an array, expected {expected} at {place}"));
     };
@@ -203,7 +203,7 @@ fn events_must_follow_the_machine() {
 }
 
 #[test]
-fn histories_must_happen_together() {
+fn histories_must_be_consistent_with_each_other() {
     assert_eq!(
         with(r#""B": ["A?l1", "A!l2"]"#, r#""B": ["A?l1"]"#),
         "histories.A, event 2: `B?l2` cannot happen; B never sends message 1 to A"

@@ -105,14 +105,14 @@ fn a_failed_role_restarts_even_without_a_rollback() {
 }
 
 #[test]
-fn restart_goes_back_to_the_start_only() {
+fn restart_mode_always_rolls_back_to_the_start() {
     let scene = two_messages(Retained, [2, 1]).mode(0, Restart, &[1]).failed(0, Worker);
     assert_eq!(scene.positions()[0], 0);
     assert_eq!(scene.sentence(0), "A back to 0 (state 1): it failed (worker), and can only start over");
 }
 
 #[test]
-fn checkpoint_goes_back_to_the_latest_checkpoint() {
+fn checkpoint_mode_rolls_back_to_the_latest_checkpoint() {
     let scene = two_messages(Retained, [2, 1]).mode(0, Checkpoint, &[1]).failed(0, Worker);
     assert_eq!(scene.positions(), [1, 1]);
     let scene = two_messages(Retained, [2, 1]).mode(0, Checkpoint, &[]).failed(0, Worker);
@@ -181,13 +181,13 @@ fn a_mailbox_is_lost_with_its_worker() {
 }
 
 #[test]
-fn what_a_failed_role_had_received_is_not_in_its_mailbox() {
+fn messages_that_a_failed_role_had_received_are_not_in_its_mailbox() {
     assert_eq!(two_messages(Volatile, [1, 1]).failed(1, Worker).positions(), [1, 1]);
     assert_eq!(two_messages(Volatile, [2, 1]).failed(1, Worker).positions(), [1, 1]);
 }
 
 #[test]
-fn a_mailbox_is_lost_too_when_its_role_is_moved_back() {
+fn a_mailbox_is_also_lost_when_its_role_rolls_back() {
     // C's message is waiting at B. A restarts, so B rolls back to before A's message and loses its mailbox.
     let two = [("A", "B"), ("C", "B")];
     let scene = Scene::new(&["A", "B", "C"], &two, Volatile, &[1, 1, 1]).mode(0, Restart, &[]).failed(0, Worker);
@@ -199,7 +199,7 @@ fn a_mailbox_is_lost_too_when_its_role_is_moved_back() {
 }
 
 #[test]
-fn what_must_be_received_again_under_volatile_must_be_sent_again() {
+fn under_volatile_an_undone_receive_forces_a_resend() {
     let messages = [("C", "B"), ("A", "B")];
     let scene = Scene::new(&["A", "B", "C"], &messages, Volatile, &[1, 2, 1]).mode(1, Restart, &[]).failed(1, Worker);
     assert_eq!(scene.positions(), [0, 0, 0]);
@@ -210,7 +210,7 @@ fn what_must_be_received_again_under_volatile_must_be_sent_again() {
 }
 
 #[test]
-fn a_mailbox_of_an_untouched_role_keeps_its_messages() {
+fn the_mailbox_of_an_unaffected_role_keeps_its_messages() {
     let messages = [("A", "B"), ("C", "A")];
     let scene = Scene::new(&["A", "B", "C"], &messages, Volatile, &[1, 0, 1]).failed(2, Worker);
     assert_eq!(scene.positions(), [1, 0, 1]);
@@ -232,12 +232,12 @@ fn retained_messages_outlive_the_worker_but_not_its_agent() {
 }
 
 #[test]
-fn retained_messages_are_delivered_again_to_a_role_that_goes_back() {
+fn retained_messages_are_redelivered_after_a_rollback() {
     assert_eq!(two_messages(Retained, [2, 2]).mode(1, Restart, &[]).failed(1, Worker).positions(), [2, 0]);
 }
 
 #[test]
-fn durable_messages_outlive_all_but_both_disks() {
+fn durable_messages_survive_unless_both_disks_are_lost() {
     let scene = |kind| two_messages(Durable, [2, 0]).failed(1, kind);
     assert_eq!(scene(Supervisor).positions(), [2, 0]);
     assert_eq!(scene(Host).positions(), [2, 0]);
@@ -265,14 +265,14 @@ fn several_failures_are_one_recovery() {
 }
 
 #[test]
-fn a_position_that_nothing_proves_leaves_orphans() {
+fn sends_without_a_surviving_record_leave_orphans() {
     // A had sent twice, but after the loss of its agent only one send can be proved.
     let scene = two_messages(Retained, [1, 2]).failed(0, Supervisor);
     assert_eq!(scene.positions(), [1, 1]);
 }
 
 #[test]
-fn roles_outside_the_row_are_neither_asked_nor_moved() {
+fn roles_outside_the_row_are_neither_queried_nor_rolled_back() {
     let mut scene = two_messages(Volatile, [1, 1]).failed(1, Worker);
     scene.roles[0] = None;
     let line = scene.line();

@@ -99,7 +99,7 @@ fn json_names_roles_and_states() {
 }
 
 #[test]
-fn kept_messages_leave_a_failed_role_alone() {
+fn with_retained_messages_only_the_failed_role_is_affected() {
     let image = talk();
     for (mode, retention) in [
         (Mode::Stateless, Retention::Retained),
@@ -160,7 +160,7 @@ fn united(table: &RecoveryTable, world: &World<'_>, failed: &BTreeSet<usize>) ->
 }
 
 #[test]
-fn no_line_leaves_its_row() {
+fn every_recovery_line_is_covered_by_its_table_row() {
     for_seeds(4_000, |seed| {
         let mut rng = Rng::new(seed);
         let shape = Shape::random(&mut rng);
@@ -193,7 +193,7 @@ fn no_line_leaves_its_row() {
     });
 }
 
-/// Asking only the roles that the row names gives the same line.
+/// Checks that querying only the roles in the row gives the same line as querying all.
 fn check_asking_fewer(image: &Image, case: &Case, row: &[BTreeSet<StateId>]) {
     let all = recovery_line(&run_of(image, case)).expect("a run of the protocol");
     let mut run = run_of(image, case);
@@ -215,7 +215,7 @@ fn check_asking_fewer(image: &Image, case: &Case, row: &[BTreeSet<StateId>]) {
 }
 
 #[test]
-fn several_failures_of_workers_meet_at_the_minimum_of_their_lines() {
+fn the_line_of_several_worker_failures_is_the_minimum_of_their_lines() {
     for_seeds(4_000, |seed| {
         let mut rng = Rng::new(seed);
         let shape = Shape::random(&mut rng);
@@ -241,7 +241,7 @@ fn several_failures_of_workers_meet_at_the_minimum_of_their_lines() {
     });
 }
 
-/// Every run of a protocol without loops, by what each role has done; `None` if there are too many.
+/// Every run of a protocol without loops, one per distinct set of histories; `None` if there are too many.
 fn all_runs(image: &Image) -> Option<Vec<World<'_>>> {
     let key = |world: &World<'_>| -> Vec<Vec<u16>> {
         world.done.iter().map(|done| done.iter().map(|event| event.edge).collect()).collect()

@@ -1,5 +1,5 @@
-//! Random protocols with families, lanes, pools, quorums, triggers, crashes and on-demand roles. Few labels make branches that are
-//! easy to confuse, so many of the protocols are invalid. The tests of `rekindle-apps` include this file too.
+//! Random protocols with families, lanes, pools, quorums, triggers, crashes and on-demand roles. The set of labels is small, so branches
+//! are often ambiguous and many protocols are invalid. The tests of `rekindle-apps` include this file too.
 
 /// A source, and the size of its family `W`. `below` returns a random number below its argument.
 pub(crate) fn source(below: &mut dyn FnMut(usize) -> usize) -> (String, u16) {
@@ -122,7 +122,7 @@ impl Writer<'_> {
                 informed.push(third);
             }
             let rest = match continues {
-                // The round of a pool: the member answers, or the runtime does.
+                // One round of a pool: either the member replies, or the runtime replies on its behalf.
                 Continues::First(target) if number == 0 && self.chance(35) => {
                     self.choice(0, told, Continues::Both(target))
                 }
