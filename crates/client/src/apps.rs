@@ -1,4 +1,4 @@
-//! Applications, as the CLI and the HTTP API share them.
+//! Application support that the CLI and the HTTP API share.
 //!
 //! * [`target`], [`describe`], [`python`], [`app_file`], [`bundle`]: from an app file to a revision.
 //! * [`payload`], [`views`], [`timeline`]: values and sessions as JSON.
@@ -18,7 +18,7 @@ pub mod views;
 
 use std::time::Duration;
 
-/// An id that no other session has, even among billions.
+/// A random 128-bit session id, so collisions are negligible even among billions of sessions.
 pub fn random_id() -> String {
     format!("s-{:032x}", rand::random::<u128>())
 }

@@ -55,10 +55,10 @@ pub struct DeploymentFile {
     /// Runs it as an app of this name.
     #[serde(default)]
     pub(crate) app: Option<String>,
-    /// Without it, the other keys and the protocol decide.
+    /// If unset, the engine is inferred from the other keys and the protocol.
     #[serde(default)]
     pub(crate) engine: Option<Engine>,
-    /// Which global protocol of the module.
+    /// The global protocol to use from the module.
     #[serde(default)]
     pub name: Option<String>,
     /// Directories in which imported modules are looked up, relative to the file.
@@ -73,7 +73,7 @@ pub struct DeploymentFile {
     pub max_restarts: u32,
     #[serde(default = "default_window", with = "duration_text")]
     pub(crate) window: Duration,
-    /// Whether further failures roll back ever more roles before the session pauses.
+    /// Whether repeated failures roll back progressively more roles before the session pauses.
     #[serde(default)]
     pub(crate) widen: bool,
     #[serde(default)]
@@ -85,7 +85,7 @@ pub struct DeploymentFile {
     /// The most checkpoints that a failure may undo for a role.
     #[serde(default)]
     pub(crate) max_rollback: Option<NonZeroU32>,
-    /// The label over whose values its roles are spread; over hosts without it.
+    /// The label across whose values the roles are spread. If unset, they are spread across hosts.
     #[serde(default)]
     pub spread: Option<String>,
     /// The maximum size of a worker's line, and thus of a message.
@@ -140,7 +140,7 @@ pub struct RoleTable {
     /// The maximum number of processes and threads.
     #[serde(default)]
     pub processes: Option<NonZeroU64>,
-    /// Files whose content is the version of the worker.
+    /// Files whose content identifies the worker's version.
     #[serde(default)]
     pub version: Vec<String>,
     /// Processes that are started in advance, for the role's next incarnations.
@@ -418,7 +418,7 @@ impl DeploymentFile {
         })
     }
 
-    /// Expands `~` in every path. Relative paths stay relative to `directory`, that of the file.
+    /// Expands `~` in every path. Relative paths stay relative to `directory`, the directory of the deployment file.
     fn expanded(mut self, directory: &Path) -> Result<Self> {
         let expand = |key: &str, path: &Path| {
             let parsed = parse_path(directory, path).map_err(|error| anyhow!("`{key}`: {error}"))?;

@@ -121,7 +121,7 @@ pub fn report(error: &anyhow::Error, status: Option<u8>, output: &Output) -> Exi
     } else {
         // The message may quote untrusted names, so escape control characters.
         let text = printable::lines(&failure.text(), MAX_ERROR_CHARS);
-        // A diagnostic that a node has rendered brings its own label.
+        // A diagnostic that a node has rendered already starts with `error[…]`.
         let label = output.paint_error(Tone::Bad, "error:");
         print_error(&if text.starts_with("error[") { text } else { format!("{label} {text}") });
     }

@@ -8,10 +8,10 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-/// As in the kernel.
+/// The kernel's limit on the symlinks followed in one path lookup.
 const MAX_LINKS: usize = 40;
 
-/// The absolute directory of a deployment file. If the file is a link, that of its target.
+/// The absolute directory of a deployment file or, if the file is a symlink, of its target.
 pub(crate) fn of(file: &Path) -> Result<PathBuf> {
     let mut path = absolute(file).with_context(|| format!("cannot make the path {} absolute", file.display()))?;
     for _ in 0..MAX_LINKS {

@@ -30,7 +30,7 @@ pub struct Reader {
     generation: u64,
     /// The role to read; empty for all.
     role: String,
-    /// Number of the last one that was read, by role.
+    /// The number of the last output read, by role.
     positions: BTreeMap<String, u64>,
     /// The session has ended.
     pub over: bool,

@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use rekindle_protocol::diagnostics::{Colour, Located, Report};
 use rekindle_protocol::program::{Dialect, Program, load_as};
 
-/// A larger module could not be registered either.
+/// Size limit for a module file. The cluster would refuse to register a larger one anyway.
 const MAX_MODULE_BYTES: u64 = 16 << 20;
 
 /// Reads a module and all that it imports.
@@ -43,12 +43,12 @@ pub fn module(path: &str) -> std::io::Result<String> {
     rekindle_files::read_document(Path::new(path), MAX_MODULE_BYTES)
 }
 
-/// The path as text, as it crosses the wire.
+/// The path as a string. Paths are sent over the wire, so they must be UTF-8.
 fn utf8(path: &Path) -> Result<String> {
     path.to_str().map(str::to_owned).with_context(|| format!("the path {} is not UTF-8", path.display()))
 }
 
-/// What is wrong with a protocol, as an error that shows every finding.
+/// The error for an invalid protocol. It displays every diagnostic.
 #[derive(Debug)]
 pub struct InvalidProtocol(Report);
 

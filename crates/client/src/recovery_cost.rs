@@ -1,11 +1,11 @@
-//! What a recovery cost, and what it would have cost to restart by a fixed rule instead.
+//! Compares the cost of a recovery with the cost of fixed restart strategies.
 //!
 //! Work is the time that roles had spent on the events that they redo, including waits. It is estimated as those
 //! events' share of the role's events, times the age of the session.
 //!
-//! The baseline is to restart all roles from their last common checkpoint, the stable line. A recovery does not record
-//! that line, so its cost is estimated from below: it is no later than where this recovery restarted roles, nor than
-//! the stable line now.
+//! The baseline is to restart all roles from their last common checkpoint, the stable line. A recovery does not record that line, so the
+//! baseline's cost is a lower bound: the line is no later than the positions at which this recovery restarted roles, and no later than the
+//! current stable line.
 
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
@@ -17,7 +17,7 @@ use crate::terminal::output::columns;
 const THIS_STRATEGY: &str = "this";
 const RESTART_ALL: &str = "restart-all";
 
-/// What one way to recover costs.
+/// The cost of one recovery strategy.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Cost {
     /// The strategy's name; `this` for the actual recovery.
@@ -30,7 +30,7 @@ pub struct Cost {
     may_wait_for_ever: bool,
 }
 
-/// This recovery, the baseline, and each fixed rule; empty before the decision, or if the session no longer has it.
+/// The costs of this recovery, the baseline and each fixed strategy. Empty if the recovery is undecided or its record was deleted.
 pub fn costs(recovery: &v1::Recovery, session: &v1::Session) -> Vec<Cost> {
     // The launch is a recovery without failed roles.
     let is_decided = !recovery.line.is_empty() && !recovery.failed.is_empty();
@@ -61,7 +61,7 @@ pub fn costs(recovery: &v1::Recovery, session: &v1::Session) -> Vec<Cost> {
         }
     };
     let baseline = restart_all(recovery, session, since_start_ms);
-    // The strategy of that name also resumes from the stable line.
+    // `all-for-one` also resumes from the stable line, so it costs the same as the baseline.
     let all_for_one = Cost { strategy: Strategy::AllForOne.word(), ..baseline.clone() };
     vec![this, baseline, starting_over(Strategy::OneForOne), starting_over(Strategy::RestForOne), all_for_one]
 }
@@ -78,7 +78,7 @@ fn work_since(line: &v1::RoleLine, position: u64, since_start_ms: u64) -> u64 {
 }
 
 fn restart_all(recovery: &v1::Recovery, session: &v1::Session, since_start_ms: u64) -> Cost {
-    // A session that has ended no longer knows its stable line.
+    // The stable line is not kept after a session has ended.
     let phase = session.summary.as_ref().map(v1::SessionSummary::phase);
     let ended =
         matches!(phase, Some(v1::SessionPhase::Completed | v1::SessionPhase::Failed | v1::SessionPhase::Cancelled));
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_recovery_is_compared_with_what_fixed_rules_would_have_done() {
+    fn a_recovery_is_compared_with_fixed_strategies() {
         let failed = vec![v1::FailedRole { role: "B".to_owned(), ..Default::default() }];
         // B had done 10 events and redoes 1; C had done 20 and redoes 5. A and D were not queried.
         let roles = [line("A", None, false, 0), line("B", Some(9), true, 1), line("C", Some(15), true, 5)];

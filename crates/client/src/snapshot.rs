@@ -19,10 +19,10 @@ use self::states::{LargeState, StatesDirectory};
 
 /// The format of a file that has all states in it.
 const INLINE_FORMAT: u32 = 1;
-/// The format of a file whose large states are stored next to it. A release that ignored them must not start without
-/// them.
+/// The format of a file whose large states are stored next to it. The higher number makes older releases reject the file instead of
+/// starting without those states.
 const LARGE_STATES_FORMAT: u32 = 2;
-/// The format of a file with steps. A release that ignored them would repeat their side effects.
+/// The format of a file with steps. Older releases must reject it, because ignoring the steps would repeat their side effects.
 const STEPS_FORMAT: u32 = 3;
 /// Enough for a 64 KiB checkpoint for each of the maximum number of roles, plus a margin.
 const MAX_FILE_BYTES: u64 = 128 << 20;
@@ -63,7 +63,7 @@ struct Step {
     result: Option<Box<RawValue>>,
 }
 
-/// `null` is a state like any other.
+/// Deserializes `null` as `Some`, because it is a valid value and differs from a missing field.
 fn present<'de, D: Deserializer<'de>>(value: D) -> Result<Option<Box<RawValue>>, D::Error> {
     Deserialize::deserialize(value).map(Some)
 }
@@ -225,7 +225,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn steps_are_read_back_and_need_a_release_that_knows_them() {
+    fn steps_round_trip_and_raise_the_format_version() {
         let step = |(key, result): (&str, Option<&str>)| v1::SavedStep {
             key: key.to_owned(),
             result: result.map(str::to_owned),

@@ -1,4 +1,4 @@
-//! From a deployment file to a started session.
+//! Reads a deployment file and starts a session from it.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -65,7 +65,7 @@ pub fn prepare_sized(file: &Path, environment: &[(String, String)], sizes: &BTre
     Ok(prepared)
 }
 
-/// An id that no other session has.
+/// A random session id.
 pub fn random_session() -> String {
     format!("s-{:08x}", rand::random::<u32>())
 }
@@ -80,7 +80,7 @@ impl DeploymentFile {
         Ok(program.with_sizes(sizes))
     }
 
-    /// Reads and compiles it.
+    /// Reads and compiles the protocol that the file names.
     pub fn protocol(&self, folder: &Path, sizes: &BTreeMap<String, u16>) -> Result<(Program, Image)> {
         let program = self.program(folder, sizes)?;
         let image = program.compile(self.name.as_deref()).map_err(protocols::invalid)?;
@@ -89,7 +89,7 @@ impl DeploymentFile {
 }
 
 impl Prepared {
-    /// What the user should know before it runs.
+    /// The warnings to show before the deployment runs.
     pub fn warnings(&self) -> Vec<Warning> {
         if matches!(self.spec.strategy, Strategy::OneForOne | Strategy::RestForOne) {
             // Strategies that ignore the protocol have no stable line, so nothing is garbage-collected.
@@ -131,7 +131,7 @@ impl Prepared {
         Path::new(&self.spec.folder)
     }
 
-    /// Why the cluster would refuse the protocol or the session, if it would.
+    /// Validates the protocol and the session spec locally, with the same checks as the cluster.
     pub fn check(&self) -> Result<()> {
         rekindle_statemachine::protocols::check(&self.image).context("this protocol cannot be run")?;
         let spec = Some(wire_spec(&self.spec, &self.image));
@@ -152,7 +152,7 @@ impl Prepared {
         Ok(())
     }
 
-    /// Changes how roles are run, each by its name.
+    /// Calls `change` with each role's name and spec.
     pub fn change_roles(&mut self, mut change: impl FnMut(&str, &mut RoleSpec)) {
         self.image.roles.iter().zip(&mut self.spec.roles).for_each(|(name, role)| change(name, role));
     }
@@ -206,7 +206,7 @@ fn blocking_note(image: &Image) -> String {
     format!("the protocol has a loop: past {most} events of a role its worker would wait forever")
 }
 
-/// Something about a deployment that its user should know before it runs.
+/// A warning about a deployment, shown before it runs.
 #[derive(Clone, Debug, Serialize)]
 pub struct Warning {
     /// The roles that it concerns.
@@ -268,7 +268,7 @@ fn is_refused(error: &anyhow::Error, because: &str) -> bool {
 pub const REDEPLOY_HINT: &str =
     "a paused session accepts changes to how its workers are run, such as `command`, `env` and limits";
 
-/// Reports that nothing was started, and the state of the session that has the name. Returns whether that is paused.
+/// Reports that nothing was started because the session already exists. Returns whether the existing session is paused.
 pub async fn report_existing(client: &Client, session: &str) -> Result<bool> {
     let summary = client.get_session(session, false).await?.summary.unwrap_or_default();
     let paused = summary.phase() == v1::SessionPhase::Paused;

@@ -35,7 +35,7 @@ pub struct Summary {
     #[serde(skip_serializing_if = "String::is_empty")]
     pub reason: String,
     duration_ms: u64,
-    /// By role.
+    /// The finished roles, by name.
     done: BTreeMap<String, Done>,
     pub recoveries: Vec<RecoverySummary>,
     /// The command that resumes an interrupted or paused session, if there is one.
@@ -71,7 +71,7 @@ pub enum Ending {
     Paused,
 }
 
-/// A paused session that has no further events for this long needs a decision.
+/// A paused session that has no further events for this long is taken to need an operator's decision.
 pub(crate) const PAUSE_SETTLE_TIME: Duration = Duration::from_millis(250);
 /// Padding that replaces the timestamp at the start of a line.
 pub const NO_TIME: &str = "             ";
@@ -119,7 +119,7 @@ pub struct RecoverySummary {
     /// The positions of the queried roles; the others kept running.
     line: BTreeMap<String, u64>,
     restarted: Vec<String>,
-    /// What each restarted role has to do again.
+    /// The work that each restarted role must repeat.
     undone: BTreeMap<String, RolledBack>,
     untouched: Vec<String>,
     reasons: Vec<Reason>,
@@ -206,8 +206,7 @@ pub struct Watcher {
     last_ms: u64,
     /// Why the session waits for an operator, if it does.
     paused: Option<String>,
-    /// Why roles cannot be started. `Some` only where no other host can join to start them; otherwise this is not
-    /// tracked.
+    /// The reason why each role cannot start. Tracked (`Some`) only for an embedded cluster, where no other host can take over a role.
     unstartable: Option<BTreeMap<String, String>>,
 }
 
@@ -288,7 +287,8 @@ impl Watcher {
         })
     }
 
-    /// The summary of a session that waits for an operator, once it has been quiet for a moment.
+    /// Completes with the summary once the session has been paused, or a role has been unable to start, for a short time. Otherwise it
+    /// never completes.
     pub async fn pauses(&mut self) -> Summary {
         let stuck = self.unstartable.iter().flatten().next();
         let (reason, timeout) = match (&self.paused, stuck) {
@@ -504,7 +504,7 @@ enum EventKind {
         role: String,
         why: String,
     },
-    /// The stable line does not rise although the roles make progress.
+    /// The stable line is not advancing although the roles make progress.
     StandsStill {
         because: Vec<String>,
         why: String,

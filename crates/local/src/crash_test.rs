@@ -33,7 +33,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 /// How many crash points are listed for one finding.
 const MAX_LISTED_POINTS: usize = 8;
 
-/// What to test.
+/// The options of a crash test.
 pub struct Options {
     /// The deployment file.
     pub file: PathBuf,
@@ -42,7 +42,7 @@ pub struct Options {
     pub env: Vec<(String, String)>,
     /// The sizes of role families.
     pub sizes: BTreeMap<String, u16>,
-    /// The events after which the worker is killed. Empty: after each.
+    /// The event counts after which the worker is killed. If empty, it is killed after every event.
     pub at: Vec<u64>,
     /// Maximum number of the role's events to run.
     pub events: u64,
@@ -73,7 +73,7 @@ pub async fn run(args: &Options, folder: &Path, interrupts: &mut Interrupts) -> 
     let crash =
         |events: &u64| CrashAt { session: Some(SessionId(session(*events))), role: args.role.clone(), events: *events };
     let crashes = wanted.iter().map(crash).collect();
-    // They say the same each time.
+    // Discard worker logs, which would repeat in every run.
     let then =
         SiteConfig { worker_logs: workers::silence(), crashes, ..SiteConfig::new(folder.join("then"), &args.log) };
     on_site(then, args.timeout, interrupts, async |client| {
@@ -92,12 +92,12 @@ pub async fn run(args: &Options, folder: &Path, interrupts: &mut Interrupts) -> 
     .await
 }
 
-/// The session in which the worker is killed after so many events.
+/// The name of the session in which the worker is killed after `events` events.
 fn session(events: u64) -> String {
     format!("killed-after-{events}")
 }
 
-/// Does something on an installation of its own, which is gone afterwards.
+/// Starts an embedded cluster, runs `work` against it, and stops the cluster.
 async fn on_site<T>(
     config: SiteConfig,
     timeout: Duration,
@@ -122,18 +122,18 @@ async fn on_site<T>(
 #[derive(Debug, Serialize)]
 pub struct Report {
     role: String,
-    /// That it does if nothing happens to it.
+    /// The number of events that the role performs without a crash.
     events: u64,
-    /// How often it was killed.
+    /// The number of times that the worker was killed.
     killed: u64,
-    /// That followed from it.
+    /// The total number of recoveries that those kills caused.
     recoveries: u64,
-    /// What it does not say twice even if nothing happens to it: label and path.
+    /// The fields (label and path) that differ between runs even without a crash.
     unsteady: Vec<String>,
     findings: Vec<Finding>,
 }
 
-/// Something that went otherwise than without a crash.
+/// A deviation from the behaviour without a crash.
 #[derive(Debug, Serialize)]
 struct Finding {
     /// The events after which the worker was killed.
@@ -159,7 +159,7 @@ impl Report {
         }
     }
 
-    /// Only the first thing counts: others may follow from it.
+    /// Records the result of one run. Only its first deviation is reported, because later ones may be consequences of it.
     fn take(&mut self, after: u64, played: &ReplayResult, unsteady: &FieldPaths) {
         self.killed += 1;
         self.recoveries += u64::from(played.recoveries);
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_after_several_events_is_told_once() {
+    fn identical_findings_are_reported_once() {
         let place = |path: &str| Some(("price".to_owned(), path.to_owned()));
         let unsteady = FieldPaths::from([("price".to_owned(), ".time".to_owned())]);
         let mut report = Report::new("B", 4, &unsteady);

@@ -1,4 +1,4 @@
-//! A whole installation on this machine: nodes as child processes, the agent in this process.
+//! An embedded cluster on this machine: the nodes are child processes, and the agent runs in this process.
 
 pub mod crash_test;
 mod nodes;
@@ -22,14 +22,14 @@ use tokio::task::JoinHandle;
 
 pub use self::nodes::LocalNodes;
 
-/// Locked as long as an installation runs.
+/// The file that is locked while an embedded cluster uses the data directory.
 pub const LOCK_FILE: &str = "lock";
 
-/// What to start, and which faults to inject.
+/// The configuration of an embedded cluster, including the faults to inject.
 pub struct SiteConfig {
-    /// Data of nodes and supervisor go below this folder.
+    /// The data directory for the nodes and the agent.
     pub folder: PathBuf,
-    /// Where large checkpoints go; below the folder if nothing is said.
+    /// The URL of the blob store for large checkpoints. Defaults to a directory below `folder`.
     pub blobs: Option<String>,
     /// Log filter of the nodes.
     pub log: String,
@@ -37,7 +37,7 @@ pub struct SiteConfig {
     pub worker_logs: LogSink,
     /// Which workers to kill, and when.
     pub crashes: Vec<CrashAt>,
-    /// Kill the leader in the moment of the first crash.
+    /// Whether to kill the leader when the first worker crash is injected.
     pub kill_leader: bool,
     /// Where the nodes listen, one for each. A data directory keeps the addresses of its first use.
     pub addresses: Vec<String>,
@@ -70,7 +70,7 @@ impl SiteConfig {
     }
 }
 
-/// The running installation.
+/// A running embedded cluster.
 pub struct LocalSite {
     endpoints: Vec<String>,
     secret: Option<ClusterSecret>,
@@ -79,16 +79,16 @@ pub struct LocalSite {
     faults: FaultInjector,
     /// Whether the agent holds its lease.
     attached: watch::Receiver<bool>,
-    /// Held as long as this runs.
+    /// The lock on the data directory, held until this is dropped.
     _lock: File,
 }
 
 /// A fault that was injected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
-    /// A worker was killed after so many events.
+    /// A worker was killed after `events` events.
     Worker { role: String, events: u64 },
-    /// A node was killed that led.
+    /// The leader was killed.
     Leader(NodeId),
 }
 
@@ -104,8 +104,7 @@ impl fmt::Display for Fault {
 }
 
 impl LocalSite {
-    /// Starts everything; nodes elect a leader and the supervisor finds it by themselves. Injected faults are told to
-    /// `told`.
+    /// Starts the nodes and the agent, without waiting for a leader to be elected. Injected faults are reported on `told`.
     pub async fn start(config: SiteConfig, told: mpsc::UnboundedSender<Fault>) -> Result<Self> {
         std::fs::create_dir_all(&config.folder)
             .with_context(|| format!("cannot create the directory {}", config.folder.display()))?;
@@ -133,7 +132,7 @@ impl LocalSite {
             if matches!(event, LocalEvent::LeaderChanged { .. }) {
                 attach.send_replace(true);
             }
-            // Nobody listens any more when everything is being stopped.
+            // The receiver is gone during shutdown.
             let _ = events.send(event.clone());
         });
         let agent = match Agent::start(agent, listener, address).await {
@@ -147,9 +146,10 @@ impl LocalSite {
         Ok(LocalSite { endpoints, secret, agent, blobs, faults, attached, _lock: lock })
     }
 
-    /// Completes when the agent can be given roles. The one of an earlier run may be known still.
+    /// Completes when this agent is connected to the leader and can be assigned roles. Being listed in the cluster is not enough, because
+    /// that entry may be from an earlier run.
     pub async fn attached(&self) {
-        // An error means that it has ended, which whoever waits for the session hears.
+        // An error means that the agent has stopped. The caller finds out when it waits for the session.
         let _ = self.attached.clone().wait_for(|attached| *attached).await;
     }
 
@@ -163,7 +163,7 @@ impl LocalSite {
         &self.blobs
     }
 
-    /// Speaks to the nodes, and may do everything.
+    /// A client for the nodes, with full permissions.
     pub fn client(&self) -> Result<Client, ClientError> {
         Ok(Client::connect(&self.endpoints)?.with_secret(self.secret.as_ref()))
     }
@@ -174,19 +174,19 @@ impl LocalSite {
         self.faults.kills.send((id, answer)).is_ok() && killed.await.unwrap_or(false)
     }
 
-    /// Kills workers and nodes, and waits until they are gone.
+    /// Stops the workers and nodes, and waits until they have exited.
     pub async fn stop(self) {
         self.stop_or_kill(std::future::pending()).await;
     }
 
-    /// The same, but once `hurry` completes, workers get no more time to end.
+    /// Like [`LocalSite::stop`], but cuts the workers' grace period short once `hurry` completes.
     pub async fn stop_or_kill(self, hurry: impl Future<Output = ()>) {
         self.agent.shutdown_or_kill(hurry).await;
         self.faults.stop().await;
     }
 }
 
-/// One run at a time has a folder: two would each write down where their nodes are.
+/// Locks the data directory. Two concurrent runs would overwrite each other's node addresses.
 fn lock(folder: &Path) -> Result<File> {
     let path = folder.join(LOCK_FILE);
     let file = rekindle_files::open_private(&path, File::options().write(true))
@@ -203,7 +203,7 @@ fn lock(folder: &Path) -> Result<File> {
     }
 }
 
-/// Kills the leader as the first worker crashes, if asked to; keeps the nodes until the end.
+/// Owns the nodes until shutdown and, if configured, kills the leader when the first worker crashes.
 struct FaultInjector {
     task: JoinHandle<()>,
     stop: tokio::sync::oneshot::Sender<()>,
@@ -246,7 +246,7 @@ async fn inject(event: LocalEvent, nodes: &LocalNodes, armed: &mut bool, told: &
         Some(leader) => nodes.kill(leader).await.then_some(leader),
         None => None,
     };
-    // Nobody listens any more when the session has ended.
+    // The receiver is gone once the session has ended.
     let _ = told.send(Fault::Worker { role, events });
     if let Some(leader) = killed {
         *armed = false;

@@ -1,7 +1,7 @@
 //! A cluster of three nodes on this machine, as child processes of this one.
 //!
-//! A child gets its listening socket as standard input: the port is bound before the child starts, so no other process
-//! can take it. Children die with this process, whatever ends it. One that dies alone is started again.
+//! A child gets its listening socket as standard input: the port is bound before the child starts, so no other process can take it. The
+//! children exit when this process does, however it ends. A child that exits on its own is restarted.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -26,12 +26,12 @@ use rekindle_node::ExitKind;
 const NODES: usize = 3;
 /// Far more than the address file needs.
 const MAX_ADDRESSES_BYTES: u64 = 4 << 10;
-/// Also if another one has taken the place of its file since, as an update does.
+/// The running executable. This path works even if the file has been replaced since, as by an upgrade.
 const THIS_PROGRAM: &str = "/proc/self/exe";
 /// Delay before restarting a node that exited; it grows each time the node exits early.
 const INITIAL_BACKOFF: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
-/// A node that ran for so long was well.
+/// A node that ran for this long counts as healthy, which resets its restart backoff.
 const HEALTHY_UPTIME: Duration = Duration::from_mins(1);
 
 /// The running nodes.
@@ -46,9 +46,9 @@ struct Node {
 }
 
 enum Order {
-    /// SIGKILL; the keeper starts it again. Answered when the signal is sent.
+    /// Send SIGKILL, then restart the node. The reply is sent once the signal has been sent.
     Kill(oneshot::Sender<()>),
-    /// SIGKILL, for good.
+    /// Send SIGKILL, and do not restart the node.
     Stop,
 }
 
@@ -65,7 +65,7 @@ struct NodeLaunch {
 }
 
 impl LocalNodes {
-    /// Starts the nodes, their data below `folder`, which is there. They elect a leader by themselves.
+    /// Starts the nodes with their data below `folder`, which must exist. Does not wait for them to elect a leader.
     pub fn start(folder: &Path, secret_file: &Path, filter: &str) -> Result<Self> {
         Self::start_at(&any_ports(), folder, Some(secret_file), None, filter)
     }
@@ -117,7 +117,7 @@ impl LocalNodes {
     /// Kills all nodes and waits until they are gone.
     pub async fn stop(self) {
         for node in self.nodes.values() {
-            // A keeper that is gone has no node any more.
+            // The send fails only if the node's task has already ended, and then there is no process to kill.
             let _ = node.orders.send(Order::Stop).await;
         }
         for (_, node) in self.nodes {
@@ -132,7 +132,7 @@ pub(crate) fn any_ports() -> Vec<String> {
 
 /// A bound socket for each node.
 ///
-/// The nodes of a data folder know each other by address, so the folder remembers the addresses for the next run.
+/// Nodes identify each other by address, so the addresses are stored in the data directory and reused by the next run.
 fn listeners(file: &Path, wanted: &[String]) -> Result<BTreeMap<NodeId, TcpListener>> {
     let remembered = match rekindle_files::read_text(file, MAX_ADDRESSES_BYTES, Links::Refused) {
         Ok(text) => text.lines().map(str::to_owned).collect(),
@@ -164,7 +164,7 @@ impl NodeLaunch {
         let log = rekindle_files::open_private(&self.log, File::options().append(true))
             .with_context(|| format!("cannot write {}", self.log.display()))?;
         let mut command = Command::new(THIS_PROGRAM);
-        // Those are for another cluster.
+        // The credentials in this process's environment are meant for another cluster.
         for variable in variables::ALL {
             command.env_remove(variable);
         }
@@ -192,7 +192,7 @@ impl NodeLaunch {
     }
 }
 
-/// Owns one node's process until told to stop.
+/// Supervises one node's process, restarting it when it exits, until [`Order::Stop`] arrives.
 async fn keep(plan: NodeLaunch, mut child: Child, mut orders: mpsc::Receiver<Order>) {
     let mut ordered = false;
     let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
@@ -234,7 +234,7 @@ async fn keep(plan: NodeLaunch, mut child: Child, mut orders: mpsc::Receiver<Ord
     }
 }
 
-/// There is no node to kill or to stop.
+/// Acknowledges the remaining commands for a node that has exited permanently.
 async fn forgo(mut orders: mpsc::Receiver<Order>) {
     while let Some(order) = orders.recv().await {
         match order {
@@ -244,7 +244,7 @@ async fn forgo(mut orders: mpsc::Receiver<Order>) {
     }
 }
 
-/// Starts a node that ended; `None` if told to stop meanwhile.
+/// Restarts a node after a backoff delay; `None` if [`Order::Stop`] arrives first.
 async fn revive(plan: &NodeLaunch, orders: &mut mpsc::Receiver<Order>, backoff: &mut Backoff) -> Option<Child> {
     loop {
         let delay = tokio::time::sleep(backoff.next_wait());

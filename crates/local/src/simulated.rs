@@ -68,7 +68,7 @@ impl Server {
             self.world()?.accept(Frame { instance, header: serde_json::from_str(header.get())?, body });
             Reply::Later
         };
-        // After every frame, so that the outcome does not depend on how the test batches them.
+        // Settle after every frame, so that the outcome does not depend on how the test batches frames.
         if let Some(world) = &mut self.world {
             world.settle(&mut self.outbox);
         }

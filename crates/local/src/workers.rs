@@ -1,4 +1,4 @@
-//! Workers of this process: who starts them, and where their words go.
+//! The keeper command and the worker log sinks for an agent that runs in this process.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -7,22 +7,22 @@ use std::sync::Arc;
 use rekindle_agent::{LogSink, WorkerLog};
 use rekindle_client::terminal::stderr_log::{quote, say};
 
-/// The sink for an agent of this process: standard error, each line with the role in front.
+/// A sink that writes worker logs to standard error, each line prefixed with its role.
 pub fn log() -> LogSink {
     Arc::new(|line: &WorkerLog<'_>| quote(line.session, line.role, line.incarnation, line.text))
 }
 
-/// A sink for words that nobody needs.
+/// A sink that discards worker logs.
 pub fn silence() -> LogSink {
     Arc::new(|_: &WorkerLog<'_>| ())
 }
 
-/// The command of the keeper: this very program, also if its file was replaced since.
+/// The command that starts the keeper: the running executable, even if its file has been replaced since.
 pub fn keeper() -> Vec<OsString> {
     vec!["/proc/self/exe".into(), "keeper".into()]
 }
 
-/// Is the keeper.
+/// The entry point of the keeper process.
 pub fn keep() -> ExitCode {
     match rekindle_keeper::run() {
         Ok(()) => ExitCode::SUCCESS,

@@ -39,7 +39,7 @@ impl Backoff {
         self.0.reset();
     }
 
-    /// All further waits.
+    /// An endless iterator over the following delays.
     pub fn waits(mut self) -> impl Iterator<Item = Duration> + Send + 'static {
         iter::repeat_with(move || self.next_wait())
     }

@@ -77,7 +77,7 @@ pub enum SecretError {
     #[error("{} holds no {expected}", .path.display())]
     Malformed {
         path: PathBuf,
-        /// What it should hold, and how to make it.
+        /// A description of the expected content, and of how to create it.
         expected: &'static str,
     },
     /// The file already exists, and is never overwritten.

@@ -104,7 +104,7 @@ impl Transport {
         Transport(Kind::Other(network))
     }
 
-    /// Whether there are certificates.
+    /// Whether this transport uses TLS.
     pub fn is_tls(&self) -> bool {
         matches!(self.0, Kind::Tls(_))
     }
@@ -410,7 +410,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connect_timeout_is_known_to_have_sent_nothing() {
-        // With its backlog full, a listener that never accepts is as silent as a dead host.
+        // A listener that never accepts drops connection attempts once its backlog is full, like a dead host.
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
         let listener = socket.listen(0).expect("it listens");

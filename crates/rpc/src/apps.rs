@@ -20,18 +20,18 @@ use super::{ATTEMPT_TIMEOUT, Client, ClientError, Node, SideEffect, fill, new_re
 use rekindle_proto::v1;
 use rekindle_proto::v1::applications_client::ApplicationsClient;
 
-/// One attempt to deploy uploads the code and compiles the protocol.
+/// The timeout of one deploy attempt, which uploads the code and compiles the protocol.
 const DEPLOY_ATTEMPT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Reading a session may have to wait for the blob store.
 const TRANSFER_TIMEOUT: Duration = Duration::from_mins(5);
 /// A call with a larger value gets more time, whether the value goes to the log or to the blob store.
 const SMALL_VALUE_BYTES: usize = 256 << 10;
-/// A session with its input and its result.
+/// Large enough for a session with both its input and its result.
 const MAX_MESSAGE_BYTES: usize = 2 * BLOB_BYTES + (16 << 20);
 
 type Service = ApplicationsClient<InterceptedService<Channel, Credential>>;
 
-/// The items of a session, each once and in order. An error ends it.
+/// A stream that yields each item of a session once, in order. An error ends it.
 pub type Feed<T> = BoxStream<'static, Result<T, ClientError>>;
 
 /// The request of a call that may take arbitrarily long.
@@ -70,7 +70,7 @@ long_calls! {
 impl Client {
     /// Registers a revision, unless the latest one has the same content.
     pub async fn deploy(&self, request: v1::DeployRequest) -> Result<v1::DeployReply, ClientError> {
-        // A second for each MiB of code.
+        // Allow one extra second per MiB of code.
         let extra = Duration::from_secs((request.bundle.len() >> 20) as u64);
         let patient = self.clone().with_timeout(self.timeout.saturating_add(extra));
         patient
@@ -143,7 +143,7 @@ impl Client {
         self.call_apps(None, request, |mut it, request| async move { it.list(request).await }).await
     }
 
-    /// Sends a message as an external role, once however often the call is retried.
+    /// Sends a message as an external role. Retries are deduplicated.
     pub async fn signal_app_session(
         &self,
         mut request: v1::AppSignalRequest,
@@ -152,7 +152,7 @@ impl Client {
         self.upload(limit, id, request, |mut it, request| async move { it.signal(request).await }).await
     }
 
-    /// Sends a signal, once however often the call is retried.
+    /// Sends a signal. Retries are deduplicated.
     pub async fn send_to_app_session(
         &self,
         mut request: v1::AppSendRequest,
@@ -161,7 +161,7 @@ impl Client {
         self.upload(limit, id, request, |mut it, request| async move { it.send(request).await }).await
     }
 
-    /// Sends a request, once however often the call is retried, and waits for the reply.
+    /// Sends a request and waits for the reply. Retries are deduplicated.
     pub async fn ask_app_session(&self, mut request: v1::AppSendRequest) -> Result<v1::Payload, ClientError> {
         if request.idempotency_key.is_empty() {
             request.idempotency_key = format!("{:?}", new_request_id());
@@ -183,14 +183,14 @@ impl Client {
         mut request: v1::AppControlRequest,
     ) -> Result<v1::AppControlReply, ClientError> {
         let id = Some(fill(&mut request.request_id));
-        // Its replay may have to wait for the installation of dependencies.
+        // An upgrade replays the session first, which may have to wait for dependencies to be installed.
         if request.action() == v1::AppAction::Upgrade && !request.force {
             return Ok(self.persist(request).await?.1);
         }
         self.call_apps(id, request, |mut it, request| async move { it.control(request).await }).await
     }
 
-    /// Rewinds or forks a session, once however often the call is retried.
+    /// Rewinds or forks a session. Retries are deduplicated.
     pub async fn rewind_app_session(
         &self,
         mut request: v1::AppRewindRequest,
@@ -207,7 +207,7 @@ impl Client {
         Ok(self.persist(request).await?.1)
     }
 
-    /// The session without its input and result: now, and whenever its status, questions or recoveries change.
+    /// Streams the session without its input and result: once immediately, then whenever its status, questions or recoveries change.
     pub async fn watch_app_session(&self, id: &str) -> Result<Feed<v1::AppSession>, ClientError> {
         self.feed(v1::AppGetRequest { id: id.to_owned() }, |_, _| {}).await
     }
@@ -217,7 +217,7 @@ impl Client {
         self.feed(request, |request, output: &v1::AppOutput| request.after = output.number).await
     }
 
-    /// Provisional output. Events that an earlier leader buffered are lost with it.
+    /// Streams a session's provisional values. Events that a previous leader had buffered are lost when the leader changes.
     pub async fn app_stream(&self, request: v1::AppStreamRequest) -> Result<Feed<v1::AppStreamEvent>, ClientError> {
         self.feed(request, |request, event: &v1::AppStreamEvent| request.after = event.cursor).await
     }
@@ -303,7 +303,8 @@ impl Client {
         }
     }
 
-    /// Opens a stream, so that a refusal is the error of the call. `advance` moves the request past an item.
+    /// Opens the stream eagerly, so that a rejection fails this call and not the first item. `advance` updates the request to resume after
+    /// an item.
     async fn feed<Q, T>(&self, request: Q, advance: fn(&mut Q, &T)) -> Result<Feed<T>, ClientError>
     where
         Q: LongCall<Reply = Streaming<T>>,
@@ -315,7 +316,7 @@ impl Client {
     }
 }
 
-/// A second for each MiB of a large value, and time for a busy cluster to replicate it or to retry its blob store.
+/// The extra timeout for a large value: one second per MiB, plus time for a busy cluster to replicate it or to retry its blob store.
 fn upload_time(value: Option<&v1::Payload>) -> Duration {
     let bytes = value.map(|value| value.data.len()).filter(|bytes| *bytes > SMALL_VALUE_BYTES);
     bytes.map_or(Duration::ZERO, |bytes| Duration::from_secs(15 + (bytes >> 20) as u64))
@@ -323,7 +324,7 @@ fn upload_time(value: Option<&v1::Payload>) -> Duration {
 
 struct Reader<Q, T> {
     client: Client,
-    /// Asks for the items after the last one that was read.
+    /// The request that resumes the stream after the last item read.
     request: Q,
     advance: fn(&mut Q, &T),
     node: Node,
@@ -354,7 +355,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_value_that_fits_the_log_gets_time_for_its_upload_too() {
+    fn a_large_value_extends_the_timeout_even_if_it_fits_the_log() {
         let time = |bytes: usize| upload_time(Some(&v1::Payload { data: vec![0; bytes].into(), ..Default::default() }));
         assert_eq!(time(1_000), Duration::ZERO);
         assert_eq!(time(3 << 20), Duration::from_secs(18));

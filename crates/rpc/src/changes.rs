@@ -28,63 +28,63 @@ impl Client {
         reply.await.map(|v1::CancelSessionReply {}| ())
     }
 
-    /// Forgets a session that has ended. An empty request id is filled in.
+    /// Deletes a session that has ended. An empty request id is filled in.
     pub async fn delete_session(&self, mut request: v1::DeleteSessionRequest) -> Result<(), ClientError> {
         let id = fill(&mut request.request_id);
         let reply = self.change(id, request, |mut node, request| async move { node.delete_session(request).await });
         reply.await.map(|v1::DeleteSessionReply {}| ())
     }
 
-    /// Forgets a protocol that no session uses. An empty request id is filled in.
+    /// Deletes a protocol that no session uses. An empty request id is filled in.
     pub async fn delete_protocol(&self, mut request: v1::DeleteProtocolRequest) -> Result<(), ClientError> {
         let id = fill(&mut request.request_id);
         let reply = self.change(id, request, |mut node, request| async move { node.delete_protocol(request).await });
         reply.await.map(|v1::DeleteProtocolReply {}| ())
     }
 
-    /// Gives up an agent and its disk. An empty request id is filled in.
+    /// Declares an agent and the data on its disk permanently lost. An empty request id is filled in.
     pub async fn lose_agent(&self, mut request: v1::LoseAgentRequest) -> Result<(), ClientError> {
         let id = fill(&mut request.request_id);
         let reply = self.change(id, request, |mut node, request| async move { node.lose_agent(request).await });
         reply.await.map(|v1::LoseAgentReply {}| ())
     }
 
-    /// Says what an agent does for sessions. An empty request id is filled in.
+    /// Cordons, drains or uncordons an agent. An empty request id is filled in.
     pub async fn cordon_agent(&self, mut request: v1::CordonAgentRequest) -> Result<(), ClientError> {
         let id = fill(&mut request.request_id);
         let reply = self.change(id, request, |mut node, request| async move { node.cordon_agent(request).await });
         reply.await.map(|v1::CordonAgentReply {}| ())
     }
 
-    /// Lets a paused session go on. An empty request id is filled in.
+    /// Resumes a paused session. An empty request id is filled in.
     pub async fn resume_session(&self, mut request: v1::ResumeSessionRequest) -> Result<(), ClientError> {
         let id = fill(&mut request.request_id);
         let reply = self.change(id, request, |mut node, request| async move { node.resume_session(request).await });
         reply.await.map(|v1::ResumeSessionReply {}| ())
     }
 
-    /// Has all roles of a session save their state at the same border. An empty request id is filled in.
+    /// Requests that all roles of a session checkpoint at the same border. An empty request id is filled in.
     pub async fn save_session(&self, mut request: v1::SaveSessionRequest) -> Result<(), ClientError> {
         let id = fill(&mut request.request_id);
         let reply = self.change(id, request, |mut node, request| async move { node.save_session(request).await });
         reply.await.map(|v1::SaveSessionReply {}| ())
     }
 
-    /// Says what a role is to say next. An empty request id is filled in.
+    /// Submits the next message for an external role to send. An empty request id is filled in.
     pub async fn say(&self, mut request: v1::SayRequest) -> Result<(), ClientError> {
         let id = fill(&mut request.request_id);
         let reply = self.change(id, request, |mut node, request| async move { node.say(request).await });
         reply.await.map(|v1::SayReply {}| ())
     }
 
-    /// Starts a role anew. An empty request id is filled in.
+    /// Restarts a role. An empty request id is filled in.
     pub async fn restart_role(&self, mut request: v1::RestartRoleRequest) -> Result<(), ClientError> {
         let id = fill(&mut request.request_id);
         let reply = self.change(id, request, |mut node, request| async move { node.restart_role(request).await });
         reply.await.map(|v1::RestartRoleReply {}| ())
     }
 
-    /// Has a role go to another agent. An empty request id is filled in.
+    /// Moves a role to another agent. An empty request id is filled in.
     pub async fn move_role(&self, mut request: v1::MoveRoleRequest) -> Result<(), ClientError> {
         let id = fill(&mut request.request_id);
         let reply = self.change(id, request, |mut node, request| async move { node.move_role(request).await });

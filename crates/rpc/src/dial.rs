@@ -1,4 +1,4 @@
-//! Connections to nodes, and the search for the one that leads.
+//! Connections to nodes, and leader discovery.
 
 use std::collections::BTreeSet;
 use std::error::Error as _;
@@ -20,7 +20,7 @@ use rekindle_proto::status::{FOREIGN_REFUSAL, Verdict, verdict};
 use rekindle_proto::v1;
 use rekindle_proto::v1::cluster_client::ClusterClient;
 
-/// A dead node costs at most this in the first round; each round doubles it, for networks that are merely slow.
+/// The probe timeout in the first round, which bounds the delay that a dead node causes. It doubles each round, for slow networks.
 const INITIAL_PROBE_TIMEOUT: Duration = Duration::from_millis(90);
 const MAX_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// After this many rounds, a leader that followers name but that does not answer counts as unreachable. An election
@@ -30,19 +30,19 @@ const ROUNDS_BEFORE_RELAY: u32 = 3;
 const LEADER_GRACE_PERIOD: Duration = Duration::from_millis(20);
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(500);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Applies in both directions.
+/// The gRPC message size limit, for both requests and replies.
 pub(crate) const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
-/// A node that led when it was asked.
+/// A node that was the leader when it was probed.
 #[derive(Clone, Debug)]
 pub struct Leader {
     /// `host:port`.
     pub endpoint: String,
     /// A connection to it.
     pub channel: Channel,
-    /// Its id.
+    /// The node's id.
     pub node_id: u64,
-    /// The term it leads.
+    /// The Raft term in which it is the leader.
     pub term: u64,
     /// The endpoints of the cluster's members, as it reported them.
     pub members: Vec<String>,
@@ -53,7 +53,7 @@ pub struct Leader {
 pub(crate) enum Route {
     /// The leader.
     Leader(Leader),
-    /// A node that follows a leader which cannot be reached from here.
+    /// A follower that relays calls to a leader which this client cannot reach.
     Relay(Leader),
 }
 
@@ -67,9 +67,9 @@ pub(crate) enum RelayPolicy {
 /// Why a search found no node to call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SearchError {
-    /// No leader; what each endpoint said last.
+    /// No leader was found. Holds the last error from each endpoint.
     NoLeader(String),
-    /// The cluster does not speak to who asks.
+    /// The cluster rejected this client, for example because of its credential or certificate.
     Refused(ClientError),
 }
 
@@ -93,7 +93,7 @@ pub(crate) struct ConnectError {
 /// The gRPC client of the `Cluster` service, which adds the credential to each call.
 pub(crate) type ClusterStub = ClusterClient<InterceptedService<Channel, Credential>>;
 
-/// Checks an endpoint `host:port`; a leading `http://` is taken off.
+/// Validates a `host:port` endpoint, and strips a leading `http://`.
 pub fn normalise(endpoint: &str) -> Result<String, ClientError> {
     let bare = endpoint.trim().trim_start_matches("http://").trim_end_matches('/');
     let bad = || ClientError::BadEndpoint { endpoint: endpoint.to_owned() };
@@ -114,7 +114,7 @@ fn configure_endpoint(endpoint: &str, time_limit: Duration) -> Result<Endpoint, 
         .keep_alive_while_idle(true))
 }
 
-/// Transport errors say what happened only at the end of their chain of sources.
+/// The message of an error's innermost source. Transport errors name the actual cause only there.
 fn innermost(error: &dyn std::error::Error) -> String {
     let mut last = error;
     while let Some(source) = last.source() {
@@ -130,10 +130,11 @@ fn status_text(status: &Status) -> String {
 
 /// Connecting to nodes, and finding the leader, with a transport and a credential.
 pub(crate) trait Dial {
-    /// A connection that stands: an error means that nothing was sent.
+    /// Connects eagerly, so an error means that no request was sent.
     async fn connect(&self, endpoint: &str, time_limit: Duration) -> Result<Channel, ConnectError>;
     fn cluster(&self, channel: Channel) -> ClusterStub;
-    /// Asks until the leader is found. If it is named again and again and cannot be reached, a node that names it has to do.
+    /// Probes the nodes until the leader is found. If followers keep naming a leader that is unreachable, and `relays` allows it, returns
+    /// one of those followers as a relay.
     async fn search(
         &self,
         known: BTreeSet<String>,
@@ -166,7 +167,7 @@ impl Dial for Dialer {
         deadline: Instant,
         relays: RelayPolicy,
     ) -> Result<Route, SearchError> {
-        // Rounds in which the leader was asked and did not answer.
+        // The number of consecutive rounds in which the named leader was probed and did not respond.
         let mut failed_rounds = 0;
         let mut backoff = retry::backoff();
         let mut time_limit = Exponential::new(INITIAL_PROBE_TIMEOUT, MAX_PROBE_TIMEOUT);
@@ -260,9 +261,9 @@ impl Dial for Dialer {
     }
 }
 
-/// Asks all endpoints at once, again and again, until one of them, or one that they name, leads.
+/// Probes all endpoints concurrently, in rounds, until it finds the leader among them or among the nodes that they name.
 ///
-/// A node that is down costs nothing as long as another one answers.
+/// A node that is down does not delay the search once the leader has responded.
 pub async fn find_leader(endpoints: &[String], within: Duration) -> Result<Leader, ClientError> {
     Client::connect(endpoints)?.with_timeout(within).find_leader().await
 }
@@ -270,14 +271,14 @@ pub async fn find_leader(endpoints: &[String], within: Duration) -> Result<Leade
 #[derive(Default)]
 pub(crate) struct ProbeRound {
     leader: Option<Leader>,
-    /// One that follows a leader.
+    /// A follower that knows the current leader.
     follower: Option<Leader>,
-    /// Endpoints of leaders that others named.
+    /// The leader endpoints that followers reported.
     named: BTreeSet<String>,
     errors: Vec<String>,
-    /// Somebody said that whoever asks has no right to an answer.
+    /// A node's final rejection of this client, such as an authentication failure.
     refusal: Option<ClientError>,
-    /// How many endpoints do not even take a connection of whoever asks.
+    /// The number of endpoints that rejected this client's connection.
     rejected: usize,
 }
 
@@ -288,7 +289,8 @@ pub(crate) struct ProbeError {
     rejected: bool,
 }
 
-/// A final refusal by a node of ours. Somebody else who answers at an endpoint says nothing of the cluster.
+/// The error for a final rejection by a Rekindle node. A rejection by some other server at the endpoint is ignored, because it does not
+/// come from the cluster.
 fn refusal(status: &Status) -> Option<ClientError> {
     match verdict(status) {
         Verdict::Refused { code, reason, message } if reason != FOREIGN_REFUSAL => {
@@ -312,9 +314,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nobody_there_is_said_with_the_endpoint() {
+    async fn the_no_leader_error_names_the_endpoint() {
         let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("its address");
-        // Whether there is time for one answer, for many, or for none is up to the machine.
+        // The error must name the endpoint however many probe rounds fit in the timeout, including none.
         for within in [Duration::ZERO, Duration::from_millis(50)] {
             let error = find_leader(&[free.to_string()], within).await.expect_err("nobody listens");
             let ClientError::NoLeader { last, .. } = error else { panic!("{error}") };

@@ -1,49 +1,49 @@
-//! What a client can be told.
+//! The errors that a client call can return.
 
 use rekindle_statemachine::ids::RequestId;
 
-/// Why a call gave no answer.
+/// Why a call failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ClientError {
-    /// The cluster answered, and the answer is no. Final.
+    /// The cluster rejected the request. This outcome is final.
     #[error("{message}")]
     Refused {
         /// gRPC code.
         code: tonic::Code,
-        /// Code of the refusal, in capitals.
+        /// The machine-readable reason code, in upper case.
         reason: String,
-        /// For people; may have several lines.
+        /// The human-readable message, which may have several lines.
         message: String,
     },
-    /// Nothing was changed: no node that leads could be reached in time.
+    /// No leader could be reached in time. Nothing was changed.
     #[error(
         "no leader reachable within {within_ms} ms ({last}): check the endpoints, and that a majority of the nodes \
          is running"
     )]
     NoLeader {
-        /// How long was tried.
+        /// How long the client tried.
         within_ms: u64,
-        /// The last thing that went wrong, per endpoint.
+        /// The last error from each endpoint.
         last: String,
     },
-    /// The request was sent and its answer lost; it may have been carried out.
+    /// The request was sent, but no reply arrived. It may have been applied.
     #[error(
         "the outcome of request {request} is not known ({last}): retry with the same request id, or check the \
          cluster's state"
     )]
     OutcomeUnknown {
-        /// Under which id it may be asked again.
+        /// The request id with which it can safely be retried.
         request: RequestId,
-        /// The last thing that went wrong.
+        /// The last error.
         last: String,
     },
-    /// Not an address.
+    /// An endpoint is not a valid `host:port`.
     #[error("`{endpoint}` is not a valid endpoint: write host:port")]
     BadEndpoint {
-        /// What was given.
+        /// The invalid endpoint.
         endpoint: String,
     },
-    /// No endpoint at all.
+    /// The list of endpoints is empty.
     #[error("no endpoint given: name at least one node as host:port")]
     NoEndpoint,
 }

@@ -1,9 +1,9 @@
-//! A client of the cluster: finds the leader, follows redirections, asks again with the same request id.
+//! The cluster client: it finds the leader, follows redirects, and retries with the same request id.
 //!
 //! Invariants
-//! * a call ends within its deadline, with an answer or with one of the reasons of [`ClientError`];
-//! * `NoLeader` means that nothing was changed; as soon as one attempt may have been carried out, it is `OutcomeUnknown`;
-//! * a call that changes something keeps its request id through all attempts.
+//! * a call returns within its deadline, with a reply or a [`ClientError`];
+//! * `NoLeader` means that nothing was changed; once any attempt may have been applied, the error is `OutcomeUnknown`;
+//! * a mutating call uses the same request id for all attempts.
 
 mod apps;
 mod changes;
@@ -41,23 +41,23 @@ pub use self::error::ClientError;
 use rekindle_proto::status::{REVISION, Verdict, verdict};
 use rekindle_proto::v1;
 
-/// How long a call may take if nothing else is said.
+/// The default timeout of a call.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of one attempt, after which another node is tried: a hung leader must not use up the whole deadline.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for connecting to one node.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
-/// After this long the leader itself is looked for again: a relay is a detour.
+/// How long calls go through a relay before the client tries to reach the leader directly again.
 const RELAY_LIFETIME: Duration = Duration::from_secs(10);
 
-/// Speaks to a cluster. Cheap to clone; clones share what they know about the leader.
+/// A client for one cluster. Cheap to clone; clones share the cached leader.
 #[derive(Clone, Debug)]
 pub struct Client {
     seeds: Arc<BTreeSet<String>>,
     members: Arc<Mutex<discovery::Members>>,
     leader: Arc<Mutex<Option<Node>>>,
-    /// Held by who looks for the leader, while others wait for what it finds: a thousand that came to every node at once would
-    /// keep the cluster from anything else. It guards no data.
+    /// Held by the one call that searches for the leader, while other calls wait for its result. Otherwise thousands of concurrent searches
+    /// could overload the nodes. It guards no data.
     search: Arc<SearchLock>,
     /// See [`Client::take_revision`]; 0 for none.
     revision: Arc<AtomicU64>,
@@ -72,12 +72,12 @@ type SearchLock = tokio::sync::Mutex<()>;
 struct Node {
     endpoint: String,
     channel: Channel,
-    /// It does not lead, and passes calls on to the leader, which cannot be reached otherwise. Since when that was so.
+    /// Set if this node is a follower that relays calls to an unreachable leader: the time at which the client chose it.
     relays: Option<Instant>,
 }
 
 impl Node {
-    /// One that leads, or answers by itself.
+    /// A node that handles calls itself, without relaying them.
     fn new(endpoint: String, channel: Channel) -> Self {
         Node { endpoint, channel, relays: None }
     }
@@ -86,14 +86,14 @@ impl Node {
 /// Whether the failed attempts of a call may have taken effect.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SideEffect {
-    /// Nothing was changed by any attempt, or the call changes nothing.
+    /// No attempt has changed anything, or the call is read-only.
     None,
-    /// One attempt may have been carried out.
+    /// An attempt may have been applied.
     MayHaveHappened,
 }
 
-/// A fresh request id: 32 bits of the time in milliseconds, then 96 random ones. Nothing depends on that time, but ids that come
-/// together stand together in the table of answers, which keeps it in the processor's cache.
+/// A new request id: 32 bits of the time in milliseconds, then 96 random bits. The time prefix only improves cache locality: ids created
+/// together are adjacent in the cluster's deduplication table.
 pub fn new_request_id() -> RequestId {
     let now = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis();
     RequestId((now << 96 | rand::random::<u128>() >> 32).to_be_bytes())
@@ -121,33 +121,33 @@ impl Client {
         })
     }
 
-    /// The same client with another deadline for each call.
+    /// Sets the timeout of each call.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// The same client, which shows with each call that it knows the secret of the cluster.
+    /// Authenticates each call with the cluster secret.
     #[must_use]
     pub fn with_secret(self, secret: Option<&ClusterSecret>) -> Self {
         self.with_credential(Credential::new(secret))
     }
 
-    /// The same client, over connections of this kind.
+    /// Sets the transport for connections.
     #[must_use]
     pub fn with_transport(mut self, transport: Transport) -> Self {
         self.dialer.transport = transport;
         self
     }
 
-    /// The same client with this transport and credential.
+    /// Sets the transport and the credential.
     #[must_use]
     pub fn with_dialer(self, dialer: Dialer) -> Self {
         Client { dialer, ..self }
     }
 
-    /// The same client, which shows this with each call.
+    /// Authenticates each call with this credential.
     #[must_use]
     pub fn with_credential(mut self, credential: Credential) -> Self {
         self.dialer.credential = credential;
@@ -159,12 +159,12 @@ impl Client {
         Ok(Client::connect(endpoints)?.with_timeout(self.timeout).with_dialer(self.dialer.clone()))
     }
 
-    /// The endpoints it was given.
+    /// The seed endpoints that the client was created with.
     pub fn endpoints(&self) -> impl Iterator<Item = &str> {
         self.seeds.iter().map(String::as_str)
     }
 
-    /// Asks all endpoints at once, again and again, until one of them, or one that they name, leads.
+    /// Probes all endpoints concurrently, in rounds, until it finds the leader among them or among the nodes that they name.
     pub async fn find_leader(&self) -> Result<Leader, ClientError> {
         let found = self.dialer.search(self.candidate_set(), Instant::now() + self.timeout, RelayPolicy::Deny);
         match found.await {
@@ -175,8 +175,8 @@ impl Client {
 
     /// Events of a session from number `from` on, until it has ended.
     ///
-    /// Survives the death of any node: the watch goes on at another one with the next number, so each event comes
-    /// exactly once. Ends with an error if no node can be reached for as long as the client's timeout.
+    /// If a node fails, the watch resumes on another node at the next event number, so each event is delivered exactly once. The stream
+    /// ends with an error if no node is reachable for the client's timeout.
     pub fn watch_session(
         &self,
         session: &str,
@@ -185,11 +185,11 @@ impl Client {
         watch::follow(self.clone(), v1::WatchSessionRequest { session: session.to_owned(), from, generation: 0 })
     }
 
-    /// Events of the sessions of deployment files whose names begin with `prefix`, after a revision or from now on. The first item
-    /// says where it begins.
+    /// Events of the deployment-file sessions whose names begin with `prefix`, after the revision `after` or else from now on. The first
+    /// item reports the starting revision.
     ///
-    /// Survives the death of any node like [`watch_session`](Client::watch_session). Ends with a refusal
-    /// [`COMPACTED`](rekindle_proto::status::COMPACTED) if events are forgotten that it has not handed out.
+    /// Survives node failures like [`watch_session`](Client::watch_session). Ends with the error
+    /// [`COMPACTED`](rekindle_proto::status::COMPACTED) if events were garbage-collected before it delivered them.
     pub fn watch_sessions(
         &self,
         prefix: &str,
@@ -198,7 +198,7 @@ impl Client {
         watch::follow(self.clone(), v1::WatchSessionsRequest { prefix: prefix.to_owned(), after, apps: false })
     }
 
-    /// The same, with the sessions of apps. A node of release 0.2.0 leaves those out.
+    /// Like [`Client::watch_sessions`], but includes app sessions. A node of release 0.2.0 omits those.
     pub fn watch_all_sessions(
         &self,
         prefix: &str,
@@ -207,8 +207,8 @@ impl Client {
         watch::follow(self.clone(), v1::WatchSessionsRequest { prefix: prefix.to_owned(), after, apps: true })
     }
 
-    /// The index of the entry that answered the last start or cancellation, by this client or a clone of it; given once. `None` if it
-    /// is not known: an earlier attempt may have been the one that counted.
+    /// Returns and clears the log index of the last start or cancellation by this client or one of its clones. `None` if the index is
+    /// unknown, because an earlier attempt may have been the one that was applied.
     pub fn take_revision(&self) -> Option<u64> {
         Some(self.revision.swap(0, Ordering::Relaxed)).filter(|revision| *revision > 0)
     }
@@ -219,10 +219,10 @@ impl Client {
         }
     }
 
-    /// Many changes over one stream to the leader, each answered on its own.
+    /// Sends many commands over one stream to the leader. Each gets its own reply.
     ///
-    /// Nothing is retried here: a refusal `NOT_LEADER`, or the end of the stream, leaves the rest to the caller, who
-    /// asks again with the same request ids.
+    /// Nothing is retried here: after a `NOT_LEADER` rejection or the end of the stream, the caller must resend the remaining commands with
+    /// the same request ids.
     pub async fn execute(
         &self,
         requests: impl Stream<Item = v1::CommandRequest> + Send + 'static,
@@ -294,7 +294,7 @@ impl Client {
             let mut wire = Request::new(request.clone());
             wire.set_timeout(span);
             if node.relays.is_none() {
-                // One that does not lead says who does.
+                // Make a follower reply with a redirect to the leader instead of forwarding the call.
                 disable_relay(&mut wire);
             }
             let answer = timeout(span, attempt(node.channel.clone(), wire)).await;
@@ -303,7 +303,7 @@ impl Client {
             }
             let status = match answer {
                 Ok(Ok(reply)) => {
-                    // A stale read is for the node at hand, which may have been removed.
+                    // A stale read may have reached a removed node, whose member list must not be adopted.
                     if !any {
                         self.refresh_members_if_due(&node);
                     }
@@ -315,7 +315,7 @@ impl Client {
             let wait = self.handle_failure(&node, &status, &mut side_effect, &mut backoff).await;
             let wait = wait.map_err(|refusal| self.refused(id, side_effect, refusal))?;
             if Instant::now() + wait >= deadline {
-                // A cluster that has no room or no time for it said so itself: that is an answer.
+                // The cluster explicitly rejected the request as overloaded, so report that instead of `NoLeader`.
                 if let (SideEffect::None, Verdict::Overloaded { reason, .. }) = (side_effect, verdict(&status)) {
                     let message = status.message().to_owned();
                     return Err(ClientError::Refused { code: status.code(), reason, message });
@@ -353,10 +353,10 @@ impl Client {
         }
     }
 
-    /// Connects to the leader that `from` named, if that is news.
+    /// Follows a redirect from `from` to `endpoint`. Returns whether the call can be retried immediately.
     async fn follow(&self, from: &Node, endpoint: Option<String>) -> bool {
         let Some(endpoint) = endpoint.filter(|endpoint| *endpoint != from.endpoint) else { return false };
-        // Somebody else is on its way there, or looks for another one: what it finds is for all.
+        // Another call is already connecting or searching, and its result will be shared.
         let Ok(_alone) = self.search.try_lock() else { return true };
         if self.known().is_some_and(|known| known.endpoint == endpoint) {
             return true;
@@ -395,7 +395,7 @@ impl Client {
         Ok(node)
     }
 
-    /// Any node that answers.
+    /// The cached leader, or else the first node that accepts a connection.
     async fn anyone(&self, deadline: Instant) -> Result<Node, SearchError> {
         if let Some(node) = self.known() {
             return Ok(node);
@@ -432,7 +432,7 @@ impl Client {
         *self.leader.lock().unwrap_or_else(PoisonError::into_inner) = Some(node);
     }
 
-    /// Unless another call has learned better in the meantime.
+    /// Clears the cached leader, unless another call has replaced it with a different node in the meantime.
     fn forget(&self, node: &Node) {
         let mut leader = self.leader.lock().unwrap_or_else(PoisonError::into_inner);
         if leader.as_ref().is_some_and(|known| known.endpoint == node.endpoint) {
@@ -454,7 +454,7 @@ impl Client {
         }
     }
 
-    /// Whoever has no right to an answer does not learn what became of an earlier attempt.
+    /// An authentication or permission error does not reveal whether an earlier attempt was applied, so the outcome stays unknown.
     fn refused(&self, id: Option<RequestId>, side_effect: SideEffect, refusal: ClientError) -> ClientError {
         match &refusal {
             ClientError::Refused { code: Code::Unauthenticated | Code::PermissionDenied, message, .. }
@@ -471,7 +471,7 @@ impl Client {
     }
 }
 
-/// Fills in a request id that is not there; one of another length is left for the server to refuse.
+/// Generates a request id if `id` is empty. An id of the wrong length is left for the server to reject.
 fn fill(id: &mut Vec<u8>) -> RequestId {
     if id.is_empty() {
         *id = new_request_id().0.to_vec();
@@ -488,13 +488,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn many_calls_look_for_the_leader_once() {
+    async fn concurrent_calls_share_one_leader_search() {
         const CALLS: usize = 200;
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let endpoint = listener.local_addr().expect("its address").to_string();
         let visits = Arc::new(AtomicUsize::new(0));
         let counter = Arc::clone(&visits);
-        // Somebody who listens and says nothing: so no call finds a leader.
+        // A server that accepts connections and never responds, so no call finds a leader.
         tokio::spawn(async move {
             let mut held = Vec::new();
             while let Ok((stream, _)) = listener.accept().await {

@@ -1,4 +1,5 @@
-//! Finds and lists the sessions of both kinds. Only here does a client ask two services, and only of a node older than 0.3.0.
+//! Finds and lists both app sessions and deployment-file sessions. A node older than 0.3.0 has no combined call for this, so the client
+//! falls back to querying two services.
 
 use rekindle_proto::v1;
 use rekindle_proto::v1::found_session::Kind;
@@ -11,7 +12,7 @@ fn has_code<T>(reply: &Result<T, ClientError>, expected: Code) -> bool {
 }
 
 impl Client {
-    /// The summary of the session that has this id. A node older than 0.3.0 reports generation 0 for that of an app.
+    /// The summary of the session with this id. For an app session, a node older than 0.3.0 yields generation 0.
     pub async fn find_session(&self, id: &str, stale: bool) -> Result<v1::FoundSession, ClientError> {
         let request = v1::FindSessionRequest { session: id.to_owned(), stale };
         let found =

@@ -1,4 +1,4 @@
-//! Calls that change nothing.
+//! Read-only calls.
 
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ impl Client {
         Ok(self.list_all_sessions(stale).await?.sessions)
     }
 
-    /// The same, with the identity of the cluster that answers.
+    /// Like [`Client::list_sessions`], but the reply also identifies the cluster.
     pub async fn list_all_sessions(&self, stale: bool) -> Result<v1::ListSessionsReply, ClientError> {
         let request = v1::ListSessionsRequest { stale, apps: None };
         self.read(stale, request, |mut node, request| async move { node.list_sessions(request).await }).await
@@ -37,41 +37,41 @@ impl Client {
         self.get_session_with(v1::GetSessionRequest { session: session.to_owned(), stale, events: 0 }).await
     }
 
-    /// The same, with as many recent events of its roles as the request specifies.
+    /// Like [`Client::get_session`], with as many recent events of the roles as the request specifies.
     pub async fn get_session_with(&self, request: v1::GetSessionRequest) -> Result<v1::Session, ClientError> {
         let stale = request.stale;
         self.read(stale, request, |mut node, request| async move { node.get_session(request).await }).await
     }
 
-    /// A session on its stable line.
+    /// A session's state at its stable line.
     pub async fn get_saved_session(&self, session: &str) -> Result<v1::SavedSession, ClientError> {
         let request = v1::GetSavedSessionRequest { session: session.to_owned() };
         self.read(false, request, |mut node, request| async move { node.get_saved_session(request).await }).await
     }
 
-    /// What a role is to say, as far as any node knows.
+    /// The signals that were submitted for an external role to send.
     pub async fn list_sayings(&self, request: v1::ListSayingsRequest) -> Result<v1::ListSayingsReply, ClientError> {
         let reply = self.read(false, request, |mut node, request| async move { node.list_sayings(request).await });
         reply.await
     }
 
-    /// What roles have given out.
+    /// The released outputs of a session's roles.
     pub async fn read_outputs(&self, request: v1::ReadOutputsRequest) -> Result<v1::ReadOutputsReply, ClientError> {
         self.read(false, request, |mut node, request| async move { node.read_outputs(request).await }).await
     }
 
-    /// What a role has published last.
+    /// The value that a role published most recently.
     pub async fn query_role(&self, request: v1::QueryRoleRequest) -> Result<Option<v1::Published>, ClientError> {
         let reply = self.read(false, request, |mut node, request| async move { node.query_role(request).await });
         Ok(reply.await?.published)
     }
 
-    /// Which workers of a session said something, and where it is kept.
+    /// Lists a session's worker logs, and the agents that store them.
     pub async fn list_logs(&self, request: v1::ListLogsRequest) -> Result<v1::ListLogsReply, ClientError> {
         self.read(false, request, |mut node, request| async move { node.list_logs(request).await }).await
     }
 
-    /// A piece of what workers said, from the agent that keeps it.
+    /// Reads a page of worker logs from the agent that stores them.
     pub async fn read_logs(&self, request: v1::ReadLogsRequest) -> Result<v1::AgentLogs, ClientError> {
         self.read(false, request, |mut node, request| async move { node.read_logs(request).await }).await
     }
@@ -88,13 +88,13 @@ impl Client {
         self.read(stale, request, |mut node, request| async move { node.get_agent(request).await }).await
     }
 
-    /// The whole state of the cluster, as the next bytes of a file.
+    /// Streams a backup of the whole cluster state, as consecutive chunks of a file.
     pub async fn save_cluster(&self) -> Result<Streaming<v1::SavedPiece>, ClientError> {
         let request = v1::SaveClusterRequest { streamed: true };
         self.read(false, request, |mut node, request| async move { node.save_cluster(request).await }).await
     }
 
-    /// What each of the given endpoints says about itself, dead ones included.
+    /// Queries each seed endpoint for its own status. An unreachable endpoint is listed with its error.
     pub async fn statuses(&self, digest: bool) -> Vec<(String, Result<v1::Status, String>)> {
         let ask = async |endpoint: &String| {
             let channel = self.dialer.connect(endpoint, CONNECT_TIMEOUT).await.map_err(|error| error.to_string())?;
@@ -114,7 +114,7 @@ impl Client {
         answer.map_err(|_| "no answer in time".to_owned())?.map(drop).map_err(|status| status.message().to_owned())
     }
 
-    /// What any one of the endpoints measures, in the text format of Prometheus.
+    /// The metrics of one reachable node, in the Prometheus text format.
     pub async fn get_metrics(&self) -> Result<String, ClientError> {
         let request = v1::GetMetricsRequest {};
         let reply = self.read(true, request, |mut node, request| async move { node.get_metrics(request).await });

@@ -1,17 +1,17 @@
-//! Tokens of clients.
+//! Calls that manage client tokens.
 
 use super::{Client, ClientError, fill};
 use rekindle_proto::v1;
 
 impl Client {
-    /// Makes a token known. An empty request id is filled in.
+    /// Registers a token. An empty request id is filled in.
     pub async fn create_token(&self, mut request: v1::CreateTokenRequest) -> Result<(), ClientError> {
         let id = fill(&mut request.request_id);
         let reply = self.change(id, request, |mut node, request| async move { node.create_token(request).await });
         reply.await.map(|v1::CreateTokenReply {}| ())
     }
 
-    /// Makes a token worthless. An empty request id is filled in.
+    /// Revokes a token. An empty request id is filled in.
     pub async fn revoke_token(&self, mut request: v1::RevokeTokenRequest) -> Result<(), ClientError> {
         let id = fill(&mut request.request_id);
         let reply = self.change(id, request, |mut node, request| async move { node.revoke_token(request).await });

@@ -1,6 +1,6 @@
-//! Watching sessions across the deaths of nodes.
+//! Session watches that survive node failures.
 //!
-//! Invariant: each event is handed out once, in its order, whatever node it comes from.
+//! Invariant: each event is delivered exactly once and in order, whichever node it comes from.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,12 +22,12 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The request of a watch, which covers all events that it has not received yet.
 pub(crate) trait WatchRequest: Clone + Send + Sync {
     type Item: Send;
-    /// Whether each node says something first, also one that has nothing to tell for ever after.
+    /// Whether a node always sends an initial message when the watch opens. That message does not show that the node is healthy.
     const SENDS_INITIAL_MESSAGE: bool;
 
     fn open(self, node: ClusterStub) -> impl Future<Output = Result<Response<Streaming<Self::Item>>, Status>> + Send;
 
-    /// Asks for what comes after this from now on. Whether it is news.
+    /// Advances the request past `item`. Returns `false` if the item is a duplicate.
     fn pass(&mut self, item: &Self::Item) -> Result<bool, ClientError>;
 
     fn is_last(item: &Self::Item) -> bool;
@@ -44,7 +44,7 @@ impl WatchRequest for v1::WatchSessionRequest {
     fn pass(&mut self, event: &Self::Item) -> Result<bool, ClientError> {
         let is_news = event.number >= self.from;
         if is_news {
-            // No other session of its name is meant.
+            // Pin the generation, so that a reconnect cannot switch to a later session with the same name.
             (self.from, self.generation) = (event.number + 1, event.generation);
         }
         Ok(is_news)
@@ -88,9 +88,9 @@ struct Watch<S: WatchRequest> {
     subject: S,
     open: Option<(Node, Streaming<S::Item>)>,
     backoff: Backoff,
-    /// Since when nothing has worked.
+    /// The start of the current run of failures.
     failing: Option<Instant>,
-    /// Nodes that failed since then, so that the next one is tried.
+    /// The nodes that have failed during that run, which are skipped when reconnecting.
     failed: VecDeque<String>,
     refresh_at: Instant,
     over: bool,
@@ -149,7 +149,7 @@ impl<S: WatchRequest> Watch<S> {
         }
     }
 
-    /// The next item. Meanwhile the members are refreshed: the node that serves the watch may be the last one of the seeds.
+    /// Receives the next item, and meanwhile refreshes the member list, because the serving node may be the only seed still alive.
     async fn receive(&mut self, node: &Node, events: &mut Streaming<S::Item>) -> Result<Option<S::Item>, Status> {
         let (client, due) = (&self.client, &mut self.refresh_at);
         let refreshing = async {
@@ -178,7 +178,7 @@ impl<S: WatchRequest> Watch<S> {
         }
     }
 
-    /// The leader if it is known; after a failure any other node, since each of them can tell.
+    /// Picks the node to watch: the leader at first, and after a failure any other node, since every node can serve a watch.
     async fn pick(&mut self) -> Result<Node, ClientError> {
         if let Some(node) = self.client.known().filter(|node| !self.failed.contains(&node.endpoint)) {
             return Ok(node);
@@ -208,7 +208,7 @@ impl<S: WatchRequest> Watch<S> {
         *self.failing.get_or_insert_with(Instant::now) + self.client.timeout
     }
 
-    /// A final refusal, or a wait before the next node.
+    /// Handles a failed attempt: returns the final error, or waits before the next attempt.
     async fn after(&mut self, node: &Node, status: &Status) -> Result<(), ClientError> {
         let mut side_effect = SideEffect::None;
         let wait = self.client.handle_failure(node, status, &mut side_effect, &mut self.backoff).await?;

@@ -1,4 +1,4 @@
-//! From an app file to a revision.
+//! Loads an app file and builds a revision from it.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -31,14 +31,14 @@ pub fn is_app_file(file: &Path) -> bool {
 
 /// An app whose protocol is valid.
 pub struct AppFile {
-    /// That of the app's file.
+    /// The directory of the app file.
     pub directory: PathBuf,
     working_directory: PathBuf,
     pub project: Project,
     /// The `.env` files that were loaded.
     env_files: Vec<PathBuf>,
     manifest: Manifest,
-    /// These four are those of [`Description`].
+    /// This field and the next three are documented on [`Description`].
     entries: Vec<PathBuf>,
     files: BTreeMap<PathBuf, PathBuf>,
     executables: Vec<PathBuf>,
@@ -76,7 +76,8 @@ impl AppFile {
         Ok(AppFile { env_files, ..app })
     }
 
-    /// Like [`AppFile::read`], with variables for the workers. The app sees them while it is loaded, unless this process has them.
+    /// Like [`AppFile::read`], with variables for the workers. They are also set while the app is loaded, unless this process's environment
+    /// already defines them.
     pub async fn read_with(file: &Path, variables: &[(String, String)]) -> Result<Self> {
         let mut app = AppFile::load(file, &unset(variables.to_vec())).await?;
         app.add_environment(variables)?;
@@ -168,7 +169,7 @@ impl AppFile {
                 entry.display()
             );
         }
-        // Packages go to the root, where every file of the project finds them.
+        // Packages go to the project root, so that every file of the project can import them.
         let place = |path: &PathBuf| if path.starts_with("node_modules") { path.clone() } else { home.join(path) };
         let mut added: BTreeMap<PathBuf, &Path> =
             self.files.iter().map(|(path, source)| (place(path), &**source)).collect();
@@ -199,14 +200,14 @@ impl AppFile {
         Ok(v1::DeployRequest { bundle: bundle.into(), ..self.without_code(&manifest)? })
     }
 
-    /// Agents install exactly what an uploaded lock file lists.
+    /// Checks the lock file if it is in the bundle, because agents install exactly what it lists.
     fn check_lock(&self, files: &[Entry]) -> Result<()> {
         let dependencies = Dependencies::read(&self.project, &self.get("environment").unwrap_or_default())?;
         let uploaded = dependencies.filter(|it| files.iter().any(|file| file.path == it.path()));
         Ok(uploaded.map_or(Ok(()), |dependencies| dependencies.check_lock())?)
     }
 
-    /// The manifest for executables that are too large to travel, as debug builds are.
+    /// The manifest to use when the executables are too large to bundle, as debug builds are.
     fn with_executables_in_place(&self, executables: &[Entry], limit: usize) -> Result<Manifest> {
         for Entry { source, metadata, .. } in executables {
             say(&format!(
@@ -217,7 +218,7 @@ impl AppFile {
                 format_size(limit as u64),
             ));
         }
-        // Another build must give another revision, and so new worker processes.
+        // A new build must produce a new revision, so that new worker processes start.
         let builds: Vec<_> = executables.iter().map(|it| (it.metadata.len(), it.metadata.modified().ok())).collect();
         let mut manifest = self.manifest.clone();
         manifest.set("build", &blake3::hash(format!("{builds:?}").as_bytes()).to_string())?;
@@ -250,14 +251,14 @@ fn read_protocol(directory: &Path, manifest: &Manifest) -> Result<BTreeMap<Strin
     let program = load(&main, &[], &mut |path| read(path).ok()).map_err(protocols::invalid)?;
     let program = program.with_sizes(counts.clone()).with_code_for(with_code).with_external(external);
     let name = manifest.get::<String>("global_protocol");
-    // A family without a `count` gets its size from each start.
+    // A family without a `count` gets its size when a session starts, so compile with a typical size.
     let sizes = program.typical_sizes(name.as_deref()).unwrap_or(counts);
     program.compile_network(name.as_deref(), &sizes).map_err(protocols::invalid)?;
     let files = program.sources().iter().filter(|source| inline.is_none() || source.path != main);
     Ok(files.map(|source| (source.path.clone(), source.text.clone())).collect())
 }
 
-/// Those of the variables that this process does not have.
+/// Keeps only the variables that are not set in this process's environment.
 fn unset(variables: impl IntoIterator<Item = (String, String)>) -> Variables {
     variables.into_iter().filter(|(name, _)| std::env::var_os(name).is_none()).collect()
 }

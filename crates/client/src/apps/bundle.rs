@@ -1,4 +1,4 @@
-//! An app's project as a tar.gz archive. The same content gives the same bytes, and so no new revision.
+//! Packs an app's project as a tar.gz archive. The archive is reproducible, so unchanged content creates no new revision.
 
 use std::cmp::Reverse;
 use std::fs::{self, File, Metadata};
@@ -24,7 +24,7 @@ const MARKERS: [&[&str]; 6] = [
     &["IDENTITY", "db"],
 ];
 const MAX_FILES: usize = 50_000;
-/// Agents unpack no more.
+/// The most that an agent unpacks from one bundle.
 const MAX_UNPACKED_BYTES: u64 = 500 << 20;
 const HINT: &str = "hint: list what the workers do not need in .rekindleignore, or give the app a project of its own";
 
@@ -32,12 +32,12 @@ type ExternalLink = (PathBuf, PathBuf);
 
 /// A file of a bundle.
 pub struct Entry {
-    /// From the project's root.
+    /// The path relative to the project root.
     pub path: PathBuf,
-    /// Where its content is.
+    /// The file from which the content is read.
     pub(super) source: PathBuf,
     pub metadata: Metadata,
-    /// The link by which it is reached and that link's target, if that is outside and no rule includes it.
+    /// The symlink that leads to this file and its target, if the target is outside the project and no rule explicitly includes it.
     escape: Option<ExternalLink>,
 }
 
@@ -49,7 +49,7 @@ impl Entry {
     }
 }
 
-/// The files work where they are, but cannot be sent to another host.
+/// The error for files that work locally but cannot be bundled for another host.
 #[derive(Debug)]
 pub struct NotPortable(String);
 
@@ -61,7 +61,7 @@ impl std::fmt::Display for NotPortable {
 
 impl std::error::Error for NotPortable {}
 
-/// The files that belong into the bundle of a directory, sorted. Links are followed.
+/// The files to bundle from a directory, sorted. Symlinks are followed.
 pub fn files(directory: &Path) -> Result<Vec<Entry>> {
     let root = directory.canonicalize().with_context(|| format!("cannot read {}", directory.display()))?;
     let mut walk = Walk { root: &root, rules: Rules::new(&root)?, files: Vec::new() };
@@ -76,7 +76,7 @@ struct Walk<'a> {
 }
 
 impl Walk<'_> {
-    /// `ancestors` are the inodes above it, which a link must not lead back to.
+    /// `ancestors` holds the device and inode of each parent directory, to detect symlink cycles.
     fn visit(&mut self, relative: &Path, ancestors: &[(u64, u64)], escape: Option<&ExternalLink>) -> Result<()> {
         let directory = self.root.join(relative);
         let unreadable = || format!("cannot read {}\n{HINT}", directory.display());
@@ -114,7 +114,7 @@ impl Walk<'_> {
     }
 }
 
-/// Changes when a file changes to which the dependencies refer.
+/// A fingerprint that changes whenever a file of a local path dependency changes.
 pub(super) fn fingerprint(directory: &Path, dependencies: &Dependencies) -> Result<String> {
     let paths: Vec<PathBuf> = dependencies.relative_paths().filter_map(|(_, inside)| inside).collect();
     let files = if paths.is_empty() { Vec::new() } else { files(directory)? };

@@ -1,4 +1,4 @@
-//! Asks an app, in whichever language, for its manifest.
+//! Obtains an app's manifest by running the app file, in any supported language.
 
 mod executable;
 mod include;
@@ -45,7 +45,7 @@ impl Language {
     }
 }
 
-/// Raw values, so that the inputs of schedules keep their numbers.
+/// The values stay raw JSON, so that numbers in schedule inputs are not rounded.
 #[derive(Clone, Serialize, serde::Deserialize)]
 pub(super) struct Manifest(BTreeMap<String, Box<RawValue>>);
 
@@ -94,19 +94,19 @@ impl Manifest {
 
 /// An app with the roles that it includes.
 pub(super) struct Description {
-    /// That of the app's file, to which the manifest's paths are relative.
+    /// The directory of the app file. The manifest's paths are relative to it.
     pub(super) directory: PathBuf,
-    /// Where workers run: `directory`, or one above it in the project.
+    /// The workers' working directory: `directory`, or one of its ancestors in the project.
     pub(super) working_directory: PathBuf,
     pub(super) project: Project,
     pub(super) manifest: Manifest,
-    /// The app's source file and those that it includes, from `directory`.
+    /// The app's source file and the files that it includes, relative to `directory`.
     pub(super) entries: Vec<PathBuf>,
-    /// What the workers need whatever the ignore files say, such as compiled code: by path from `directory`, the path here.
+    /// Files that are bundled despite the ignore rules, such as compiled code. Maps a path relative to `directory` to the local file.
     pub(super) files: BTreeMap<PathBuf, PathBuf>,
-    /// The apps that are executables, as the commands name them.
+    /// The paths of executable apps, as they appear in the commands.
     pub(super) executables: Vec<PathBuf>,
-    /// Whether the files in `directory` travel with the app.
+    /// Whether the files in `directory` are bundled with the app.
     pub(super) has_sources: bool,
 }
 
@@ -133,7 +133,7 @@ pub(super) async fn describe(file: &Path, variables: &Variables) -> Result<Descr
     Ok(app)
 }
 
-/// A word of a command that was meant to run in `directory`, for the directory from which `prefix` leads there.
+/// Prepends `prefix` to a command argument that names a file in `directory`, so that the command can run from an ancestor directory.
 fn relocated(word: &str, directory: &Path, prefix: &Path) -> String {
     let is_file = word.contains('.') && Path::new(word).is_relative() && directory.join(word).is_file();
     if is_file { prefix.join(word).to_string_lossy().into_owned() } else { word.to_owned() }
@@ -147,7 +147,7 @@ async fn describe_alone(file: &Path, variables: &Variables) -> Result<Descriptio
         }
         bail!("{name} is not an app file: it must be executable, or its name must end in .py, .ts, .js or .toml");
     };
-    // An executable sees its own path without links, and its manifest is relative to that.
+    // An executable sees its own path with symlinks resolved, and its manifest is relative to that path.
     let target = if language == Language::Executable { Target::of_file(&file.canonicalize()?)? } else { target };
     let out = tempfile::NamedTempFile::new()?;
     let (written, hint) = match language {

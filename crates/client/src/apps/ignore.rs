@@ -21,14 +21,14 @@ enum Author {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Verdict {
     Ignored,
-    /// A rule asks for this very file.
+    /// A `!` rule explicitly includes this file.
     Included,
 }
 
 /// The rules that apply in one directory of a walk.
 pub(super) struct Rules {
     defaults: Gitignore,
-    /// Those of each directory from the root down.
+    /// The ignore files of each directory, from the root down.
     levels: Vec<Vec<(Gitignore, Author)>>,
 }
 

@@ -30,7 +30,7 @@ impl Value {
         }
     }
 
-    /// For a place without a second key: a binary payload becomes `{"content_type": …, "base64": …}`.
+    /// The value as self-contained JSON, with no separate content type key: a binary payload becomes `{"content_type": …, "base64": …}`.
     pub fn standalone(&self) -> String {
         match &self.content_type {
             None => self.json.get().to_owned(),
@@ -53,7 +53,7 @@ pub fn from_json(json: Option<&RawValue>, content_type: Option<String>) -> Resul
     Ok(Some(v1::Payload { content_type, data: data.into() }))
 }
 
-/// Why a text is not JSON. A parser that skips values reports only what it expected, even for a common mistake.
+/// Explains why a text is not valid JSON. serde's message for a raw value names only the expected token, even for a common mistake.
 pub fn syntax_error(text: &str, error: &serde_json::Error) -> String {
     let message = error.to_string();
     if error.is_syntax() { rekindle_files::json_error(text, error.line(), error.column(), &message) } else { message }

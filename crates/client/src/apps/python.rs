@@ -67,7 +67,7 @@ impl Python {
     pub fn command(&self, arguments: &[&OsStr]) -> Result<Command> {
         let executable = std::env::current_exe().context("cannot find this executable")?;
         let mut command = Command::new(self.interpreter.program());
-        // Cached bytecode would hide a second save of the same size within one second.
+        // Write no bytecode cache: Python would miss an edit that keeps the file's size and happens within the same second.
         command
             .args(["-m", "rekindle"])
             .args(arguments)
@@ -95,7 +95,8 @@ impl Python {
         run(second.kill_on_drop(true)).await
     }
 
-    /// Switches to that environment beforehand if the file needs it, for a command that cannot be run twice.
+    /// Switches to the cached dependency environment in advance, if importing the file needs it. For commands that, unlike those of
+    /// [`Python::output`], cannot be run twice.
     pub async fn able_to_import(self, target: &Target) -> Result<Self> {
         if Dependencies::read(&self.project, &Variables::new())?.is_none() {
             return Ok(self);
@@ -106,7 +107,7 @@ impl Python {
         }
     }
 
-    /// `error` is that of the failed import.
+    /// Installs the project's dependencies into a cached environment. `error` is the import error that made this necessary.
     fn install(&self, error: &anyhow::Error) -> Result<Interpreter> {
         let none = Variables::new();
         let Some(dependencies) = Dependencies::read(&self.project, &none)? else {

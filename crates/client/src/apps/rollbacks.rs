@@ -24,7 +24,7 @@ pub fn step(it: &v1::AppAffectedStep) -> Json {
     json!({"role": it.role, "key": it.key, "name": it.name, "fate": it.fate})
 }
 
-/// Which roles go back, how far and why, and what becomes of their steps.
+/// Text lines that describe which roles roll back, how far and why, and what happens to their steps.
 pub fn lines(it: &v1::AppRollback) -> Vec<String> {
     let cuts = it.cuts.iter().map(|cut| {
         let (from, to) = (cut.from_position, cut.to_position);

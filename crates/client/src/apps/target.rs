@@ -1,14 +1,14 @@
-//! What a command line names as an app, `FILE`, `FILE.py:VARIABLE` or `MODULE:VARIABLE`, and the project around it.
+//! Resolves an app argument (`FILE`, `FILE.py:VARIABLE` or `MODULE:VARIABLE`) to its file and the enclosing project.
 
 use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Context, Result, bail, ensure};
 use rekindle_launch::python::{Project, enclosing};
 
-/// All paths are absolute.
+/// A resolved app argument. All paths are absolute.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// Its directory has no links.
+    /// The app file, with symlinks in its directory path resolved.
     pub file: PathBuf,
     pub project: Project,
     /// The name by which a Python file inside a package is imported.
@@ -69,12 +69,13 @@ impl Target {
         self.file.parent().unwrap_or(&self.file)
     }
 
-    /// Where workers run. Python imports from there first, so it must not be inside a package that has a `types.py`.
+    /// The workers' working directory. Python searches it first for imports, so it must not be inside a package, where a file such as
+    /// `types.py` would shadow the standard library.
     pub fn working_directory(&self) -> &Path {
         if self.module.is_some() { &self.project.directory } else { self.directory() }
     }
 
-    /// What the commands of the Python package need besides the file.
+    /// The flags to pass to the Python package's commands along with the file.
     pub fn flags(&self) -> Vec<String> {
         let flags = [("module", &self.module), ("variable", &self.variable)];
         flags.iter().filter_map(|(flag, value)| Some(format!("--{flag}={}", value.as_ref()?))).collect()
@@ -92,7 +93,7 @@ impl Target {
 
 pub(super) const NODE_EXTENSIONS: [&str; 6] = ["ts", "mts", "cts", "js", "mjs", "cjs"];
 
-/// `None` for a plain file name.
+/// Splits `SOURCE:VARIABLE`; `None` for a plain file name.
 pub(super) fn split_variable(argument: &Path) -> Option<(&str, &str)> {
     let (source, variable) = argument.to_str().filter(|_| !argument.exists())?.rsplit_once(':')?;
     let is_python = rekindle_files::has_extension(Path::new(source), "py") || source.split('.').all(is_identifier);

@@ -52,7 +52,7 @@ const ROLE_KEYS: [&str; 15] = [
 /// The kernel's limit on one argument of a command.
 const MAX_ARGUMENT_BYTES: usize = 128 << 10;
 
-/// Whether a deployment file asks to be an app, or needs what only apps have. An invalid file does not.
+/// Whether a deployment file selects the app engine, or uses a feature that only apps have. `false` for an invalid file.
 pub fn is_app(path: &Path, sizes: &BTreeMap<String, u16>) -> bool {
     let check = || {
         // Reading a pipe would consume it.
@@ -71,7 +71,7 @@ pub fn is_app(path: &Path, sizes: &BTreeMap<String, u16>) -> bool {
     check().unwrap_or(false)
 }
 
-/// The app's manifest. Its paths start at the file's directory.
+/// The app's manifest. Its paths are relative to the file's directory.
 pub fn manifest(path: &Path) -> Result<Value> {
     let (file, directory) = (DeploymentFile::read(path)?, job_directory::of(path)?);
     let written: toml::Table = rekindle_files::read_document(path, MAX_FILE_BYTES)?.parse()?;
@@ -79,7 +79,7 @@ pub fn manifest(path: &Path) -> Result<Value> {
     let mut manifest = manifest.with_context(|| format!("{} runs as an app", path.display()))?;
     // An app counts restarts without progress, so it has a default of its own.
     manifest["max_restarts"] = json!(written.contains_key("max_restarts").then_some(file.max_restarts));
-    // Its roles replay unless the file says otherwise.
+    // An app's roles use replay unless the file sets another recovery mode.
     for (name, role) in written.get("roles").and_then(toml::Value::as_table).into_iter().flatten() {
         let mode = role.get("mode").or(role.get("recovery")).and_then(toml::Value::as_str);
         if matches!(mode, Some("checkpoint" | "restart" | "stateless"))
@@ -122,7 +122,7 @@ fn check_keys(file: &toml::Table) -> Result<()> {
 }
 
 impl DeploymentFile {
-    /// A family without a size gets a small one, because each start gives it another.
+    /// Compiles the protocol. A family without a size gets a small placeholder, because each session sets the real size at its start.
     fn network(&self, directory: &Path, overrides: &BTreeMap<String, u16>) -> Result<Network> {
         let (program, name) = (self.program(directory, overrides)?, self.name.as_deref());
         let sizes =
@@ -208,7 +208,7 @@ impl DeploymentFile {
             "open_files": role.open_files,
             "command": [COMMAND[0], COMMAND[1], argument],
             "count": role.count,
-            // The keeper then kills what a worker leaves behind, daemons too.
+            // With process hosting, the keeper kills any processes that a worker leaves behind, including daemons.
             "hosting": "process",
             "checkpoint_interval_ms": interval_ms,
             "labels": labels,
@@ -220,7 +220,7 @@ impl DeploymentFile {
         Ok(settings)
     }
 
-    /// The machine whose state names a stateless worker gets.
+    /// The role's state machine. A stateless worker receives the names of its states.
     fn machine(&self, role: &str, network: &Network, directory: &Path) -> Result<Machine> {
         let image = self.program(directory, &BTreeMap::new())?.compile(self.name.as_deref());
         let image = image.ok().filter(|_| network.families.is_empty());
@@ -231,7 +231,7 @@ impl DeploymentFile {
     }
 }
 
-/// The file's name, as far as an app may have it.
+/// The default app name: the file stem, with invalid characters replaced, truncated to the length limit.
 fn name_of(path: &Path) -> String {
     let allowed = |it: char| if it.is_ascii_alphanumeric() || "-_.".contains(it) { it } else { '-' };
     path.file_stem().unwrap_or_default().to_string_lossy().chars().map(allowed).take(NAME_BYTES).collect()

@@ -31,7 +31,7 @@ impl DeploymentFile {
 
 /// `REKINDLE_SIZE_<family>` for each family.
 pub(super) fn size_variables(image: &Image) -> BTreeMap<String, String> {
-    // The last member of a family has its size for an index.
+    // Later entries overwrite earlier ones, and the index of a family's last member equals the family's size.
     let members = image.roles.iter().filter_map(|name| split_member(name));
     members.map(|(family, index)| (format!("REKINDLE_SIZE_{family}"), index.to_string())).collect()
 }

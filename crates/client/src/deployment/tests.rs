@@ -1,4 +1,4 @@
-//! The deployment file against `docs/reference/deployment.md`, and its errors.
+//! Checks the deployment file parser against `docs/reference/deployment.md`, and tests its error messages.
 
 use std::collections::BTreeSet;
 
@@ -107,7 +107,7 @@ fn numbers_in_the_environment_and_the_command_stay_as_written() {
 }
 
 #[test]
-fn an_error_says_what_to_write_and_stays_short() {
+fn errors_suggest_a_fix_and_stay_short() {
     for (keys, remedy) in [
         ("stall_timeout = 30", "\"30s\""),
         ("stall_timeout = \"5M\"", "`5m`"),
@@ -134,7 +134,7 @@ fn a_shell_command_line_is_rejected_with_the_list_to_write() {
 }
 
 #[test]
-fn earlier_names_of_keys_mean_the_same() {
+fn legacy_key_names_are_aliases() {
     let file = |top: &str, mode: &str| {
         let file = DeploymentFile::parse(&format!("{top}\n{}", role(&format!("command = \"a\"\n{mode} = \"replay\""))));
         serde_json::to_value(file.expect("valid")).expect("serializes")

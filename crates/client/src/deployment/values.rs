@@ -32,7 +32,7 @@ pub(super) fn quote_scalars(table: &mut DeTable<'_>, text: &str) {
     }
 }
 
-/// A message of serde, with Rust's type names replaced by what to write.
+/// Rewrites a serde error message, replacing Rust type names with a description of the expected TOML value.
 pub(super) fn reworded(message: &str) -> String {
     let Some((found, expected)) = message.rsplit_once(", expected ") else { return message.to_owned() };
     let expected = match expected {
@@ -63,7 +63,7 @@ fn text<'de, D: Deserializer<'de>>(deserializer: D, example: &str) -> Result<Str
 pub enum CheckpointEvery {
     /// At borders whose number is a multiple of this.
     Borders(NonZeroU64),
-    /// At the first border after this time. Only apps have that.
+    /// At the first border after this interval has elapsed. Only apps support this.
     Interval(#[serde(with = "duration_text")] Duration),
 }
 

@@ -41,7 +41,7 @@ struct Message {
     payload: Option<Box<RawValue>>,
 }
 
-/// Plays the role.
+/// Runs the worker. `program` is a [`RoleProgram`] as JSON.
 pub fn run(program: &str) -> Result<ExitCode> {
     let program: RoleProgram = serde_json::from_str(program)
         .context("the argument of `rekindle outside` is not valid; only a deployment file starts this command")?;

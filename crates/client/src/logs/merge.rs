@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use rekindle_proto::v1;
 
-/// A process: number of its role, incarnation.
+/// Identifies a process by its role index and incarnation.
 pub(super) type Process = (u32, u64);
 
 /// A line of a worker log, or a gap in it.
@@ -39,7 +39,7 @@ struct Log {
     drained: bool,
     /// Its agent did not respond to the last request.
     cut: bool,
-    /// The process logs nothing more.
+    /// The process's log is finished: no more lines will be added.
     over: bool,
 }
 

@@ -131,7 +131,7 @@ impl StatesDirectory {
                 fs::remove_file(&path).with_context(|| format!("cannot remove {}", path.display()))?;
             }
         }
-        // It stays unless it is empty.
+        // Remove the directory if it is empty; otherwise this fails harmlessly.
         let _ = fs::remove_dir(&self.0);
         Ok(())
     }

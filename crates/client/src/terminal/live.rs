@@ -30,12 +30,12 @@ pub fn is_wanted(plain: bool, output: &Output) -> bool {
     !plain && able && output.is_text() && io::stdout().is_terminal()
 }
 
-/// The lines of the newest table; none where there is nothing to show.
+/// The lines of the latest table; empty if there is nothing to show.
 type Lines = Arc<Mutex<Vec<String>>>;
 
 pub struct Live {
     lines: Lines,
-    /// What is written to the terminal, above the table.
+    /// The queue of text to print above the table.
     above: Queue,
     keeper: Option<JoinHandle<()>>,
 }
@@ -129,7 +129,7 @@ fn lock(lines: &Lines) -> MutexGuard<'_, Vec<String>> {
 struct Screen<W> {
     target: W,
     lines: Lines,
-    /// Written, and not flushed.
+    /// Text that was written but not yet flushed.
     text: Vec<u8>,
     /// The table as currently drawn.
     drawn: Vec<String>,

@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::terminal::format::{Colour, Format, LogFormat};
 
-/// Where a command's answer goes.
+/// The destination and format of a command's output.
 pub struct Output {
     format: Format,
     colour: bool,
@@ -81,7 +81,7 @@ impl Output {
         Output { format: Format::Json, colour: false, colour_on_stderr: false, closed, kept }
     }
 
-    /// What was [kept](Output::kept).
+    /// Returns the output that [`Output::kept`] captured.
     pub fn into_kept(self) -> String {
         self.kept.unwrap_or_default().into_inner().unwrap_or_else(PoisonError::into_inner)
     }
@@ -111,7 +111,7 @@ impl Output {
         paint(self.colour, tone, text)
     }
 
-    /// The same, for standard error.
+    /// Like [`Output::paint`], for standard error.
     pub fn paint_error(&self, tone: Tone, text: impl std::fmt::Display) -> String {
         paint(self.colour_on_stderr, tone, text)
     }
@@ -138,17 +138,17 @@ impl Output {
         }
     }
 
-    /// Whether the reader of standard output was found gone.
+    /// Whether a write to standard output has failed with a broken pipe.
     pub fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Relaxed)
     }
 
-    /// One value: as a JSON object on one line, or as the text that `text` makes of it.
+    /// Prints one value: as single-line JSON, or formatted by `text`.
     pub fn value<T: Serialize>(&self, value: &T, text: impl FnOnce(&T) -> String) -> anyhow::Result<()> {
         Ok(self.line(self.render(value, text)?)?)
     }
 
-    /// What [`Output::value`] prints, without a line break at its end.
+    /// The string that [`Output::value`] prints, without the trailing newline.
     pub fn render<T: Serialize>(&self, value: &T, text: impl FnOnce(&T) -> String) -> serde_json::Result<String> {
         if self.is_text() {
             let text = text(value);
@@ -164,7 +164,7 @@ pub fn write_error(error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("cannot write to standard output, so the output is incomplete: {error}"))
 }
 
-/// `text` in a tone, if there is to be colour.
+/// Styles `text` with `tone` if `colour` is set.
 pub fn paint(colour: bool, tone: Tone, text: impl std::fmt::Display) -> String {
     if colour {
         let style = tone.style();

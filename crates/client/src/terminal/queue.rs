@@ -52,9 +52,9 @@ struct State {
     dropped: u64,
     /// Texts dropped in total.
     dropped_total: u64,
-    /// The thread has taken something that is not written yet.
+    /// The writer thread has dequeued a batch and is still writing it.
     busy: bool,
-    /// The thread has to be woken.
+    /// The writer thread is asleep and must be notified of new text.
     sleeps: bool,
     /// The number of completed writes, by which waiters detect progress.
     written: u64,
@@ -109,7 +109,7 @@ impl Queue {
         state.waiting.push_back(text);
     }
 
-    /// Waits until everything is written, for as long as something is: gives up when nothing was for `timeout`.
+    /// Waits until the queue is drained. Gives up if no write completes for `timeout`.
     pub fn flush(&self, timeout: Duration) {
         let mut state = self.shared.state();
         let mut seen = state.written;
@@ -127,7 +127,7 @@ impl Queue {
         }
     }
 
-    /// Completes when everything is written, or cannot be.
+    /// Completes when every queued text has been written or its write has failed.
     pub async fn flushed(&self) {
         loop {
             let told = self.shared.told.notified();

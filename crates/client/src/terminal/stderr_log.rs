@@ -20,7 +20,7 @@ static FORMAT: OnceLock<LogFormat> = OnceLock::new();
 static QUEUE: OnceLock<Queue> = OnceLock::new();
 /// Set while another queue writes to the terminal that standard error is attached to.
 static REDIRECT: Mutex<Option<Queue>> = Mutex::new(None);
-/// Stays below the other lines, unless it is empty.
+/// The status line, redrawn below all other output. Empty if there is none.
 static STATUS: Mutex<String> = Mutex::new(String::new());
 const CLEAR_LINE: &[u8] = b"\r\x1b[2K";
 

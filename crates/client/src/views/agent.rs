@@ -10,7 +10,7 @@ use serde::Serialize;
 pub struct Row {
     pub agent: String,
     pub address: String,
-    /// Whether it has renewed within its lease.
+    /// Whether its lease is still valid.
     pub live: bool,
     pub roles: u32,
     pub duty: &'static str,

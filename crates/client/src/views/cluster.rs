@@ -30,7 +30,7 @@ pub struct Status {
     pub sessions: String,
     /// The feature level in force.
     pub level: u32,
-    /// What keeps the level from being raised, according to the leader.
+    /// The conditions that block raising the level, according to the leader.
     pub level_waits_for: Vec<String>,
 }
 
@@ -44,7 +44,7 @@ pub struct Node {
     pub matched_index: Option<u64>,
     /// Whether it answers this command.
     pub reachable: bool,
-    /// How long ago the leader heard from it.
+    /// The time since the leader last received a message from this node.
     pub heard_ms_ago: Option<u64>,
     /// The node's own report.
     pub itself: Option<NodeSelfReport>,

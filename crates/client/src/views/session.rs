@@ -59,9 +59,9 @@ pub struct RoleView {
     pub checkpoints: Vec<u64>,
     /// Its stable position: no failure rolls it back further, and earlier events are garbage-collected.
     pub stable: u64,
-    /// How many of its events no failure can lose. All of them once it is done.
+    /// The number of its events that no failure can lose. Once the role is done, this is all of them.
     pub proven: u64,
-    /// What it waits for, if it does and that is known.
+    /// A description of what the role is waiting for; empty if it is not waiting or the cause is unknown.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub waiting: String,
     /// Its live status, if its agent responded.

@@ -1,5 +1,4 @@
-//! Finds the root cause of a long wait that only agents know: the awaited peer was stopped, or does not flush its
-//! output.
+//! Finds the root cause of a long wait, which only the agents can observe: the awaited peer was stopped, or does not flush its output.
 
 use std::time::Duration;
 
@@ -11,7 +10,7 @@ use tokio::time::timeout;
 /// The lookup must not delay the next event for longer than this.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// For an event about a blocked role, what holds up the peer that it waits for, if known.
+/// For an event about a blocked role, the reason why the awaited peer is stalled, if known.
 pub async fn cause(client: &Client, session: &str, event: &v1::SessionEvent) -> Option<String> {
     let Some(Kind::RoleHeld(held)) = &event.kind else { return None };
     // On an error or timeout, show the event without a cause.

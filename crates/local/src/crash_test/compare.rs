@@ -1,4 +1,4 @@
-//! What a worker sends, beside what it sent before.
+//! Compares a worker's messages and outputs with those of the baseline run.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -7,22 +7,23 @@ use serde_json::Value;
 
 use super::recording::Event;
 
-/// Characters of a value that are shown.
+/// The maximum number of characters shown of a value.
 const VALUE_CHARS: usize = 80;
 
 /// Fields of messages, each by label and path, such as `.items[].price`.
 pub(super) type FieldPaths = BTreeSet<(String, String)>;
 
-/// How a message is another one than it was.
+/// A difference between a message or output and its baseline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Difference {
-    /// Where it differs; `None` if it is another message altogether.
+    /// The label and path of the field that differs; `None` if the label itself differs.
     pub(super) place: Option<(String, String)>,
-    /// The same as a sentence.
+    /// A human-readable description.
     pub(super) text: String,
 }
 
-/// The differences in what `peer` hears of the role `tested`. Nothing counts after another choice than before.
+/// The differences in the messages that `peer` received from the role `tested`. The comparison stops at the first different label, because
+/// the runs have then taken different branches.
 pub(super) fn differences(tested: &str, peer: &str, before: &[Event], now: &[Event]) -> Vec<Difference> {
     let mut found = Vec::new();
     let heard = before.iter().zip(now).filter(|(before, _)| !before.sent && before.peer == tested);
@@ -42,7 +43,7 @@ pub(super) fn differences(tested: &str, peer: &str, before: &[Event], now: &[Eve
     found
 }
 
-/// What a role has given out, by number. The first ones may be forgotten.
+/// A role's outputs, by number. The earliest ones may have been garbage-collected.
 pub(super) type Outputs = BTreeMap<u64, Value>;
 
 /// The differences between the role's outputs in two completed sessions.
@@ -62,11 +63,11 @@ pub(super) fn output_differences(before: &Outputs, now: &Outputs) -> Vec<Differe
     found
 }
 
-/// A place in a payload.
+/// The path of a field in a payload.
 #[derive(Default)]
 struct Path {
     exact: String,
-    /// Without the numbers of list items.
+    /// The path without array indices.
     kind: String,
 }
 
@@ -76,7 +77,7 @@ impl Path {
     }
 }
 
-/// Tells of each place at which two values differ, with both of them.
+/// Calls `tell` with the path and both values of each field that differs.
 fn walk(before: &Value, now: &Value, path: &Path, tell: &mut impl FnMut(&Path, String, String)) {
     match (before, now) {
         (Value::Object(old), Value::Object(new)) => {
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn an_output_that_is_missing_or_another_is_a_difference() {
+    fn a_missing_or_changed_output_is_a_difference() {
         let before = Outputs::from([(1, json!({"sum": 1})), (2, json!({"sum": 3}))]);
         assert_eq!(output_differences(&before, &before), []);
         let found = output_differences(&before, &Outputs::from([(1, json!({"sum": 2}))]));
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn each_place_that_differs_is_named_once() {
+    fn each_differing_field_is_reported_once() {
         let before = [heard("price", json!({"total": 18, "items": [1, 2]})), heard("price", json!(3))];
         let now = [heard("price", json!({"total": 21, "items": [1]})), heard("price", json!(4))];
         assert_eq!(
@@ -148,14 +149,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_compared_after_another_choice() {
+    fn comparison_stops_at_a_different_branch() {
         let before = [heard("price", json!(1)), heard("price", json!(2)), heard("price", json!(3))];
         let now = [heard("price", json!(1)), heard("refuse", json!(null)), heard("price", json!(9))];
         assert_eq!(texts(&before, &now), ["its message 2 to A is `refuse`, it was `price`"]);
     }
 
     #[test]
-    fn what_others_say_does_not_count() {
+    fn messages_from_other_roles_are_ignored() {
         let other = Event { peer: "C".into(), ..heard("news", json!(1)) };
         let now = Event { payload: json!(2), ..other.clone() };
         assert!(texts(&[other], &[now]).is_empty());

@@ -1,4 +1,4 @@
-//! What a role says and hears in a session: a file with an event on each line, in their order.
+//! The messages that a role sends and receives in a session, stored in order as one JSON event per line.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
@@ -17,12 +17,12 @@ pub(super) struct Event {
     pub(super) label: String,
     #[serde(default)]
     pub(super) payload: Value,
-    /// The line by which the role sent it. It is replayed as it is, because `payload` rounds large integers and sorts keys.
+    /// The worker's original `send` line. It is replayed verbatim, because `payload` rounds large integers and sorts keys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) line: Option<String>,
 }
 
-/// The events of a file; none if there is no file yet. A line that is not whole is still being written.
+/// Reads a file's events; empty if the file does not exist yet. An incomplete last line is still being written, and is ignored.
 pub(super) fn read(file: &Path) -> io::Result<Vec<Event>> {
     let file = match File::open(file) {
         Ok(file) => file,
@@ -46,12 +46,12 @@ pub(super) fn append(file: &mut File, event: &Event) -> io::Result<()> {
     file.write_all(&line)
 }
 
-/// The file of what a role says and hears in the first session.
+/// The path of a role's recording from the baseline session.
 pub(super) fn said(folder: &Path, role: &str) -> PathBuf {
     folder.join(format!("{role}.said"))
 }
 
-/// The file of what a role that is played says and hears in a session.
+/// The path of the file in which a replayed role records its events in `session`.
 pub(super) fn heard(folder: &Path, session: &str, role: &str) -> PathBuf {
     folder.join(format!("{role}.{session}"))
 }

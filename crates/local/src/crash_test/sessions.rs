@@ -1,4 +1,4 @@
-//! Sessions in which other roles are recorded, or played.
+//! Runs the sessions of a crash test, in which the other roles are either recorded or replayed.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use super::recording::{self, Event};
 
 /// How often a session is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// A session in which nothing happens for so long, and for several times longer than in the first one, is stuck.
+/// A session is stuck if it makes no progress for this long, and for `STALL_FACTOR` times the baseline's longest pause.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the other roles may be idle while an external role has to send.
 const SIGNAL_TIMEOUT: Duration = Duration::from_secs(2);
@@ -37,7 +37,7 @@ const BASELINE_SESSION: &str = "as-it-is";
 pub(super) struct Harness {
     tested: String,
     folder: PathBuf,
-    /// Every role by its own worker; those of the others are written down.
+    /// The baseline deployment: every role runs its real worker, and the messages of the other roles are recorded.
     own: Prepared,
     /// Roles whose messages come from `session signal`.
     external: Vec<String>,
@@ -46,15 +46,15 @@ pub(super) struct Harness {
 
 /// The messages that the other roles sent and received in the baseline session.
 pub(super) struct Recording {
-    /// That the role did.
+    /// The number of events that the tested role performed.
     pub(super) events: u64,
-    /// By role.
+    /// The events of each other role.
     lines: Vec<(String, Vec<Event>)>,
-    /// Of the role.
+    /// The outputs of the tested role.
     outputs: Outputs,
-    /// The session came to its end.
+    /// Whether the baseline session ran to completion.
     ends: bool,
-    /// Everybody but the role is played.
+    /// The deployment in which every role except the tested one is replayed.
     cast: Prepared,
     stall_timeout: Duration,
 }
@@ -62,13 +62,13 @@ pub(super) struct Recording {
 /// How a session ended.
 #[derive(Debug)]
 pub(super) enum End {
-    /// By itself.
+    /// The session completed.
     Completed,
-    /// Everything was played.
+    /// The test stopped watching early: the event limit or the end of the recording was reached, or the run diverged.
     Enough,
-    /// It was paused or failed, and why.
+    /// The session was paused, failed or was cancelled, with the reason.
     Stopped(String),
-    /// Nothing happened any more, and who waits for what.
+    /// The session stalled, with a description of what each role was waiting for.
     Silent(String),
 }
 
@@ -104,7 +104,7 @@ impl Harness {
         &self.own.image
     }
 
-    /// Runs the session as it is, for at most so many events of the role.
+    /// Runs and records the baseline session, until it ends or the tested role has performed `most` events.
     pub(super) async fn record(&self, client: &Client, most: u64) -> Result<Recording> {
         let enough = |session: &v1::Session, idle: Duration| {
             let now = |name: &str| session.roles.iter().find(|role| role.name == name)?.now.as_ref();
@@ -147,7 +147,7 @@ impl Harness {
         given.iter().map(|given| Ok((given.number, serde_json::from_str(given.data.get())?))).collect()
     }
 
-    /// The deployment with everybody but the role played.
+    /// The deployment in which every role except the tested one is replayed.
     fn played(&self, ends: bool) -> Result<Prepared> {
         let mut prepared = prepare_sized(&self.deployment.0, &self.deployment.1, &self.deployment.2)?;
         let program = std::env::current_exe()?.to_str().context("the path of this program is not UTF-8")?.to_owned();
@@ -171,7 +171,7 @@ impl Harness {
         Ok(prepared)
     }
 
-    /// Plays the session without a crash. What the role does not repeat even then is no fault of a recovery.
+    /// Replays the session without a crash, and returns the fields that differ anyway. Those differences are not caused by recovery.
     pub(super) async fn repeat(&self, client: &Client, script: &Recording) -> Result<FieldPaths> {
         let played = self.play(client, "again", script).await?;
         let choice = played.differences.iter().find(|difference| difference.place.is_none());
@@ -189,7 +189,7 @@ impl Harness {
         )
     }
 
-    /// Plays one session.
+    /// Runs one session against the recording.
     pub(super) async fn play(&self, client: &Client, session: &str, script: &Recording) -> Result<ReplayResult> {
         let heard = |name: &str| recording::read(&recording::heard(&self.folder, session, name));
         let differ = || -> Result<Vec<Difference>> {
@@ -201,7 +201,7 @@ impl Harness {
             for (name, said) in &script.lines {
                 played &= heard(name)?.len() >= said.len();
             }
-            // After another choice than before nobody knows what to say.
+            // Once the tested role takes a different branch, the recording no longer applies.
             Ok((played && !script.ends) || differ()?.iter().any(|difference| difference.place.is_none()))
         };
         let watched = watch(client, &script.cast, session, Some(script.stall_timeout), over).await?;
@@ -216,11 +216,11 @@ impl Harness {
 struct WatchResult {
     end: End,
     recoveries: u32,
-    /// The longest time in which nothing happened.
+    /// The longest period without progress.
     silence: Duration,
 }
 
-/// Starts a session and looks at it until it ends, until `over` says so, or until nothing has happened for too long.
+/// Starts a session and polls it until it ends, `over` returns `true`, or it makes no progress for `stall_timeout`.
 async fn watch(
     client: &Client,
     prepared: &Prepared,

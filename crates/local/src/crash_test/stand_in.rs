@@ -1,7 +1,7 @@
 //! `rekindle stand-in`: the other roles of `rekindle test`.
 //!
-//! In the first session each is its own program, whose lines are passed on and written down. In the later ones there is only
-//! what was written down: it is said again, and waited for again.
+//! In the baseline session, a stand-in runs the role's real worker, and forwards and records its lines. In later sessions it replays the
+//! recording: it sends the recorded messages, and waits for each message that the role received.
 
 use std::collections::VecDeque;
 use std::fs::File;
@@ -18,7 +18,7 @@ use serde_json::{Value, json};
 
 use super::recording::{self, Event};
 
-/// What every worker is told by its environment.
+/// Reads an environment variable that the agent sets for every worker.
 fn own(variable: &str) -> Result<String> {
     std::env::var(variable).with_context(|| format!("`{variable}` is not set: only an agent starts this command"))
 }
@@ -59,7 +59,7 @@ enum AgentLine {
 /// arrived.
 struct EventRecorder {
     file: File,
-    /// `None` for a message that is waited for.
+    /// Events not yet written, in order. `None` is a placeholder for a requested message that has not arrived.
     open: VecDeque<Option<Event>>,
 }
 
@@ -71,7 +71,7 @@ impl EventRecorder {
                 self.open.push_back(Some(Event { sent: true, peer: to, label, payload, line }));
             }
             Ok(WorkerLine::Receive) => self.open.push_back(None),
-            // What is no line at all is for the agent to refuse.
+            // A malformed line is forwarded unrecorded, and the agent rejects it.
             Ok(WorkerLine::Other) | Err(_) => {}
         }
         self.write()
@@ -112,7 +112,7 @@ pub fn record(folder: &Path, command: &[String]) -> Result<ExitCode> {
     let output = child.stdout.take().context("it has no output")?;
     let notes = Arc::new(Mutex::new(EventRecorder { file: File::create(script)?, open: VecDeque::new() }));
     let heard = Arc::clone(&notes);
-    // Ends with this process, or when the worker does not read any more.
+    // The thread ends with this process, or when the worker closes its input.
     std::thread::spawn(move || {
         forward(io::stdin().lock(), &mut input, |line| heard.lock().unwrap_or_else(PoisonError::into_inner).heard(line))
     });
@@ -166,7 +166,7 @@ pub fn play(folder: &Path, ends: bool) -> Result<ExitCode> {
         }
     }
     if !ends || !as_before {
-        // There is no more to say, and to end here would be a failure.
+        // There is nothing left to replay, but exiting mid-protocol would count as a failure. Wait for the agent to close the input.
         io::copy(&mut input, &mut io::sink())?;
     }
     Ok(ExitCode::SUCCESS)

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub(super) enum Request {
-    /// The body is a manifest, whose paths start at the directory of the file `protocol`.
+    /// The body is a manifest, whose paths are relative to the directory of the file `protocol`.
     Deploy {
         protocol: String,
     },
@@ -26,7 +26,7 @@ pub(super) enum Request {
         label: String,
         content_type: String,
     },
-    /// A signal that answers the next question with this name, in whichever session.
+    /// A signal that answers the next question with this name, in any session.
     Send {
         name: String,
         content_type: String,
@@ -34,7 +34,7 @@ pub(super) enum Request {
     Cancel {
         reason: String,
     },
-    /// The test has stopped an instance, and that is no failure of its role.
+    /// The test has stopped an instance. It restarts without this counting as a failure of its role.
     Restart {
         instance: u64,
     },
@@ -70,7 +70,7 @@ pub(super) enum Notice<'a> {
         role: &'a str,
         content_type: &'a str,
     },
-    /// A rollback has taken back the role's last outputs.
+    /// A rollback has retracted the role's last `outputs` outputs.
     Retracted {
         session: &'a str,
         role: &'a str,
@@ -110,15 +110,15 @@ pub(super) enum Notice<'a> {
         reason: &'a str,
         content_type: &'a str,
     },
-    /// The roles of that session, each with what the protocol allows it next.
+    /// The roles of the test's session, each with the next actions that the protocol allows it.
     Expected {
         roles: Vec<(String, String)>,
     },
-    /// A request has had no effect.
+    /// A request was rejected and had no effect.
     Refused {
         message: String,
     },
-    /// `next` is when something happens without a frame from the test.
+    /// Ends the reply to a sync. `next` is the next timer deadline, at which the cluster acts without input from the test.
     Synced {
         next: Option<EntryTime>,
     },

@@ -1,4 +1,4 @@
-//! Counts the outputs that a rollback takes back. A test sees each output at once, before the stable line has released it.
+//! Counts the outputs that a rollback retracts. A test sees each output immediately, before the stable line has released it.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ use rekindle_statemachine::ids::Generation;
 pub(super) struct Retractions(BTreeMap<(Generation, RoleId), Vec<bool>>);
 
 impl Retractions {
-    /// Follows a record. Returns the roles whose last outputs it takes back, with their number.
+    /// Applies a record. Returns each role that it rolls back, with the number of outputs retracted.
     pub(super) fn follow(&mut self, session: Generation, record: &Record) -> Vec<(RoleId, usize)> {
         let mut remove = |role: RoleId, count: usize| {
             let events = self.0.entry((session, role)).or_default();
@@ -26,7 +26,7 @@ impl Retractions {
                     .map(|cut| remove(cut.role, usize::try_from(cut.from - cut.to).unwrap_or(usize::MAX)))
                     .collect();
             }
-            // No output follows a step that is retried.
+            // A retried step is never followed by an output, so nothing is retracted.
             Record::Failed { role, retried, .. } => _ = remove(*role, retried.len()),
             Record::Event { role, .. } | Record::Output { role, .. } => {
                 self.0.entry((session, *role)).or_default().push(matches!(record, Record::Output { .. }));

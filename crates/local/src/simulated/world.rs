@@ -43,21 +43,22 @@ pub(super) struct World {
     /// The session that the test started.
     session: SessionId,
     is_finished: bool,
-    /// Stands in for the blob store: the values that the state machine would refuse, by their numbers.
+    /// A substitute for the blob store: the values that are too large for the state machine, by index.
     large_values: Vec<Payload>,
     retractions: Retractions,
-    /// Signals whose questions have not been asked.
+    /// Scripted signals that are waiting for their questions to be asked.
     answers: Vec<(String, Payload)>,
 }
 
-/// A test has one real process, and crashes single instances. The settings are still checked, by deploying the original first.
+/// A copy of the spec without standbys, replicas or periodic restarts, because a test has only one real process and crashes individual
+/// instances. The original spec is deployed first, so those settings are still validated.
 fn without_extra_processes(spec: &RevisionSpec) -> RevisionSpec {
     let mut spec = spec.clone();
     for workflow in spec.extension.workflows.values_mut() {
         workflow.0 = Arc::new(without_extra_processes(&workflow.0));
     }
     for role in &mut spec.roles {
-        // A kill then hits one instance only.
+        // Give each instance its own simulated process, so that a kill affects only one instance.
         if role.hosting != Hosting::External {
             role.hosting = Hosting::Process;
         }
@@ -180,13 +181,13 @@ impl World {
         session.map(|session| self.engine.expectations(session.generation)).unwrap_or_default()
     }
 
-    /// Lets the leader and the agent do everything that they can without a worker, and without time passing.
+    /// Runs the leader and the agent until they need input from a worker or virtual time to advance.
     pub(super) fn settle(&mut self, out: &mut Outbox) {
         loop {
             let mut commands =
                 [wakes(&self.machine, vec![self.host.clone()], self.now), child_starts(&self.machine)].concat();
             commands.extend(self.next_answer());
-            // A rejected command would be planned again and again.
+            // Count only committed commands: a rejected one is planned again in every iteration, and the loop would never end.
             let committed = commands.into_iter().filter_map(|command| self.apply(command).ok()).count();
             let (effects, _) = self.engine.poll(self.now);
             if committed == 0 && effects.is_empty() {
@@ -278,7 +279,7 @@ impl World {
         }
     }
 
-    /// Shows the test what a report makes durable. That includes each message, because the test deploys with `durable_messages`.
+    /// Notifies the test of the records in a report. They include every message, because the test deploys with `durable_messages`.
     fn publish(&mut self, report: &Report, out: &mut Outbox) {
         let apps = self.machine.apps();
         let Some(state) = apps.session(report.session) else { return };

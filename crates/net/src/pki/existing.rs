@@ -1,4 +1,4 @@
-//! What an earlier `tls create` left in its directory, which a renewal has to keep.
+//! Reads the files that an earlier `tls create` wrote, because a renewal must keep their CA and host names.
 
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
@@ -15,7 +15,7 @@ const BOOLEAN: u8 = 0x01;
 const DNS_NAME: u8 = 0x82;
 const IP_ADDRESS: u8 = 0x87;
 
-/// The existing files of this name, of nodes, agents and clients.
+/// The existing files with this name in the `node`, `agent` and `client` subdirectories.
 fn files(directory: &Path, name: &str) -> impl Iterator<Item = PathBuf> {
     CERTIFICATE_PROFILES.into_iter().map(move |(part, _)| directory.join(part).join(name)).filter(|file| file.exists())
 }

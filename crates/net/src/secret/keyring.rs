@@ -102,7 +102,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rotating_process_talks_to_both_sides_and_ignores_a_wrong_file() {
+    fn rotation_accepts_both_secrets_and_ignores_an_unrelated_file() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("secret");
         let [old, new, wrong] = [(); 3].map(|()| ClusterSecret::generate());

@@ -7,7 +7,7 @@ use super::incoming::ConnectionLimits;
 /// The target limit, higher than any node needs.
 const MAX_OPEN_FILES: u64 = 1 << 16;
 
-/// Raises the soft limit as far as the hard one allows. Not for a process that starts workers: they would inherit it.
+/// Raises the soft limit as far as the hard limit allows. A process that starts workers must not call this: they would inherit it.
 pub fn raise() {
     let raised = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(soft, hard)| {
         let wanted = MAX_OPEN_FILES.min(hard);

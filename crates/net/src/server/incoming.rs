@@ -6,7 +6,7 @@
 //! * a connection that does not send the HTTP/2 preface in time is closed;
 //! * all connections close when the server stops, even with calls in flight;
 //! * while the OS cannot accept connections, retries back off;
-//! * such a period is logged once when it starts and once when it ends, however often a slot frees up in between.
+//! * such an outage is logged once when it starts and once when it ends, however often a slot frees up in between.
 
 use std::io;
 use std::os::fd::AsFd;

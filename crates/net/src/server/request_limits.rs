@@ -4,8 +4,8 @@
 //! exhaust memory. The length is therefore charged to a budget before the server sees it.
 //!
 //! Invariants
-//! * unauthenticated callers take neither memory nor slots that others need; some services, such as health, are open to
-//!   anyone, and a token may merely look valid;
+//! * unauthenticated callers take neither memory nor slots that others need; this includes callers of open services, such as health, and
+//!   callers whose token is well-formed but invalid;
 //! * the messages in flight stay within the budgets; when a budget is exhausted, the call waits and is not read from;
 //! * a message holds its share for a limited time, after which its call ends;
 //! * large messages never block small ones, and clients' messages never block those of nodes or agents.
@@ -33,7 +33,7 @@ use super::slots::PeerKind;
 const PREFIX_BYTES: usize = 5;
 /// Messages up to this size have a separate budget.
 const SMALL_MESSAGE_BYTES: usize = 64 << 10;
-/// Each such part of a message extends its deadline, so that large uploads need only about 1 MiB/s.
+/// A message's deadline grows by one timeout for each this many bytes, so that large uploads need only about 1 MiB/s.
 const BYTES_PER_EXTENSION: usize = 32 << 20;
 /// Calls between nodes have separate budgets.
 const NODE_SERVICE: &str = "/rekindle.v1.Raft/";
@@ -176,7 +176,7 @@ struct BudgetedBody {
     framing: Framing,
     share: Option<OwnedSemaphorePermit>,
     deadline: Option<Pin<Box<Sleep>>>,
-    /// A frame that waits for its share.
+    /// A frame that is held back until its message's share of the budget is granted.
     waiting: Option<(Frame<Bytes>, BoxFuture<'static, Option<OwnedSemaphorePermit>>)>,
 }
 

@@ -15,9 +15,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use tokio_util::sync::CancellationToken;
 
-/// One slot in this many is not available to clients.
+/// The fraction `1 / NODE_RESERVE_DIVISOR` of the slots is not available to clients.
 const NODE_RESERVE_DIVISOR: usize = 8;
-/// One slot in this many is not available to nodes, which need only a few each.
+/// The fraction `1 / CLIENT_RESERVE_DIVISOR` of the slots is not available to nodes, which need only a few each.
 const CLIENT_RESERVE_DIVISOR: usize = 2;
 
 /// The kind of peer that a server serves.

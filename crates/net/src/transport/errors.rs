@@ -20,7 +20,7 @@ pub(super) fn no_tls() -> io::Error {
     refusal(NO_TLS)
 }
 
-/// Whether one side refuses the other.
+/// Whether the error is a TLS rejection by either side.
 pub fn is_refusal(error: &(dyn Error + 'static)) -> bool {
     find(error, &|error| error.is::<Refusal>().then_some(())).is_some()
 }

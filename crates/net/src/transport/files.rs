@@ -54,7 +54,7 @@ pub enum TlsError {
     #[error("{} holds no {what} in PEM\nhint: `rekindle tls create DIR` creates a CA and certificates", .path.display())]
     Malformed {
         path: PathBuf,
-        /// What it should hold.
+        /// A description of the expected content.
         what: &'static str,
     },
     /// The key cannot be used.
@@ -86,7 +86,7 @@ pub(super) struct LoadedTls {
 pub struct Certificates {
     /// The certificates of the trusted CAs.
     pub authorities: Vec<CertificateDer<'static>>,
-    /// Its own, and the intermediate ones.
+    /// This process's certificate, followed by any intermediates.
     pub chain: Vec<CertificateDer<'static>>,
 }
 

@@ -25,7 +25,8 @@ pub(super) async fn describe(file: &Path, out: &Path, variables: &Variables) -> 
     run_in_directory_of(file, command.args(["describe", "--out"]).arg(out), "make it executable with `chmod +x`").await
 }
 
-/// An executable is built far from its sources, so the app's directory is where its protocol is, unless the manifest names one.
+/// Sets the app's directory: the one that the manifest names, or else that of the protocol. The executable's own location is only a
+/// fallback, because it is usually a build directory.
 pub(super) fn locate(app: &mut Description) -> Result<()> {
     let home = app.directory.clone();
     let protocol: Option<PathBuf> = app.manifest.get("protocol");
@@ -34,7 +35,7 @@ pub(super) fn locate(app: &mut Description) -> Result<()> {
     let directory = directory.or(elsewhere.map(|protocol| protocol.with_file_name(""))).unwrap_or_default();
     match &protocol {
         Some(protocol) => app.manifest.set("protocol", &protocol.strip_prefix(&directory).unwrap_or(protocol))?,
-        // The directory is that of the build, and nothing in it belongs to the app.
+        // Unless the manifest names a directory, this is the build directory, whose files must not be bundled.
         None => app.has_sources = !directory.as_os_str().is_empty(),
     }
     let directory = home.join(directory);

@@ -16,7 +16,7 @@ type Roles = BTreeMap<String, Map<String, Value>>;
 #[serde(deny_unknown_fields)]
 struct Include {
     file: PathBuf,
-    /// Default: those that are not declared yet.
+    /// The roles to import. Defaults to all roles that the app has not declared yet.
     roles: Option<Vec<String>>,
 }
 
@@ -35,7 +35,7 @@ fn merge(app: &mut Description, mut other: Description, wanted: Option<Vec<Strin
         "it includes files itself\nhint: include all files in the main app"
     );
     let mut command: Vec<String> = other.manifest.get("command").context("its manifest has no command")?;
-    // An executable is found wherever it is. Source files travel in the app's bundle.
+    // An executable may be at any path. Source files are bundled, so they must be inside the app's directory.
     if other.executables.is_empty() {
         let Ok(prefix) = other.directory.strip_prefix(&app.directory) else {
             bail!("it is outside the app's directory\nhint: move it into {}", app.directory.display());

@@ -1,4 +1,4 @@
-//! Apps in TypeScript and JavaScript. The binary carries the SDK's source, so that they need no package registry.
+//! Apps in TypeScript and JavaScript. The binary embeds the SDK's source, so these apps need no package registry.
 
 use std::fs;
 use std::path::Path;

@@ -95,7 +95,7 @@ fn tone(role: &v1::Role) -> Option<Tone> {
     }
 }
 
-/// The session as lines that fit; none before anything is known of it.
+/// Renders the session as lines that fit the terminal. Empty until the session's summary has been fetched.
 pub(super) fn lines(session: &v1::Session, size: Size, colour: bool) -> Vec<String> {
     let Some(summary) = &session.summary else { return Vec::new() };
     let mut lines = vec![String::new(), headline(session, summary, size.width, colour)];
@@ -274,7 +274,7 @@ mod tests {
 
     /// `REWRITE=1` regenerates the recorded tables.
     #[test]
-    fn as_much_is_shown_as_there_is_room_for() {
+    fn the_table_adapts_to_the_terminal_width() {
         let tables = [160, 100, 60, 30].map(|width| format!("{}{}", text(width, 50), "~".repeat(width) + "\n"));
         let path = concat!(env!("CARGO_MANIFEST_DIR"), "/testdata/table.txt");
         if std::env::var_os("REWRITE").is_some() {
