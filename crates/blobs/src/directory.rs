@@ -17,7 +17,7 @@ use super::copy::{ContentDigest, CopyError, copy};
 const ID_FILE: &str = "store";
 /// Far above the file's actual size.
 const MAX_ID_FILE_BYTES: u64 = 1 << 10;
-/// Bounds the data that the fsync of a node on the same disk has to wait behind.
+/// Large values are synced in chunks of this size, so that the fsync of a node on the same disk never waits behind more data.
 const MAX_UNSYNCED_BYTES: usize = 8 << 20;
 
 #[derive(Clone, Debug)]
@@ -115,7 +115,7 @@ impl Directory {
         .await
     }
 
-    /// Reads at most `limit` bytes and one more, also on one blocking thread.
+    /// Reads at most `limit + 1` bytes, so that an oversized blob is detected. Reads and hashes on one blocking thread.
     pub(super) async fn read_all(&self, path: &str, limit: usize) -> io::Result<(Vec<u8>, ContentDigest)> {
         let path = self.root.join(path);
         blocking(move || {
@@ -150,7 +150,7 @@ impl Directory {
         blocking(move || remove_if_exists(&path)).await
     }
 
-    /// A write that races with this fails, and is retried.
+    /// Removes a blob's parent directory if it is empty. A write that races with this fails, and is retried.
     pub(super) async fn remove_empty_parent(&self, path: &str) {
         let path = self.root.join(path);
         drop(blocking(move || path.parent().map_or(Ok(()), fs::remove_dir)).await);

@@ -13,7 +13,7 @@ use super::copy::CopyError;
 use super::{Blobs, Reader};
 
 const HOLD_PREFIX: &str = "hold-";
-/// Far longer than the interval at which a backup renews it, and than the clocks of two hosts differ.
+/// Far longer than both a backup's renewal interval and the clock skew between hosts.
 const HOLD_TTL: Duration = Duration::from_mins(15);
 
 impl Blobs {
@@ -29,7 +29,7 @@ impl Blobs {
 
     /// Whether a backup is in progress. Removes an expired hold.
     pub(super) async fn is_held(&self) -> bool {
-        // A store that cannot be listed fails the deletion too, which is reported.
+        // Ignore a listing error: the deletion that follows then fails too, and is reported.
         let names = self.0.backend.list("").await.unwrap_or_default();
         let expiry =
             |name: &String| name.strip_prefix(HOLD_PREFIX)?.split_once('-')?.0.parse().ok().map(Duration::from_secs);

@@ -4,8 +4,8 @@
 //! periodic sweep of the store finds what was missed, because an agent was killed or lost, or a role moved to a host
 //! with another store.
 //!
-//! Invariant: a session found in the store counts as finished only if the cluster says so *after* it was found.
-//! Generations are never reused.
+//! Invariant: a session found in the store counts as finished only if the cluster confirms that *after* it was found. Generations are never
+//! reused.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::io;
@@ -27,7 +27,7 @@ use super::{Blobs, UNNAMED_CLUSTER, cluster_directory, describe};
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60 * 60);
 /// The delay before the next sweep if the cluster or the store did not respond.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5 * 60);
-/// Between two checks whether a backup still holds the store.
+/// The interval between checks whether a backup still holds the store.
 const HOLD_INTERVAL: Duration = Duration::from_secs(2);
 /// Delay before the next sweep while this agent does not know its cluster yet.
 const CLUSTER_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -94,7 +94,7 @@ impl Janitor {
     async fn work(&self) {
         let PendingCleanup { mut roles, mut finished } = self.blobs.0.cleanup.take();
         if self.blobs.is_held().await {
-            // Newer instructions for a role replace these.
+            // Requeue the work. A newer request for the same role takes precedence.
             self.blobs.0.cleanup.change(|list| {
                 roles.append(&mut list.roles);
                 list.roles = roles;
@@ -134,8 +134,7 @@ impl Janitor {
             return RETRY_INTERVAL;
         };
         if cluster_directory(&who) != *cluster {
-            // A different cluster answers at these endpoints now. Blobs that it does not know may still be needed by
-            // their own.
+            // A different cluster is now at these endpoints. The cluster that owns the blobs may still need them.
             return SWEEP_INTERVAL;
         }
         if self.blobs.is_held().await {

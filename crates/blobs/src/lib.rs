@@ -64,7 +64,7 @@ struct Shared {
     /// The store's URL, as configured.
     url: String,
     backend: Backend,
-    /// Where workers find their files.
+    /// The directory into which blobs are fetched as files for workers.
     fetched: PathBuf,
     cluster: OnceLock<String>,
     cleanup: CleanupQueue,
@@ -242,7 +242,7 @@ impl Blobs {
         }
     }
 
-    /// Why a blob is not in this store. Only now does the store's id matter: a blob with the right hash is right in any store.
+    /// Classifies a blob that was not found. The store's id is checked only here, because a blob with the right hash is valid in any store.
     async fn absent(&self, blob: &Blob, missing: String) -> FetchError {
         let url = &self.0.url;
         match self.0.backend.recorded_id().await {
@@ -292,7 +292,7 @@ impl Backend {
         }
     }
 
-    /// The id as the store has it now. Creates nothing.
+    /// Reads the id from the store, bypassing any cache. Unlike [`Backend::id`], this never creates one.
     async fn recorded_id(&self) -> io::Result<StoreId> {
         match self {
             Backend::Directory(folder) => folder.id(),

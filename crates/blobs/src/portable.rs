@@ -24,7 +24,7 @@ pub struct BlobStore {
     hold: Mutex<Option<String>>,
 }
 
-/// The role whose state a blob is.
+/// The role that owns a blob.
 #[derive(Clone, Debug)]
 pub struct BlobOwner {
     /// Identity of the cluster.
@@ -47,7 +47,7 @@ pub enum BlobError {
 impl BlobStore {
     /// Opens the store at `url`, `file:///DIRECTORY` or `s3://BUCKET/PREFIX`, for use with one cluster.
     pub fn open(url: &str) -> Result<Self, BlobError> {
-        // An agent has created it. Creating it here would hide a mistyped path.
+        // The directory must already have been created by an agent. Creating it here would hide a mistyped path.
         let Some(directory) = url.strip_prefix("file://") else { return Self::create(url) };
         match Directory::existing(Path::new(directory)) {
             Ok(folder) => Ok(Self::at(Backend::Directory(folder), url)),
@@ -58,7 +58,7 @@ impl BlobStore {
         }
     }
 
-    /// The same, but creates a directory that is not a store yet.
+    /// Like [`BlobStore::open`], but creates the store if the directory is not one yet.
     pub fn create(url: &str) -> Result<Self, BlobError> {
         let backend = Backend::open(url).map_err(|reason| BlobError::Failed(format!("{url}: {reason}")))?;
         Ok(Self::at(backend, url))
@@ -71,7 +71,7 @@ impl BlobStore {
 
     /// Keeps agents from deleting blobs until [`BlobStore::release`], or for 15 minutes. Call it again to extend that.
     pub async fn hold(&self) -> Result<(), BlobError> {
-        // Nothing is written to a bucket that is not a store, as with other credentials or another endpoint than the agents'.
+        // Write nothing to a bucket that is not a store, which happens if the credentials or the endpoint differ from the agents'.
         self.blobs.0.backend.recorded_id().await.map_err(|error| self.failed(&error))?;
         let name = self.blobs.hold().await.map_err(|error| self.failed(&error))?;
         self.replace_hold(Some(name)).await;
@@ -95,7 +95,7 @@ impl BlobStore {
         BlobError::Failed(format!("{}: {}", self.blobs.url(), describe(error)))
     }
 
-    /// Copies the next bytes of a file to where the cluster expects this blob.
+    /// Copies the blob's bytes from the file's current position to the path where the cluster expects the blob.
     pub async fn put_from(&self, owner: &BlobOwner, blob: &Blob, file: std::fs::File) -> Result<(), BlobError> {
         self.id().await?;
         self.blobs.set_cluster(&owner.cluster);
@@ -103,7 +103,7 @@ impl BlobStore {
         self.put(&path, ContentDigest { bytes: blob.bytes, hash: blob.hash }, file).await
     }
 
-    /// The same for a large value of an app.
+    /// Like [`BlobStore::put_from`], for a large value of an app.
     pub async fn put_value(&self, reference: &Reference, file: std::fs::File) -> Result<(), BlobError> {
         self.id().await?;
         self.put(&path_of(reference), ContentDigest { bytes: reference.bytes, hash: reference.hash }, file).await
@@ -123,7 +123,7 @@ impl BlobStore {
         self.blobs.0.backend.id().await.map_err(|error| self.failed(&error))
     }
 
-    /// Copies a blob to a new file, which is synced and has its hash if this succeeds.
+    /// Copies a blob to a new file. On success, the file is synced and its hash has been verified.
     pub async fn export_blob(&self, owner: &BlobOwner, blob: &Blob, to: &Path) -> Result<(), BlobError> {
         let failed = |error: io::Error| BlobError::Failed(format!("{}: {error}", to.display()));
         let new = to.to_owned();

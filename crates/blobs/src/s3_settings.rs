@@ -10,7 +10,7 @@ use object_store::{Certificate, ClientConfigKey, ClientOptions, RetryConfig};
 use rekindle_files::Links;
 use tonic::codegen::http::Uri;
 
-/// How long the service may stay silent. There is no limit on a whole request: a checkpoint can have many gigabytes.
+/// The timeout of each read from the service. There is no limit on a whole request: a checkpoint can have many gigabytes.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// Additional trusted CAs, as for the AWS command line. `SSL_CERT_FILE` replaces the system's CAs instead.
 const CA_BUNDLE_VARIABLE: &str = "AWS_CA_BUNDLE";
@@ -50,7 +50,7 @@ pub(super) fn client(bucket: &str, variables: impl IntoIterator<Item = (String, 
     builder.build().or_else(|error| without_system_cas.build().map_err(|_| super::errors::describe(&error)))
 }
 
-/// The value to use, or what is wrong with it. A value that may be a secret is never repeated.
+/// Validates a setting, and returns the value to use. Errors never quote a value that may be a secret.
 fn checked(key: Key, value: &str) -> Result<String, String> {
     match key {
         Key::Client(ClientConfigKey::ProxyCaCertificate) => Ok(value.to_owned()),

@@ -95,7 +95,7 @@ impl Blobs {
         }
     }
 
-    /// The directories that hold values. None for a cluster without an identity, whose blobs may be another's.
+    /// The directories that hold values. Empty for a cluster without an identity, because those blobs may belong to another cluster.
     pub async fn value_directories(&self) -> Result<Vec<String>, String> {
         if self.cluster_path() == UNNAMED_CLUSTER {
             return Ok(Vec::new());
@@ -103,7 +103,7 @@ impl Blobs {
         self.0.backend.list(&root(self.cluster_path())).await.map_err(|error| describe(&error))
     }
 
-    /// The values in one of them, including partly written ones.
+    /// The values in one directory from [`Blobs::value_directories`], including partly written ones.
     pub async fn values_in(&self, directory: &str) -> Result<Vec<Name>, String> {
         let files = match self.0.backend.list(&format!("{}/{directory}", root(self.cluster_path()))).await {
             Err(error) if error.kind() == ErrorKind::NotADirectory => Vec::new(),

@@ -1,9 +1,9 @@
-//! Safe file access, and the parsers for what users write: text files, sizes, durations and paths.
+//! Safe file access, and parsers for user input: text files, sizes, durations and paths.
 //!
 //! Invariants
-//! * nothing is read without an end, and nothing waits for a writer: only regular files of a bounded size are read;
-//! * nothing is written through a link, and nothing that exists is emptied: a file is made anew or left as it is;
-//! * what Rekindle keeps is for its own user alone.
+//! * reads are bounded and never wait for a writer: only regular files are read, up to a size limit;
+//! * writes never follow a symlink or truncate an existing file: a file is newly created, replaced atomically or opened as it is;
+//! * Rekindle's own files are accessible only to the user who runs it.
 
 mod blocking;
 mod paths;
@@ -25,12 +25,12 @@ pub use self::text::{abridge, decode_text, json_error, read_document, read_text,
 pub use self::torn_log::open_despite_torn_log;
 pub use self::units::{format_size, parse_duration, parse_duration_or_seconds, parse_size};
 
-/// Whether the last part of a path may be a link.
+/// Whether the last component of a path may be a symlink.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Links {
-    /// As users are used to: for what they name.
+    /// Follow a symlink. For paths that users supply.
     Followed,
-    /// For what Rekindle made itself.
+    /// Reject a symlink. For files that Rekindle created itself.
     Refused,
 }
 
@@ -43,9 +43,9 @@ impl Links {
     }
 }
 
-/// Opens a regular file to read it. Whoever does has to stop somewhere: its length may be any.
+/// Opens a regular file for reading. The file may be of any size, so the caller must bound its reads.
 pub fn open(path: &Path, links: Links) -> io::Result<File> {
-    // Without O_NONBLOCK, opening a FIFO waits for somebody who writes.
+    // Without O_NONBLOCK, opening a FIFO blocks until a writer opens it.
     let flags = OFlag::O_NONBLOCK | OFlag::O_NOCTTY | links.flags();
     let file = File::options().read(true).custom_flags(flags.bits()).open(path);
     let file = file.map_err(|error| explain_symlink_error(path, error))?;
@@ -57,7 +57,7 @@ pub fn open(path: &Path, links: Links) -> io::Result<File> {
 pub fn read(path: &Path, limit: u64, links: Links) -> io::Result<Vec<u8>> {
     let file = open(path, links)?;
     let mut bytes = Vec::new();
-    // Its length may be any when it is read, whatever it was before.
+    // Bound the read itself instead of checking the size first, because the file may grow.
     file.take(limit + 1).read_to_end(&mut bytes)?;
     if u64::try_from(bytes.len()).is_ok_and(|length| length <= limit) {
         return Ok(bytes);
@@ -65,13 +65,13 @@ pub fn read(path: &Path, limit: u64, links: Links) -> io::Result<Vec<u8>> {
     Err(io::Error::new(ErrorKind::FileTooLarge, format!("it exceeds the limit of {limit} bytes")))
 }
 
-/// Makes a file that does not exist yet, for this user alone.
+/// Creates a file that only this user can access. Fails if the path exists.
 pub fn create_new(path: &Path) -> io::Result<File> {
-    // `create_new` follows no link.
+    // `create_new` does not follow symlinks.
     File::options().write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Puts a file with these bytes in the place of what is there, all of it at once. It is on disk when this returns.
+/// Atomically creates or replaces a file with these bytes. The file is durable when this returns.
 pub fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut draft = AtomicFile::begin(path)?;
     draft.write_all(bytes)?;
@@ -88,7 +88,7 @@ pub struct AtomicFile {
 }
 
 impl AtomicFile {
-    /// An empty file beside the one at `target`, for this user alone.
+    /// Creates an empty temporary file next to `target`, accessible only to this user.
     pub fn begin(target: &Path) -> io::Result<Self> {
         let mut path = target.as_os_str().to_owned();
         path.push(".new");
@@ -100,16 +100,16 @@ impl AtomicFile {
         Ok(AtomicFile { file: create_new(&path)?, path, target: target.to_owned() })
     }
 
-    /// Where it is until then.
+    /// The path of the temporary file.
     pub fn path(&self) -> &Path {
         &self.path
     }
 
-    /// Puts it in its place. It is on disk when this returns.
+    /// Renames the temporary file to its target. The file is durable when this returns.
     pub fn finish(self) -> io::Result<()> {
         self.file.sync_all()?;
         fs::rename(&self.path, &self.target)?;
-        // Its name is in the folder.
+        // Sync the parent directory, to make the rename durable.
         let folder = self.target.parent().filter(|folder| !folder.as_os_str().is_empty());
         File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
     }
@@ -127,7 +127,7 @@ impl Write for AtomicFile {
 
 impl Drop for AtomicFile {
     fn drop(&mut self) {
-        // Fails if it is in its place.
+        // Fails harmlessly if `finish` has already renamed the file.
         drop(fs::remove_file(&self.path));
     }
 }
@@ -164,23 +164,23 @@ fn ensure_regular(file: &File) -> io::Result<()> {
     Err(io::Error::new(ErrorKind::InvalidInput, format!("it is {what}, and only a regular file is read")))
 }
 
-/// Of the file system that a folder is on.
+/// The size and free space of a file system.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Volume {
-    /// Bytes in all.
+    /// The total size in bytes.
     pub total: u64,
     /// Bytes that this process may still use.
     pub free: u64,
 }
 
-/// How much room there is where a folder is. May block.
+/// The size and free space of the file system that contains `folder`. May block.
 pub fn volume(folder: &Path) -> io::Result<Volume> {
     let found = statvfs(folder)?;
     let unit = found.fragment_size();
     Ok(Volume { total: found.blocks().saturating_mul(unit), free: found.blocks_available().saturating_mul(unit) })
 }
 
-/// Folders that are for everybody.
+/// System directories that all users share.
 const SHARED_DIRECTORIES: [&str; 3] = ["/tmp", "/var/tmp", "/dev/shm"];
 
 /// Creates a directory that is private to this user, or makes an existing one private.
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_emptied_or_written_through_a_link() {
+    fn writes_neither_truncate_nor_follow_symlinks() {
         let folder = folder();
         let (precious, link) = (folder.path().join("precious"), folder.path().join("link"));
         fs::write(&precious, "precious").expect("writable");
@@ -279,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_finished_leaves_everything_as_it_was() {
+    fn an_unfinished_atomic_file_changes_nothing() {
         let folder = folder();
         let path = folder.path().join("file");
         replace(&path, b"old").expect("a file");
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_is_for_its_user_alone_unless_it_holds_what_is_not_ours() {
+    fn a_directory_is_made_private_unless_it_holds_foreign_files() {
         let outer = folder();
         let (made, empty, used, foreign) = (
             outer.path().join("a/b"),

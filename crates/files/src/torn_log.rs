@@ -10,7 +10,8 @@ use std::path::Path;
 
 /// Disks write whole sectors, so a zero-filled tail of any length is plausible if it starts at a sector boundary.
 const SECTOR_BYTES: u64 = 512;
-/// Elsewhere, a shorter run of zeros is the ordinary end of a record, and a mismatch in that record is damage.
+/// The minimum length of a torn tail that does not start at a sector boundary. A shorter run of zeros can be the normal end of a record, so
+/// a checksum mismatch there is real corruption.
 const MIN_ZEROS: u64 = 16;
 const CHUNK_BYTES: u64 = 64 << 10;
 
@@ -27,7 +28,7 @@ pub fn open_despite_torn_log<T, E>(
     };
     let Ok(Some((log, length))) = cut_zeros(directory) else { return Err(error) };
     open().map_err(|_| {
-        // Extending a file appends zeros. If it fails, only those are missing.
+        // Extending the file restores the zeros. If that fails, only those zeros are lost.
         let _ = log.set_len(length);
         error
     })

@@ -45,7 +45,7 @@ pub fn parse_size(text: &str) -> Result<u64, String> {
         _ => &unit,
     };
     match format!("{}{unit}", number.trim()).parse() {
-        // The library saturates.
+        // `bytesize` saturates on overflow.
         Ok(ByteSize(u64::MAX)) => Err(invalid("it is too large")),
         Ok(ByteSize(bytes)) => Ok(bytes),
         Err(_) => Err(invalid("write a number and a unit, such as 512MiB or 2GB")),

@@ -15,7 +15,7 @@ use std::time::{Duration, SystemTime};
 use rekindle_files::Links;
 use tempfile::TempDir;
 
-/// Unused entries that a group keeps, so that a rollback finds its predecessor.
+/// The number of unused entries that a group keeps, so that rolling back to an earlier revision finds it still cached.
 const SPARE_ENTRIES: usize = 2;
 const UNUSED_TIMEOUT: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 const TRASH_PREFIX: &str = ".deleted-";
@@ -26,7 +26,7 @@ pub struct Cache {
     temporary: Option<Arc<TempDir>>,
 }
 
-/// A directory of the cache. It is not deleted while this exists.
+/// A handle to a cache directory, which protects it from deletion until the handle is dropped.
 #[derive(Debug)]
 pub struct Entry {
     content: PathBuf,
@@ -44,7 +44,7 @@ impl Drop for Entry {
     fn drop(&mut self) {
         // A wrong time only changes which entry is deleted first.
         drop(self.used.set_modified(SystemTime::now()));
-        // Closing is not enough while a child that is being started has a copy of the descriptor.
+        // Unlock explicitly: closing would not release the lock while a child that is being spawned has a copy of the descriptor.
         drop(self.used.unlock());
     }
 }

@@ -7,7 +7,7 @@ use crate::python::Variables;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 
-/// The variables of these files, of which later ones win. `skipped` gets the file and number of each line that is not understood.
+/// Loads the variables of these files; later files take precedence. `skipped` is called with the file and number of each invalid line.
 pub fn load(files: &[impl AsRef<Path>], mut skipped: impl FnMut(&Path, usize)) -> io::Result<Variables> {
     let mut variables = Variables::new();
     for file in files.iter().map(AsRef::as_ref) {
@@ -35,7 +35,7 @@ fn parse(text: &str, variables: &mut Variables) -> Vec<usize> {
     invalid
 }
 
-/// The name and value with which `text` begins, and the text from the end of their last line.
+/// Parses the assignment at the start of `text`. Returns its name, its value, and the remaining text from the end of its last line.
 fn assignment<'a>(text: &'a str, known: &Variables) -> Option<(&'a str, String, &'a str)> {
     let (name, written) = text.strip_prefix("export ").unwrap_or(text).split_once('=')?;
     let name = name.trim_matches([' ', '\t']);

@@ -17,17 +17,17 @@ pub struct Spec {
     pub roles: Vec<String>,
     pub fresh_at_borders: bool,
     pub line_bytes: u64,
-    /// Only in mode `stateless`: the role's machine. Its peers index `roles`.
+    /// The role's state machine, only in mode `stateless`. Its peer ids are indices into `roles`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub machine: Option<Machine>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stall: Option<Stall>,
-    /// Between SIGTERM and SIGKILL when the session is cancelled, if not the default.
+    /// The delay between SIGTERM and SIGKILL when the session is cancelled; `None` for the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub grace_ms: Option<u64>,
 }
 
-/// When a worker that could act but is silent is killed.
+/// Stall detection: a worker that is not blocked and produces no output for the timeout is killed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stall {
     pub timeout_ms: u64,

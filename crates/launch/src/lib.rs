@@ -1,4 +1,4 @@
-//! How workers are launched, as far as agents and clients must agree on it.
+//! The parts of launching a worker that agents and clients share.
 //!
 //! * [`python`], [`cache`]: interpreters, dependencies and unpacked code of apps.
 //! * [`dotenv`]: `.env` files.

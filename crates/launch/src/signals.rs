@@ -30,7 +30,7 @@ pub struct SignalReply {
     /// The role's next message, if it has been given one. Flattened, because workers of earlier releases expect it bare.
     #[serde(flatten)]
     pub next: Option<ExternalMessage>,
-    /// How far the numbers of the role's questions are ahead of its sends.
+    /// The offset to add to the role's send count to get its question number.
     #[serde(default)]
     pub skipped_questions: u64,
 }

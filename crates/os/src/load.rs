@@ -54,7 +54,7 @@ struct LoadMeter {
 
 impl Default for LoadMeter {
     fn default() -> Self {
-        // The run queue is that of the whole host, so the CPUs must be too, whatever the affinity of this process is.
+        // The run queue length covers the whole host, so count all of its CPUs, regardless of this process's affinity.
         let stat = crate::read_proc("/proc/stat").unwrap_or_default();
         let cpus = stat.lines().filter(|line| line.starts_with("cpu") && !line.starts_with("cpu ")).count();
         LoadMeter { cpus: u32::try_from(cpus.max(1)).map_or(f64::MAX, f64::from), average: 0.0, sampled: None }

@@ -18,7 +18,7 @@ pub struct Mapping {
 unsafe impl Send for Mapping {}
 
 impl Mapping {
-    /// Maps the first `length` bytes of a `memfd`. Its writer has promised to leave them unchanged.
+    /// Maps the first `length` bytes of a `memfd`. The writer must leave them unchanged.
     ///
     /// # Errors
     /// The file is shorter or could shrink, either of which would turn a read into `SIGBUS`; or `length` is 0.
@@ -39,8 +39,8 @@ impl Mapping {
 impl AsRef<[u8]> for Mapping {
     #[allow(unsafe_code, reason = "it holds a pointer")]
     fn as_ref(&self) -> &[u8] {
-        // SAFETY: the range stays mapped and backed by the file. A writer that breaks its promise changes only these bytes, which
-        // callers treat as opaque.
+        // SAFETY: the range stays mapped and backed by the file. A writer that violates the contract of `new` changes only these bytes,
+        // which callers treat as opaque.
         unsafe { std::slice::from_raw_parts(self.start.as_ptr(), self.length) }
     }
 }

@@ -1,4 +1,4 @@
-//! What an agent counts, for Prometheus: what it tells whoever runs it.
+//! An agent's Prometheus metrics, derived from its events and statistics.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use rekindle_agent::{LocalEvent, RunningAgent};
 
 use crate::monitoring::Monitored;
 
-/// How old the figures of sessions may be.
+/// How often the session statistics are polled.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(2);
 
 type Level = Gauge<u64, AtomicU64>;
 
-/// Clones share it.
+/// An agent's metrics. Clones share the same counters.
 #[derive(Clone)]
 pub struct Counters(Arc<Inner>);
 
@@ -81,7 +81,7 @@ impl Default for Counters {
 }
 
 impl Counters {
-    /// Keeps the figures of its sessions up to date.
+    /// Polls the agent's session statistics forever, and updates the metrics.
     pub async fn follow(&self, agent: &RunningAgent) -> Infallible {
         loop {
             let stats = agent.stats().await;
@@ -105,7 +105,7 @@ impl Counters {
             }
             LocalEvent::LeaderChanged { .. } => {
                 counters.leader_changes.inc();
-                // A first leader means a first lease.
+                // The first leader since the start, or since the lease was lost, grants a new lease.
                 if !counters.has_seen_leader.swap(true, Ordering::Relaxed) {
                     counters.holds_lease.set(1);
                 }

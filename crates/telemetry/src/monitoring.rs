@@ -1,6 +1,6 @@
-//! What Prometheus and whoever looks after containers ask over HTTP: `/metrics`, `/livez`, `/readyz`.
+//! The HTTP endpoints for Prometheus and container orchestrators: `/metrics`, `/livez` and `/readyz`.
 //!
-//! Nothing there needs the secret of the cluster, and nothing can be changed there.
+//! They are read-only, and do not require the cluster secret.
 
 use std::net::{SocketAddr, TcpListener};
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub trait Monitored: Send + Sync + 'static {
     /// Its metrics, in the text format of Prometheus.
     fn metrics(&self) -> String;
 
-    /// Why it serves nobody now, if it does not.
+    /// Whether the process is ready to serve; the error gives the reason if it is not.
     fn ready(&self) -> Result<(), String>;
 }
 
@@ -41,7 +41,7 @@ impl Monitored for Observer {
     }
 }
 
-/// Binds the address, so that one that is taken is an error at once.
+/// Binds the address up front, so that a port that is in use fails the start.
 pub fn listen(address: Option<SocketAddr>) -> Result<Option<TcpListener>> {
     let Some(address) = address else { return Ok(None) };
     let listener = rekindle_net::server::bind(address, " for --metrics")?;
@@ -49,7 +49,7 @@ pub fn listen(address: Option<SocketAddr>) -> Result<Option<TcpListener>> {
     Ok(Some(listener))
 }
 
-/// Answers for as long as the process runs.
+/// Serves the endpoints in a background task, for the lifetime of the process.
 pub fn serve(listener: Option<TcpListener>, observed: impl Monitored, transport: Transport) -> Result<()> {
     let Some(listener) = listener else { return Ok(()) };
     let door = LimitedListener::new(listener)?;

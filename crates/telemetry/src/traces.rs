@@ -1,11 +1,11 @@
-//! A trace for each recovery, sent to a collector of OpenTelemetry (OTLP over HTTP, in its JSON encoding).
+//! Exports a trace for each recovery to an OpenTelemetry collector (OTLP over HTTP, in its JSON encoding).
 //!
-//! A recovery outlives the node that opened it, so no process could hold its spans open. They are made when it is over, of the times
-//! in the log, by whoever leads then.
+//! A recovery can outlive the node that opened it, so no process can hold its spans open. When the recovery completes, the current leader
+//! builds the spans from the timestamps in the log.
 //!
 //! Invariants
-//! * ids follow from the recovery: sent twice, it is the same trace;
-//! * a collector that is slow or away holds nothing up, and costs one line of the log.
+//! * trace and span ids are derived from the recovery, so exporting it twice yields the same trace;
+//! * a slow or unreachable collector blocks nothing, and an outage causes only one warning until it ends.
 
 mod exporter;
 
@@ -19,11 +19,11 @@ use serde_json::{Value, json};
 
 pub use self::exporter::{Exporter, collector};
 
-/// Recoveries in one request.
+/// The maximum number of recoveries in one request.
 const BATCH_SIZE: usize = 64;
 const SPAN_KIND_INTERNAL: u8 = 1;
 
-/// Sends the recoveries of a node until there are no more.
+/// Exports a node's recoveries until the stream ends.
 pub async fn export(exporter: Exporter, (cluster, node): (String, NodeId), recoveries: impl Stream<Item = Recovered>) {
     let own = [
         ("service.name", "rekindle".to_owned()),
@@ -52,7 +52,7 @@ pub async fn export(exporter: Exporter, (cluster, node): (String, NodeId), recov
     }
 }
 
-/// The recovery, and below it its three phases.
+/// A root span for the recovery, and a child span for each of its three phases.
 fn spans(recovered: &Recovered, now: SystemTime) -> Vec<Value> {
     let Recovered { session, generation, started_at_ms, age, protocol, recovery } = recovered;
     let start = now.duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(*age);
@@ -104,7 +104,7 @@ fn text(key: &str, value: &str) -> Value {
     json!({ "key": key, "value": { "stringValue": value } })
 }
 
-/// Numbers of 64 bits are written as text.
+/// An integer attribute. OTLP's JSON encoding writes 64-bit integers as strings.
 fn number(key: &str, value: u64) -> Value {
     json!({ "key": key, "value": { "intValue": value.to_string() } })
 }

@@ -17,7 +17,7 @@ const MAX_SHOWN_BYTES: usize = 1 << 20;
 #[derive(Deserialize)]
 pub(super) struct ShowQuery {
     id: String,
-    /// With the input and the result.
+    /// Whether to include the input and the result.
     #[serde(default)]
     values: bool,
 }

@@ -1,4 +1,4 @@
-//! Connections over HTTP, so many at a time: whoever opens more takes no descriptors from those for whom this process is there.
+//! Limits concurrent HTTP connections, so that a flood of them cannot take the file descriptors that the node or agent needs.
 
 use std::io;
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use rekindle_net::transport::PrefixedStream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 
-/// A browser opens six.
+/// Ample for the web UI: a browser opens at most six connections per host.
 const MAX_CONNECTIONS: usize = 128;
 
 pub struct LimitedListener {
@@ -39,7 +39,7 @@ impl Listener for LimitedListener {
     async fn accept(&mut self) -> (Self::Io, SocketAddr) {
         loop {
             let (stream, from) = Listener::accept(&mut self.listener).await;
-            // Beyond that it is closed at once.
+            // A connection beyond the limit is closed immediately.
             if let Ok(permit) = Arc::clone(&self.permits).try_acquire_owned() {
                 return (PrefixedStream::new(Bytes::new(), stream).at(permit), from);
             }
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn whoever_comes_beyond_the_limit_is_closed_and_a_place_comes_free() {
+    async fn a_connection_beyond_the_limit_is_closed_until_a_slot_is_free_again() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
         listener.set_nonblocking(true).expect("a socket");
         let address = listener.local_addr().expect("its address");

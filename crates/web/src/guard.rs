@@ -1,5 +1,5 @@
-//! Which requests come from the page itself, and not from one of somebody else that is open in the same browser; and which ones
-//! come from our own user.
+//! Request checks for the web UI: protection against cross-site requests and DNS rebinding, and a check that a local connection comes from
+//! the user who runs this process.
 
 use std::fs;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
@@ -9,17 +9,17 @@ use axum::http::{HeaderMap, header};
 
 const FETCH_SITE_HEADER: &str = "sec-fetch-site";
 
-/// Why a request is refused, if it is.
+/// Rejects cross-site requests and unsafe host names. The error is the reason.
 ///
-/// A name that somebody else controls can lead to this machine (DNS rebinding), and what is there then belongs to the same origin
-/// as the page of that name. So where no token is asked for (`guarded`), only addresses and `localhost` are answered.
+/// With DNS rebinding, an attacker's host name resolves to this machine, and the attacker's page then has the same origin as the web UI. So
+/// unless a token is required (`guarded`), the host must be an IP address or `localhost`.
 pub(super) fn check(headers: &HeaderMap, guarded: bool) -> Result<(), &'static str> {
     let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
     let host = text(header::HOST.as_str()).unwrap_or_default();
     if !guarded && !is_address(host) {
         return Err("this host name is not allowed: open the web UI at its IP address, or at localhost");
     }
-    // Browsers say where a request comes from; other programs may ask as they like, since nobody sends them here.
+    // Browsers send one of these headers. A request with neither comes from another kind of client, which a web page cannot control.
     let own = match (text(FETCH_SITE_HEADER), text(header::ORIGIN.as_str())) {
         (Some(site), _) => ["same-origin", "none"].contains(&site),
         (None, Some(origin)) => origin.split_once("://").is_some_and(|(_, origin)| origin == host),
@@ -28,7 +28,7 @@ pub(super) fn check(headers: &HeaderMap, guarded: bool) -> Result<(), &'static s
     if own { Ok(()) } else { Err("cross-site requests are not allowed") }
 }
 
-/// Whether a host, with or without a port, is an address or this machine's own name.
+/// Whether a host, with or without a port, is an IP address or `localhost`.
 fn is_address(host: &str) -> bool {
     if let Some(rest) = host.strip_prefix('[') {
         return rest.split_once(']').is_some_and(|(address, _)| address.parse::<Ipv6Addr>().is_ok());
@@ -37,13 +37,13 @@ fn is_address(host: &str) -> bool {
     name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok()
 }
 
-/// Whether a connection within this machine, to the address `to`, was made by our user, or by root, who can do everything anyway.
+/// Whether the local connection from `from` to `to` belongs to this process's user, or to root, which has full access anyway.
 pub(super) fn is_from_own_user(from: SocketAddr, to: SocketAddr) -> bool {
     let own = fs::metadata("/proc/self").map(|own| own.uid());
     own.is_ok_and(|own| user(from, to).is_some_and(|user| [0, own].contains(&user)))
 }
 
-/// Whose a connection is, at its other end. The system says so in a table, a line for each end.
+/// The uid that owns the client end of a local connection, from the kernel's socket table, which has one line for each end.
 fn user(from: SocketAddr, to: SocketAddr) -> Option<u32> {
     let table = fs::read_to_string(if from.is_ipv4() { "/proc/net/tcp" } else { "/proc/net/tcp6" }).ok()?;
     let ends = [written(from), written(to)];
@@ -52,7 +52,7 @@ fn user(from: SocketAddr, to: SocketAddr) -> Option<u32> {
     line.get(7)?.parse().ok()
 }
 
-/// An address as that table has it: words of the machine in hexadecimal digits.
+/// Formats an address as in `/proc/net/tcp`: native-endian 32-bit words in hexadecimal, then the port.
 fn written(address: SocketAddr) -> String {
     let octets = match address.ip() {
         IpAddr::V4(ip) => ip.octets().to_vec(),
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn only_addresses_are_answered_without_a_token() {
+    fn host_names_are_rejected_unless_a_token_is_required() {
         for host in ["127.0.0.1:7180", "127.0.0.1", "[::1]:7180", "[::1]", "localhost:7180", "LOCALHOST", "10.0.0.7:80"]
         {
             assert!(is_let_in(&[("host", host)], false), "{host}");
@@ -91,9 +91,9 @@ mod tests {
     }
 
     #[test]
-    fn the_system_says_whose_a_connection_is() {
+    fn the_owner_of_a_local_connection_is_found() {
         for address in ["127.0.0.1:0", "[::1]:0"] {
-            // Not every machine has both kinds.
+            // Not every machine has both IPv4 and IPv6.
             let Ok(listener) = TcpListener::bind(address) else { continue };
             let to = listener.local_addr().expect("an address");
             let stream = TcpStream::connect(to).expect("connected");
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn other_pages_are_refused_whatever_they_show() {
+    fn cross_site_requests_are_rejected_even_with_a_token() {
         let host = ("host", "127.0.0.1:7180");
         for (site, own) in [("same-origin", true), ("none", true), ("same-site", false), ("cross-site", false)] {
             assert_eq!(is_let_in(&[host, ("sec-fetch-site", site)], true), own, "{site}");

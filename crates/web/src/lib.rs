@@ -1,12 +1,12 @@
-//! A page that shows a cluster, embedded in this binary, and the calls over HTTP that it takes its data from.
+//! The web UI, embedded in this binary, and the HTTP endpoints from which it gets its data.
 //!
-//! Each call becomes a call of the cluster, with the token of whoever makes it: the nodes decide who may do what, here as
-//! elsewhere.
+//! Each request is translated into a cluster call with the requester's own token, so the nodes enforce permissions as they do for any other
+//! client.
 //!
 //! Invariants
 //! * every call to the cluster uses [`UserClient`], which rejects requests from other sites' pages;
-//! * nothing that others wrote becomes markup: the policy that goes with the page allows no script but its own, and none to
-//!   write markup.
+//! * untrusted text never becomes markup: the content security policy allows only the UI's own scripts, and forbids them to write HTML
+//!   strings into the page.
 
 mod api;
 mod app_session;
@@ -36,7 +36,7 @@ pub use self::recorder::Recorder;
 use self::responses::WebError;
 use crate::connection_limit::{LimitedListener, Peer};
 
-/// Whoever looks wants to know soon that nobody answers.
+/// The timeout of cluster calls. It is short, so that a user soon sees that the cluster is unreachable.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of a request body.
 const MAX_BODY_BYTES: usize = 4 << 10;
@@ -44,7 +44,7 @@ const CONTENT_POLICY: &str = "default-src 'none'; script-src 'self'; style-src '
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'; \
                       trusted-types 'none'";
 
-/// What the page consists of: where it is found, of which type it is, and its text.
+/// Embeds the web UI's static files, each with its URL path, content type and content.
 macro_rules! files {
     ($($path:literal $kind:ident $file:literal;)*) => {
         const FILES: &[(&str, &str, &str)] =
@@ -89,29 +89,29 @@ files! {
 /// Which users may access the web UI.
 #[derive(Clone, Debug)]
 pub enum Access {
-    /// The user who runs this, on this machine, with the rights of the client.
+    /// Only the local user who runs this process, with the permissions of the site's own client.
     OwnUser,
     /// Any user with a token that the cluster accepts; a cluster without a secret accepts everyone.
     Cluster {
-        /// Whether it has a secret.
+        /// Whether the cluster has a secret.
         guarded: bool,
     },
 }
 
-/// What is shown, and to whom.
+/// The web server's state: the cluster that it shows, and its access policy.
 pub struct Site {
     client: Client,
-    /// Passes on callbacks, whose URLs are their only credentials.
+    /// The client that forwards callbacks, whose URLs are their only credentials.
     callbacks: Client,
     access: Access,
-    /// What was seen of one session since its start.
+    /// The samples of one session since its start, if it is recorded.
     recorder: Option<Recorder>,
-    /// Where it is shown.
+    /// The address on which the server listens.
     address: SocketAddr,
 }
 
 impl Site {
-    /// To be shown by who listens there.
+    /// Creates the state for a server on `listener`.
     pub fn new(listener: &TcpListener, client: Client, access: Access, recorder: Option<Recorder>) -> Result<Self> {
         let client = client.with_timeout(REQUEST_TIMEOUT);
         Ok(Site { callbacks: client.clone(), client, access, recorder, address: listener.local_addr()? })
@@ -123,20 +123,20 @@ impl Site {
         Site { callbacks: client.with_timeout(REQUEST_TIMEOUT), ..self }
     }
 
-    /// Whether nothing is told to who shows nothing.
+    /// Whether requests need a token.
     fn is_guarded(&self) -> bool {
         matches!(self.access, Access::Cluster { guarded: true })
     }
 }
 
-/// Binds the address, so that one that is taken is an error at once.
+/// Binds the address up front, so that a port that is in use fails the start.
 pub fn listen(address: SocketAddr) -> Result<TcpListener> {
     let listener = rekindle_net::server::bind(address, " for --web")?;
     listener.set_nonblocking(true)?;
     Ok(listener)
 }
 
-/// Answers for as long as the process runs.
+/// Serves the web UI and the HTTP API in a background task, for the lifetime of the process.
 pub fn serve(listener: TcpListener, site: Site) -> Result<()> {
     let door = LimitedListener::new(listener)?;
     let page = FILES.iter().fold(Router::new(), |routes, (path, kind, text)| {
@@ -157,7 +157,7 @@ pub fn serve(listener: TcpListener, site: Site) -> Result<()> {
     Ok(())
 }
 
-/// What browsers are to refuse, with every answer.
+/// Adds the browser security headers to every response.
 async fn harden(mut answer: Response) -> Response {
     let headers = [
         (header::CONTENT_SECURITY_POLICY, CONTENT_POLICY),

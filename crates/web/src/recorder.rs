@@ -1,6 +1,6 @@
-//! Looks at a session from its start on, so that whoever opens the page later sees what happened.
+//! Samples a session from its start, so that a user who opens the web UI later can see its history.
 //!
-//! Invariant: what is kept has a size; the oldest looks go first.
+//! Invariant: the total size of the samples is bounded; the oldest ones are dropped first.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -18,7 +18,7 @@ const POLL_COST_FACTOR: u32 = 5;
 /// Maximum total size of the samples.
 const MAX_RECORDED_BYTES: usize = 16 << 20;
 
-/// Cheap to clone.
+/// Records samples of one session. Clones share the samples.
 #[derive(Clone)]
 pub struct Recorder {
     session: Arc<str>,
@@ -27,32 +27,32 @@ pub struct Recorder {
 
 #[derive(Default)]
 struct Samples {
-    /// Each as JSON.
+    /// The samples as JSON, oldest first.
     kept: VecDeque<String>,
     bytes: usize,
 }
 
 impl Recorder {
-    /// Nothing is seen before [`Recorder::watch`].
+    /// Creates an empty recorder. [`Recorder::watch`] starts the recording.
     pub fn new(session: &str) -> Self {
         Recorder { session: session.into(), samples: Arc::default() }
     }
 
-    /// Looks until the session has ended.
+    /// Polls the session and records samples until it has ended.
     pub async fn watch(self, client: Client) {
-        // Of each role, the process and the position up to which its events are kept.
+        // For each role, the incarnation and position of the last recorded event.
         let mut told = BTreeMap::new();
         let mut stage = None;
-        // What a look costs, when nobody has to wait for a new leader.
+        // The shortest poll so far, which excludes delays such as waiting for a new leader.
         let mut cost = Duration::MAX;
         loop {
             let asked = Instant::now();
             let mut pause = POLL_INTERVAL;
-            // A cluster that does not answer now, or does not know the session yet, is asked again.
+            // On an error, retry at the next poll: the cluster may be unavailable, or the session may not exist yet.
             if let Ok(mut seen) = fetch(&client, self.session.to_string()).await {
-                // Where nothing happens, nothing is kept.
+                // Record a sample only if it has new events, or the epoch or phase has changed.
                 if seen.leave_out(&mut told) | (stage.replace(seen.stage()) != Some(seen.stage())) {
-                    // What is made of texts and numbers is always JSON.
+                    // The view holds only strings and numbers, so it always serializes.
                     self.lock().keep(serde_json::to_string(&seen).unwrap_or_default());
                 }
                 if seen.has_ended() {
@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_looks_go_first() {
+    fn the_oldest_samples_are_dropped_first() {
         let recorder = Recorder::new("s");
         let sample = |digit: &str| digit.repeat(MAX_RECORDED_BYTES / 3 + 1);
         for digit in ["1", "2", "3", "4"] {

@@ -1,4 +1,4 @@
-//! Answers as JSON, and what goes wrong as a status with a reason.
+//! JSON responses for the web UI, and the mapping from errors to HTTP statuses.
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -21,18 +21,18 @@ pub(super) fn json(value: &impl Serialize) -> WebResult {
     Ok(text(serde_json::to_string(value).map_err(anyhow::Error::from)?))
 }
 
-/// JSON that is written already.
+/// A response from text that is already JSON.
 pub(super) fn text(json: String) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], json).into_response()
 }
 
 impl WebError {
-    /// The request is not one of the page.
+    /// A 403 response, for a request from another site, host name or user.
     pub(super) fn refused(why: &'static str) -> Self {
         WebError { status: StatusCode::FORBIDDEN, failure: Failure::new(&anyhow::Error::msg(why)) }
     }
 
-    /// What is shown cannot be a token.
+    /// A 401 response, for a malformed token.
     pub(super) fn no_token() -> Self {
         let error = anyhow::anyhow!("malformed token: a token is a name, a dot, and 64 digits");
         WebError { status: StatusCode::UNAUTHORIZED, failure: Failure::new(&error) }
@@ -72,7 +72,7 @@ impl From<EnumError> for WebError {
 
 impl IntoResponse for WebError {
     fn into_response(self) -> Response {
-        // A failure is a few texts, which are always JSON.
+        // A `Failure` holds only strings and numbers, so it always serializes.
         let said = serde_json::to_string(&self.failure).unwrap_or_default();
         (self.status, [(header::CONTENT_TYPE, "application/json")], said).into_response()
     }

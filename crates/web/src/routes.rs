@@ -1,4 +1,4 @@
-//! What the page asks for. Answers are what commands print with `-o json`.
+//! The endpoints that the web UI calls. Responses have the same JSON as CLI commands with `-o json`.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ pub(super) async fn fetch(client: &Client, session: String) -> Result<SessionVie
     Ok(client.get_session_with(request).await?.try_into()?)
 }
 
-/// What was seen of the session before anybody looked, from the first look on: the same as for `session`.
+/// The recorded samples of the session, oldest first, each in the format that `session` returns.
 async fn past(_: UserClient, State(site): State<Arc<Site>>, Path(session): Path<String>) -> WebResult {
     Ok(text(site.recorder.as_ref().map_or_else(|| "[]".to_owned(), |recorder| recorder.samples(&session))))
 }
@@ -61,7 +61,7 @@ async fn logs(UserClient(client): UserClient, Path(session): Path<String>) -> We
     #[derive(Serialize)]
     struct Logs<'a> {
         lines: Vec<LogRow<'a>>,
-        /// Whose words are missing, as sentences.
+        /// One message for each agent whose logs are missing.
         missing: Vec<String>,
     }
     let mut reader =
@@ -84,13 +84,13 @@ enum SessionAction {
     ResumeFromStable,
 }
 
-/// What it is done to.
+/// The target of a session action.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Object {
-    /// Of the session that was shown: another one of the name is left alone.
+    /// The generation that the UI displayed, so that a later session with the same name is unaffected.
     generation: u64,
-    /// Which one is restarted.
+    /// The role to restart.
     #[serde(default)]
     role: String,
 }
@@ -122,7 +122,7 @@ async fn command(
     Ok(StatusCode::NO_CONTENT)
 }
 
-/// What an agent is to do.
+/// An action on an agent.
 #[derive(Clone, Copy, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 enum Assignment {

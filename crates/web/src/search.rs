@@ -28,7 +28,8 @@ pub(super) struct Filter {
     limit: Option<usize>,
 }
 
-/// A page of the sessions of deployment files: paused ones first, then unfinished ones, each newest first. `count` is of all pages.
+/// A page of the sessions of deployment files: paused ones first, then unfinished ones, each newest first. `count` is the total over all
+/// pages.
 pub(super) async fn deployments(UserClient(client): UserClient, Query(filter): Query<Filter>) -> WebResult {
     let rows = client.list_sessions(false).await?.into_iter().map(Row::try_from);
     let mut rows = rows.collect::<Result<Vec<_>, _>>()?;

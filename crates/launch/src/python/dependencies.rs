@@ -1,4 +1,4 @@
-//! What a project declares in `uv.lock`, `requirements.txt` or `pyproject.toml`.
+//! The dependencies that a project declares in `uv.lock`, `requirements.txt` or `pyproject.toml`.
 
 use std::io;
 use std::path::{Component, Path, PathBuf};
@@ -8,7 +8,7 @@ use toml::Value;
 use super::project::{Project, Settings, package_name, read_optional};
 use super::{Variables, poetry, uv_lock, variable};
 
-/// With the value `0`, in the environment of an app or an agent, nothing is installed.
+/// Setting this variable to `0`, in the environment of an app or an agent, disables dependency installation.
 pub const INSTALL_VARIABLE: &str = "REKINDLE_INSTALL_DEPENDENCIES";
 const ARCHIVE_SUFFIXES: [&str; 3] = [".whl", ".tar.gz", ".zip"];
 /// Options of a requirements file whose argument may be a path.
@@ -26,13 +26,13 @@ pub(super) enum Source {
 pub struct Dependencies {
     pub(super) project: Project,
     pub(super) source: Source,
-    /// In the format of `requirements.txt`, without `rekindle`.
+    /// The requirements, in the format of `requirements.txt`, without `rekindle`.
     pub(super) lines: Vec<String>,
     /// The versions that `poetry.lock` allows, in the same format.
     pub(super) pins: Vec<String>,
-    /// Whether `rekindle` was among them.
+    /// Whether the declared requirements included `rekindle`.
     pub(super) names_rekindle: bool,
-    /// Files and directories that they refer to, as written in the project's directory.
+    /// The local files and directories that the requirements refer to, as seen from the project's directory.
     paths: Vec<String>,
     /// The digest of the declaring files.
     digest: blake3::Hash,
@@ -78,7 +78,7 @@ impl Dependencies {
         Ok(Some(Dependencies { project: project.clone(), source, lines, pins, names_rekindle, paths, digest }))
     }
 
-    /// The name of the file that declares them.
+    /// The name of the file that declares the dependencies.
     pub fn file(&self) -> &'static str {
         match self.source {
             Source::Lock => "uv.lock",
@@ -87,7 +87,7 @@ impl Dependencies {
         }
     }
 
-    /// That file, from the project's root.
+    /// The path of [`Dependencies::file`], relative to the project's root.
     pub fn path(&self) -> PathBuf {
         if self.source == Source::Lock { self.file().into() } else { self.member().join(self.file()) }
     }
@@ -96,7 +96,7 @@ impl Dependencies {
         self.project.directory.strip_prefix(&self.project.root).unwrap_or(Path::new(""))
     }
 
-    /// Fails if `uv.lock` would install something else than `pyproject.toml` asks for.
+    /// Fails if `uv.lock` is out of date with respect to `pyproject.toml`.
     pub fn check_lock(&self) -> io::Result<()> {
         if self.source != Source::Lock {
             return Ok(());
@@ -111,7 +111,7 @@ impl Dependencies {
         )))
     }
 
-    /// The relative paths that they refer to, as written and from the project's root. The latter is `None` outside the root.
+    /// Each relative path in the requirements, both as written and relative to the project's root. The latter is `None` outside the root.
     pub fn relative_paths(&self) -> impl Iterator<Item = (&str, Option<PathBuf>)> {
         let normalise = |path: &str| {
             Path::new(path).components().try_fold(self.member().to_owned(), |mut inside, component| match component {
@@ -123,13 +123,13 @@ impl Dependencies {
         self.paths.iter().filter(|path| !path.starts_with('/')).map(move |path| (path.as_str(), normalise(path)))
     }
 
-    /// Identifies what would be installed. `code` identifies the directory's content, which matters if they refer to files.
+    /// A cache key for the installed packages. `code` identifies the project's content, and is included only if there are local paths.
     pub(super) fn identity(&self, code: &str) -> String {
         format!("{} {}", self.digest, if self.paths.is_empty() { "" } else { code })
     }
 }
 
-/// The local sources of packages, from the project's directory. A member inherits those of its workspace.
+/// The local package sources, relative to the project's directory. A workspace member inherits the sources of its workspace.
 fn uv_paths(project: &Project, own: &Settings, workspace: &Settings) -> Vec<String> {
     let to_root = "../".repeat(project.directory.components().count() - project.root.components().count());
     let mut paths = Vec::new();
@@ -153,7 +153,7 @@ fn logical_lines(text: &str) -> Vec<String> {
     lines.filter(|line| !line.is_empty() && !line.starts_with('#')).map(str::to_owned).collect()
 }
 
-/// Also recognises what `pip freeze` prints for a wheel, a git URL or a checkout.
+/// Whether a requirement names `rekindle`, including the forms that `pip freeze` prints for a wheel, a git URL or a checkout.
 fn is_rekindle(line: &str) -> bool {
     let line = line.to_ascii_lowercase();
     let name = |text: &str| !text.starts_with(['.', '-']) && package_name(text) == "rekindle";

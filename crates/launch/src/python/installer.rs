@@ -22,11 +22,11 @@ use crate::cache::Cache;
 const INSTALL_TIMEOUT: Duration = Duration::from_secs(60 * 60);
 /// Lines of an installer's output that are part of its error.
 const TAIL_LINES: usize = 12;
-/// What `rekindle.Client` imports.
+/// The packages that `rekindle.Client` imports.
 const CLIENT_REQUIREMENTS: [&str; 2] = ["grpcio>=1.56", "protobuf>=4.22"];
 
 impl Interpreter {
-    /// Returns the interpreter of an environment that has the dependencies, and builds that unless the cache has it.
+    /// Returns the interpreter of a virtual environment with the dependencies installed, building it unless it is cached.
     ///
     /// `app` names the cache's group, and `code` the directory's content. `progress` receives lines for a log.
     pub fn with(
@@ -47,7 +47,7 @@ impl Interpreter {
                 Some(uv) => installer.uv(&uv, self, cache),
                 None => installer.pip(&self.base, cache),
             };
-            // Installers do not sync, and the cache outlives a power failure.
+            // Installers do not fsync, and a cache entry that is marked complete must survive a power failure.
             outcome.and_then(|()| sync(environment))
         });
         let environment = environment.map_err(|error| {
@@ -59,7 +59,7 @@ impl Interpreter {
     }
 }
 
-/// Beside this binary, in `PATH`, or beside the interpreter.
+/// Looks for uv next to this binary, in `PATH`, or next to the interpreter.
 fn find_uv(python: &Path, variables: &Variables) -> Option<PathBuf> {
     let path = variable("PATH", variables).unwrap_or_default();
     SearchPath::new(python.parent()?, Some(path.as_ref())).find("uv").ok()
@@ -100,7 +100,7 @@ impl Installer<'_> {
         writeln!(never, "rekindle; sys_platform == 'never'")?;
         command.args(["pip", "install", "--python"]).arg(python).arg("--overrides").arg(never.path());
         if self.dependencies.source == Source::Project {
-            // The project itself, so that `tool.uv.sources` applies.
+            // Install from `pyproject.toml` itself, so that `tool.uv.sources` applies.
             return self.run("uv", command.args(["-r", "pyproject.toml"]).args(self.client_requirements()));
         }
         self.install_requirements("uv", &mut command)
@@ -149,13 +149,13 @@ impl Installer<'_> {
         self.install_requirements("pip", &mut command)
     }
 
-    /// A lock file lists them already.
+    /// The extra packages to install for `rekindle.Client`. A locked requirements file lists them already.
     fn client_requirements(&self) -> &'static [&'static str] {
         let Dependencies { names_rekindle, lines, .. } = self.dependencies;
         if *names_rekindle && !lines.iter().any(|line| line.starts_with("grpcio")) { &CLIENT_REQUIREMENTS } else { &[] }
     }
 
-    /// In the app's directory, because the paths of nested files are relative to it.
+    /// Writes a temporary requirements file. It is in the project's directory, because the paths of nested files are relative to it.
     fn requirements(&self) -> io::Result<NamedTempFile> {
         let mut file = tempfile::Builder::new()
             .prefix(".requirements-")
@@ -177,7 +177,7 @@ impl Installer<'_> {
             .env("NO_COLOR", "1")
             .process_group(0);
         let started = command.stdin(self.lock.try_clone()?).stdout(writer.try_clone()?).stderr(writer).spawn();
-        // The command still holds the pipe's writing end.
+        // Drop the command's copies of the pipe's write end; otherwise the reader would never see EOF.
         *command = Command::new("");
         let mut child = started.map_err(|error| io::Error::other(format!("cannot run {name}: {error}")))?;
         let (sender, lines) = mpsc::sync_channel(TAIL_LINES);

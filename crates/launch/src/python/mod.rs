@@ -1,6 +1,6 @@
 //! Prepares a Python interpreter for an app, on agents and in the CLI. Every function may block.
 //!
-//! An interpreter's own `rekindle` package has priority. One that lacks it gets the copy that the binary carries.
+//! An interpreter's installed `rekindle` package takes precedence. Without one, it gets the copy that is embedded in the binary.
 
 mod dependencies;
 mod installer;
@@ -21,7 +21,7 @@ use crate::cache::{Cache, Entry};
 
 /// Relative paths with their content.
 pub type Files = &'static [(&'static str, &'static [u8])];
-/// Added to the environment of this process.
+/// Environment variables that child processes get in addition to this process's own.
 pub type Variables = BTreeMap<String, String>;
 
 static PACKAGE: OnceLock<Files> = OnceLock::new();
@@ -31,7 +31,7 @@ const METADATA: (&str, &str) = (
     concat!("rekindle-", env!("CARGO_PKG_VERSION"), ".dist-info/METADATA"),
     concat!("Metadata-Version: 2.1\nName: rekindle\nVersion: ", env!("CARGO_PKG_VERSION"), "\n"),
 );
-/// Imports nothing that the app's directory could shadow.
+/// The script that inspects an interpreter. It imports nothing that the app's directory could shadow.
 const PROBE_SCRIPT: &str = "\
 import sys
 sys.path = [entry for entry in sys.path if entry]
@@ -55,19 +55,19 @@ pub struct Interpreter {
     /// The interpreter outside any virtual environment.
     base: PathBuf,
     version: (u32, u32),
-    /// The carried package, if the interpreter has none.
+    /// The embedded `rekindle` package, if the interpreter has none installed.
     package: Option<Entry>,
     describes_schemas: bool,
-    /// The virtual environment, if it is one of the cache.
+    /// The virtual environment, if it is in the cache.
     environment: Option<Entry>,
     /// The directories from which the project's own packages are imported.
     sources: Vec<PathBuf>,
-    /// Keeps the last of them in the cache: the one in which `importlib.metadata` finds the project.
+    /// Keeps the last entry of `sources` from being evicted: the cache directory in which `importlib.metadata` finds the project.
     _metadata: Option<Entry>,
 }
 
 impl Interpreter {
-    /// Runs `program` once to find out what it has.
+    /// Runs `program` once to detect its version and whether it has the `rekindle` package.
     pub fn probe(program: &Path, variables: &Variables, cache: &Cache) -> io::Result<Self> {
         let name = program.display();
         let output = Command::new(program).args(["-c", PROBE_SCRIPT]).envs(variables).stdin(Stdio::null()).output();
@@ -128,7 +128,7 @@ impl Interpreter {
         self.describes_schemas
     }
 
-    /// What its processes need besides `variables`.
+    /// The environment variables that its processes need in addition to `variables`.
     pub fn variables(&self, variables: &Variables) -> Variables {
         let scripts: Vec<PathBuf> = self.environment.iter().map(|environment| environment.path().join("bin")).collect();
         let lists = [("PYTHONPATH", &self.sources, self.package.as_ref().map(Entry::path)), ("PATH", &scripts, None)];
@@ -141,7 +141,7 @@ impl Interpreter {
     }
 }
 
-/// The directory from which the carried package can be imported.
+/// Unpacks the embedded package into the cache, and returns the directory from which it can be imported.
 pub fn package(cache: &Cache) -> io::Result<Entry> {
     let files = PACKAGE.get().ok_or_else(|| io::Error::other("the `rekindle` Python package is not installed"))?;
     let files = || files.iter().copied().chain([(METADATA.0, METADATA.1.as_bytes())]);

@@ -15,7 +15,7 @@ const UV_INDEX_KEYS: [&str; 5] = ["index", "index-url", "extra-index-url", "find
 pub(super) struct PipConfig(BTreeMap<String, String>);
 
 impl PipConfig {
-    /// `prefix` is the environment of the interpreter whose pip is meant.
+    /// Reads pip's configuration. `prefix` is the root of the interpreter's environment, which may have its own `pip.conf`.
     pub(super) fn read(prefix: Option<&Path>, variables: &Variables) -> Self {
         let texts: Vec<String> = files(prefix, variables).iter().filter_map(|file| read(file)).collect();
         let mut settings = BTreeMap::new();
@@ -37,8 +37,8 @@ impl PipConfig {
 
     /// The host's `uv.toml` with pip's indexes, or `None` if there is nothing to add or that file names indexes itself.
     ///
-    /// That file has the lowest priority, so a project's and a user's own settings for uv still win. A requirements file would
-    /// not, hence `has_main_index`.
+    /// That file has the lowest priority, so a project's and a user's own settings for uv still win. An `--index-url` in a requirements
+    /// file would not win, so pip's main index is omitted if `has_main_index` is set.
     pub(super) fn system_file_for_uv(&self, has_main_index: bool, variables: &Variables) -> Option<String> {
         let mut added = toml::Table::new();
         for (key, value) in &self.0 {

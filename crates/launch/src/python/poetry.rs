@@ -11,7 +11,7 @@ pub(super) fn requirements(project: &Settings, declared: &[String], lock: &Setti
     if declared.is_empty() {
         return own.into_iter().map(|(name, value)| requirement(name, value, lock)).collect();
     }
-    // Beside `project.dependencies`, the table only says where a package comes from.
+    // If `project.dependencies` exists, Poetry's table only specifies where each package comes from.
     let with_origin = |line: &String| {
         let name = package_name(line);
         let details = own.iter().find(|(other, _)| package_name(other) == name).map(|(_, details)| *details);
@@ -26,7 +26,7 @@ pub(super) fn requirements(project: &Settings, declared: &[String], lock: &Setti
 pub(super) fn indexes(project: &Settings) -> Vec<String> {
     let sources = project.all(&["tool", "poetry", "source", "*"]);
     let is_primary = |source: &Value| matches!(text(source, "priority"), None | Some("primary" | "default"));
-    // A primary source turns PyPI off, unless PyPI is listed too, which it is without a URL.
+    // A primary source disables PyPI, unless PyPI is listed too. A source without a URL is PyPI.
     let has_pypi = sources.iter().any(|source| text(source, "url").is_none());
     let main = sources.iter().rposition(|source| is_primary(source)).filter(|_| !has_pypi);
     let option = |at| if Some(at) == main { "--index-url" } else { "--extra-index-url" };
@@ -142,7 +142,7 @@ fn clauses(constraint: &str) -> Vec<(&str, String)> {
     clauses
 }
 
-/// `^` keeps the first number that is not zero, and `~` the first two.
+/// The exclusive upper bound of a range: `^` fixes the version up to its first non-zero component, and `~` its first two components.
 fn upper_bound(operator: &str, version: &str) -> String {
     let release = version.trim_start_matches('v').split(|it: char| !it.is_ascii_digit() && it != '.').next();
     let mut numbers: Vec<u64> = release.unwrap_or_default().split('.').map_while(|it| it.parse().ok()).collect();

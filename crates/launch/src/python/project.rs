@@ -8,7 +8,7 @@ use rekindle_files::Links;
 use toml::Value;
 
 const MAX_FILE_BYTES: u64 = 32 << 20;
-/// Where build backends are told the directory that contains the packages. `*` stands for each element of an array.
+/// The `pyproject.toml` keys with which build backends configure the package directory. `*` stands for each element of an array.
 const SOURCE_SETTINGS: [&[&str]; 6] = [
     &["tool", "uv", "build-backend", "module-root"],
     &["tool", "poetry", "packages", "*", "from"],
@@ -18,22 +18,22 @@ const SOURCE_SETTINGS: [&[&str]; 6] = [
     &["tool", "maturin", "python-source"],
 ];
 
-/// Both paths are absolute.
+/// The location of a project. Both paths are absolute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Project {
-    /// What a deployment uploads: the root of the uv workspace, or else `directory`.
+    /// The directory that a deployment uploads: the root of the uv workspace, or else `directory`.
     pub root: PathBuf,
     /// Where the project declares its dependencies.
     pub directory: PathBuf,
 }
 
 impl Project {
-    /// A directory that stands for itself.
+    /// Treats `directory` as a project that is its own root.
     pub fn at(directory: &Path) -> Self {
         Project { root: directory.to_owned(), directory: directory.to_owned() }
     }
 
-    /// The nearest project at or above `start`, and not above `limit`. Without one, `start` stands for itself.
+    /// The nearest project at or above `start`, and not above `limit`. If there is none, `start` is treated as the project.
     pub fn find(start: &Path, limit: Option<&Path>) -> Self {
         let is_package = start.join("__init__.py").is_file();
         for directory in enclosing(start, limit) {
@@ -105,7 +105,8 @@ impl Project {
 
 /// `start` and the directories above it that may be the root of its project, nearest first.
 ///
-/// They end with `limit` or the root of a repository. A stray file in a home or temporary directory must not make a project of it.
+/// The search ends at `limit` or at a repository's root. It never ascends into the home, temporary or root directory, where a stray file
+/// would turn the whole directory into a project.
 pub fn enclosing<'a>(start: &'a Path, limit: Option<&'a Path>) -> impl Iterator<Item = &'a Path> {
     let shared = [std::env::home_dir(), Some(std::env::temp_dir()), Some("/".into())];
     let shared: Vec<PathBuf> = shared.into_iter().flatten().filter_map(|path| path.canonicalize().ok()).collect();

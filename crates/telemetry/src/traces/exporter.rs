@@ -25,7 +25,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(8);
 const MAX_RETRY_AFTER: Duration = Duration::from_hours(1);
 const MAX_PEM_BYTES: u64 = 4 << 20;
 const MAX_REPLY_BYTES: u64 = 1 << 20;
-/// Of a collector's message in the log.
+/// The maximum number of characters logged from a collector's message.
 const MAX_MESSAGE_CHARS: usize = 300;
 
 /// The URL for traces at the collector with this base URL.
@@ -114,8 +114,8 @@ impl Exporter {
         }))
     }
 
-    /// Sends one request. Failures that may pass are retried, no sooner than the collector's `Retry-After` allows.
-    /// A request of which the collector rejects some spans fails, and is not retried.
+    /// Sends one request. Transient failures are retried, no sooner than the collector's `Retry-After` allows. If the collector rejects
+    /// some spans, the request fails and is not retried.
     pub(super) async fn send(&self, json: &str) -> Result<()> {
         let body = if self.gzip {
             let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());

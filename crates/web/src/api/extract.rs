@@ -87,7 +87,7 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequest<S> for Body<T> {
     }
 }
 
-/// The cluster checks a token only after the body is read, so few large bodies are read at a time.
+/// Reads a request body. The cluster checks the token only afterwards, so the number of concurrent large bodies is limited.
 async fn read_body(request: Request) -> Result<Vec<u8>, ApiError> {
     static LARGE_BODIES: Semaphore = Semaphore::const_new(2);
     let (mut chunks, mut bytes, mut turn) = (request.into_body().into_data_stream(), Vec::new(), None);

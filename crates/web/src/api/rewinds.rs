@@ -15,7 +15,7 @@ use super::sessions::{request_id, with_unchecked};
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Rewind {
-    /// Of a fork.
+    /// The id of the new session. Only for a fork.
     id: Option<String>,
     role: Option<String>,
     step: Option<String>,

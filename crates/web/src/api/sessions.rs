@@ -67,7 +67,7 @@ impl Wait {
         v1::AppWaitRequest { id: id.to_owned(), or_paused: self.or_paused, details: true }
     }
 
-    /// The session when it has finished, or as it is when the time has passed.
+    /// Waits for the session to finish. After the wait timeout, returns its current state instead.
     async fn session(&self, client: &Client, id: &str) -> Result<v1::AppSession, ApiError> {
         let limit = Duration::from_millis(self.wait_ms.unwrap_or(DEFAULT_WAIT_MS));
         Ok(match tokio::time::timeout(limit, client.wait_app_session(self.request(id))).await {
@@ -151,7 +151,7 @@ pub(super) async fn result(
 ) -> Reply {
     let accept = headers.get(header::ACCEPT).and_then(|accept| accept.to_str().ok());
     if accept.is_some_and(|accept| accept.contains("text/event-stream")) {
-        // An unknown session or a bad token is an HTTP status, and not an event.
+        // Report an unknown session or a bad token as an HTTP status, before the event stream starts.
         client.get_app_session(&id).await?;
         return Ok(events::result(client, wait.request(&id)));
     }
@@ -206,7 +206,8 @@ pub(super) async fn signal(
     headers: HeaderMap,
     Body(signal): Body<Signal>,
 ) -> Reply {
-    // The cluster remembers rejections too, so a key must not be spent on a session that has yet to start, or on an earlier one.
+    // The cluster caches rejections by request id too. Look the session up first and include its start time in the id, so that a key is not
+    // used up by a session that has yet to start, or by an earlier one with the same id.
     let mut started_ms = 0;
     if headers.contains_key(IDEMPOTENCY_KEY) {
         started_ms = client.watch_app_session(&id).await?.try_next().await?.map_or(0, |session| session.started_ms);
@@ -255,7 +256,7 @@ pub(super) async fn control(
     Ok(with_unchecked(no_content(), &client.control_app_session(request).await?.unchecked))
 }
 
-/// Adds the reason, if any, why a session has moved to other code without a replay.
+/// Adds a header with the reason, if any, why a session was upgraded without a replay check.
 pub(super) fn with_unchecked(mut response: Response, reason: &str) -> Response {
     let printable = reason.replace(|it: char| !it.is_ascii_graphic(), " ");
     if let Some(value) = header::HeaderValue::from_str(&printable).ok().filter(|value| !value.is_empty()) {

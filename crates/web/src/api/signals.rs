@@ -20,7 +20,7 @@ use super::sessions::{DEFAULT_WAIT_MS, IDEMPOTENCY_KEY, decode};
 use crate::Site;
 
 const DEFAULT_QUERY_WAIT_MS: u64 = 5_000;
-/// The body of a callback is read before anything is known about its sender.
+/// The limit is small, because a callback's body is read before its token is checked.
 const MAX_CALLBACK_BYTES: usize = 1 << 20;
 const CALLBACK_BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -114,7 +114,7 @@ pub(super) async fn callback(
     let late = |_| ApiError::new(StatusCode::REQUEST_TIMEOUT, "INVALID", "the body did not arrive within 30 seconds");
     let large = |_| ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, "LIMIT", "the body is incomplete or exceeds 1 MiB");
     let body = tokio::time::timeout(CALLBACK_BODY_TIMEOUT, body).await.map_err(late)?.map_err(large)?;
-    // The sender chooses no content type, because an SDK's own formats can name classes.
+    // The sender cannot choose the content type, because an SDK's native formats can name classes to instantiate.
     let payload = match (serde_json::from_slice::<&RawValue>(&body), str::from_utf8(&body)) {
         _ if body.is_empty() => None,
         (Ok(json), _) => decode(Some(json), None)?,
