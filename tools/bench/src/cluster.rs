@@ -1,7 +1,7 @@
-//! `rekindle bench cluster`: how fast three nodes write and answer, beside three nodes of etcd.
+//! `rekindle bench cluster`: write and read performance of three nodes, compared with three etcd nodes.
 //!
-//! Both run on this machine with their usual settings, and the same loop drives both, in turns: what else the machine does meets
-//! both. A write of either is acknowledged once a majority has it on disk; a read is one of the present state.
+//! Both systems run on this machine with default settings. The same loop drives them in alternating rounds, so background load affects both
+//! equally. In both, a write is acknowledged once a majority has it on disk, and reads are linearizable.
 
 pub(crate) mod args;
 mod etcd;
@@ -42,7 +42,7 @@ use crate::scratch::Scratch;
 
 /// Connections that clients share, if they do not have one each.
 const SHARED_CONNECTIONS: usize = 8;
-/// An answer that takes longer has failed.
+/// A request that takes longer counts as failed.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of one attempt after the leader was killed; the next attempt uses another node.
 const FAILOVER_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(200);
@@ -65,7 +65,7 @@ pub(crate) enum Operation {
     Read,
 }
 
-/// One thing to measure.
+/// One benchmark configuration.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Case {
     what: Operation,
@@ -74,7 +74,7 @@ struct Case {
     own: bool,
 }
 
-/// Who is asked.
+/// The system under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 enum System {
@@ -99,7 +99,7 @@ enum BenchClient {
 struct Clusters {
     nodes: LocalNodes,
     secret: ClusterSecret,
-    /// `None` where it is not installed.
+    /// `None` if etcd is not installed or did not start.
     etcd: Option<Etcd>,
 }
 
@@ -108,13 +108,13 @@ struct CaseResult {
     times: Histogram<u64>,
     failed: u64,
     seconds: f64,
-    /// Of all nodes, on processors.
+    /// The CPU time of all nodes.
     busy_ms: u64,
-    /// Of the leader.
+    /// The number of fsyncs on the leader.
     syncs: u64,
 }
 
-/// Measures what was asked for.
+/// Runs the benchmark and prints its report.
 pub(super) fn run(args: &BenchCluster, scratch: &Scratch, global: &Global, output: &Output) -> Result<ExitCode> {
     let report = block_on(async {
         let secret_file = scratch.path().join("secret");
@@ -146,7 +146,7 @@ impl Clusters {
         let whats = if args.what.is_empty() { Operation::value_variants() } else { &args.what };
         let pairs = whats.iter().flat_map(|what| args.clients.iter().map(move |clients| (*what, *clients)));
         let cases = pairs.flat_map(|(what, clients)| {
-            // As many as share connections, or fewer, have one each anyway.
+            // With at most `SHARED_CONNECTIONS` clients, each has its own connection anyway.
             let owns = if clients > SHARED_CONNECTIONS { &[false, true][..] } else { &[true] };
             owns.iter().map(move |own| Case { what, clients, own: *own })
         });
@@ -189,7 +189,7 @@ impl Clusters {
         std::iter::once(System::Rekindle).chain(self.etcd.iter().map(|_| System::Etcd)).collect()
     }
 
-    /// All rounds of one case, in turns.
+    /// Runs all rounds of one case, alternating between the systems.
     async fn case(&self, case: Case, args: &BenchCluster) -> Result<Vec<(System, CaseResult)>> {
         let mut all: Vec<(System, CaseResult)> = Vec::new();
         for _ in 0..args.rounds {
@@ -217,7 +217,7 @@ impl Clusters {
         for number in 0..case.clients {
             let caller = callers[number % connections].clone();
             match (case.what, caller) {
-                // One task for each connection, with all that is under way there.
+                // One task per connection, which keeps that connection's share of the requests in flight.
                 (Operation::Stream, BenchClient::Rekindle(client)) if number < connections => {
                     let under_way = (case.clients - number).div_ceil(connections);
                     clients.spawn(stream(client, under_way, end));
@@ -238,7 +238,7 @@ impl Clusters {
         Ok(measured)
     }
 
-    /// Callers with a connection each, which stands.
+    /// Creates `count` clients, each with its own connection, established by a first write.
     async fn callers(&self, system: System, count: usize) -> Result<Vec<BenchClient>> {
         let leader = match &self.etcd {
             Some(etcd) if system == System::Etcd => etcd.leader().await?,
@@ -258,7 +258,7 @@ impl Clusters {
         Ok(callers)
     }
 
-    /// Milliseconds on processors of all its nodes.
+    /// The total CPU time of a system's nodes, in milliseconds.
     fn busy_ms(&self, system: System) -> u64 {
         let me = i32::try_from(std::process::id()).unwrap_or_default();
         let theirs = self.etcd.as_ref().map(Etcd::pids).unwrap_or_default();
@@ -267,7 +267,7 @@ impl Clusters {
         nodes.filter(|node| is_theirs(node.pid) == (system == System::Etcd)).map(|node| node.ticks * TICK_MS).sum()
     }
 
-    /// Has the leader go while many write, and gives the time from then until the next one has acknowledged a write.
+    /// Kills the leader or transfers leadership under write load. Returns the time until the next leader acknowledges a write.
     async fn lose_leader(&mut self, system: System, loss: LeaderLoss) -> Result<Duration> {
         let callers = self.callers(system, WRITERS).await?;
         let (tell, mut acknowledged) = mpsc::unbounded_channel();
@@ -278,7 +278,7 @@ impl Clusters {
                 loop {
                     let begin = Instant::now();
                     let written = caller.ask(Operation::Write, FAILOVER_ATTEMPT_TIMEOUT).await;
-                    // Nobody listens once the time is known.
+                    // The receiver is dropped once the gap has been measured.
                     if written.is_ok() && tell.send((begin, Instant::now())).is_err() {
                         return;
                     }
@@ -318,12 +318,12 @@ impl Clusters {
         Ok((client, NodeId(leader)))
     }
 
-    /// Each election raises it.
+    /// The current Raft term, which increases with each election.
     async fn term(&self) -> Result<u64> {
         Ok(self.leader().await?.0.get_status(v1::GetStatusRequest::default()).await?.term)
     }
 
-    /// Synced writes of the leader so far; etcd is not asked.
+    /// The number of fsyncs on the leader so far; 0 for etcd, where it is not measured.
     async fn syncs(&self, system: System) -> Result<u64> {
         if system == System::Etcd {
             return Ok(0);
@@ -370,7 +370,7 @@ fn write() -> v1::CancelSessionRequest {
     v1::CancelSessionRequest { session: ENDED_SESSION.to_owned(), ..Default::default() }
 }
 
-/// Asks again and again until the time is over.
+/// Sends requests one at a time until `end`. Returns the latencies and the number of failures.
 async fn ask(mut caller: BenchClient, what: Operation, end: Instant) -> Result<(Histogram<u64>, u64)> {
     let (mut times, mut failed) = (histogram()?, 0);
     while Instant::now() < end {
@@ -383,7 +383,7 @@ async fn ask(mut caller: BenchClient, what: Operation, end: Instant) -> Result<(
     Ok((times, failed))
 }
 
-/// Writes over one stream, with so many under way, until the time is over.
+/// Writes over one stream until `end`, with `under_way` requests in flight.
 async fn stream(client: Client, under_way: usize, end: Instant) -> Result<(Histogram<u64>, u64)> {
     let (mut times, mut failed) = (histogram()?, 0);
     let (say, said) = mpsc::unbounded_channel();

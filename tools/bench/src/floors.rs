@@ -1,4 +1,4 @@
-//! What nobody can be faster than on this machine, in microseconds.
+//! Baseline latencies of this machine, in microseconds: lower bounds for any system that runs on it.
 
 use std::fs::File;
 use std::io::{Read, Write};
@@ -14,7 +14,7 @@ use crate::plain;
 /// Samples per baseline.
 const SAMPLES: usize = 500;
 
-/// The median of so many tries, in microseconds.
+/// The median duration of `SAMPLES` calls of `each`, in microseconds.
 fn median(mut each: impl FnMut() -> Result<()>) -> Result<u64> {
     let mut times = Histogram::<u64>::new_with_bounds(1, 60_000_000, 3)?;
     for _ in 0..SAMPLES {
@@ -42,7 +42,7 @@ pub(super) fn echo() -> Result<u64> {
     time
 }
 
-/// 4 KiB that are appended to a file and synced.
+/// The latency of appending 4 KiB to a file and syncing it.
 pub(super) fn sync(folder: &Path) -> Result<u64> {
     let mut file = File::create(folder.join("sync"))?;
     median(|| {
@@ -51,7 +51,7 @@ pub(super) fn sync(folder: &Path) -> Result<u64> {
     })
 }
 
-/// A gRPC call that another process answers at once.
+/// The latency of a gRPC echo call to another process.
 pub(super) async fn call() -> Result<u64> {
     Ok(plain::measure(SAMPLES as u64, 100, 1).await?.calls.value_at_quantile(0.5))
 }

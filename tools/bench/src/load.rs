@@ -1,7 +1,7 @@
-//! `rekindle bench load`: what happens to a cluster while somebody asks for a lot.
+//! `rekindle bench load`: checks that a cluster stays stable under heavy load.
 //!
-//! Three nodes on this machine commit small changes all the time. Beside them come loads, one kind after the other. Each
-//! should leave the leader where it is, and the commits about as fast as they were, but for what the disk alone costs.
+//! Three nodes on this machine continuously commit small probe commands, while each kind of load is applied in turn. A load should cause no
+//! election, and should slow the commits down no more than the disk itself explains.
 
 mod floor;
 mod kinds;
@@ -39,7 +39,7 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The factor by which the p99 commit latency may exceed that of an idle cluster.
 const MAX_P99_SLOWDOWN: u64 = 3;
 
-/// Of the times that Linux tells, on every machine that this runs on.
+/// The unit of CPU times in `/proc`, which is the same on all supported Linux systems.
 pub(super) const TICK_MS: u64 = 10;
 
 /// A cluster under load.
@@ -53,13 +53,13 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    /// One with connections of its own: one carries no more than so many calls at a time.
+    /// A client with its own connections, because one connection carries only a limited number of concurrent calls.
     fn another_client(&self) -> Result<Client> {
         Ok(Client::connect(&self.endpoints)?.with_secret(Some(&self.secret)).with_timeout(COMMIT_TIMEOUT))
     }
 }
 
-/// Puts each kind of load on a new cluster for so long. Succeeds if it stays calm under all of them.
+/// Starts a cluster and applies each kind of load for the duration `each`. Succeeds if the cluster stays stable under all of them.
 pub(super) fn run(
     kinds: &[Kind],
     each: Duration,
@@ -101,7 +101,7 @@ async fn measure(site: &Cluster, kinds: &[Kind], each: Duration) -> Result<Repor
     Ok(Report { loads })
 }
 
-/// Commits for so long beside a load. The load is dropped at the end, as clients that go away drop theirs.
+/// Measures commits for the duration `each` while `press` applies a load. The load is then dropped, as if its clients had disconnected.
 async fn under(site: &Cluster, load: &str, each: Duration, press: impl Future<Output = Result<u64>>) -> Result<Row> {
     let (before, used, begin) = (reached(site).await?, used_by_nodes()?, Instant::now());
     let Latencies { times, failed } = tokio::select! {
@@ -135,7 +135,7 @@ async fn under(site: &Cluster, load: &str, each: Duration, press: impl Future<Ou
     })
 }
 
-/// The least that goes through the log: a command that is refused after it was committed.
+/// The cheapest command that goes through the log: one that is committed and then rejected.
 async fn commit(client: &Client) -> Result<(), ClientError> {
     match cancel(client, "nobody").await {
         Ok(()) | Err(ClientError::Refused { .. }) => Ok(()),
@@ -179,20 +179,20 @@ struct Report {
 struct Row {
     load: String,
     verdict: Verdict,
-    /// Terms that began.
+    /// The number of new Raft terms.
     elections: u64,
-    /// Of the log, those of the load among them.
+    /// Log entries per second, including those of the load.
     entries_per_second: u64,
     commits: u64,
     failed: u64,
     median_us: u64,
     p99_us: u64,
     max_us: u64,
-    /// By the node that took most, which is the leader, of one processor, …
+    /// The CPU usage of the busiest node, normally the leader, as a percentage of one CPU.
     busiest_percent: u64,
-    /// … and bytes on the disk.
+    /// The highest disk write rate of any node, in bytes per second.
     written_per_second: u64,
-    /// The slowest but one in a hundred syncs of as many bytes by nobody but the disk.
+    /// The p99 latency of plain fsyncs at the same write rates, without the cluster.
     floor_us: u64,
 }
 
@@ -200,9 +200,9 @@ struct Row {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Verdict {
-    /// No elections, and commits are about as fast as they were.
+    /// No elections, and commits are about as fast as on the idle cluster.
     Calm,
-    /// Commits are slower, and so is the disk alone with as much to write.
+    /// Commits are slower, but so are plain fsyncs at the same write rates.
     SlowDisk,
     Slow,
     Elections,
@@ -224,7 +224,7 @@ impl Verdict {
 }
 
 impl Row {
-    /// Against what commits take without a load.
+    /// Compares the row with `usual_us`, the p99 commit latency of the idle cluster.
     fn judge(&self, usual_us: u64) -> Verdict {
         if self.elections > 0 {
             Verdict::Elections
@@ -242,19 +242,19 @@ impl Row {
 #[derive(Clone, Copy, Default)]
 struct ResourceUsage {
     processor_ms: u64,
-    /// Bytes, to the disk.
+    /// The bytes written to disk.
     written: u64,
 }
 
 impl ResourceUsage {
     fn since(self, before: Option<&ResourceUsage>) -> Self {
-        // One that was not there before has been started again.
+        // A process without an earlier sample is a restarted node.
         let before = before.copied().unwrap_or_default();
         ResourceUsage { processor_ms: self.processor_ms - before.processor_ms, written: self.written - before.written }
     }
 }
 
-/// By process id: nodes are the only children of this process.
+/// The resource usage of each node, by process id. The nodes are the only children of this process.
 fn used_by_nodes() -> Result<BTreeMap<i32, ResourceUsage>> {
     let me = i32::try_from(std::process::id())?;
     let nodes = Process::all().filter(|process| process.parent == me);
@@ -300,7 +300,7 @@ fn text(report: &Report) -> String {
     columns(&std::iter::once(headings).chain(report.loads.iter().map(row)).collect::<Vec<_>>())
 }
 
-/// One after the other, each role to the next.
+/// A protocol with `interactions` messages that go around a ring of three roles.
 pub(super) fn ring(name: &str, interactions: usize) -> String {
     let mut text = format!("module {name};\nglobal protocol {name}(role A, role B, role C) {{\n");
     for at in 0..interactions {
@@ -310,14 +310,14 @@ pub(super) fn ring(name: &str, interactions: usize) -> String {
     text + "}\n"
 }
 
-/// Registers the protocol of one module, and gives its id.
+/// Registers a single-module protocol, and returns its id.
 pub(super) async fn register(client: &Client, text: String) -> Result<String, ClientError> {
     let path = "protocol.scr".to_owned();
     let sources = vec![v1::Source { path: path.clone(), text }];
     client.register_protocol(v1::RegisterProtocolRequest { sources, main: path, ..Default::default() }).await
 }
 
-/// What starts a session whose workers do nothing.
+/// The request that starts a session whose workers do nothing.
 pub(super) fn session(name: &str, protocol: &str, roles: &[&str], mode: v1::Mode) -> v1::StartSessionRequest {
     let role = |name: &&str| v1::RoleSpec {
         role: (*name).to_owned(),

@@ -1,6 +1,6 @@
-//! `rekindle bench messages`: how fast messages go through an agent, and what a long session costs.
+//! `rekindle bench messages`: message throughput and latency through an agent, and the resource usage of a long session.
 //!
-//! In the same run, what nobody can be faster than: an echo over a socket between two threads, and a synced write.
+//! The same run measures two lower bounds: an echo over a socket between two threads, and a synced write.
 
 pub(crate) mod args;
 mod curve;
@@ -29,7 +29,7 @@ use crate::options::Global;
 use crate::scratch::Scratch;
 use crate::{floors, plain};
 
-/// So many questions, then their answers, again and again.
+/// A protocol that loops over `under_way` requests followed by their responses.
 fn protocol(under_way: u64) -> String {
     let times = |interaction: &str| interaction.repeat(usize::try_from(under_way).unwrap_or(1));
     let (asks, answers) = (times("      ask() from A to B;\n"), times("      answer() from B to A;\n"));
@@ -39,7 +39,7 @@ fn protocol(under_way: u64) -> String {
     )
 }
 
-/// How often memory and disk are looked at.
+/// How often memory and disk usage are sampled.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// Nodes that send nothing for this long are considered stuck.
 const SILENCE_TIMEOUT: Duration = Duration::from_mins(5);
@@ -47,7 +47,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_mins(5);
 #[derive(Serialize)]
 struct Report {
     rows: Vec<Row>,
-    /// The same questions and answers without Rekindle, where it was asked for.
+    /// The same requests and responses over plain gRPC, if `--apart` is set.
     plain: Vec<Plain>,
     /// Median microseconds of an echo of 100 bytes over a Unix socket.
     echo_us: u64,
@@ -69,23 +69,23 @@ struct Plain {
 struct Row {
     retention: Retention,
     bytes: usize,
-    /// Questions that are asked before their answers are heard.
+    /// The number of requests sent before waiting for their responses.
     under_way: u64,
     rounds: u64,
     seconds: f64,
     rounds_per_second: f64,
-    /// From the first of the questions to the last of their answers.
+    /// The median time from the first request of a batch to its last response.
     median_us: u64,
     p99_us: u64,
     recoveries: u32,
-    /// Milliseconds from a crash that was seen to the session running again: medians of the first and of the last tenth.
+    /// The milliseconds from detecting a crash until the session runs again: the medians of the first and last tenth of the recoveries.
     first_recoveries_ms: Option<u64>,
     last_recoveries_ms: Option<u64>,
-    /// Of this process, which is the agent, in MiB: after a tenth of the time, at the end, and at most.
+    /// The memory of this process, which is the agent, in MiB: after a tenth of the run, at the end, and at its peak.
     memory_mib: [u64; 3],
-    /// Of the nodes together, likewise.
+    /// The total memory of the nodes, at the same three points.
     nodes_mib: [u64; 3],
-    /// Of the folders of all, likewise.
+    /// The total size of all data directories, at the same three points.
     disk_mib: [u64; 3],
 }
 
@@ -172,7 +172,7 @@ async fn measure(args: &BenchMessages, case: &Case, scratch: &Scratch, global: &
         let title = format!("{rounds} rounds of {bytes} bytes, {retention}, {under_way} in flight");
         write_files(out, &format!("{retention}-{bytes}-{under_way}"), &title, &curve)?;
     }
-    // By the cluster's clock: the last look is up to half a second late.
+    // Use the cluster's timestamps, because the last sample is up to half a second late.
     let started_at_ms = shown.summary.as_ref().context("the session status has no summary")?.started_at_ms;
     let seconds = Duration::from_millis(shown.ended_at_ms.saturating_sub(started_at_ms).max(1)).as_secs_f64();
     #[allow(clippy::cast_precision_loss, reason = "a rate for people")]
@@ -195,7 +195,7 @@ async fn measure(args: &BenchMessages, case: &Case, scratch: &Scratch, global: &
     })
 }
 
-/// Looks at memory and disk until the session has ended.
+/// Samples memory and disk usage until the session has ended.
 async fn watch(client: &Client, session: &str, folder: &Path) -> Result<(Curve, v1::Session)> {
     let mut curve = Curve::new(SAMPLE_INTERVAL);
     let mut answered = Instant::now();
@@ -203,7 +203,7 @@ async fn watch(client: &Client, session: &str, folder: &Path) -> Result<(Curve, 
         tokio::time::sleep(SAMPLE_INTERVAL).await;
         let shown = match client.get_session(session, true).await {
             Ok(shown) => shown,
-            // Hours of measurement do not end because a busy machine gave no answer to one look.
+            // One failed poll on a busy machine must not abort hours of measurement.
             Err(error) if answered.elapsed() < SILENCE_TIMEOUT => {
                 tracing::warn!(%error, "cannot get the session's status");
                 continue;
@@ -221,7 +221,7 @@ async fn watch(client: &Client, session: &str, folder: &Path) -> Result<(Curve, 
     }
 }
 
-/// The curve of a row as CSV and as a picture, and its recoveries.
+/// Writes a row's samples as CSV and as a chart, and its recovery times as CSV.
 fn write_files(out: &Path, name: &str, title: &str, curve: &Curve) -> Result<()> {
     std::fs::create_dir_all(out).with_context(|| format!("cannot create the directory {}", out.display()))?;
     let files = [("csv", curve.to_csv()), ("recoveries.csv", curve.recoveries_to_csv()), ("svg", curve.to_svg(title))];
@@ -232,7 +232,7 @@ fn write_files(out: &Path, name: &str, title: &str, curve: &Curve) -> Result<()>
     Ok(())
 }
 
-/// Median and 99th percentile of all rounds that A wrote down.
+/// The median and 99th percentile of the round times that role A recorded.
 fn rounds_of(times: &str) -> Result<(u64, u64)> {
     let mut rounds = Histogram::<u64>::new(3)?;
     for line in times.lines() {

@@ -1,4 +1,4 @@
-//! A second agent beside that of a local site.
+//! A second agent for an embedded cluster.
 
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -13,15 +13,15 @@ use rekindle_rpc::Client;
 /// The name of the second agent; the first is `local`.
 pub(super) const SECOND_AGENT: &str = "second";
 
-/// A process of its own. It is killed, and all that it runs, when this is dropped.
+/// The agent's process. Dropping this kills it, along with its workers.
 pub(super) struct Neighbour(Child);
 
 impl Neighbour {
-    /// Starts it, and waits until the cluster knows both.
+    /// Starts the agent, and waits until both agents are registered.
     pub(super) async fn start(site: &LocalSite, folder: &Path, client: &Client) -> Result<Self> {
         let free = std::net::TcpListener::bind("127.0.0.1:0")?.local_addr()?;
         let mut command = Command::new(std::env::current_exe()?);
-        // Those are for another cluster.
+        // The credentials in this process's environment are meant for another cluster.
         for variable in variables::ALL {
             command.env_remove(variable);
         }

@@ -1,5 +1,4 @@
-//! What messages cost without Rekindle: a question and its answer as a plain gRPC call between two processes of this machine, over
-//! the same library.
+//! The baseline without Rekindle: a request and its response as a plain gRPC call between two local processes, with the same gRPC library.
 
 use std::convert::Infallible;
 use std::future::{Ready, ready};
@@ -31,7 +30,7 @@ pub(super) struct Timings {
     pub(super) calls: Histogram<u64>,
 }
 
-/// Asks so often, with `under_way` questions at a time.
+/// Makes `rounds` calls, with `under_way` in flight at a time.
 pub(super) async fn measure(rounds: u64, bytes: usize, under_way: u64) -> Result<Timings> {
     let mut server = EchoServer::start()?;
     let channel = server.connect().await?;
@@ -97,7 +96,7 @@ impl Drop for EchoServer {
     }
 }
 
-/// Answers every call with what it was asked, until its standard input ends. Says on standard output where it listens.
+/// Echoes every request until standard input closes. Prints its listening address on standard output.
 pub(super) async fn answer() -> Result<ExitCode> {
     let listener = tokio::net::TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await?;
     writeln!(std::io::stdout(), "{}", listener.local_addr()?)?;

@@ -1,7 +1,7 @@
-//! The workers of `bench messages`: A asks, B answers, for so many rounds; or A asks several times before it hears the answers.
+//! The workers of `bench messages`: in each round, A sends a request and B responds. A may have several requests in flight.
 //!
-//! Neither knows anything between two rounds, so both go on from any border. About every second A appends to a file how long
-//! rounds took since then: a line for each time, with microseconds and how often it was that.
+//! Neither keeps state between rounds, so both can resume from any border. About once a second, A appends a histogram of the new round
+//! times to a file: each line has a duration in microseconds and a count.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufWriter, Write};
@@ -24,7 +24,7 @@ pub(super) struct WorkerSettings {
     pub(super) bytes: usize,
     /// Events between two crashes of B; 0 for none.
     pub(super) crash_every: u64,
-    /// Questions at a time.
+    /// The number of requests in flight.
     pub(super) under_way: u64,
 }
 
@@ -35,14 +35,14 @@ struct Start {
     incarnation: u64,
 }
 
-/// Plays one of the two.
+/// Runs role A or B, as named in the start line.
 pub(super) fn run(part: &WorkerSettings, times: &Path) -> Result<ExitCode> {
     let mut input = io::stdin().lock();
     let mut line = String::new();
     input.read_line(&mut line)?;
     let start: Start = serde_json::from_str(&line).context("no start line")?;
     let mut player = Player { input, output: BufWriter::new(io::stdout().lock()), line };
-    // Two events are a round.
+    // A round has two events.
     let rounds = start.base / 2;
     if start.role == "A" { player.ask(part, rounds, times) } else { player.answer(part, &start) }
 }
@@ -84,7 +84,7 @@ impl Player<'_> {
         let crash_at = part.crash_every * start.incarnation;
         let mut done = start.base;
         loop {
-            // The first message says whether there are others.
+            // The first message is either `stop` or the start of a batch of requests.
             if !self.receive(1)? {
                 return Ok(ExitCode::FAILURE);
             }
@@ -103,7 +103,7 @@ impl Player<'_> {
         }
     }
 
-    /// Waits for so many messages; `false` if there is nobody any more.
+    /// Waits for `count` messages; `false` if the agent has closed the input.
     fn receive(&mut self, count: u64) -> io::Result<bool> {
         for _ in 0..count {
             self.output.write_all(b"{\"type\":\"receive\"}\n")?;

@@ -1,9 +1,9 @@
-//! Lines over one axis, as an SVG document without anything outside it.
+//! Renders a line chart as a self-contained SVG document.
 
 use std::fmt::Write as _;
 
 const STYLE: &str = include_str!("plot.css");
-/// Pixels.
+/// The chart's size and margins, in pixels.
 const WIDTH: f64 = 760.0;
 const HEIGHT: f64 = 420.0;
 const LEFT: f64 = 64.0;
@@ -13,19 +13,19 @@ const BOTTOM: f64 = 48.0;
 /// Number of horizontal grid lines.
 const GRID_LINES: u32 = 5;
 
-/// What is drawn.
+/// A line chart.
 pub(super) struct Chart<'a> {
     pub(super) title: &'a str,
-    /// What the axis below counts.
+    /// The label of the x-axis.
     pub(super) across: &'a str,
-    /// Unit of the axis on the left.
+    /// The unit of the y-axis.
     pub(super) unit: &'a str,
-    /// Where the axis below has numbers.
+    /// The tick positions on the x-axis.
     pub(super) ticks: Vec<f64>,
     pub(super) lines: Vec<Line>,
 }
 
-/// One of its lines.
+/// One data series.
 pub(super) struct Line {
     pub(super) label: String,
     pub(super) is_dashed: bool,
@@ -73,7 +73,7 @@ impl Chart<'_> {
     }
 }
 
-/// To one, two or five times a power of ten.
+/// Rounds up to one, two or five times a power of ten.
 pub(super) fn rounded_up(value: f64) -> f64 {
     let power = 10f64.powf(value.log10().floor());
     [1.0, 2.0, 5.0, 10.0].into_iter().map(|factor| factor * power).find(|step| *step >= value).unwrap_or(value)

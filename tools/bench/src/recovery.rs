@@ -1,4 +1,4 @@
-//! `rekindle bench recovery`: from the crash of one worker to its first event after it.
+//! `rekindle bench recovery`: the time from a worker's crash to the first event of its replacement.
 
 use std::path::Path;
 use std::process::{Command, ExitCode, Stdio};
@@ -55,7 +55,7 @@ fn own_start(folder: &Path) -> Result<Histogram<u64>> {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .status()?;
-        // Without input the worker ends at once, so its whole life is its start.
+        // Without input the worker exits immediately, so its run time is its startup time.
         ensure!(!status.success(), "the worker should have failed on empty input, but it succeeded");
         starts.record(micros(begin.elapsed()))?;
     }
@@ -90,7 +90,7 @@ async fn measure(crashes: u32, scratch: &Scratch, times: &Path, global: &Global)
     outcome
 }
 
-/// Waits until so many recoveries are over.
+/// Waits until `crashes` recoveries have completed.
 async fn enough(client: &Client, session: &str, crashes: u32) -> Result<()> {
     let mut last = (0, Instant::now());
     loop {
@@ -115,11 +115,11 @@ async fn enough(client: &Client, session: &str, crashes: u32) -> Result<()> {
 #[derive(Serialize)]
 struct Report {
     crashes: u64,
-    /// From the last moment of the old process to the first event of the new one: all of it.
+    /// The total time from the old process's crash to the new process's first event.
     crash_to_first_event: Percentiles,
-    /// From the last moment of the old process to the first instruction of the new one.
+    /// The time from the old process's crash to the new process's start.
     crash_to_start: Percentiles,
-    /// Spawning the same worker without Rekindle, until it ends by itself at once.
+    /// The time to spawn the same worker without Rekindle and let it exit immediately.
     own_start: Percentiles,
 }
 
@@ -152,7 +152,7 @@ fn micros(duration: Duration) -> u64 {
 }
 
 impl Report {
-    /// From the marks that the workers wrote: crash, start, event, crash, …
+    /// Builds the report from the timestamps that the workers wrote: crash, start, event, crash, …
     fn new(times: &str, own_start: &Histogram<u64>) -> Result<Self> {
         let (mut to_start, mut to_event) = (histogram()?, histogram()?);
         let mut crash = None;

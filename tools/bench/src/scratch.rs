@@ -1,6 +1,6 @@
-//! The folder of a measurement, and the signals that break one off.
+//! A benchmark's temporary directory and signal handling.
 //!
-//! Invariant: a measurement that is interrupted leaves neither processes nor files, unless it is interrupted twice.
+//! Invariant: an interrupted benchmark leaves no processes or files behind, unless it is interrupted twice.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -17,16 +17,16 @@ use tokio::time::sleep;
 /// Signals within this time count as one: some programs signal a process, and then its group.
 const SIGNAL_DEBOUNCE: Duration = Duration::from_secs(1);
 
-/// What a measurement is given.
+/// The temporary directory and the interrupt state of a benchmark.
 pub(super) struct Scratch {
     folder: TempDir,
     signal: watch::Receiver<Option<i32>>,
-    /// Waits for signals: a measurement has several runtimes, one after the other, and at times none.
+    /// The runtime that waits for signals. It is separate, because a benchmark uses several runtimes in sequence, and at times none.
     _listening: Runtime,
 }
 
 impl Scratch {
-    /// Measures, and ends as a shell expects it of an interrupted program, if it was.
+    /// Runs a benchmark. If a signal interrupted it, the exit status is 128 plus the signal number.
     pub(super) fn with(measure: impl FnOnce(&Scratch) -> Result<ExitCode>) -> Result<ExitCode> {
         let listening = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let mut interrupts = listening.block_on(async { Interrupts::new() })?;
@@ -41,7 +41,7 @@ impl Scratch {
         let folder = tempfile::Builder::new().prefix("rekindle-bench-").tempdir()?;
         let scratch = Scratch { folder, signal, _listening: listening };
         let outcome = measure(&scratch);
-        // A terminal tells the nodes too, and their end may be met first.
+        // The signal takes precedence over an error: a terminal signals child processes too, and their exit may be noticed first.
         let signal = *scratch.signal.borrow();
         signal.map_or(outcome, |signal| Ok(signalled(signal)))
     }
@@ -50,13 +50,13 @@ impl Scratch {
         self.folder.path()
     }
 
-    /// Fails once there was a signal.
+    /// Fails if a signal has been received.
     pub(super) fn go_on(&self) -> Result<()> {
         ensure!(self.signal.borrow().is_none(), "interrupted");
         Ok(())
     }
 
-    /// Drops the work at a signal, and fails.
+    /// Runs `work`, but drops it and fails when a signal arrives.
     pub(super) async fn unless_interrupted<T>(&self, work: impl Future<Output = Result<T>>) -> Result<T> {
         let mut signal = self.signal.clone();
         tokio::select! {

@@ -1,7 +1,7 @@
-//! `rekindle bench strategies`: what crashes cost, by who is restarted.
+//! `rekindle bench strategies`: the cost of crashes under each restart strategy.
 //!
-//! Every strategy plays the same workloads with the same crashes, chosen by a seed: on a cluster of three nodes with two
-//! agents, as a deployment file and as an app, and where Erlang is installed as processes under its supervisors. A run that gets no further counts as stuck.
+//! Every strategy runs the same workloads with the same seeded crashes: on a cluster of three nodes with two agents, as a deployment file
+//! and as an app, and, if Erlang is installed, as processes under Erlang supervisors. A run that stops making progress counts as stuck.
 
 mod app;
 pub(crate) mod args;
@@ -54,11 +54,11 @@ use crate::scratch::Scratch;
 
 /// A run that is idle for this long, plus the longest work, is stuck.
 const STUCK_TIMEOUT: Duration = Duration::from_millis(600);
-/// The same for runs that cannot deadlock; it allows for a busy machine.
+/// The timeout instead of `STUCK_TIMEOUT` for runs that cannot deadlock; it allows for a busy machine.
 const LONG_STUCK_TIMEOUT: Duration = Duration::from_secs(60);
-/// Beside the marks of a run: the directory with a file for each crash that has happened.
+/// The directory, next to a run's marks file, that has one file for each crash that has happened.
 const CRASHES_DIRECTORY: &str = "spent";
-/// What is compared: the strategy, and the mode of all roles.
+/// The configurations to compare: a name, the strategy, and the recovery mode of all roles.
 const STRATEGIES: [(&str, Strategy, Mode); 6] = [
     ("protocol", Strategy::Protocol, Mode::Stateless),
     ("protocol, workers start over", Strategy::Protocol, Mode::Restart),
@@ -81,20 +81,20 @@ struct Run {
     workload: Kind,
     unit_ms: u64,
     strategy: String,
-    /// That were planned; the same for every strategy.
+    /// The number of planned crashes, which is the same for every strategy.
     crashes: usize,
-    /// That happened. Who gets stuck before does not come to the rest.
+    /// The number of crashes that happened. A run that gets stuck does not reach the remaining ones.
     hit: u64,
     run: usize,
     outcome: Outcome,
     ms: f64,
-    /// Until every role ran, if that can be told.
+    /// The time until all roles were running, if known.
     launch_ms: Option<f64>,
-    /// Processes that were started beyond the first ones.
+    /// The number of process starts beyond each role's first.
     restarted: u64,
     /// Events that were done again.
     redone: u64,
-    /// What was sent again.
+    /// The payload bytes that were sent again.
     bytes_again: u64,
 }
 
@@ -103,9 +103,9 @@ struct Run {
 #[serde(rename_all = "lowercase")]
 enum Outcome {
     Done,
-    /// Nobody did anything any more.
+    /// The run stopped making progress.
     Deadlock,
-    /// Somebody left the protocol, again and again.
+    /// A role repeatedly violated the protocol.
     Violation,
 }
 
@@ -119,7 +119,7 @@ impl Outcome {
     }
 }
 
-/// What the marks of a run's workers say.
+/// The totals from a run's marks file, to which its workers append a letter for each start, send and receive.
 struct Counts {
     starts: u64,
     sent: u64,
@@ -150,7 +150,7 @@ pub(super) fn run(args: &BenchStrategies, scratch: &Scratch, global: &Global, ou
     }
     let line_cases = kinds.iter().flat_map(|kind| lines::cases(*kind, args.lines, args.seed, site.port));
     let line_cases: Vec<Case> = line_cases.collect();
-    // Both mostly wait, and so they meet the same machine.
+    // Run Erlang concurrently: both systems mostly wait, and this way they see the same machine conditions.
     let in_erlang = erlang::ErlangRun::start(&cases, scratch.path())?;
     let pipes_ms = on_pipes(&cases, scratch)?;
     let (mut runs, lines) = block_on_agent(on_a_cluster(&cases, &line_cases, scratch, global))?;
@@ -173,18 +173,18 @@ struct Case {
     kind: Kind,
     workload: Workload,
     crashes: Vec<Crash>,
-    /// These two are those of [`Plan`].
+    /// This field and the next are documented on [`Plan`].
     checkpoint_every: usize,
     settled_marks: Option<u64>,
     run: usize,
     unit_ms: u64,
-    /// Port of the web site.
+    /// The port of the crawler's web server.
     site: u16,
 }
 
 impl Case {
-    /// Every crash hits some role at a random moment of a run without crashes. What counts is the place in the work and not the
-    /// clock, so that every strategy has the same crashes, and all of them.
+    /// Each crash hits a random role at a random moment of a crash-free run. It is tied to a step instead of to wall-clock time, so that
+    /// every strategy gets the same crashes, and all of them.
     fn new(args: &BenchStrategies, kind: Kind, unit_ms: u64, count: usize, run: usize, site: &WebServer) -> Self {
         let workload = Workload::new(kind).repeated(args.length);
         let numbers = [args.seed, kind as u64, count as u64, run as u64];
@@ -193,7 +193,7 @@ impl Case {
         while crashes.len() < count {
             let role = chance.random_range(0..workload.roles.len());
             let moment = f64::from(workload.units()) * chance.random_range(0.05..0.95);
-            // Who is done by then cannot crash.
+            // A role that has finished by then cannot crash.
             if let Some((step, units)) = workload.step_at(role, moment) {
                 let after = Duration::from_millis(unit_ms).mul_f64(units);
                 crashes.push(Crash { role: workload.roles[role].clone(), step, after });
@@ -206,13 +206,14 @@ impl Case {
         Duration::from_millis(self.unit_ms)
     }
 
-    /// How long nothing happens at most while something does. Only whoever starts over alone can miss what others do not say again.
+    /// How long a run may be idle before it counts as stuck. `can_miss` is set for strategies that restart only some roles from the start,
+    /// which may then wait forever for messages that are not sent again.
     fn patience(&self, can_miss: bool) -> Duration {
         let longest = if can_miss && !self.crashes.is_empty() { STUCK_TIMEOUT } else { LONG_STUCK_TIMEOUT };
         longest + self.unit() * 10
     }
 
-    /// Writes down what the workers are to do, and an empty file for their marks.
+    /// Writes the plan for the workers, and an empty marks file.
     fn plan(&self, folder: &Path) -> Result<RunFiles> {
         // A directory for each run: the workers of a cancelled run may still be alive.
         let folder = folder.join(random_session());
@@ -291,7 +292,7 @@ async fn on_a_cluster(
         for (number, case) in cases.iter().enumerate() {
             for by in STRATEGIES {
                 let run = play(&client, case, by, folder, &case.plan(folder)?).await?;
-                // Nothing that is measured after that would mean anything.
+                // If the protocol strategy gets stuck, later measurements would be meaningless.
                 let (name, strategy, _) = by;
                 ensure!(
                     run.outcome == Outcome::Done || strategy != Strategy::Protocol,
@@ -362,7 +363,7 @@ fn as_ms(time: Duration) -> f64 {
     time.as_secs_f64() * 1_000.0
 }
 
-/// Waits for the end of a session, or until nothing has happened in it for so long. Also says when all of its roles ran.
+/// Waits until a session ends, or is idle for `patience`. Also returns the time at which all its roles were running.
 async fn ends(client: &Client, session: &str, marks: &Path, patience: Duration) -> Result<(Outcome, Option<Instant>)> {
     let mut events = pin!(client.watch_session(session, 0));
     let mut look = interval(Duration::from_millis(20));
@@ -375,7 +376,7 @@ async fn ends(client: &Client, session: &str, marks: &Path, patience: Duration) 
                     ensure!(ended.outcome() == v1::Outcome::Completed, "a session failed: {}", ended.reason);
                     return Ok((Outcome::Done, launched));
                 }
-                // Before anybody is known to wait for ever, the patience of this benchmark is at its end.
+                // A pause means a violation: a deadlock would reach this benchmark's timeout before the cluster detects it.
                 Some(Event::Paused(_)) => return Ok((Outcome::Violation, launched)),
                 _ => {}
             },

@@ -1,7 +1,7 @@
-//! The worker that `bench recovery` crashes: plays ball, needs nothing but the name of its state.
+//! The worker that `bench recovery` crashes. It exchanges pings and pongs, and is stateless: it needs only its protocol state.
 //!
-//! It writes down when it starts, when it does its first event, and when it is about to crash, each as a word and
-//! microseconds since the Unix epoch on a line of its own.
+//! It records when it starts, performs its first event, and is about to crash. Each record is a line with a word and the microseconds since
+//! the Unix epoch.
 
 use std::fs::File;
 use std::io::{self, BufRead, Write};
@@ -19,7 +19,7 @@ struct Start {
     incarnation: u64,
 }
 
-/// Plays until its input ends, or until it crashes.
+/// Runs until its input ends, or until it crashes.
 pub(super) fn run(crash_every: u64, times: &Path) -> Result<ExitCode> {
     let mut times = File::options().create(true).append(true).open(times)?;
     mark(&mut times, "start")?;

@@ -1,4 +1,4 @@
-//! Prints the text that an input stands for, and how long each part of the front end takes on it.
+//! Prints the protocol text that a fuzz input decodes to, and how long each part of the front end takes on it.
 
 use std::collections::BTreeSet;
 use std::time::Instant;
@@ -8,7 +8,7 @@ use rekindle_protocol::CheckOptions;
 fn main() {
     for path in std::env::args().skip(1) {
         let input = std::fs::read(&path).expect("the input can be read");
-        // A text is taken whole, longer than those of the fuzzer too.
+        // Use a UTF-8 input in full, even beyond the fuzzer's length limit.
         let text = String::from_utf8(input).unwrap_or_else(|error| rekindle_fuzz::text_of(error.as_bytes()));
         println!("{text}");
         let start = Instant::now();

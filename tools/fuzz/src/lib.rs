@@ -1,4 +1,4 @@
-//! What the targets run: the same functions as `protocol/tests/it/frontend`, which runs the saved inputs.
+//! The code that the fuzz targets run, shared with `protocol/tests/it/frontend`, which replays the saved inputs.
 
 use rekindle_protocol::Program;
 use rekindle_protocol::diagnostics::Report;
@@ -8,17 +8,17 @@ mod generate;
 #[path = "../../../protocol/tests/it/frontend/harness.rs"]
 mod harness;
 
-/// The text that an input stands for.
+/// The protocol text that a fuzz input decodes to.
 pub fn text_of(input: &[u8]) -> String {
     harness::text_of(input)
 }
 
-/// Reads, parses and resolves names; renders what there is to say.
+/// Parses the text, resolves names, and renders the diagnostics.
 pub fn front(text: &str) -> Result<Program, Report> {
     harness::front(text)
 }
 
-/// Everything: loads, checks, compiles, projects, renders.
+/// Runs the whole front end: loads, checks, compiles, projects and renders.
 pub fn pipeline(text: &str) -> Report {
     harness::pipeline(text)
 }

@@ -1,4 +1,4 @@
-//! Any bytes as text: lexer, parser, loading, names, and what is said about them.
+//! Fuzzes the lexer, the parser, module loading, name resolution and diagnostics with arbitrary bytes as text.
 
 #![no_main]
 

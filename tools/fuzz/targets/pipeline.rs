@@ -1,4 +1,4 @@
-//! The whole front end, on any text or on a protocol that the input stands for: checks, images, projections.
+//! Fuzzes the whole front end (checks, images, projections) with arbitrary text, or with a protocol generated from the input.
 
 #![no_main]
 

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Job {
     pub(crate) program: Program,
     pub(crate) path: PathBuf,
-    /// Of a child, the id of its operation and its token.
+    /// For a child session, the id and token of the operation that started it.
     pub(crate) origin: (u32, usize),
 }
 
@@ -23,7 +23,7 @@ pub(crate) struct Program {
     pub(crate) rollback: Option<String>,
 }
 
-/// Has the fields of all kinds.
+/// An operation. The struct has the fields of all kinds of operation.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent options")]

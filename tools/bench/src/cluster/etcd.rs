@@ -1,4 +1,4 @@
-//! Three nodes of etcd on this machine, with their usual settings, and the calls that are measured.
+//! A three-node etcd cluster on this machine, with default settings, and a client for the calls that are measured.
 
 use std::fs::File;
 use std::net::TcpListener;
@@ -17,26 +17,26 @@ use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
 const NODES: usize = 3;
-/// For a cluster to begin.
+/// How long to wait for the cluster to start or elect a leader.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// Between two looks at who leads.
+/// The interval between polls for the leader.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// Of a write: as long as what a client of Rekindle sends with its own.
+/// The value of each write, about the size of a write request to Rekindle.
 const VALUE: [u8; 32] = [b'x'; 32];
 
 /// The running nodes. They are killed when this is dropped.
 pub(super) struct Etcd {
     program: PathBuf,
     folder: PathBuf,
-    /// For clients, and for each other.
+    /// The client URL and the peer URL of each node.
     addresses: Vec<[String; 2]>,
     nodes: Vec<Child>,
 }
 
 impl Etcd {
-    /// Starts a new cluster, its data below this folder, and waits until it writes.
+    /// Starts a new cluster with its data below `folder`, and waits until it accepts writes.
     pub(super) async fn start(program: &Path, folder: &Path) -> Result<Self> {
-        // Free a moment ago: nobody else is expected to take them.
+        // Find free ports by binding and releasing them. Another process is unlikely to take one in between.
         let listeners = (0..NODES * 2).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>()?;
         let addresses = listeners.iter().map(|listener| Ok(format!("http://{}", listener.local_addr()?)));
         let addresses = addresses.collect::<Result<Vec<String>>>()?;
@@ -90,7 +90,7 @@ impl Etcd {
         Ok(Client { nodes: self.addresses.iter().map(connect).collect::<Result<_>>()?, at: 0 })
     }
 
-    /// Waits until somebody leads and all know it, and gives the place of that node.
+    /// Waits until all nodes agree on a leader, and returns that node's index.
     pub(super) async fn leader(&self) -> Result<usize> {
         let client = self.client()?;
         let end = Instant::now() + START_TIMEOUT;
@@ -116,7 +116,7 @@ impl Etcd {
         Ok(())
     }
 
-    /// Starts those again that have ended.
+    /// Restarts the nodes that have exited.
     pub(super) fn revive(&mut self) -> Result<()> {
         for number in 0..NODES {
             if self.nodes[number].try_wait()?.is_some() {
@@ -137,7 +137,7 @@ impl Drop for Etcd {
     }
 }
 
-/// Asks one node, and the next one after a failure.
+/// A client that sends requests to one node, and switches to the next node after a failure.
 #[derive(Clone)]
 pub(super) struct Client {
     nodes: Arc<[Channel]>,
@@ -145,19 +145,19 @@ pub(super) struct Client {
 }
 
 impl Client {
-    /// The same client, which begins with this node.
+    /// Sets the node that the client uses first.
     pub(super) fn with(mut self, node: usize) -> Self {
         self.at = node;
         self
     }
 
-    /// Answered once a majority has it on disk.
+    /// A write, which is acknowledged once a majority has it on disk.
     pub(super) async fn write(&mut self, within: Duration) -> Result<(), Status> {
         let put = Put { key: b"nobody".to_vec(), value: VALUE.to_vec() };
         self.ask(put, "/etcdserverpb.KV/Put", within).await
     }
 
-    /// As it is now: the leader makes sure that it leads.
+    /// A linearizable read, for which the leader confirms its leadership.
     pub(super) async fn read(&mut self, within: Duration) -> Result<(), Status> {
         self.ask(Range { key: b"nothing".to_vec() }, "/etcdserverpb.KV/Range", within).await
     }
@@ -195,7 +195,7 @@ where
     Ok(client.unary(Request::new(question), PathAndQuery::from_static(path), codec).await?.into_inner())
 }
 
-// What is needed of etcd's messages; the numbers are those of its `rpc.proto`.
+// The required subset of etcd's messages. The field numbers are from its `rpc.proto`.
 
 /// Any response whose content is not needed.
 #[derive(Clone, PartialEq, prost::Message)]

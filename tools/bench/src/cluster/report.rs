@@ -1,4 +1,4 @@
-//! What was measured, as a table, as CSV and as a picture.
+//! The results as a table, as CSV and as a chart.
 
 use std::fmt::Write as _;
 use std::path::Path;
@@ -15,7 +15,7 @@ use crate::plot::{Chart, Line};
 #[derive(Serialize)]
 pub(super) struct Report {
     pub(super) rows: Vec<Row>,
-    /// Of Rekindle while the rows were measured, when no node was lost.
+    /// The number of Rekindle elections while the rows were measured, during which no node was killed.
     pub(super) elections: u64,
     pub(super) gaps: Vec<Gap>,
     /// See [`floors`](crate::floors).
@@ -34,13 +34,13 @@ pub(super) struct Row {
     p99_us: u64,
     p999_us: u64,
     failed: u64,
-    /// Microseconds on processors of all nodes for each answer.
+    /// The CPU time of all nodes per request, in microseconds.
     cpu_us: f64,
-    /// Entries in one synced write of the leader, where that is known.
+    /// The log entries per fsync on the leader, if known.
     per_sync: Option<f64>,
 }
 
-/// Without a leader.
+/// The time for which writes were unavailable after the loss of a leader.
 #[derive(Serialize)]
 pub(super) struct Gap {
     system: System,
@@ -109,7 +109,7 @@ fn of(system: System) -> &'static str {
 }
 
 impl Report {
-    /// How many times as many as etcd in the same case: its single writes, where it has no streams.
+    /// A row's throughput relative to etcd's in the same case. etcd has no streams, so those are compared with its unary writes.
     fn ratio(&self, row: &Row) -> Option<f64> {
         let what = if row.what == Operation::Stream { Operation::Write } else { row.what };
         let is_its = |other: &&Row| {
@@ -157,7 +157,7 @@ pub(super) fn text(report: &Report) -> String {
     text + "every write is synced on two of three disks before it is answered; every read is confirmed by two of three nodes\n"
 }
 
-/// The rows as CSV, all of it as text, and a picture for each thing that is asked.
+/// Writes the rows as CSV, the whole report as text, and a chart.
 pub(super) fn write_files(out: &Path, report: &Report) -> Result<()> {
     std::fs::create_dir_all(out).with_context(|| format!("cannot create the directory {}", out.display()))?;
     let write = |name: &str, text: &str| {
@@ -180,7 +180,7 @@ pub(super) fn write_files(out: &Path, report: &Report) -> Result<()> {
     write("cluster.svg", &plot(report))
 }
 
-/// Answers a second against the number of clients.
+/// A chart of requests per second against the number of clients.
 fn plot(report: &Report) -> String {
     let mut lines: Vec<Line> = Vec::new();
     let shared = report.rows.iter().filter(|row| row.connections == SHARED_CONNECTIONS.min(row.clients));

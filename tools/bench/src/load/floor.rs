@@ -1,4 +1,4 @@
-//! What the disk alone would have cost: as many bytes as the nodes wrote in a second, appended to as many files and synced.
+//! The disk baseline: appends to one file per node at that node's write rate, and measures the fsyncs.
 
 use std::fs::File;
 use std::io::Write;
@@ -11,12 +11,12 @@ use hdrhistogram::Histogram;
 
 /// Pause between two syncs, to mimic continuous commits.
 const SYNC_INTERVAL: Duration = Duration::from_millis(4);
-/// Long enough for a percentile.
+/// The longest measurement, which yields enough samples for a percentile.
 const MAX_DURATION: Duration = Duration::from_secs(10);
 /// The smallest unit that a file system writes.
 const PAGE_BYTES: usize = 4 << 10;
 
-/// Microseconds that 99 of 100 syncs take at most, with so many bytes a second in each file.
+/// The p99 latency of an append and fsync, in microseconds, with one file for each rate in `bytes_per_second`.
 pub(super) fn p99(folder: &Path, bytes_per_second: &[u64], each: Duration) -> Result<u64> {
     let mut all = Histogram::<u64>::new_with_bounds(1, 600_000_000, 3)?;
     let syncing = |rate: u64| {

@@ -1,4 +1,4 @@
-//! The loads: what took the leader down once, each.
+//! The kinds of load. Each reproduces a workload that is known to be able to destabilize a leader.
 
 use std::fmt;
 use std::sync::Arc;
@@ -18,17 +18,17 @@ use super::{Cluster, cancel, commit, register, ring};
 
 const LONG_PROTOCOL_SIZE: usize = 200_000;
 const MEDIUM_PROTOCOL_SIZE: usize = 9_000;
-/// Some fewer than the limit: another load may have left one.
+/// Slightly below the cluster's session limit, because an earlier load may have left a session behind.
 const SESSIONS: usize = 4_000;
 const CLIENTS: usize = 1_024;
-/// How often it is looked whether they hold them.
+/// The interval between checks that all agents still hold their leases.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const LEASES: usize = 2_000;
 /// Number of agents that connect at a time.
 const AGENT_BATCH_SIZE: usize = 32;
-/// 21,000 of these are 60 MB.
+/// The size of one checkpoint: 21,000 of them total 60 MB.
 const CHECKPOINT: usize = 60_000_000 / 21_000;
-/// A role's history has a bound, so each session takes so many checkpoints.
+/// The checkpoints per session, limited because a role's history is bounded.
 const CHECKPOINTS: u64 = 21_000;
 
 /// What to put on the cluster.
@@ -61,11 +61,11 @@ impl fmt::Display for Kind {
 pub(super) struct PreparedLoad {
     site: Cluster,
     kind: Kind,
-    /// Of a protocol that was registered for it.
+    /// The id of the protocol that was registered for this load, if any.
     protocol: String,
     next: Arc<AtomicU64>,
     agent: Option<FakeAgent>,
-    /// They do nothing.
+    /// Idle agents that only renew their leases.
     others: Vec<FakeAgent>,
 }
 
@@ -98,7 +98,7 @@ impl Kind {
 }
 
 impl PreparedLoad {
-    /// Does not end, unless something is wrong with the load itself.
+    /// Applies the load. Returns only if the load itself fails.
     pub(super) async fn press(self) -> Result<u64> {
         match self.kind {
             Kind::Protocol => self.protocols(1).await,
@@ -118,7 +118,7 @@ impl PreparedLoad {
             clients.spawn(async move {
                 loop {
                     let name = format!("Long{}", next.fetch_add(1, Ordering::Relaxed));
-                    // It is refused for its size once it is compiled.
+                    // The cluster compiles the protocol, and then rejects it as too large.
                     is_load(register(&site.client, ring(&name, LONG_PROTOCOL_SIZE)).await, &["LIMIT", "OVERLOADED"])?;
                 }
             });
@@ -128,7 +128,7 @@ impl PreparedLoad {
 
     async fn sessions(self) -> Result<u64> {
         loop {
-            // Without an agent they wait, and not many may.
+            // Cancel each session: without an agent it would wait, and the number of waiting sessions is limited.
             let session = self.start(&["A", "B", "C"], Mode::Checkpoint).await?;
             cancel(&self.site.client, &session).await?;
         }
@@ -137,7 +137,7 @@ impl PreparedLoad {
     async fn checkpoints(mut self) -> Result<u64> {
         while let Some(agent) = self.agent.take() {
             let session = self.start(&["A", "B"], Mode::Checkpoint).await?;
-            // A leader that cannot confirm in time that it leads sends everybody away: whoever was sent comes again.
+            // A leader that cannot confirm its leadership in time disconnects all agents, so reattach after an error.
             self.agent = match fill(&agent, &session).await {
                 Ok(()) => Some(agent),
                 Err(_) => Some(FakeAgent::attach(&self.site, "first").await?),
@@ -150,7 +150,7 @@ impl PreparedLoad {
     async fn agents(self) -> Result<u64> {
         let mut here = self.agent;
         loop {
-            // Its lease runs out, and its sessions wait; the next one gets all of them.
+            // The dropped agent's lease expires, and all of its sessions are reassigned to the next agent.
             drop(here.take());
             let name = format!("agent-{}", self.next.fetch_add(1, Ordering::Relaxed));
             let agent = FakeAgent::attach(&self.site, &name).await?;
@@ -189,14 +189,14 @@ impl PreparedLoad {
     }
 }
 
-/// As many agents as hold a lease at a time.
+/// Attaches `LEASES` idle agents.
 async fn many(site: &Cluster) -> Result<Vec<FakeAgent>> {
     let names: Vec<String> = (0..LEASES).map(|number| format!("idle-{number}")).collect();
     let coming = stream::iter(&names).map(|name| FakeAgent::attach(site, name)).buffer_unordered(AGENT_BATCH_SIZE);
     coming.try_collect().await
 }
 
-/// Stores as many checkpoints as a session takes.
+/// Stores `CHECKPOINTS` checkpoints in a session.
 async fn fill(agent: &FakeAgent, session: &str) -> Result<()> {
     let generation = agent.runs(session).await?;
     for count in 0..CHECKPOINTS {
@@ -205,7 +205,8 @@ async fn fill(agent: &FakeAgent, session: &str) -> Result<()> {
     Ok(())
 }
 
-/// Whoever gets no answer asks again. What is refused for another reason than these has cost the cluster nothing, and is no load.
+/// Fails on a rejection for any reason other than `reasons`, because such a request puts no load on the cluster. Other errors, such as
+/// timeouts, are ignored, and the caller retries.
 fn is_load<T>(answer: Result<T, ClientError>, reasons: &[&str]) -> Result<()> {
     match answer {
         Err(ClientError::Refused { reason, message, .. }) if !reasons.contains(&reason.as_str()) => bail!(message),
@@ -213,7 +214,7 @@ fn is_load<T>(answer: Result<T, ClientError>, reasons: &[&str]) -> Result<()> {
     }
 }
 
-/// Tasks that do not end, until they are dropped.
+/// Waits for tasks that run until they are dropped, and returns the first error.
 async fn never(mut tasks: JoinSet<Result<()>>) -> Result<u64> {
     while let Some(ended) = tasks.join_next().await {
         ended??;

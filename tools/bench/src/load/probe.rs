@@ -1,4 +1,4 @@
-//! The commits that are measured, on a thread of their own: a load keeps this process busy, and that is not to be measured.
+//! The probe commits whose latency is measured. They run on their own thread, so that generating the load does not delay them.
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -21,7 +21,7 @@ pub(super) struct Latencies {
     pub(super) failed: u64,
 }
 
-/// Commits one after the other for so long.
+/// Commits sequentially for the duration `each`.
 pub(super) async fn measure(site: &Cluster, each: Duration) -> Result<Latencies> {
     let client = site.another_client()?;
     let (tell, told) = oneshot::channel();
@@ -29,7 +29,7 @@ pub(super) async fn measure(site: &Cluster, each: Duration) -> Result<Latencies>
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let measured =
             runtime.map_err(anyhow::Error::from).and_then(|runtime| runtime.block_on(commits(&client, each)));
-        // Whoever waited for it may have failed with the load.
+        // The receiver is gone if the load has failed.
         drop(tell.send(measured));
     };
     thread::Builder::new().name("probe".to_owned()).spawn(run)?;

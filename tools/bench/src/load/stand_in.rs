@@ -1,5 +1,4 @@
-//! What the cluster sees of an agent, without workers: it holds a lease, and whatever it is ordered to restore it
-//! acknowledges at once.
+//! A fake agent without workers: it holds a lease, and immediately acknowledges every restore directive.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,7 +47,7 @@ impl Drop for FakeAgent {
 }
 
 impl FakeAgent {
-    /// Attaches to the leader, which may be busy with what an earlier one left.
+    /// Attaches to the leader, with retries, because the leader may still be busy with an earlier agent's sessions.
     pub(super) async fn attach(site: &Cluster, name: &str) -> Result<Self> {
         let mut backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
         let attached = async {
@@ -68,7 +67,7 @@ impl FakeAgent {
         Ok(FakeAgent { say, running, tasks: [renewing, listening] })
     }
 
-    /// Whether its stream stands.
+    /// Whether its stream to the leader is still open.
     pub(super) fn is_attached(&self) -> bool {
         !self.tasks[1].is_finished()
     }
@@ -82,7 +81,7 @@ impl FakeAgent {
         known.get(&session).copied().context("the session is no longer assigned to the agent")
     }
 
-    /// Waits until it was given so many sessions.
+    /// Waits until at least `sessions` sessions are assigned to it.
     pub(super) async fn has_been_given(&self, sessions: usize) -> Result<()> {
         let mut running = self.running.clone();
         let given = timeout(COMMIT_TIMEOUT * 12, running.wait_for(|running| running.len() >= sessions)).await;
@@ -141,7 +140,7 @@ async fn renew(say: mpsc::Sender<v1::AgentMessage>) {
     }
 }
 
-/// Obeys until its stream ends.
+/// Handles the leader's directives until the stream ends.
 async fn listen(
     name: String,
     say: mpsc::Sender<v1::AgentMessage>,
@@ -162,7 +161,7 @@ async fn listen(
     }
 }
 
-/// Every role is where it is to be: nobody looks.
+/// Acknowledges a restore directive for each of this agent's roles, without restoring anything.
 async fn obey(name: &str, order: &Order, say: &mpsc::Sender<v1::AgentMessage>) -> Result<()> {
     let Goal::Restore(restore) = &order.goal else { return Ok(()) };
     for ((role, place), ordered) in (0u16..).map(RoleId).zip(&order.places).zip(&restore.roles) {

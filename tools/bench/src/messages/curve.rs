@@ -1,6 +1,6 @@
-//! What a session costs while it runs: memory, disk and recoveries over time.
+//! A session's memory usage, disk usage and recovery times while it runs.
 //!
-//! Looks are bounded in number: past [`MAX_SAMPLES`] every other one is dropped, and the next ones come half as often.
+//! The number of samples is bounded: beyond [`MAX_SAMPLES`], every other sample is dropped and the sampling interval doubles.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -19,9 +19,9 @@ const MAX_SAMPLES: usize = 240;
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Sample {
     seconds: f64,
-    /// Events of the role that has done most, as far as the log knows.
+    /// The highest event count of any role, according to the log.
     events: u64,
-    /// MiB of this process, which is the agent; of the nodes together; of all their folders.
+    /// In MiB: the memory of this process (the agent), the total memory of the nodes, and the size of all data directories.
     pub(super) agent_mib: u64,
     pub(super) nodes_mib: u64,
     pub(super) disk_mib: u64,
@@ -30,20 +30,20 @@ pub(super) struct Sample {
 pub(super) struct Curve {
     begin: Instant,
     looks: Vec<Sample>,
-    /// Between two looks that are kept.
+    /// The minimum interval between retained samples.
     every: Duration,
-    /// Milliseconds of each recovery, from a crash that was seen to the session running again. The session itself remembers only
-    /// the last ones.
+    /// The milliseconds from detecting a crash until the session runs again, by recovery number. They are collected here because the
+    /// session keeps only its latest recoveries.
     recoveries: BTreeMap<u32, u64>,
 }
 
 impl Curve {
-    /// Begins now.
+    /// An empty curve whose time starts now.
     pub(super) fn new(every: Duration) -> Self {
         Curve { begin: Instant::now(), looks: Vec::new(), every, recoveries: BTreeMap::new() }
     }
 
-    /// Takes in how things are. `folder` has all data.
+    /// Records new recoveries, and takes a sample if one is due. `folder` contains all data directories.
     pub(super) fn look(&mut self, session: &v1::Session, folder: &Path) -> Result<()> {
         let took = |recovery: &v1::Recovery| {
             Some((recovery.number, recovery.resumed_ms?.saturating_sub(recovery.detected_ms?)))
@@ -67,7 +67,7 @@ impl Curve {
         Ok(())
     }
 
-    /// After a tenth of the time, at the end, and at most.
+    /// A value after a tenth of the run, at the end, and at its peak.
     pub(super) fn spread(&self, of: impl Fn(&Sample) -> u64) -> [u64; 3] {
         let at = |index: usize| self.looks.get(index).map(&of).unwrap_or_default();
         let most = self.looks.iter().map(&of).max().unwrap_or_default();
@@ -86,7 +86,7 @@ impl Curve {
         Some([median(&times[..part])?, median(&times[times.len() - part..])?])
     }
 
-    /// A line for each look.
+    /// One CSV row per sample.
     pub(super) fn to_csv(&self) -> String {
         let mut csv = "seconds,events,agent_mib,nodes_mib,disk_mib\n".to_owned();
         for Sample { seconds, events, agent_mib, nodes_mib, disk_mib } in &self.looks {
@@ -95,7 +95,7 @@ impl Curve {
         csv
     }
 
-    /// A line for each recovery.
+    /// One CSV row per recovery.
     pub(super) fn recoveries_to_csv(&self) -> String {
         let mut csv = "recovery,ms\n".to_owned();
         for (number, ms) in &self.recoveries {
@@ -104,7 +104,7 @@ impl Curve {
         csv
     }
 
-    /// All of it over minutes.
+    /// A chart of memory and disk usage over time, in minutes.
     pub(super) fn to_svg(&self, title: &str) -> String {
         let line = |label: &str, of: fn(&Sample) -> u64| {
             let value = |look| f64::from(u32::try_from(of(look)).unwrap_or(u32::MAX));
@@ -131,7 +131,7 @@ fn nodes() -> impl Iterator<Item = u64> {
         command.split(|byte| *byte == 0).nth(1) == Some(b"node")
     };
     let children = Process::all().filter(move |process| u32::try_from(process.parent) == Ok(me));
-    // One that has just ended has none.
+    // Skip a node that has just exited.
     children.filter(is_node).filter_map(|node| memory(&node.pid.to_string()).ok())
 }
 
@@ -143,7 +143,7 @@ fn memory(process: &str) -> Result<u64> {
     Ok(kib << 10)
 }
 
-/// Bytes of all files below a folder; what goes away meanwhile counts nothing.
+/// The total size of the files below a directory, in bytes. Files that are deleted during the scan are skipped.
 fn size(folder: &Path) -> u64 {
     let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
     let sizes = entries.filter_map(|entry| {
@@ -167,7 +167,7 @@ mod tests {
         std::fs::write(folder.path().join("data"), vec![0; 3 << 20]).expect("written");
         let mut curve = Curve::new(Duration::ZERO);
         for number in 1..=1_000 {
-            // The session remembers two at a time.
+            // Simulate a session that keeps only its last two recoveries.
             let recoveries = [number, number + 1].map(|number| recovery(number, u64::from(number))).to_vec();
             curve.look(&v1::Session { recoveries, ..Default::default() }, folder.path()).expect("looked at");
         }

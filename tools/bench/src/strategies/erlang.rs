@@ -16,9 +16,9 @@ use super::{Case, Counts, Outcome, Run};
 use crate::scratch::Scratch;
 
 const MODULE: &str = include_str!("work.erl");
-/// Between two looks at whether it has ended.
+/// The interval between checks whether the Erlang VM has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// As the module calls them, and as they are printed.
+/// The strategy names, as the Erlang module and the report spell them.
 pub(super) const STRATEGIES: [&str; 3] = ["one_for_one", "rest_for_one", "one_for_all"];
 
 /// One virtual machine that runs every case under every strategy. It is killed when this is dropped.
@@ -43,7 +43,7 @@ impl<'a> ErlangRun<'a> {
         std::fs::write(folder.join("work.terms"), terms)?;
         let results = folder.join("work.results");
         let machine = Command::new("erl")
-            // It does not spin while it has nothing to do, and ends at Ctrl-C.
+            // Disable busy waiting, and make Ctrl-C exit the VM.
             .args(["+sbwt", "none", "+Bd", "-noshell", "-kernel", "logger_level", "none", "-s", "work", "main"])
             .current_dir(folder)
             .stdin(Stdio::null())
@@ -77,7 +77,7 @@ impl Drop for ErlangRun<'_> {
     }
 }
 
-/// A case as the module reads it.
+/// Formats a case as the Erlang term that the module reads.
 fn term(case: &Case, strategy: &str) -> String {
     let step = |role: &String, step: &Step| match step {
         Step::Send(units, to, label) => {
@@ -108,7 +108,7 @@ fn read(line: &str, case: &Case, strategy: &str) -> Result<Run> {
     let &[outcome, us, starts, sent, received, hit] = words.as_slice() else {
         anyhow::bail!("invalid result line from Erlang: {line}")
     };
-    // What nobody expects stays in a mailbox for ever.
+    // An unexpected message stays in the mailbox forever, so in Erlang a violation appears as a deadlock.
     let outcome = if outcome == "done" { Outcome::Done } else { Outcome::Deadlock };
     let counts =
         Counts { starts: starts.parse()?, sent: sent.parse()?, received: received.parse()?, hit: hit.parse()? };

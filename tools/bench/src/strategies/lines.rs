@@ -1,7 +1,7 @@
 //! Checks that applications and deployment files get the same recovery line for the same failure of a worker.
 //!
-//! A line depends on where all roles are, so the failing role first waits until the others can go no further. The workers record
-//! the positions at which they resume, so the check relies on no report of either engine.
+//! A recovery line depends on the positions of all roles, so the failing role first waits until the others are blocked. The workers record
+//! the positions at which they resume, so the check does not rely on either engine's own report.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -20,7 +20,7 @@ use super::part::{Crash, STARTS_FILE};
 use super::workload::{Kind, Workload};
 use super::{Case, Outcome, app, play};
 
-/// In events. With a checkpoint at every event, a failure would never take another role back.
+/// The checkpoint intervals, in events. With a checkpoint at every event, a failure would never roll another role back.
 const CHECKPOINT_INTERVALS: [usize; 2] = [3, 4];
 
 /// The restarted roles, by name, each with the position at which it resumed.
@@ -31,7 +31,7 @@ type Line = Vec<(String, usize)>;
 pub(super) struct Comparison {
     pub(super) workload: Kind,
     pub(super) crash_points: usize,
-    /// Crash points at which a role other than the failed one went back.
+    /// Crash points at which a role other than the failed one rolled back.
     pub(super) with_dependants: usize,
     /// Crash points at which some role was unaffected.
     pub(super) with_unaffected: usize,

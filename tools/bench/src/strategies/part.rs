@@ -1,9 +1,8 @@
-//! The workers of `bench strategies`: each plays one role of a workload, and dies when the plan says so.
+//! The workers of `bench strategies`: each runs one role of a workload, and crashes at the planned points.
 //!
-//! Work is a pause, as if each role had a machine of its own, or the wait for a page.
-//! What happens is counted in a file to which every process appends
-//! letters: `s` for a start, `m` for a message that it sends, `r` for one that it receives, `w` for a message that
-//! carries something else than was sent under its label.
+//! Work is either a sleep, as if each role had its own machine, or a page download. Every process appends letters, called marks, to a
+//! shared file: `s` for a start, `m` for a sent message, `r` for a received one, and `w` for a received message whose payload differs from
+//! the one sent with that label.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -20,36 +19,36 @@ use serde_json::json;
 use super::workload::Step;
 
 pub(super) const PAYLOAD_BYTES: usize = 1_000;
-/// Beside the marks: a line for each start of a worker, with its role and position.
+/// The file, next to the marks file, with a line for each start of a worker: its role and position.
 pub(super) const STARTS_FILE: &str = "starts";
 const SETTLE_INTERVAL: Duration = Duration::from_millis(2);
 
-/// What all workers of a run know.
+/// The plan that all workers of a run share.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Plan {
     pub(super) steps: BTreeMap<String, Vec<Step>>,
-    /// Of one unit of work.
+    /// The duration of one unit of work.
     pub(super) unit: Duration,
-    /// Who fetches pages, and from which port.
+    /// The roles that download pages, from the port `site`.
     pub(super) downloaders: Vec<String>,
     pub(super) site: u16,
     pub(super) crashes: Vec<Crash>,
-    /// In events, for the roles that save checkpoints.
+    /// The checkpoint interval in events, for the roles that save checkpoints.
     pub(super) checkpoint_every: usize,
-    /// If set, a crash waits for so many marks, and a worker waits until its checkpoint is stored.
+    /// If set, a crash is delayed until this many marks exist, and a worker waits until each checkpoint is stored.
     pub(super) settled_marks: Option<u64>,
     pub(super) marks: PathBuf,
-    /// A folder with an empty file for each crash that has happened, named by its place among them.
+    /// A directory with an empty file for each crash that has happened, named by its index in `crashes`.
     pub(super) spent: PathBuf,
 }
 
-/// The death of whoever plays a role, at a place in its work. It comes once, however often that is done.
+/// A planned crash of a role's worker. It happens only once, however often the step is repeated.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Crash {
     pub(super) role: String,
-    /// Counted from 0.
+    /// The index of the step, from 0.
     pub(super) step: usize,
-    /// Since the beginning of that step.
+    /// The delay from the beginning of that step.
     pub(super) after: Duration,
 }
 
@@ -69,12 +68,12 @@ struct IncomingLine {
     payload: Option<String>,
 }
 
-/// What comes of any work.
+/// The payload that any work produces.
 pub(super) fn page() -> String {
     "x".repeat(PAYLOAD_BYTES)
 }
 
-/// Each message of a workload has a label of its own.
+/// Writes the label into the payload. Labels are unique within a workload, so the receiver can verify the payload.
 pub(super) fn stamped(mut page: String, label: &str) -> String {
     page.replace_range(..label.len().min(page.len()), label);
     page
@@ -123,7 +122,7 @@ pub(crate) fn run(plan: &Path) -> Result<ExitCode> {
                         break heard;
                     }
                 };
-                // It is told to stop if there is none.
+                // A line without a payload is a request to stop.
                 let Some(payload) = heard.payload else { return Ok(ExitCode::FAILURE) };
                 marks.write_all(receipt(&payload, label))?;
             }
@@ -151,7 +150,7 @@ impl Plan {
         position > 0 && position.is_multiple_of(self.checkpoint_every)
     }
 
-    /// Works for so many units; gives what is sent then.
+    /// Works for `units` units, and returns the payload to send.
     pub(super) fn work(&self, role: &str, units: u32) -> Result<String> {
         let takes = self.unit * units;
         if self.downloaders.iter().any(|downloader| downloader == role) {
@@ -168,7 +167,7 @@ impl Plan {
         own.map(|(number, crash)| (crash, self.spent.join(number.to_string()))).find(|(_, spent)| !spent.exists())
     }
 
-    /// Dies in a step, unless it has done so before.
+    /// Kills this process if a crash is planned for this step and has not happened yet.
     pub(super) fn crash_if_due(&self, role: &str, step: usize) -> Result<()> {
         if let Some((crash, spent)) = self.due_crash(role, step) {
             std::thread::sleep(crash.after);

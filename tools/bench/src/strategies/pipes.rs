@@ -1,4 +1,4 @@
-//! The same workers without any supervisor: their pipes, and a thread for each that hands messages on.
+//! Runs the same workers without Rekindle: over plain pipes, with one thread per worker that forwards its messages.
 
 use std::collections::{HashMap, VecDeque};
 use std::io::{BufRead, BufReader, Write};
@@ -11,10 +11,10 @@ use anyhow::{Context, Result, ensure};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-/// Messages on their way, by sender and receiver.
+/// Messages in flight, by sender and receiver.
 type Channels = Arc<(Mutex<HashMap<(String, String), VecDeque<Message>>>, Condvar)>;
 
-/// Its label, and what it carries.
+/// A label and a payload.
 type Message = (String, Value);
 
 #[derive(Deserialize)]
@@ -24,7 +24,7 @@ enum Line {
     Receive { from: String },
 }
 
-/// How long the workload takes.
+/// Runs the workload, and returns its duration.
 pub(super) fn run(roles: &[String], plan: &Path) -> Result<Duration> {
     let begin = Instant::now();
     let channels = Channels::default();

@@ -1,4 +1,4 @@
-//! What many runs say together: tables, every run as CSV, and a picture for each workload.
+//! Aggregates the runs into tables, a CSV file with every run, and a chart for each workload.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -14,7 +14,7 @@ use super::workload::{Kind, Workload};
 use super::{ALL_FOR_ONE, AS_APP, Outcome, RESTART_ALL, Run, STRATEGIES, erlang};
 use crate::plot::{Chart, Line};
 
-/// Those whose gain is told.
+/// The two strategies whose gain is reported.
 const PROTOCOL: &str = STRATEGIES[0].0;
 const START_OVER: &str = STRATEGIES[1].0;
 
@@ -28,7 +28,7 @@ pub(super) struct Report {
     lines: Vec<Comparison>,
 }
 
-/// Many runs of the same.
+/// The aggregate of all runs with the same configuration.
 #[derive(Clone, Debug, Serialize)]
 struct Row {
     system: &'static str,
@@ -39,9 +39,9 @@ struct Row {
     runs: usize,
     deadlocks: usize,
     violations: usize,
-    /// Of those that were done; none if none was.
+    /// The median duration of the completed runs; `None` if none completed.
     median_ms: Option<f64>,
-    /// Between the quarters.
+    /// The interquartile range of those durations.
     spread_ms: Option<f64>,
     restarted: f64,
     redone: f64,
@@ -53,16 +53,16 @@ struct Row {
 struct CrashFreeTimes {
     workload: Kind,
     unit_ms: u64,
-    /// The longest chain of work, without anything else.
+    /// The duration of the work on the critical path, without any overhead.
     work_ms: f64,
     /// The same workers on plain pipes.
     pipes_ms: Option<f64>,
     session_ms: Option<f64>,
-    /// How much of a session passed until all of its roles ran.
+    /// The part of the session's duration until all its roles were running.
     launch_ms: Option<f64>,
 }
 
-/// How much less time than restarting all a run takes, as a share of that.
+/// The time saved compared with restarting all roles, as a fraction of that baseline.
 #[derive(Serialize)]
 struct Gain {
     workload: Kind,
@@ -74,7 +74,7 @@ struct Gain {
     /// This and the following figures compare with a restart from the start.
     protocol: Option<f64>,
     workers_start_over: Option<f64>,
-    /// If crashes cost nothing, and neither did starting and stopping anything.
+    /// The upper bound on the gain, if crashes, starts and stops cost nothing.
     at_most: Option<f64>,
 }
 
@@ -166,7 +166,7 @@ impl Report {
         text
     }
 
-    /// Every run as CSV, the tables as text, and a picture for each workload.
+    /// Writes every run as CSV, the tables as text, and a chart for each workload.
     pub(super) fn write(&self, out: &Path, runs: &[Run]) -> Result<()> {
         std::fs::create_dir_all(out).with_context(|| format!("cannot create the directory {}", out.display()))?;
         let write = |name: &str, text: &str| {
@@ -182,14 +182,14 @@ impl Report {
         Ok(())
     }
 
-    /// Time against the number of crashes; or, if there were several units of work, against these.
+    /// A chart of time against the number of crashes or, if several work units were measured, against the unit.
     fn plot(&self, kind: Kind) -> String {
         let rows: Vec<&Row> = self.rows.iter().filter(|row| row.workload == kind).collect();
         let units: BTreeSet<u64> = rows.iter().map(|row| row.unit_ms).collect();
         if units.len() > 1 { self.over_units(kind) } else { over_crashes(kind, self.length, &rows) }
     }
 
-    /// What is left of the time that all-for-one takes, at the highest number of crashes.
+    /// A chart of time relative to all-for-one, at the highest number of crashes.
     fn over_units(&self, kind: Kind) -> String {
         let line = |label: &str, is_dashed: bool, share: fn(&Gain) -> Option<f64>| {
             let gains = self.gains.iter().filter(|gain| gain.workload == kind);
@@ -279,7 +279,7 @@ fn rows(runs: &[Run]) -> Vec<Row> {
     groups.into_values().map(row).collect()
 }
 
-/// At the highest number of crashes; `None` if there were none, or if nothing came to its end that could be compared.
+/// The gain at the highest number of crashes; `None` if there were no crashes, or no all-for-one run completed.
 fn gain((workload, unit_ms): (Kind, u64), length: u16, rows: &[Row]) -> Option<Gain> {
     let rows = || rows.iter().filter(|row| (row.workload, row.unit_ms) == (workload, unit_ms));
     let crashes = rows().map(|row| row.crashes).max().filter(|crashes| *crashes > 0)?;
@@ -301,12 +301,12 @@ fn gain((workload, unit_ms): (Kind, u64), length: u16, rows: &[Row]) -> Option<G
     })
 }
 
-/// Of the longest chain of work.
+/// The duration of the work on the critical path.
 fn work_ms(workload: Kind, length: u16, unit_ms: u64) -> f64 {
     as_figure(unit_ms * u64::from(Workload::new(workload).repeated(length).units()))
 }
 
-/// The place of a strategy in tables and pictures.
+/// The sort order of a strategy in tables and charts.
 fn place(strategy: &str) -> Option<usize> {
     STRATEGIES
         .iter()
@@ -316,7 +316,7 @@ fn place(strategy: &str) -> Option<usize> {
         .position(|name| name == strategy)
 }
 
-/// By the nearest rank.
+/// The nearest-rank quantile.
 fn quantile(mut values: Vec<f64>, part: f64) -> Option<f64> {
     values.sort_by(f64::total_cmp);
     let last = as_figure(values.len().checked_sub(1)? as u64);

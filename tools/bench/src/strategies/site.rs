@@ -1,4 +1,4 @@
-//! The web site of the crawler: a page comes after as many milliseconds as its path says.
+//! The web server for the crawler workload. It serves each page after the delay in its path, in milliseconds.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::time::Duration;

@@ -1,7 +1,6 @@
-//! The workloads of `bench strategies`: after those of "Let It Recover" (Neykova and Yoshida, CC 2017).
+//! The workloads of `bench strategies`, modelled on those of "Let It Recover" (Neykova and Yoshida, CC 2017).
 //!
-//! Each is a list of interactions, one after the other as far as they share a role. Before it sends, a role works for a number
-//! of units.
+//! Each is a list of interactions, and those that share a role happen in order. Before each send, a role works for a number of units.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +23,7 @@ pub(crate) enum Kind {
 
 pub(super) struct Workload {
     pub(super) roles: Vec<String>,
-    /// Those whose work is to fetch a page.
+    /// The roles whose work is to fetch a page.
     pub(super) downloaders: Vec<String>,
     interactions: Vec<Interaction>,
 }
@@ -33,16 +32,16 @@ pub(super) struct Workload {
 struct Interaction {
     from: usize,
     to: usize,
-    /// Of the sender, before it.
+    /// The units of work that the sender does before sending.
     work: u32,
 }
 
 /// One step of a role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Step {
-    /// After so many units of work, this label to a peer.
+    /// Work for a number of units, then send a label to a peer: `(units, peer, label)`.
     Send(u32, String, String),
-    /// This label from a peer.
+    /// Receive a label from a peer: `(peer, label)`.
     Receive(String, String),
 }
 
@@ -81,12 +80,12 @@ impl Workload {
         }
     }
 
-    /// The same so often, one time after the other.
+    /// The workload repeated `times` times in sequence.
     pub(super) fn repeated(self, times: u16) -> Self {
         Workload { interactions: self.interactions.repeat(times.into()), ..self }
     }
 
-    /// As a module with the protocol `Work`.
+    /// The workload as a Scribble module with the protocol `Work`.
     pub(super) fn protocol(&self) -> String {
         let roles = self.roles.iter().map(|role| format!("role {role}")).collect::<Vec<_>>().join(", ");
         let lines = self.labelled().map(|(label, Interaction { from, to, .. })| {
@@ -95,7 +94,7 @@ impl Workload {
         format!("module work;\nglobal protocol Work({roles}) {{\n{}}}\n", lines.collect::<String>())
     }
 
-    /// What each role does.
+    /// The steps of each role.
     pub(super) fn steps(&self) -> BTreeMap<String, Vec<Step>> {
         let mut steps: BTreeMap<String, Vec<Step>> = BTreeMap::new();
         for (label, Interaction { from, to, work }) in self.labelled() {
@@ -111,7 +110,7 @@ impl Workload {
         2 * self.interactions.len() as u64
     }
 
-    /// Units of work on the longest way through it.
+    /// The units of work on the critical path.
     pub(super) fn units(&self) -> u32 {
         let mut times = vec![0; self.roles.len()];
         for Interaction { from, to, work } in &self.interactions {
@@ -121,7 +120,7 @@ impl Workload {
         times.into_iter().max().unwrap_or(0)
     }
 
-    /// The step in which a role is after so many units if nothing fails, and how long it has been in it; `None` if it is done.
+    /// The step that a role is in after `units` units of a crash-free run, and the time spent in it; `None` if the role has finished.
     pub(super) fn step_at(&self, role: usize, units: f64) -> Option<(usize, f64)> {
         let mut times = vec![0; self.roles.len()];
         let mut steps = 0;
@@ -140,7 +139,7 @@ impl Workload {
         None
     }
 
-    /// The events of all roles that happen while one role stays before this step.
+    /// The number of events that all roles can perform if `role` stops before `step`.
     pub(super) fn events_without(&self, role: usize, step: usize) -> u64 {
         let (mut done, mut is_blocked) = (vec![0; self.roles.len()], vec![false; self.roles.len()]);
         for Interaction { from, to, .. } in &self.interactions {
