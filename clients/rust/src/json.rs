@@ -49,7 +49,7 @@ impl Formatter for ExactFloats {
     }
 }
 
-/// What [`Check`] found a value to be.
+/// Whether [`Check`] found a value to be `None`.
 enum Shape {
     None,
     Other,
@@ -58,7 +58,7 @@ enum Shape {
 /// A serializer that writes nothing and fails at the first part that JSON would change.
 #[derive(Clone, Copy)]
 struct Check {
-    /// Arrays and objects around this part.
+    /// The number of arrays and objects that enclose this part.
     depth: usize,
     read_back: bool,
     /// Whether this part is the content of a `Some`.

@@ -48,7 +48,7 @@ pub use message::Message;
 pub use start::{Limits, Mode, Start};
 pub use worker::{Attempt, Worker};
 
-/// Its program is compiled with the tests.
+/// Compiles the README's example as a doctest.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;

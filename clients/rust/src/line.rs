@@ -1,4 +1,4 @@
-//! Lines: how they are read from and written to the supervisor, and what they say.
+//! The JSON lines that a worker exchanges with its agent, and how they are read and written.
 
 use std::io::{BufRead, Read, Write};
 use std::path::Path;
@@ -10,13 +10,13 @@ use crate::message::Message;
 use crate::start::Start;
 use crate::{Error, json};
 
-/// More than any line from a supervisor: one may be as long as what a worker wrote, and that has at most 64 MiB.
+/// Larger than any line from an agent, which may carry a line that a worker wrote, of at most 64 MiB.
 const MAX_LINE_BYTES: u64 = 72 << 20;
 
 /// Bytes of a bad line that an error shows.
 const SHOWN: usize = 200;
 
-/// A line from the supervisor.
+/// A line from the agent.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub(crate) enum Incoming {
@@ -24,37 +24,37 @@ pub(crate) enum Incoming {
     Start(Start),
     /// The answer to `receive`.
     Message(Message),
-    /// A checkpoint is safe.
+    /// A checkpoint has been stored.
     Stored {
-        /// Where it was taken.
+        /// The checkpoint's position.
         position: u64,
     },
-    /// A checkpoint is not going to be safe.
+    /// A checkpoint will not be stored.
     Refused {
-        /// Where it was taken.
+        /// The checkpoint's position.
         position: u64,
     },
     /// The answer to `border`.
     Border {
         /// Whether to save the state here.
         save: bool,
-        /// The role is about to move: ask again after saving.
+        /// The role is about to move, so the worker must send `border` again after saving.
         #[serde(default)]
         again: bool,
     },
     /// The answer to `step`.
     Step {
-        /// What is known of it.
+        /// The step's recorded state.
         state: StepState,
-        /// What came of it, if it is done.
+        /// The step's result, if it is done.
         #[serde(default)]
         result: Value,
     },
     /// The answer to `result`.
     Remembered {},
-    /// The worker is to end.
+    /// The worker must exit.
     Stop {
-        /// For people.
+        /// The human-readable reason.
         why: String,
     },
     /// A type that this version does not know: ignored.
@@ -62,7 +62,7 @@ pub(crate) enum Incoming {
     Unknown,
 }
 
-/// What is known of a step.
+/// The recorded state of a step.
 #[derive(Clone, Copy, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum StepState {
@@ -71,7 +71,7 @@ pub(crate) enum StepState {
     Done,
 }
 
-/// A line to the supervisor.
+/// A line to the agent.
 #[derive(Debug, Serialize)]
 #[serde(tag = "type", rename_all = "lowercase")]
 pub(crate) enum Outgoing<'a, T: ?Sized = ()> {
@@ -86,7 +86,7 @@ pub(crate) enum Outgoing<'a, T: ?Sized = ()> {
     },
     /// Asks for the next message.
     Receive {
-        /// Only of this peer.
+        /// Accept a message only from this peer.
         #[serde(skip_serializing_if = "Option::is_none")]
         from: Option<&'a str>,
     },
@@ -105,25 +105,25 @@ pub(crate) enum Outgoing<'a, T: ?Sized = ()> {
     Border,
     /// Asks whether to do a step.
     Step {
-        /// Its name.
+        /// The step's key.
         key: &'a str,
-        /// Whether it may be done again.
+        /// Whether the step is safe to repeat.
         #[serde(skip_serializing_if = "std::ops::Not::not")]
         idempotent: bool,
     },
-    /// Says what came of it.
+    /// Records a step's result.
     Result {
-        /// Its name.
+        /// The step's key.
         key: &'a str,
         /// Any JSON value.
         data: &'a T,
     },
-    /// Gives something out to the world.
+    /// Emits an output.
     Output {
         /// Any JSON value.
         data: &'a T,
     },
-    /// Says something of the role to whoever asks.
+    /// Publishes a value that clients can query.
     Publish {
         /// Any JSON value.
         data: &'a T,
@@ -133,7 +133,7 @@ pub(crate) enum Outgoing<'a, T: ?Sized = ()> {
         /// The line.
         text: &'a str,
     },
-    /// A sign of life.
+    /// A heartbeat.
     Alive,
 }
 
@@ -146,7 +146,7 @@ pub(crate) fn read(reader: &mut impl BufRead) -> Result<Incoming, Error> {
         if line.len() as u64 > MAX_LINE_BYTES {
             return Err(bad_line(&line, "longer than 72 MiB"));
         }
-        // A line without its end is what a supervisor leaves behind that died while it wrote.
+        // A line without a newline means that the agent exited while writing it.
         if line.last() != Some(&b'\n') {
             return Err(Error::Closed);
         }
@@ -156,7 +156,7 @@ pub(crate) fn read(reader: &mut impl BufRead) -> Result<Incoming, Error> {
     }
 }
 
-/// A line as the bytes to write, line end included. Fails if its value would not be read back as it is.
+/// Encodes a line, including its newline. Fails if its value would not survive a round trip.
 pub(crate) fn encode<T: Serialize + ?Sized>(line: &Outgoing<'_, T>) -> Result<Vec<u8>, serde_json::Error> {
     match line {
         Outgoing::Send { payload: data, .. } | Outgoing::Checkpoint { data } | Outgoing::Result { data, .. } => {
@@ -170,7 +170,7 @@ pub(crate) fn encode<T: Serialize + ?Sized>(line: &Outgoing<'_, T>) -> Result<Ve
     Ok(bytes)
 }
 
-/// Writes a line at once: a supervisor that waits for it must not wait for a buffer to fill.
+/// Writes and flushes a line, because the agent may be waiting for it.
 pub(crate) fn write(writer: &mut impl Write, line: &[u8]) -> Result<(), Error> {
     writer.write_all(line)?;
     writer.flush()?;

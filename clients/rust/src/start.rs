@@ -1,4 +1,4 @@
-//! The first line that a worker reads: who it is and where it goes on.
+//! The first line that a worker reads: its identity, and the position at which it resumes.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -49,9 +49,9 @@ pub struct Undoing {
 struct Step {
     key: String,
     about: Value,
-    /// How many events the role had done.
+    /// The role's position when the step was journaled.
     at: u64,
-    /// Whether this process has come to it.
+    /// Whether this process has reached the step, so that it needs no compensation.
     stands: bool,
 }
 
@@ -62,9 +62,9 @@ enum Entry {
     Undoes { undoes: u64 },
 }
 
-/// Why a look at a step gave no result.
+/// Why reading a step yielded no result.
 enum Unseen {
-    /// Nobody has said what came of it.
+    /// No result has been recorded.
     Nothing,
     Failed(Error),
 }
@@ -123,7 +123,7 @@ impl Undoing {
             self.steps.insert(self.last, Step { key: key.to_owned(), about, at, stands: true });
             self.last
         };
-        // A list, so that one that never began has a result of its own: none.
+        // Wrap the result in a list, so that the empty list can mark a step that never started.
         let (result,) = worker.step(&format!("{key} {number}"), |attempt| act(attempt).map(|result| (result,)))?;
         Ok(result)
     }
@@ -149,14 +149,14 @@ impl Undoing {
 
     fn write<R: BufRead, W: Write>(&mut self, worker: &mut Worker<R, W>, entry: &Entry) -> Result<(), Error> {
         self.last += 1;
-        // The last question of a process that read the journal has begun this entry, and nothing else.
+        // `begin` may have started this step when it probed for the journal's end. That had no effect, so ignore the attempt state.
         worker.step(&format!("undoable {}", self.last), |_| {
             serde_json::to_value(entry).map_err(|source| Error::Encode { what: "a journal entry".into(), source })
         })?;
         Ok(())
     }
 
-    /// Undoes a step, which the journal says is undone.
+    /// Compensates a step whose compensation has already been journaled.
     fn finish<R: BufRead, W: Write, E: From<Error>>(
         &mut self,
         worker: &mut Worker<R, W>,
@@ -165,7 +165,7 @@ impl Undoing {
     ) -> Result<(), E> {
         let Some(Step { key, about, .. }) = self.steps.remove(&number) else { return Ok(()) };
         let step = format!("{key} {number}");
-        // It may never have begun, and does not begin any more.
+        // If the step never started, record the empty result, so that it never will.
         let result: Option<Vec<Value>> = look(worker, &step, |attempt| match attempt {
             Attempt::First => Ok(Vec::new()),
             Attempt::Unknown => Err(Unseen::Nothing),
@@ -186,7 +186,7 @@ impl Undoing {
     }
 }
 
-/// What came of a step; `None` if nobody has said.
+/// Reads a step's result; `None` if none is recorded and `act` supplies none.
 fn look<R: BufRead, W: Write, T: Serialize + DeserializeOwned>(
     worker: &mut Worker<R, W>,
     key: &str,

@@ -1,4 +1,4 @@
-//! The worker's side of the conversation with its supervisor.
+//! The worker's side of the worker API.
 
 use std::io::{self, BufRead, BufReader, Stdin, Stdout, Write};
 use std::ops::ControlFlow;
@@ -16,13 +16,13 @@ use crate::message::Message;
 use crate::start::{Limits, Mode, Start};
 use crate::{OUTPUT_LIMIT, RESULT_LIMIT, json};
 
-/// What the line of a checkpoint has besides the state.
+/// The size of a checkpoint line without its state, in bytes.
 const AROUND_CHECKPOINT: usize = r#"{"type":"checkpoint","data":}"#.len();
 
 /// The only key of a checkpoint whose state is `None`, because `null` means that there is no checkpoint.
 const SAVED_NONE: &str = "rekindle:none";
 
-/// The line that saves a state, and how many bytes of it are the state.
+/// Encodes the line that saves a state. Also returns the size of the state in it, in bytes.
 fn checkpoint_line<T: Serialize + ?Sized>(data: &T) -> Result<(Vec<u8>, usize), Error> {
     let failed = |source| Error::Encode { what: "the checkpoint".into(), source };
     let mut line = line::encode(&Outgoing::Checkpoint { data }).map_err(failed)?;
@@ -30,15 +30,15 @@ fn checkpoint_line<T: Serialize + ?Sized>(data: &T) -> Result<(Vec<u8>, usize), 
         line =
             line::encode(&Outgoing::Checkpoint { data: &serde_json::json!({ SAVED_NONE: true }) }).map_err(failed)?;
     }
-    // The line end does not count.
+    // The newline does not count.
     let bytes = line.len() - 1 - AROUND_CHECKPOINT;
     Ok((line, bytes))
 }
 
-/// What the line of an output has besides the value.
+/// The size of an output line without its value, in bytes.
 const AROUND_OUTPUT: usize = r#"{"type":"output","data":}"#.len() + 1;
 
-/// Between two signs of life of a worker that sleeps.
+/// The interval between heartbeats while a worker sleeps.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Indicates whether a [step](Worker::step) has been attempted before.
@@ -184,7 +184,7 @@ impl<R: BufRead, W: Write> Worker<R, W> {
     pub fn send<T: Serialize + ?Sized>(&mut self, to: &str, label: &str, payload: &T) -> Result<(), Error> {
         let bytes = line::encode(&Outgoing::Send { to, label, payload })
             .map_err(|source| Error::Encode { what: format!("the payload of `{label}` to {to}"), source })?;
-        // The line end does not count.
+        // The newline does not count.
         let (length, limit) = (bytes.len() - 1, self.start.limits.line);
         if length > limit {
             return Err(Error::MessageTooLarge { to: to.to_owned(), label: label.to_owned(), bytes: length, limit });
@@ -230,7 +230,7 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         self.wait_if_moving()
     }
 
-    /// After the last checkpoint before a planned move, asks again instead of starting a round that would be repeated.
+    /// After the last checkpoint before a planned move, sends `border` again instead of starting a round that would be repeated.
     fn wait_if_moving(&mut self) -> Result<(), Error> {
         if self.asks_again {
             self.ask_at_border()?;
@@ -255,7 +255,7 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         }
         line::write(&mut self.writer, &line)?;
         self.wait_if_moving()?;
-        // Of one that is larger, the supervisor says that it is not stored.
+        // The agent refuses a checkpoint that exceeds its limit.
         Ok(bytes <= checkpoint)
     }
 
@@ -314,7 +314,7 @@ impl<R: BufRead, W: Write> Worker<R, W> {
     pub fn sleep(&mut self, key: &str, time: Duration) -> Result<(), Error> {
         let now = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         let end = self.input(key, || Ok::<f64, Error>(now() + time.as_secs_f64()))?;
-        // Nobody waits longer because a clock was set back, or is another one.
+        // Never wait longer than `time`, even if the clock was set back or the role has moved to a host with a different clock.
         let rest = Duration::try_from_secs_f64((end - now()).max(0.0)).unwrap_or(time).min(time);
         let (begin, mut left) = (Instant::now(), rest);
         while !left.is_zero() {
@@ -370,7 +370,7 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         self.give("the output", &Outgoing::Output { data }, AROUND_OUTPUT)
     }
 
-    /// Writes a line with a value, `around` which it has so many bytes.
+    /// Writes an output or a published value, unless it is too large. `around` is the size of the line without the value.
     fn give<T: Serialize + ?Sized>(&mut self, what: &str, line: &Outgoing<'_, T>, around: usize) -> Result<(), Error> {
         let line = line::encode(line).map_err(|source| Error::Encode { what: what.to_owned(), source })?;
         let (bytes, limit) = (line.len() - around, OUTPUT_LIMIT);
@@ -388,7 +388,7 @@ impl<R: BufRead, W: Write> Worker<R, W> {
 
     /// Writes a line to the agent's log. Text longer than one eighth of the line limit is truncated.
     pub fn log(&mut self, text: &str) -> Result<(), Error> {
-        // In JSON a byte takes at most six.
+        // JSON escaping expands a byte to at most six, so the line stays within the limit.
         let text = &text[..text.floor_char_boundary(self.start.limits.line / 8)];
         self.write(&Outgoing::Log { text })
     }
@@ -408,7 +408,7 @@ impl<R: BufRead, W: Write> Worker<R, W> {
         Ok(message)
     }
 
-    /// Reads up to the line that answers a question, which `take` recognises.
+    /// Reads lines until `take` recognises the reply to the pending request, and handles notifications on the way.
     fn answer<A>(&mut self, take: impl Fn(Incoming) -> ControlFlow<A, Incoming>) -> Result<A, Error> {
         loop {
             match take(line::read(&mut self.reader)?) {

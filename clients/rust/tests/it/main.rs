@@ -1,4 +1,4 @@
-//! A worker against a supervisor made of bytes.
+//! Tests of a worker against scripted agent input in byte buffers.
 
 mod baseline;
 mod typed;
@@ -89,7 +89,7 @@ fn each_call_writes_its_line() {
 }
 
 #[test]
-fn receive_from_anyone_names_nobody() {
+fn receive_without_a_peer_omits_from() {
     let input = lines(&[start(), json!({ "type": "message", "from": "A", "label": "bye", "payload": null })]);
     let mut output = Vec::new();
     connect(&input, &mut output).receive().expect("a message");
@@ -141,7 +141,7 @@ fn end_of_file_is_closed() {
     let input = lines(&[start()]);
     let mut output = Vec::new();
     assert!(matches!(connect(&input, &mut output).receive(), Err(Error::Closed)));
-    // The supervisor died in the middle of a line.
+    // The agent died in the middle of a line.
     let torn = format!("{input}{{\"type\":\"message\",\"from\":\"A\",\"label\":\"x\"}}");
     let mut output = Vec::new();
     assert!(matches!(connect(&torn, &mut output).receive(), Err(Error::Closed)));
@@ -180,13 +180,13 @@ fn bad_lines_are_named() {
 }
 
 #[test]
-fn what_exceeds_a_limit_is_refused_before_it_is_written() {
+fn oversized_values_are_rejected_before_they_are_written() {
     let input = lines(&[start()]);
     let mut output = Vec::new();
     let mut worker = connect(&input, &mut output);
     let error = worker.send("A", "price", &"x".repeat(LINE_LIMIT)).expect_err("too long");
     assert!(matches!(error, Error::MessageTooLarge { bytes, limit, .. } if bytes > limit), "{error}");
-    // A string takes its quotes too.
+    // The quotes of a JSON string count towards its size.
     let error = worker.save_checkpoint(&"x".repeat(CHECKPOINT_LIMIT - 1)).expect_err("too long");
     assert!(
         matches!(error, Error::CheckpointTooLarge { bytes, .. } if bytes == CHECKPOINT_LIMIT as u64 + 1),
@@ -201,7 +201,7 @@ fn what_exceeds_a_limit_is_refused_before_it_is_written() {
 }
 
 #[test]
-fn a_state_that_has_grown_too_large_stops_no_worker() {
+fn an_oversized_state_at_a_border_does_not_stop_the_worker() {
     let save = json!({ "type": "border", "number": 1, "save": true });
     let input = lines(&[start(), save.clone(), save]);
     let mut output = Vec::new();
@@ -225,7 +225,7 @@ fn a_message_may_be_as_long_as_the_limit() {
 }
 
 #[test]
-fn the_supervisor_says_how_much_it_takes() {
+fn the_limits_from_the_start_line_apply() {
     let mut first = start();
     first["limits"] = json!({ "line": 200_000, "checkpoint": 200_000, "checkpoint_file": 10 });
     first["checkpoint_path"] = json!("/run/saved");
@@ -279,7 +279,7 @@ fn a_step_is_done_once_and_its_result_comes_back() {
 }
 
 #[test]
-fn what_may_be_done_twice_and_what_comes_from_outside_is_remembered_too() {
+fn idempotent_steps_and_inputs_are_recorded() {
     let known = |state: &str, result: u32| json!({ "type": "step", "key": "k", "state": state, "result": result });
     let remembered = json!({ "type": "remembered", "key": "k" });
     let input = lines(&[start(), known("new", 0), remembered.clone(), known("new", 0), remembered, known("done", 7)]);
@@ -297,7 +297,7 @@ fn what_may_be_done_twice_and_what_comes_from_outside_is_remembered_too() {
 #[test]
 fn a_sleep_ends_when_it_would_have_without_a_crash() {
     let until = |end: f64| json!({ "type": "step", "key": "k", "state": "done", "result": end });
-    // Long ago; and by a clock that was set back since: nobody sleeps for longer than was said.
+    // One timer expired long ago. The other is from a clock that has since been set back, and must not lengthen the sleep.
     let input = lines(&[start(), until(1.0), until(1e300)]);
     let mut output = Vec::new();
     let mut worker = connect(&input, &mut output);
@@ -308,7 +308,7 @@ fn a_sleep_ends_when_it_would_have_without_a_crash() {
 }
 
 #[test]
-fn a_worker_is_told_why_it_is_to_end() {
+fn a_stop_line_is_returned_with_its_reason() {
     let refused = json!({ "type": "refused", "position": 3, "why": "the store is full" });
     let input = lines(&[start(), refused, json!({ "type": "stop", "why": "the session is over" })]);
     let mut output = Vec::new();
@@ -318,7 +318,7 @@ fn a_worker_is_told_why_it_is_to_end() {
     assert_eq!((worker.refused(), worker.stored()), (Some(3), None));
 }
 
-/// The table at the end of `docs/reference/worker-api.md` has every line, and each client has what it says.
+/// The table at the end of `docs/reference/worker-api.md` lists every line type, and each library has the methods that it names.
 #[test]
 fn both_clients_know_every_line() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");

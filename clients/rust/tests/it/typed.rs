@@ -1,4 +1,4 @@
-//! Workers over generated code. The modules are the goldens of the generator, so they are compiled here too.
+//! Workers that use generated code. The modules are the generator's golden files, so this also checks that they compile.
 
 use std::io::{self, Write};
 use std::sync::{Arc, Mutex};
@@ -23,7 +23,7 @@ mod shop_customer;
 #[path = "../../../../protocol/testdata/codegen/shop_seller.rs"]
 mod shop_seller;
 
-/// What a worker writes, to be looked at when it has ended.
+/// Captures a worker's output, for inspection after it has ended.
 #[derive(Clone, Default)]
 struct Output(Arc<Mutex<Vec<u8>>>);
 
@@ -51,7 +51,7 @@ fn send(to: &str, label: &str, payload: &Value) -> Value {
     json!({ "type": "send", "to": to, "label": label, "payload": payload })
 }
 
-/// Plays a role on these lines, and gives what it wrote.
+/// Runs a role with these input lines. Returns its result and the lines that it wrote.
 fn play(input: &[Value], role: impl FnOnce(Connection) -> Result<(), Failure>) -> (Result<(), Failure>, Vec<Value>) {
     let output = Output::default();
     let input = io::Cursor::new(lines(input).into_bytes());
@@ -60,10 +60,10 @@ fn play(input: &[Value], role: impl FnOnce(Connection) -> Result<(), Failure>) -
     (result, written(&bytes))
 }
 
-/// Orders three items, and pays for those that were there.
+/// Orders three items, and pays for those that were in stock.
 #[derive(Default)]
 struct Customer {
-    /// Items and money.
+    /// The number of items ordered, and the amount due.
     spent: (u32, f64),
 }
 
@@ -120,7 +120,7 @@ fn a_role_is_played_from_border_to_border() {
 }
 
 #[test]
-fn code_that_does_not_fit_is_named() {
+fn outdated_generated_code_is_reported() {
     let fails = |mode, state| {
         let (result, written) =
             play(&[start(mode, state, &Value::Null)], |at| shop_customer::play(Customer::default(), at));
@@ -145,7 +145,7 @@ fn a_role_that_is_done_has_nothing_to_do() {
 }
 
 #[test]
-fn a_typed_worker_has_what_any_other_has_for_the_world_outside() {
+fn a_typed_worker_supports_steps_timers_and_outputs() {
     let known = |key: &str, result: Value| json!({ "type": "step", "key": key, "state": "done", "result": result });
     let answers =
         [known("charge", json!(1)), known("mail", json!(2)), known("rate", json!(3)), known("pause", json!(0.5))];

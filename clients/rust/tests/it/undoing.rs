@@ -1,4 +1,4 @@
-//! Steps that are undone: wherever processes die, what is done outside is what the last way led to.
+//! Compensation: wherever processes crash, the remaining side effects match the path that the role finally took.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -8,12 +8,12 @@ use rekindle_worker::undoing::{Mark, Undoing, Undone};
 use rekindle_worker::{Attempt, Error, Worker};
 use serde_json::{Value, json};
 
-/// A supervisor that outlives the processes of its role. Each dies as it writes a certain line.
+/// A fake agent that outlives the role's processes. Each process crashes when it writes line number `dies_at`.
 #[derive(Default)]
 struct Supervisor {
-    /// `None` where a process began one and did not say what came of it.
+    /// The result of each step; `None` if the step started but recorded no result.
     steps: BTreeMap<String, Option<Value>>,
-    /// The state that was saved last, and how many events were done then.
+    /// The latest checkpoint and its position.
     saved: (Value, u64),
     sent: Vec<Value>,
     done: u64,
@@ -79,7 +79,7 @@ impl Supervisor {
         }
     }
 
-    /// Another process begins, where the last state was saved.
+    /// Starts a new process from the latest checkpoint.
     fn start(&mut self, dies_at: usize) {
         let (saved, done) = self.saved.clone();
         (self.lines, self.dies_at, self.done) = (0, dies_at, done);
@@ -93,20 +93,20 @@ impl Supervisor {
     }
 }
 
-/// How often each order was charged, less how often that was given back.
+/// For each order, the number of charges minus the number of refunds.
 type Bank = RefCell<BTreeMap<u64, i64>>;
 
 fn undo(bank: &Bank, step: &Undone) {
     let order = step.about.as_u64().expect("the number of an order");
     let mut bank = bank.borrow_mut();
     let charged = bank.entry(order).or_default();
-    // Whoever does not know asks the bank.
+    // If the outcome is unknown, check the bank's balance before refunding.
     if (step.result.is_some() && step.attempt == Attempt::First) || *charged > 0 {
         *charged -= 1;
     }
 }
 
-/// Charges for these orders, but for those that are sold out: 0.
+/// Charges for these orders. Order 0 stands for a sold-out item, and is not charged.
 fn play(supervisor: &RefCell<Supervisor>, bank: &Bank, orders: [u64; 3], saves: bool) -> Result<(), Error> {
     let mut worker = Worker::new(BufReader::new(End(supervisor)), End(supervisor))?;
     let undo = |step: &Undone| {
@@ -136,7 +136,7 @@ fn play(supervisor: &RefCell<Supervisor>, bank: &Bank, orders: [u64; 3], saves: 
     Ok(())
 }
 
-/// Has processes die at these lines. Gives how many lines the last one wrote, which comes to its end.
+/// Crashes processes at these line numbers, and checks the charges. Returns how many lines the last process wrote, which completes.
 fn holds(deaths: [usize; 2], saves: bool) -> usize {
     let (supervisor, bank) = (RefCell::new(Supervisor::default()), Bank::default());
     let ways = [[1, 2, 3], [1, 0, 3], [0, 2, 0]];
@@ -156,7 +156,7 @@ fn holds(deaths: [usize; 2], saves: bool) -> usize {
 }
 
 #[test]
-fn wherever_processes_die_what_is_done_outside_is_what_stands() {
+fn side_effects_match_the_final_path_for_every_crash_point() {
     for saves in [true, false] {
         for first in 1..=holds([0, 0], saves) {
             for second in 1..=holds([first, 0], saves) {

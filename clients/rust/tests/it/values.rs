@@ -29,7 +29,7 @@ fn start_from(checkpoint: &str) -> String {
     lines(&[start()]).replace("\"checkpoint\":null", &format!("\"checkpoint\":{checkpoint}"))
 }
 
-/// The value after a trip as a payload, as a checkpoint (saved in both ways) and as a step result.
+/// The value after a round trip as a payload, as a checkpoint (saved in both ways) and as a step result.
 fn trips<T: Serialize + DeserializeOwned + Clone>(value: &T) -> [Result<T, Error>; 4] {
     let after_start = |line: String| lines(&[start()]) + &line + "\n";
     let payload = saved(&[], "payload", |worker| worker.send("A", "it", value)).map(|text| {
@@ -50,7 +50,7 @@ fn trips<T: Serialize + DeserializeOwned + Clone>(value: &T) -> [Result<T, Error
 
 fn assert_kept<T: Serialize + DeserializeOwned + Clone + Debug>(value: &T) {
     for trip in trips(value) {
-        // The text tells 0.0 from -0.0.
+        // Compare the debug text, which distinguishes 0.0 from -0.0.
         assert_eq!(format!("{:?}", trip.expect("accepted")), format!("{value:?}"));
     }
 }
