@@ -28,7 +28,7 @@ const STRAGGLER_TIMEOUT_MS: u64 = 250;
 /// A copy that is this far behind the last agreed checkpoint restarts from it.
 const MAX_LAG_BYTES: usize = 32 << 20;
 
-/// What the engine does for the copies, which are numbered from 0.
+/// An action that the voter requests from the engine. Copies are numbered from 0.
 #[derive(Debug)]
 pub(crate) enum Action {
     /// Create an instance; frames for it follow.
@@ -39,7 +39,7 @@ pub(crate) enum Action {
     Accept(FromWorker, Bytes),
     /// The copy differs from the majority in this way, and restarts.
     Disagreed(usize, String),
-    /// No majority is possible. Says what each copy did.
+    /// No majority is possible. Holds a description of each copy's vote.
     Split(Vec<String>),
     /// No copy is left, and none will start.
     Gone(Option<Failure>),
@@ -52,7 +52,7 @@ pub(crate) struct Voter {
     transcript: Transcript,
     steps: Steps,
     stage: Stage,
-    /// Frames that the session has written, and that number and the end of the transcript when it was last told `idle`.
+    /// The number of frames that the session has written; and that number and the transcript's end when `idle` was last reported.
     written: u64,
     reported_idle: Option<(u64, u64)>,
     /// Credit that steps have spent and the session has not returned.
@@ -64,7 +64,7 @@ pub(crate) struct Voter {
 #[derive(Debug)]
 enum Stage {
     Voting,
-    /// Nothing more is agreed, and the session is pausing. Its granted steps still run.
+    /// There is no majority, so voting has stopped and the session is pausing. Its granted steps still run.
     Split,
     Returned,
     /// The copies are being aborted.
@@ -91,7 +91,7 @@ impl Voter {
         self.seats.len() / 2 + 1
     }
 
-    /// Takes in a frame of the session.
+    /// Handles a frame from the session.
     pub(crate) fn write(&mut self, header: ToWorker, body: Bytes) {
         self.written += 1;
         match header {
@@ -126,7 +126,7 @@ impl Voter {
         self.transcript.add_input(ToWorker::Credit { bytes: bytes - streamed }, Bytes::new());
     }
 
-    /// Takes in a frame of a copy, other than `aborted`.
+    /// Handles a frame from a copy, other than `aborted`.
     pub(crate) fn accept(&mut self, seat: usize, mut header: FromWorker, body: Bytes) {
         let is_voting = self.seats[seat].voter().is_some();
         let Some(replica) = self.seats[seat].replica_mut() else { return };
@@ -148,7 +148,7 @@ impl Voter {
         }
     }
 
-    /// The copy's process had loaded the app when the copy was launched.
+    /// Records that the copy's process had already loaded the app when the copy was launched.
     pub(crate) fn mark_loaded(&mut self, seat: usize) {
         if let Some(replica) = self.seats[seat].voter_mut() {
             replica.is_loaded = true;
@@ -163,7 +163,7 @@ impl Voter {
         }
     }
 
-    /// A copy has confirmed `abort`, or its process has died. Returns the cause of a crash that is masked.
+    /// Handles a copy that has confirmed `abort`, or whose process has died. Returns the cause of a crash that the other copies mask.
     pub(crate) fn lose(&mut self, seat: usize, failure: Option<Failure>, now: EntryTime) -> Option<String> {
         let was_aborted = matches!(std::mem::take(&mut self.seats[seat].state), State::Aborting);
         let can_continue = self.steps.interrupt(seat);
@@ -240,7 +240,7 @@ impl Voter {
         }
     }
 
-    /// Takes each copy through the transcript, and restarts those that disagree or have fallen far behind.
+    /// Advances each copy through the transcript, and restarts those that disagree or have fallen far behind.
     fn follow(&mut self, now: EntryTime) {
         let end = self.transcript.end();
         for (at, seat) in self.seats.iter_mut().enumerate() {
@@ -260,7 +260,7 @@ impl Voter {
         }
     }
 
-    /// The copies that have repeated everything that is agreed.
+    /// The copies that have caught up with the end of the transcript.
     fn current(&self) -> impl Iterator<Item = (usize, &Replica)> {
         let end = self.transcript.end();
         let voters = self.seats.iter().enumerate().filter_map(|(at, seat)| Some((at, seat.voter()?)));
@@ -304,7 +304,7 @@ impl Voter {
         is_mistimed
     }
 
-    /// Passes on the next frame of this copy.
+    /// Accepts this copy's next frame as the majority's, and passes it to the session.
     fn agree(&mut self, speaker: usize) {
         let Some(ballot) = self.seats[speaker].voter_mut().and_then(|replica| replica.ballots.front_mut()) else {
             return;
@@ -343,7 +343,7 @@ impl Voter {
         self.actions.push(Action::Accept(header, body));
     }
 
-    /// Nothing checks a step's result, so the copy with the best record runs it.
+    /// Dispatches the granted steps. A step's result is not voted on, so the copy with the fewest disagreements runs it.
     fn dispatch(&mut self) {
         let best = self.current().map(|(at, _)| at).min_by_key(|at| self.seats[*at].disagreements);
         if let Some(at) = best

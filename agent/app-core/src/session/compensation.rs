@@ -22,7 +22,7 @@ use crate::frames::{FromWorker, ToWorker};
 pub(super) enum Gate {
     Open,
     Closed,
-    /// Only one that compensates this outcome of the role.
+    /// Only an instance that compensates this outcome of the role may start.
     Only(RoleId, Box<Compensation>),
 }
 
@@ -31,7 +31,7 @@ pub(super) struct Compensation {
     key: String,
     pub(super) outcome: StepOutcome,
     execution: String,
-    /// The attempt that runs, with its start.
+    /// The running attempt and its start time.
     running: Option<(Attempt, EntryTime)>,
 }
 
@@ -61,7 +61,7 @@ pub(super) fn gate(slots: &[Slot], context: &Context) -> Gate {
     Gate::Only(role, Box::new(Compensation { key: key.clone(), outcome: outcome.clone(), execution, running: None }))
 }
 
-/// Pauses the session if its next compensation is one that no other instance can run.
+/// Pauses the session if the next compensation was not saved, so that no new instance can run it.
 pub(super) fn check(slots: &[Slot], context: &mut Context) {
     if let Gate::Only(role, next) = gate(slots, context)
         && !next.outcome.value.describes_undo()
@@ -75,7 +75,7 @@ pub(super) fn check(slots: &[Slot], context: &mut Context) {
     }
 }
 
-/// Takes a frame of an instance that runs a compensation.
+/// Handles a frame from an instance that runs a compensation.
 pub(super) fn accept(role: &mut Role, track: &Track, context: &mut Context, header: FromWorker) -> Option<Failure> {
     note_in_timeline(role.instance.compensation.as_deref_mut()?, track, context, &header);
     let Compensation { key, outcome, execution, .. } = role.instance.compensation.as_deref().cloned()?;
@@ -125,7 +125,7 @@ fn note_in_timeline(compensation: &mut Compensation, track: &Track, context: &mu
     }
 }
 
-/// Retries a compensation that has failed. Returns why the session has to pause, if it has.
+/// Schedules the retry of a failed compensation. Returns a pause once the retries are exhausted.
 pub(super) fn fail(role: &mut Role, id: RoleId, context: &mut Context, error: &str) -> Option<Release> {
     let step = role.instance.compensation.as_ref().map(|it| it.outcome.attempt.name.clone()).unwrap_or_default();
     let cause = format!("role `{}` could not compensate step `{step}`: {error}", context.network.role_name(id));

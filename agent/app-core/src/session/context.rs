@@ -1,4 +1,4 @@
-//! What the roles of a session share.
+//! The state that the roles of a session share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,19 +23,19 @@ use super::reporter::{Reporter, Ticket};
 use super::rollback::Scope;
 use super::track::Track;
 
-/// With this much waiting for the log, further lines of workers are dropped.
+/// Workers' log lines are dropped while this many bytes of records wait to be reported.
 const MAX_LOG_BACKLOG_BYTES: usize = 4 << 20;
 
 /// Why an early checkpoint is requested from a role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum CheckpointDemand {
-    /// A sender is about to save, so a checkpoint of the role that is still waiting will be behind.
+    /// A sender is about to checkpoint, which will make this role's waiting checkpoint outdated.
     Expected,
-    /// A sender's checkpoint waits for it.
+    /// A sender's checkpoint is waiting for this role's checkpoint.
     Awaited,
 }
 
-/// The attempt to empty a pool for a pending change.
+/// The state of an attempt to drain a pool for a pending resize or upgrade.
 #[derive(Debug, Default)]
 pub(super) struct Drain {
     pub(super) rounds: u32,
@@ -64,15 +64,15 @@ pub(super) struct Context {
     pub(super) reshape: Option<Box<Reshape>>,
     pub(super) borders: Vec<String>,
     pub(super) drain: Drain,
-    /// Roles whose next checkpoint another role's is waiting for.
+    /// The roles whose next checkpoint another role's checkpoint is waiting for.
     pub(super) needs: BTreeMap<RoleId, CheckpointDemand>,
-    /// The size of the last checkpoints of all roles, as far as they were made on this agent.
+    /// The total size of the roles' last checkpoints, counting only those taken on this agent.
     pub(super) checkpoint_bytes: usize,
     /// The keys of children that earlier assignments have requested.
     pub(super) requested: BTreeSet<(RoleId, String)>,
-    /// Step outcomes so far.
+    /// The number of step outcomes so far.
     pub(super) steps: u64,
-    /// What the result role returned.
+    /// The return value of the result role.
     pub(super) result: Payload,
     pub(super) rollback: Scope,
     /// The ids of the children that roles have replaced after a rollback.
@@ -92,7 +92,7 @@ impl Context {
         self.rollback.schedule.note_checkpoint();
     }
 
-    /// The number of the question that an external role has, if it has one.
+    /// The number of an external role's current question, if it has one.
     pub(super) fn question_number(&self, track: &Track) -> u64 {
         track.progress.received.sum() + self.rollback.withdrawn_questions(track.role)
     }
@@ -123,7 +123,7 @@ impl Context {
         }
     }
 
-    /// Stores the messages that a role has sent up to a place, unless their receivers' checkpoints are past them.
+    /// Stores the messages that a role has sent up to `progress`, unless their receivers' checkpoints cover them.
     pub(super) fn store_sent(&mut self, from: RoleId, progress: &Progress) {
         for (to, sent) in progress.sent.iter() {
             let sent = sent - u64::from(Mutant::InTransitNotStored.is_injected());
@@ -143,8 +143,7 @@ impl Context {
         transitions.any(|it| self.productive_receive(track, &self.network, it.edge.action.peer).is_some())
     }
 
-    /// Like [`Context::receivable`], but without a repeated `crash` that would only take the role round a loop in which nothing new
-    /// has arrived for it.
+    /// Like [`Context::receivable`], but excludes a repeated `crash` that would only make the role loop without new input.
     pub(super) fn productive_receive<'a>(
         &self,
         track: &Track,
@@ -170,7 +169,8 @@ impl Context {
             && track.progress.cursor.is_stranded(track.machine(&self.network), &|peer| self.is_silent(track, peer))
     }
 
-    /// It depends on what the role has received, so a replay gets the same answer. The channels matter if the peer has joined again.
+    /// Whether the role has received the peer's `crash` and nothing else can follow. This is based on the role's own progress, so a replay
+    /// gets the same result. The channels are checked in case the peer has rejoined.
     fn is_silent(&self, track: &Track, peer: RoleId) -> bool {
         track.progress.crashed.contains(&peer)
             && self.channels.is_closed(peer)
@@ -184,7 +184,7 @@ impl Context {
         Some((from, index, self.channels.get(from, track.role)?.message(index)?.0))
     }
 
-    /// The transition by which a role can receive the next message of a peer, or the news that it has crashed.
+    /// The transition by which a role can receive a peer's next message, or its `crash`.
     pub(super) fn receivable<'a>(&self, track: &Track, network: &'a Network, from: RoleId) -> Option<Transition<'a>> {
         let label = self.next_message(track, from).map(|(message, _)| message.label.as_str());
         let label = label.or_else(|| self.channels.is_closed(from).then_some(CRASH))?;
@@ -220,7 +220,7 @@ impl Context {
         self.streams.push(StreamEvent { role, scope: scope.to_owned(), index, payload });
     }
 
-    /// Adds a line of the agent's own to the session's log.
+    /// Adds a line from the agent itself to the session's log.
     pub(super) fn log(&mut self, role: RoleId, level: &str, text: String) {
         let line = LogLine { time: self.now, role, level: level.to_owned(), text: truncated(text) };
         self.reporter.push_soon(Record::Log(line), self.now);
@@ -238,7 +238,7 @@ impl Context {
         self.reporter.push_soon(Record::Recovery(recovery), self.now);
     }
 
-    /// A role fails the session.
+    /// Fails the session, unless it is already stopping.
     pub(super) fn fail(&mut self, reason: String) {
         if self.stop.is_none() {
             self.reporter.push_now(Record::Fail { reason: reason.clone() });

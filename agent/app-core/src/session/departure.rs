@@ -1,4 +1,4 @@
-//! Brings the roles of a session to their checkpoints before a draining agent hands it back, so that the move repeats no work.
+//! Brings the roles of a session to their checkpoints before a draining agent releases it, so that the move repeats no work.
 //!
 //! No new step starts in the meantime, and the session leaves at a deadline whatever its roles do.
 
@@ -10,7 +10,7 @@ use super::role::Lifecycle;
 use super::slot::Slot;
 use crate::frames::{Restart, RestartKind};
 
-/// How often the roles that have stopped run one more round, for peers that need their messages to reach a checkpoint.
+/// The maximum number of extra rounds that stopped roles run, for peers that need their messages to reach a checkpoint.
 const MAX_EXTRA_ROUNDS: u8 = 2;
 
 #[derive(Debug, Default)]

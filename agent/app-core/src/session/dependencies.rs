@@ -1,7 +1,7 @@
 //! Holds a role while a role that it `relies_on` is down.
 //!
-//! The dependent role starts no instance and no step in that time. An instance that has lived through such an outage may fail because
-//! of it, so its failure is free, and the failure of its idempotent steps is not recorded.
+//! The dependent role starts no instance and no step during the outage. An instance that was running then may fail as a result, so its
+//! failure is not charged to the restart budget, and failures of its idempotent steps are not recorded.
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
@@ -22,11 +22,11 @@ const OUTAGE_DETECTION_MS: u64 = 250;
 /// How provider outages affect one instance.
 #[derive(Debug, Default)]
 pub(super) struct OutageState {
-    /// Whether it has called the agent, and so has set up its own service.
+    /// Whether the instance has sent the agent a frame other than `log`, which shows that it has set up its own service.
     pub(super) has_called_agent: bool,
-    /// The first provider that was down during its life.
+    /// The first provider that was down while the instance existed.
     pub(super) outage: Option<RoleId>,
-    /// The `complete` frames of failed steps, each with the time until which an outage excuses it.
+    /// The `complete` frames of failed steps, each with the time until which an outage is accepted as the cause.
     suspects: Vec<(EntryTime, FromWorker, Bytes)>,
 }
 
@@ -81,7 +81,7 @@ pub(super) fn defer_step_failure(
     Some((header, body))
 }
 
-/// Restarts the role if an outage excuses its failed steps. Otherwise returns those that have waited long enough.
+/// Restarts the role if an outage explains its failed steps. Otherwise returns the deferred failures whose wait has ended.
 pub(super) fn settle(slot: &mut Slot, context: &mut Context) -> Vec<(FromWorker, Bytes)> {
     let Some(role) = slot.role.as_mut().filter(|role| !role.instance.outage_state.suspects.is_empty()) else {
         return Vec::new();

@@ -2,10 +2,10 @@
 
 use rekindle_statemachine::apps::payload::Payload;
 
-/// So many bytes at each end of a payload are hashed. Those between them get a checksum, which is many times faster.
+/// This many bytes at each end of a payload are hashed. The bytes between them get a checksum, which is many times faster.
 const END_BYTES: usize = 32 << 10;
 
-/// Feature level 5 leaves out the middle of a large payload.
+/// The digest of a payload. Without `covers_middle`, as at feature level 5, it ignores the middle of a large payload.
 pub(super) fn digest(payload: &Payload, covers_middle: bool) -> u64 {
     let (head, rest) = payload.data.split_at(payload.data.len().min(END_BYTES));
     let (middle, tail) = rest.split_at(rest.len().saturating_sub(END_BYTES));

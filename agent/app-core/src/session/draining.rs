@@ -1,7 +1,7 @@
 //! Empties a pool, so that a pending resize or upgrade finds every lane at the head of its loop.
 //!
-//! A role that takes the members' messages as they arrive gets none until each busy member has answered. It then has no item in
-//! flight at its next checkpoint. That is only one possible timing of the messages, so the role needs no code for it.
+//! A role that takes the members' messages as they arrive gets none until each busy member has replied. It then has no item in flight at
+//! its next checkpoint. The messages could have arrived with this timing anyway, so the role needs no special code.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
@@ -14,7 +14,7 @@ use super::track::Track;
 const MAX_DRAIN_ROUNDS: u32 = 32;
 const SUSPENSION_MS: u64 = 60_000;
 
-/// Those of a role's peers that are in the middle of a round of a pool that is being drained.
+/// The `peers` that are in the middle of a round of a pool that is being drained.
 pub(super) fn busy(track: &Track, network: &Network, context: &Context, peers: &[RoleId]) -> Vec<RoleId> {
     if context.borders.is_empty() || context.now < context.drain.suspended_until {
         return Vec::new();
@@ -25,7 +25,7 @@ pub(super) fn busy(track: &Track, network: &Network, context: &Context, peers: &
     peers.iter().copied().filter(is_busy).collect()
 }
 
-/// Every busy member has answered this role.
+/// Counts a drain round, in which every busy member has replied to this role.
 pub(super) fn count_round(role: RoleId, context: &mut Context) {
     context.drain.rounds += 1;
     if context.drain.rounds > MAX_DRAIN_ROUNDS {

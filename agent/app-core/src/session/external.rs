@@ -12,7 +12,7 @@ use super::track::Track;
 /// A larger payload is left out of a question.
 const MAX_QUESTION_BYTES: usize = 64 << 10;
 
-/// Takes the role as far as it can go.
+/// Advances the role until it is blocked.
 pub(super) fn advance(slot: &mut Slot, network: &Network, context: &mut Context) {
     loop {
         branches::advance(slot, network, context);
@@ -48,7 +48,7 @@ pub(super) fn is_outvoted(slot: &Slot, slots: &[Slot], network: &Network) -> boo
     slot.role.is_none() && awaits_signal(track, network) && answers(track, network).all(is_discarded)
 }
 
-/// Closes the questions of outvoted members for which the next message has come. Returns whether there were any.
+/// Closes the question of each outvoted member to which a peer has already sent the next message. Returns whether there were any.
 ///
 /// Otherwise a member's answer to the next question would be discarded in place of the missing one.
 pub(super) fn skip_outvoted(slots: &mut [Slot], network: &Network, context: &mut Context) -> bool {
@@ -78,7 +78,7 @@ pub(super) fn next_answer<'a>(track: &Track, network: &Network, context: &'a Con
     own.find(|signal| answers(track, network).any(|it| it.edge.action.label == signal.label))
 }
 
-/// One signal makes all sends of a multicast.
+/// Sends a signal's message. One signal performs all sends of a multicast.
 fn send(track: &mut Track, network: &Network, context: &mut Context, signal: &Signal) {
     track.advance_clock(signal.time);
     let fitting = track.progress.cursor.answers_with(track.machine(network), &signal.label);
@@ -112,7 +112,7 @@ fn receive(track: &mut Track, network: &Network, context: &mut Context) -> Optio
     let mut answers: Vec<String> = answers(track, network).map(|it| it.edge.action.label.clone()).collect();
     answers.dedup();
     if !answers.is_empty() {
-        // A client sees a question only once it is durable with its causes, so only a rollback can withdraw it.
+        // A client sees a question only once it and the events that caused it are durable, so only a rollback can withdraw it.
         let payload = if message.payload.size() > MAX_QUESTION_BYTES { Payload::default() } else { message.payload };
         let question =
             Question { number: context.question_number(track), from, label: message.label, payload, answers };

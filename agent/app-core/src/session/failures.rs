@@ -1,4 +1,4 @@
-//! What follows from the failure of a role's instance: a restart, a branch of the protocol, or a pause.
+//! Handles the failure of a role's instance: with a restart, a branch of the protocol, or a pause.
 
 use rekindle_statemachine::apps::journal::{Event, Record, Release, Retry};
 use rekindle_statemachine::apps::limits;
@@ -24,7 +24,7 @@ pub(crate) enum Failure {
         traceback: String,
     },
     Violation(Violation),
-    /// Its process died. It is `charged` if no other instance can be the cause.
+    /// The instance's process died. The failure is `charged` to the role if no other instance can be the cause.
     Process {
         cause: String,
         charged: bool,
@@ -41,7 +41,7 @@ impl Failure {
     }
 }
 
-/// Returns why the session has to pause, if it has.
+/// Handles a failure. Returns a pause if the session cannot continue.
 pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -> Option<Release> {
     let role = slot.role.as_mut().filter(|role| role.lifecycle == Lifecycle::Running)?;
     let (network, track, id, now) = (&context.network.clone(), &slot.track, slot.track.role, context.now);
@@ -60,7 +60,7 @@ pub(super) fn handle(slot: &mut Slot, context: &mut Context, failure: Failure) -
         Failure::Process { cause, charged } => {
             (format!("the worker {cause}"), format!("the worker of role `{name}` {cause}"), *charged, u32::MAX)
         }
-        // The same code does the same again, so one more try is enough.
+        // The same code would repeat the violation, so one retry is enough.
         Failure::Violation(what) => (what.clone(), format!("role `{name}` was stopped: {what}"), true, 1),
     };
     let kind = failure.kind();
@@ -132,7 +132,7 @@ fn record(slot: &mut Slot, context: &mut Context, retried: Vec<u64>) {
     context.reporter.push(Record::Failed { role: slot.track.role, failures, retried });
 }
 
-/// Cancels an instance that cannot continue its replay, if the session was stopped in spite of that. Returns whether it did.
+/// Cancels an instance whose replay cannot continue, if the session was stopped with `cuts_replay`. Returns whether it did.
 ///
 /// The instance has registered the compensations of the steps that it has replayed, and of no later ones.
 pub(super) fn cut_replay(slot: &mut Slot, context: &mut Context, violation: &str) -> bool {
@@ -171,7 +171,7 @@ pub(super) fn cut_starved_replays(slots: &mut [Slot], context: &mut Context) -> 
     any
 }
 
-/// The end of a traceback is its informative part.
+/// Keeps the end of a traceback, which is the informative part.
 fn tail(text: &str) -> String {
     text[text.ceil_char_boundary(text.len().saturating_sub(limits::TEXT_BYTES))..].to_owned()
 }

@@ -1,4 +1,4 @@
-//! A session's part in a [handover](crate::handover): it marks the places of its instances, and continues with inherited ones.
+//! A session's part in a [handover](crate::handover): it marks its instances' journal positions, and continues with inherited instances.
 
 use std::collections::VecDeque;
 
@@ -18,9 +18,9 @@ use crate::handover::{Expected, Mark, Stamp};
 /// The marks of one instance.
 #[derive(Debug, Default)]
 pub(super) struct Marks {
-    /// Its checkpoints so far.
+    /// The number of checkpoints that the instance has taken.
     saved: u64,
-    /// It does not outlive a branch that the runtime takes, so this count is fixed.
+    /// The number of branches that the runtime has taken for the role. It is constant, because such a branch ends the instance.
     branches: u64,
     /// The number and position of each checkpoint that is not committed.
     uncommitted: VecDeque<(u64, u64)>,
@@ -72,7 +72,7 @@ fn branches(track: &Track) -> u64 {
     track.base().taken + track.events().iter().filter(|event| matches!(event, Event::Taken(_))).count() as u64
 }
 
-/// Whether an instance that was at this stamp is at the role's checkpoint, in the journal that the session has now.
+/// Whether this stamp matches the role's checkpoint in the session's current journal, so that an instance can continue from it.
 pub(super) fn continues_from(slot: &Slot, context: &Context, stamp: Stamp) -> bool {
     let (track, rollbacks) = (&slot.track, &context.rollback.state);
     let later = rollbacks.count.checked_sub(stamp.rollbacks).and_then(|count| usize::try_from(count).ok());
@@ -87,7 +87,7 @@ pub(super) fn continues_from(slot: &Slot, context: &Context, stamp: Stamp) -> bo
         && context.stop.is_none()
 }
 
-/// The role's instance is an inherited one, at its checkpoint with this number.
+/// Adopts an inherited instance for the role, at the instance's checkpoint with this number.
 pub(super) fn inherit(slot: &mut Slot, context: &mut Context, saved: u64) {
     let Slot { track, role: Some(role), .. } = slot else { return };
     let marks = Box::new(Marks { saved, branches: branches(track), ..Marks::default() });
@@ -107,7 +107,8 @@ pub(super) fn disinherit(role: &mut Role, now: EntryTime) -> bool {
     is_running
 }
 
-/// No role can move, so an instance that waits for the repetition of an answer waits in vain. Replaces one, and returns whether it did.
+/// Replaces one inherited instance that waits for a repeated answer, which cannot come because every role is blocked. Returns whether there
+/// was one.
 pub(super) fn end_vain_wait(slots: &mut [Slot], context: &Context) -> bool {
     let expects = |at: usize| slots[at].role.as_ref().and_then(|role| role.instance.expects.as_ref());
     let awaits_survivor = |at: &usize| match expects(*at) {

@@ -1,4 +1,4 @@
-//! What the agent knows of one instance of a role: its pending requests, and the frames on their way to and from it.
+//! The agent's state for one instance of a role: its pending requests, and its queued frames in both directions.
 
 use std::collections::VecDeque;
 
@@ -22,20 +22,20 @@ use crate::handover::Expected;
 #[derive(Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 pub(super) struct Instance {
-    /// What it has done without waiting for an answer, in order.
+    /// The instance's actions that need no answer, in order.
     pub(super) actions: VecDeque<Action>,
     pub(super) receives: Vec<Receive>,
     pub(super) sleeps: Vec<Sleep>,
     pub(super) steps: Vec<Step>,
-    /// The failed steps after which it has requested and sent nothing. If it raises an exception now, they are the likely cause.
+    /// The steps that failed since the instance last requested or sent anything. They are the likely cause if it raises an exception next.
     pub(super) failed_steps: Vec<FailedStep>,
     /// Keys of the timers that it abandoned during replay.
     pub(super) abandoned: Vec<String>,
-    /// Frames for it, in order; each waits until its ticket is durable.
+    /// Outgoing frames, in order; each waits until its ticket is durable.
     outbox: VecDeque<(Ticket, ToWorker, Bytes)>,
     written: u64,
     idle: bool,
-    /// Credit that it has used and not got back.
+    /// The credit that the instance has used and that has not been returned.
     pub(super) spent: u64,
     pub(super) checkpoint_requested: bool,
     pub(super) cancel: Cancel,
@@ -43,7 +43,7 @@ pub(super) struct Instance {
     pub(super) stopping_since: Option<EntryTime>,
     /// The role has returned, and the instance stays for its compensations.
     pub(super) has_returned: bool,
-    /// It has saved at a border, and its later actions wait for a resize or upgrade.
+    /// The instance has checkpointed at a border, and its later actions wait for a resize or upgrade.
     pub(super) held: bool,
     /// The runtime has ended its round, or interrupted its steps.
     pub(super) is_abandoned: bool,
@@ -54,15 +54,15 @@ pub(super) struct Instance {
     /// A role that it relies on is down, so neither it nor its steps start.
     pub(super) awaits_provider: bool,
     pub(super) outage_state: OutageState,
-    /// Its journal has been cut, so the outcomes of its running steps are no events.
+    /// The role's journal has been truncated, so the outcomes of the instance's running steps are not recorded as events.
     pub(super) is_rolled_back: bool,
-    /// An earlier instance may have streamed items past the place where this one becomes live.
+    /// An earlier instance may have streamed items past the position where this one's replay ends. They have to be retracted.
     pub(super) retracts_stream: bool,
     /// Set if it only compensates a step.
     pub(super) compensation: Option<Box<Compensation>>,
     /// Set if it may outlive the session's agent.
     pub(super) marks: Option<Box<Marks>>,
-    /// Set while an inherited instance catches up.
+    /// The answer that an inherited instance must get next, while it catches up.
     pub(super) expects: Option<Expected>,
 }
 
@@ -81,7 +81,7 @@ pub(super) enum Action {
         label: String,
         payload: Payload,
         digest: u64,
-        /// Of a multicast, which is one action for each member.
+        /// The number of receivers. A multicast is queued as one action per member.
         copies: usize,
     },
     Output(Payload),
@@ -122,7 +122,7 @@ impl Action {
 pub(super) struct Sleep {
     pub(super) request: u64,
     pub(super) key: String,
-    /// `None` once the cluster has been told, or if another request tells it.
+    /// `None` once the wait is registered with the cluster, or if another request registers it.
     pub(super) cause: Option<Cause>,
     pub(super) is_child: bool,
     /// Set if a signal ends it too.
@@ -132,11 +132,11 @@ pub(super) struct Sleep {
 #[derive(Debug)]
 pub(super) struct Listen {
     pub(super) listener: Listener,
-    /// The role no longer waits.
+    /// The role has stopped waiting for the signal.
     pub(super) is_withdrawn: bool,
 }
 
-/// What ends a [`Sleep`].
+/// The event that ends a [`Sleep`].
 #[derive(Debug)]
 pub(super) enum Cause {
     Timer { duration_ms: u64 },
@@ -191,7 +191,7 @@ impl Instance {
         self.relocation.as_ref().is_some_and(Relocation::has_stopped)
     }
 
-    /// Its agent is draining.
+    /// Makes the instance leave its process by `deadline`, because its agent is draining.
     pub(super) fn evacuate(&mut self, relocation: impl FnOnce() -> Relocation, deadline: EntryTime) {
         self.checkpoint_requested &= self.relocation.is_some();
         self.relocation.get_or_insert_with(relocation).deadline.get_or_insert(deadline);
@@ -271,12 +271,12 @@ impl Instance {
         self.outbox.iter().any(|(_, header, _)| matches!(header, ToWorker::Run { request, .. } if *request == step))
     }
 
-    /// It reports that it is blocked after so many frames (`Some`), or it has done something (`None`).
+    /// Updates the idle flag. `seen` is the frame count of an `idle` frame, or `None` for any other frame.
     pub(super) fn set_idle(&mut self, seen: Option<u64>) {
         self.idle = self.outbox.is_empty() && seen == Some(self.written);
     }
 
-    /// Whether only a frame from the agent can make it do anything.
+    /// Whether the instance can make no progress until the agent sends it a frame.
     pub(super) fn is_idle(&self) -> bool {
         self.idle && !self.held && !self.has_stopped() && !self.runs_a_step()
     }

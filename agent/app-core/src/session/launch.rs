@@ -1,4 +1,4 @@
-//! Starts the instances of the roles whose time has come.
+//! Starts an instance of each role whose start is due.
 
 use rekindle_protocol::network::Family;
 use rekindle_statemachine::apps::payload::Payload;
@@ -14,7 +14,7 @@ use super::slot::Slot;
 use crate::frames::{FamilyInfo, Restart, ToWorker, Trace, Undo};
 use crate::machine::Machine;
 
-/// What each instance is told at its start.
+/// The session's parameters that every `start` frame carries.
 #[derive(Debug)]
 pub(super) struct Identity {
     pub(super) generation: Generation,
@@ -61,7 +61,7 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, context: &Context,
             generation: identity.generation.0,
             role: machine.name.clone(),
             incarnation: *incarnation,
-            // A member that joins again must not repeat the idempotency keys of its earlier life.
+            // A member that rejoins must not reuse the idempotency keys from before it left.
             seed: if joined == 0 { identity.seed.clone() } else { format!("{}{joined:016x}", identity.seed) },
             now: track.progress.now.0,
             stopping: context.stop.is_some() || compensation.is_some(),

@@ -18,7 +18,8 @@ use super::instance::Step;
 use super::role::{Lifecycle, Role};
 use super::slot::Slot;
 
-/// The permits for which one role waits in the cluster's queues: of one limit and key, and in all. Its further steps wait here.
+/// The maximum number of permit requests that one role has queued in the cluster, per limit and key, and in total. Further steps wait on
+/// the agent.
 const MAX_REQUESTS_PER_KEY: usize = 32;
 const MAX_REQUESTS: usize = 256;
 
@@ -40,7 +41,7 @@ pub(super) struct Permits {
 #[derive(Debug)]
 struct UsedGrant {
     grant: Grant,
-    /// The instance's request for the step.
+    /// The id of the instance's request for the step.
     request: u64,
     /// Whether the cluster waits for the start, to count it against a rate.
     must_report_start: bool,
@@ -82,7 +83,7 @@ impl Permits {
     }
 }
 
-/// Whether a step may run as far as its limit is concerned. If not, its permit is requested.
+/// Whether a step has the permit that it needs, if any. If not, the permit is requested.
 pub(super) fn acquire(role: RoleId, step: &mut Step, requests: &mut Requests, context: &mut Context) -> bool {
     let Some(Limited { limit, is_requested }) = &mut step.limited else { return true };
     let permits = &mut context.permits;

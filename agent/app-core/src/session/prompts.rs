@@ -1,4 +1,4 @@
-//! Sends a [`PROMPT`] for a role with code that begins to wait for an external role which the protocol has not asked.
+//! Sends a [`PROMPT`] to an external role when a role with code starts to wait for it, and the protocol sends it no question.
 
 use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::PROMPT;

@@ -20,7 +20,7 @@ pub(super) struct Receive {
     request: u64,
     from: Source,
     take: Take,
-    /// The members whose message a gather has.
+    /// The members whose messages a gather has already received.
     gathered: BTreeSet<RoleId>,
 }
 
@@ -76,7 +76,7 @@ pub(super) fn request_for(instance: &Instance, network: &Network, from: RoleId) 
     instance.receives.iter().position(|receive| receive.accepts(network, from))
 }
 
-/// The peers from which the protocol lets a role receive now, and from which its instance wants to.
+/// The peers from which the protocol lets a role receive now, and for which its instance has a pending `receive`.
 pub(super) fn awaited(track: &Track, instance: &Instance, network: &Network) -> Vec<RoleId> {
     let (machine, cursor) = (track.machine(network), &track.progress.cursor);
     let is_receive = |direction| direction == Direction::Receive;
@@ -103,7 +103,8 @@ impl Receiver<'_> {
         let has_several_senders = senders.len() > 1;
         let mut busy = draining::busy(self.track, self.network, self.context, &senders);
         senders.retain(|from| self.is_available(*from));
-        // Those that were received from least often come first, so that none starves. A repeated `crash` is always there.
+        // Senders with the fewest received messages come first, so that none starves. Crashed ones come last, because their `crash` can
+        // always be received again.
         let progress = &self.track.progress;
         senders.sort_by_key(|sender| (progress.crashed.contains(sender), progress.received.get(*sender)));
         let Some(at) = senders.first().and_then(|from| request_for(self.instance, self.network, *from)) else {
@@ -141,7 +142,7 @@ impl Receiver<'_> {
         true
     }
 
-    /// Delivers the next message of one sender to a live instance, if it is there and asked for.
+    /// Delivers the next message of one sender to a live instance, if it has arrived and the instance has requested it.
     pub(super) fn deliver_from(&mut self, from: RoleId, more: bool) -> bool {
         let request = request_for(self.instance, self.network, from);
         let Some((more, _)) = request.and_then(|at| self.hand_over(at, from, |_| more)) else { return false };
@@ -150,7 +151,7 @@ impl Receiver<'_> {
         true
     }
 
-    /// Delivers a recorded message, if it is there and asked for.
+    /// Delivers a recorded message, if it has arrived and the instance has requested it.
     pub(super) fn repeat(&mut self, from: RoleId, more: bool) -> bool {
         request_for(self.instance, self.network, from).and_then(|at| self.hand_over(at, from, |_| more)).is_some()
     }
@@ -168,7 +169,7 @@ impl Receiver<'_> {
                 || insists())
     }
 
-    /// Returns whether the request stays open, and whether a quorum has discarded messages.
+    /// Delivers one message. Returns whether the request stays open, and whether a quorum has discarded messages.
     fn hand_over(&mut self, at: usize, from: RoleId, has_more: impl FnOnce(&Self) -> bool) -> Option<(bool, bool)> {
         let network = self.network;
         let transition = self.context.receivable(self.track, network, from)?;

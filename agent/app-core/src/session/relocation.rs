@@ -9,7 +9,7 @@ use super::stability;
 use super::track::Track;
 use crate::frames::{Restart, RestartKind};
 
-/// A worker that does not support `stop` is moved at this checkpoint, counted from the request.
+/// A worker that does not support `stop` is moved after this many checkpoints since the request.
 const MAX_CHECKPOINTS_BEFORE_MOVE: u8 = 8;
 /// How long a draining agent waits for a role that may have no checkpoints.
 const FIRST_CHECKPOINT_TIMEOUT_MS: u64 = 2_000;
@@ -18,7 +18,7 @@ const FIRST_CHECKPOINT_TIMEOUT_MS: u64 = 2_000;
 pub(super) struct Relocation {
     restart: Restart,
     checkpoints: u8,
-    /// Set if its agent is draining. It then starts no step, and leaves without a checkpoint once it waits or this time has come.
+    /// Set if the agent is draining. The instance then starts no step, and leaves without a checkpoint once it is idle or at this time.
     pub(super) deadline: Option<EntryTime>,
 }
 
@@ -42,13 +42,14 @@ pub(super) fn saves(track: &Track, context: &Context) -> bool {
     track.saved().is_some() || settings.is_some_and(|settings| settings.checkpoint_interval_ms.is_some())
 }
 
-/// Until when an agent that has been draining `since` then waits for the role's checkpoint.
+/// The time until which an agent that began draining at `since` waits for the role's checkpoint.
 pub(super) fn deadline(track: &Track, context: &Context, since: EntryTime) -> EntryTime {
     let timeout_ms = if saves(track, context) { context.spec.abort_timeout_ms } else { FIRST_CHECKPOINT_TIMEOUT_MS };
     EntryTime(since.0.saturating_add(timeout_ms))
 }
 
-/// Whether the instance has stopped and its checkpoint is committed or cannot be, or its draining agent need not wait for that.
+/// Whether the instance may leave its process: it has stopped and its checkpoint is committed or stuck, or its agent is draining and need
+/// not wait any longer.
 pub(super) fn may_leave(slot: &Slot, now: EntryTime) -> bool {
     let Some(instance) = slot.role.as_ref().map(|role| &role.instance) else { return false };
     let is_saved = slot.candidate.as_ref().is_none_or(|candidate| candidate.is_stuck(now));
@@ -71,12 +72,12 @@ pub(super) fn complete(slot: &mut Slot, context: &mut Context) {
     }
 }
 
-/// What the next instance is told of a restart that an operator has asked for.
+/// The reason that the next instance gets for a restart that an operator has requested.
 pub(super) fn requested() -> Restart {
     Restart::new(RestartKind::Rejuvenation, "a client asked for a restart")
 }
 
-/// Ends the instance of a nondeterministic role for such a restart, if that rolls nothing back.
+/// Ends the instance of a nondeterministic role for a requested restart, if that rolls nothing back.
 ///
 /// A session that is about to leave its agent gets new instances anyway.
 pub(super) fn restart_at_checkpoint(slot: &mut Slot, context: &mut Context) {

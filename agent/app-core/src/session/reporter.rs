@@ -1,5 +1,5 @@
-//! A session's records on their way to the log. One report is in flight at a time, and records wait until something needs them to be
-//! durable, so that a short session costs few entries.
+//! Batches a session's records into reports for the log. One report is in flight at a time, and records are queued until something needs
+//! them to be durable, so that a short session costs few entries.
 
 use std::collections::VecDeque;
 
@@ -10,12 +10,12 @@ use super::timeline::Recorder;
 
 /// Records are reported once they have this size, and a report is cut at about this size.
 const REPORT_BYTES: usize = 256 << 10;
-/// With this much queued, roles wait for the log or the blob store.
+/// With this many bytes queued, roles wait for the log or the blob store.
 const BACKPRESSURE_BYTES: usize = 8 << 20;
 /// How long a record that is only for display may wait.
 const DISPLAY_DELAY_MS: u64 = 100;
 
-/// Stands for all records up to one of them. The default stands for none.
+/// A position in the sequence of records, which covers all records up to it. The default covers none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Ticket(u64);
 
@@ -29,7 +29,7 @@ pub(super) struct Reporter {
     in_flight: Option<Report>,
     pushed: Ticket,
     durable: Ticket,
-    /// What something waits for.
+    /// The records that something is waiting to become durable.
     needed: Ticket,
     /// The last record that replay could not reproduce.
     choice: Ticket,
@@ -84,7 +84,7 @@ impl Reporter {
         self.flush()
     }
 
-    /// Adds a record that a person may be waiting to see.
+    /// Adds a record that is only for display, and reports it within [`DISPLAY_DELAY_MS`].
     pub(super) fn push_soon(&mut self, record: Record, now: EntryTime) {
         self.push(record);
         self.flush_at.get_or_insert(EntryTime(now.0 + DISPLAY_DELAY_MS));
@@ -95,7 +95,7 @@ impl Reporter {
         self.pushed
     }
 
-    /// The last record might come out differently if it were lost.
+    /// Marks the last record as a choice: if it were lost, a replay might decide differently.
     pub(super) fn mark_choice(&mut self) {
         self.choice = self.pushed;
     }
@@ -106,7 +106,7 @@ impl Reporter {
         self.choice
     }
 
-    /// Stands for all records so far.
+    /// The ticket that covers all records so far.
     pub(super) fn last(&self) -> Ticket {
         self.pushed
     }

@@ -21,7 +21,7 @@ use super::track::Track;
 use crate::frames::FromWorker;
 
 const MAX_PENDING_REQUESTS: usize = 10_000;
-/// Of the hash that ends a child's id which would be too long.
+/// The length of the hash that replaces the end of an overlong child id.
 const HASH_CHARACTERS: usize = 32;
 
 /// The members that `W`, `W[*]` or `W[2..5]` stands for.
@@ -56,7 +56,7 @@ pub(super) fn send(
     }));
 }
 
-/// `input` is the body of a `call` or `listen`.
+/// Queues an instance's request. `input` is the body of a `call` or `listen`.
 pub(super) fn accept(
     (track, instance): (&Track, &mut Instance),
     context: &Context,
@@ -132,7 +132,7 @@ pub(super) fn accept(
             let [on_start, on_finish] = waits.clone().map(|wait| wait.map(|(_, key)| key));
             let (id, app) = (child_id(track, context, &name), excerpt(&app, limits::LABEL_BYTES));
             let detached = on_finish.is_none();
-            // `key` named children before it ordered them, so a cluster that is being upgraded ignores it.
+            // Earlier releases used `key` to name children, not to order them, so it is ignored until the cluster's upgrade is complete.
             let flow = Some(Flow { key: bounded_key(&flow.key), ..flow }).filter(|_| context.has_extensions);
             let extension = ChildExtension { flow: flow.unwrap_or_default() };
             let child = ChildRequest { app, id, input, timeout_ms, on_start, on_finish, detached, sizes, extension };
@@ -152,7 +152,7 @@ pub(super) fn accept(
     Ok(())
 }
 
-/// It begins with the parent's id, so that it is in the same namespace.
+/// The id of a child session. It begins with the parent's id, so that both are in the same namespace.
 fn child_id(track: &Track, context: &Context, name: &str) -> SessionId {
     let mut id = format!("{}:{}:{name}", context.id, context.network.role_name(track.role));
     if track.progress.joined > 0 {

@@ -46,7 +46,7 @@ fn hold_instead_of_restart(slot: &mut Slot, network: &Network, context: &Context
     }
 }
 
-/// Lets the held roles continue that are behind the others, or all of them if no change is pending. Returns whether there were any.
+/// Releases the held roles that lag behind the others, or all held roles if no change is pending. Returns whether there were any.
 pub(super) fn release_laggards(slots: &mut [Slot], network: &Network, context: &Context) -> bool {
     if !slots.iter().any(Slot::is_held) || (context.borders.is_empty() && context.rollback.is_leaving) {
         return false;
@@ -99,7 +99,7 @@ pub(super) fn suspend_stuck_drain(slots: &[Slot], network: &Network, context: &m
     true
 }
 
-/// If all roles are at one border and their checkpoints are on their way to the log: the record that makes the change.
+/// The record that applies the change, once all roles are at the same border and their checkpoints are queued for the log.
 pub(super) fn complete(slots: &mut [Slot], network: &Network, context: &mut Context) -> Option<Release> {
     let reshape = context.reshape.clone()?;
     let result_role = context.spec.result_role_in(network);

@@ -1,4 +1,4 @@
-//! A role that has code: its instances come and go, and its journal stays.
+//! A role that runs code: its lifecycle across instances, which all share one journal.
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
@@ -19,7 +19,7 @@ use super::track::Track;
 use super::{calls, receives, requests, signals};
 use crate::frames::{CREDIT_BYTES, FromWorker, Restart, ToWorker, credit_cost};
 
-/// A checkpoint is requested after so many events, bytes of messages, or milliseconds.
+/// A checkpoint is requested after this many events, bytes of messages, or milliseconds.
 const CHECKPOINT_EVENTS: usize = 2_048;
 const CHECKPOINT_BYTES: usize = 32 << 20;
 const CHECKPOINT_INTERVAL_MS: u64 = 1_000;
@@ -28,7 +28,7 @@ pub(super) const CHECKPOINT_BYTES_PER_MS: usize = 50_000;
 /// The first restart is immediate; the pause before later ones doubles from here.
 const INITIAL_BACKOFF_MS: u64 = 100;
 const MAX_BACKOFF_MS: u64 = 30_000;
-/// How often a waiting checkpoint is replaced because a sender's will be later.
+/// The maximum number of times that a waiting checkpoint is replaced because a sender is about to take a later one.
 const MAX_CHECKPOINT_REPLACEMENTS: u8 = 2;
 /// The start time of a dormant role: an on-demand role before its first message, or one that has failed after its end.
 pub(super) const NEVER: EntryTime = EntryTime(u64::MAX);
@@ -43,14 +43,14 @@ pub(super) struct Role {
     pub(super) restart: Option<Restart>,
     /// The position at which it was last held between two instances.
     pub(super) held_at: Option<u64>,
-    /// It was evicted while it waited, and has not moved since, so the session's log already has the lines that it logs.
+    /// The session was evicted while the role waited, and the role has made no progress since, so its log lines are duplicates.
     pub(super) repeats_logs: bool,
-    /// An instance has run since its journal was last cut to a checkpoint.
+    /// Whether an instance has run since the journal was last truncated to a checkpoint.
     pub(super) has_run: bool,
     pub(super) setback: Option<Setback>,
     /// See [`Instance::retracts_stream`].
     pub(super) retracts_stream: bool,
-    /// Attempts in a row to compensate a step after a rollback.
+    /// The number of consecutive failed attempts to compensate a step after a rollback.
     pub(super) failed_compensations: u32,
     steps: StepLog,
     pub(super) failures: Failures,
@@ -71,7 +71,7 @@ pub(super) enum Lifecycle {
     Finished,
 }
 
-/// When the attempt after so many failures starts.
+/// The start time of the next attempt after this many failures.
 pub(super) fn backoff(failures: u32, now: EntryTime) -> EntryTime {
     let pause = failures.checked_sub(2).map_or(0, |doublings| INITIAL_BACKOFF_MS << doublings.min(16));
     EntryTime(now.0 + pause.min(MAX_BACKOFF_MS))
@@ -82,7 +82,7 @@ fn next_checkpoint(interval_ms: Option<u64>, now: EntryTime) -> EntryTime {
 }
 
 impl Role {
-    /// A role that resumes saves at its first opportunity, so that each wake-up replays little.
+    /// A role that resumes checkpoints at its first opportunity, so that each wake-up replays little.
     pub(super) fn new(
         (begun, failures): (Vec<Attempt>, Failures),
         checkpoint_interval_ms: Option<u64>,
@@ -130,7 +130,7 @@ impl Role {
         self.instance.write_after(<_>::default(), ToWorker::Adopt { key, name, order, content_type }, data);
     }
 
-    /// Its journal has been cut, so it needs a new instance. Returns its open attempts, each with whether it may have run.
+    /// Schedules a new instance after the journal has been truncated. Returns the open attempts, each with whether it may have run.
     pub(super) fn roll_back(&mut self, is_down: bool, now: EntryTime) -> Vec<(Attempt, bool)> {
         match self.lifecycle {
             Lifecycle::Finished | Lifecycle::Absent(NEVER) if !is_down => self.lifecycle = Lifecycle::Absent(now),
@@ -174,7 +174,7 @@ impl Role {
             || (self.lifecycle == Lifecycle::Running && self.instance.is_idle())
     }
 
-    /// Whether its instance is an inherited one that waits for an answer which it has had before.
+    /// Whether the instance is an inherited one that waits for the session to repeat an answer from its transcript.
     pub(super) fn awaits_repetition(&self) -> bool {
         let instance = &self.instance;
         self.lifecycle == Lifecycle::Running && instance.expects.is_some() && instance.queued() == 0 && !instance.held
@@ -185,7 +185,7 @@ impl Role {
         self.instance.steps.iter().find_map(|step| step.compensates).filter(|_| self.lifecycle == Lifecycle::Running)
     }
 
-    /// Takes in a frame other than `failed` and `aborted`.
+    /// Handles a frame other than `failed` and `aborted`.
     pub(super) fn accept(
         &mut self,
         track: &mut Track,
@@ -275,7 +275,7 @@ impl Role {
         Ok(())
     }
 
-    /// Takes a running instance as far as it can go.
+    /// Advances a running instance until it is blocked or has ended.
     pub(super) fn advance(
         &mut self,
         (track, candidate): (&mut Track, &mut Option<Candidate>),
@@ -303,7 +303,7 @@ impl Role {
         impossible_receive.map_or(Ok(()), Err)
     }
 
-    /// Performs what a lost instance had sent, without answering its requests.
+    /// Performs the actions that a lost instance had already sent, without answering its requests.
     pub(super) fn drain(
         &mut self,
         (track, candidate): (&mut Track, &mut Option<Candidate>),
@@ -337,7 +337,7 @@ impl Role {
         }
         match (candidate, need) {
             _ if !context.borders.is_empty() || instance.relocation.is_some() => true,
-            // A role that cannot replay loses whatever it has computed since its checkpoint, also without an event.
+            // A nondeterministic role loses everything that it has computed since its checkpoint, even if it has had no event since.
             _ if track.is_nondeterministic() && (context.rollback.is_leaving || instance.awaits_restart) => true,
             _ if track.len() == 0 && !track.is_nondeterministic() => false,
             _ if track.policy != Policy::Replay
@@ -356,7 +356,7 @@ impl Role {
             (Some(_), _) => false,
             (None, _) if track.policy == Policy::Replay && !track.tentative().is_empty() => false,
             (None, _) => {
-                // With an interval of its own, a role saves early only to stay within the limits.
+                // A role with a configured interval checkpoints early only to stay within the limits.
                 let (events, bytes) = match self.checkpoint_interval_ms {
                     Some(_) => (limits::JOURNAL_EVENTS / 2, limits::RETAINED_BYTES / 2),
                     None => (
@@ -377,7 +377,7 @@ impl Role {
         }
     }
 
-    /// The instance no longer exists.
+    /// Cleans up after an instance that no longer exists.
     pub(super) fn lose_instance(&mut self, track: &Track, context: &mut Context) {
         self.steps.abandon(track.role, &std::mem::take(&mut self.instance), context);
         self.lifecycle = match self.lifecycle {
@@ -399,7 +399,7 @@ impl Role {
         self.restart_at(context.now);
     }
 
-    /// No instance returns to the steps that are open.
+    /// Abandons the open steps, which no later instance will request again.
     pub(super) fn give_up_steps(&mut self, track: &Track, context: &mut Context) {
         self.steps.abandon(track.role, &self.instance, context);
         self.steps.forget_open_attempts(track.role, context);
@@ -437,7 +437,7 @@ impl Role {
 
     /// The failed steps that may have caused the instance's exception.
     ///
-    /// Replay can answer a step before its concurrent ones are requested, so the finding of an earlier instance stays valid.
+    /// Replay can answer a step before its concurrent steps are requested, so the steps blamed for an earlier instance remain valid.
     pub(super) fn blame_steps(&mut self, track: &Track) -> Vec<FailedStep> {
         if self.blamed.0 != track.progress.position || !self.instance.failed_steps.is_empty() {
             self.blamed = (track.progress.position, std::mem::take(&mut self.instance.failed_steps));
@@ -445,7 +445,7 @@ impl Role {
         self.blamed.1.clone()
     }
 
-    /// Counts a failure and schedules the next instance. Returns the number of failures at this place.
+    /// Counts a failure and schedules the next instance. Returns the number of failures since the role last made progress.
     pub(super) fn count_failure(&mut self, track: &Track, charged: bool, now: EntryTime) -> u32 {
         let before = if track.achievement() > self.failures.position { 0 } else { self.failures.count };
         let failures = before + u32::from(charged);

@@ -1,7 +1,7 @@
-//! Takes roles back to a recovery line: after the loss of a nondeterministic role, a replay that differs, or a rewind.
+//! Rolls roles back to a recovery line: after the loss of a nondeterministic role, a replay that diverges, or a rewind.
 //!
-//! The line is computed and applied at once, so no role consumes an orphan in the meantime, and the roles that it spares never stop.
-//! Its record is in order with the events, so a later agent finds the journals either before the cut or after it.
+//! The line is computed and applied at once, so no role consumes an orphan in the meantime, and unaffected roles never stop. Its record is
+//! ordered with the events, so a later agent finds the journals either before the cut or after it.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -29,10 +29,10 @@ use crate::frames::{Restart, RestartKind};
 /// A session's state for rollbacks on its agent.
 #[derive(Debug)]
 pub(super) struct Scope {
-    /// As the state machine will have it once the queued records are applied, apart from outputs and checkpoints.
+    /// The state that the state machine will have once the queued records are applied, apart from outputs and checkpoints.
     pub(super) state: Rollbacks,
     generation: Generation,
-    /// Some role can take others back, so checkpoints wait for the stable line.
+    /// Whether some role can roll others back, so that checkpoints must wait for the stable line.
     pub(super) has_stable_line: bool,
     pub(super) schedule: Schedule,
     /// The session is released once every nondeterministic role is at a checkpoint.
@@ -43,7 +43,7 @@ pub(super) struct Scope {
     last_request: u64,
 }
 
-/// Why a role has to go back although it may have lost nothing.
+/// Why a role has to roll back although it may have lost no work.
 #[derive(Clone, Debug)]
 pub(super) enum Setback {
     /// Its replay differs at this position, for this reason.
@@ -76,7 +76,7 @@ impl Scope {
         self.state.request.as_ref().is_some_and(|rewind| rewind.upgrade.is_some())
     }
 
-    /// Added to the number of messages that an external role has received, it numbers the role's question.
+    /// The number of withdrawn questions. An external role's question number is this plus the number of messages that it has received.
     pub(super) fn withdrawn_questions(&self, role: RoleId) -> u64 {
         self.state.effects_of(role).map_or(0, |effects| effects.withdrawn_questions)
     }
@@ -90,8 +90,8 @@ impl Context {
     }
 }
 
-/// The roles that a failure can take back: the rows of the recovery table for the roles that do not simply replay, at the session's
-/// sizes. A row has the roles that the failed one's messages reach, directly or through others.
+/// The roles that a failure can roll back: the union of the recovery table's rows for the roles that do not simply replay, at the session's
+/// family sizes. A row has the roles that the failed role's messages reach, directly or through others.
 pub(super) fn exposed_roles(spec: &RevisionSpec, network: &Network) -> BTreeSet<RoleId> {
     let mut open: Vec<RoleId> =
         network.role_ids().filter(|id| spec.policy(network.role_name(*id)) != Policy::Replay).collect();
@@ -130,12 +130,12 @@ pub(super) fn advance(slots: &mut [Slot], context: &mut Context) {
     if let Some(first) = lost.first() {
         let restart = slots[first.role.index()].role.as_ref().and_then(|role| role.restart.as_ref());
         let cause = restart.map_or("the session has left its agent", |restart| &restart.cause).to_owned();
-        // Only an operator or a difference can ask for a line that is out of reach.
+        // Only a rewind or a divergence can require an unreachable line, so this cannot fail.
         drop(roll_back(slots, context, &lost, (Origin::Failure, cause)));
     }
 }
 
-/// The nondeterministic roles whose next instance could not repeat what the last one did.
+/// The rollback bounds of the nondeterministic roles that have lost work since their last checkpoint.
 fn take_lost(slots: &mut [Slot], context: &Context) -> Vec<Bound> {
     let mut lost = Vec::new();
     for Slot { track, role, .. } in slots.iter_mut().filter(|slot| slot.track.is_nondeterministic()) {
@@ -166,7 +166,7 @@ fn rewind(slots: &mut [Slot], context: &mut Context) {
         roll_back(slots, context, &bounds, request.describe())
     });
     if let Err(why) = outcome {
-        // The roles that `take_lost` has found still have to go back.
+        // The roles that `take_lost` has found still have to roll back.
         let roles = slots.iter_mut().filter_map(|slot| slot.role.as_mut());
         roles.filter(|role| role.start_time().is_some()).for_each(|role| role.has_run = true);
         context.change(Change::Refused);
@@ -187,7 +187,7 @@ fn diverge(slots: &mut [Slot], context: &mut Context, at: usize, (position, caus
     }
 }
 
-/// No later rollback can move a role that is down, so it first goes back to the stable line.
+/// Stops a role permanently. A role that is down cannot be rolled back later, so it first rolls back to the stable line.
 fn stay_down(slots: &mut [Slot], context: &mut Context, at: usize) {
     stability::commit(slots, context, true);
     let (role, position) = (slots[at].track.role, stability::line(slots, context)[at]);

@@ -31,7 +31,7 @@ pub(super) struct Runner<'a> {
     pub(super) context: &'a mut Context,
 }
 
-/// Where [`Runner::run`] left the instance.
+/// The state in which [`Runner::run`] left the instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RunOutcome {
     Blocked,
@@ -39,7 +39,7 @@ pub(super) enum RunOutcome {
 }
 
 impl Runner<'_> {
-    /// Takes the instance as far as it can go. `turn` is the `order` of the compensation that may run.
+    /// Advances the instance until it is blocked or has ended. `turn` is the `order` of the compensation that may run.
     pub(super) fn run(&mut self, turn: Option<u64>) -> Result<RunOutcome, Violation> {
         let network = &self.context.network.clone();
         while !self.instance.held {
@@ -77,7 +77,8 @@ impl Runner<'_> {
         !self.instance.has_stopped() && self.deliver(network)
     }
 
-    /// An idle instance will not ask for an interrupted step any more, and must not run another in its place.
+    /// Detects an idle instance that requests a new step instead of an interrupted one. It will not request the interrupted step any more,
+    /// and must not run another in its place.
     fn check_claims(&self) -> Result<(), Violation> {
         let is_settled = self.instance.is_idle() && !self.instance.is_out_of_credit() && self.context.stop.is_none();
         let new = self.instance.steps.iter().find(|step| is_settled && !self.steps.is_open(&step.attempt.key));
@@ -109,7 +110,7 @@ impl Runner<'_> {
         }
     }
 
-    /// Takes back what earlier instances streamed past the place where this one becomes live.
+    /// Retracts the items that earlier instances streamed past the position where this one's replay ends.
     fn retract_stream(&mut self) {
         if self.instance.retracts_stream && self.track.recorded().is_none() {
             self.instance.retracts_stream = false;
@@ -127,7 +128,7 @@ impl Runner<'_> {
         }
     }
 
-    /// What a role does after the runtime has ended it has no effect, until it cleans up.
+    /// Discards a role's actions after the runtime has ended the role, until its cleanup begins.
     fn drop_late_actions(&mut self) {
         if self.track.was_ended() && self.instance.cancel != Cancel::Confirmed {
             self.instance.actions.retain(|action| matches!(action, Action::Log { .. } | Action::Done { .. }));
@@ -155,7 +156,8 @@ impl Runner<'_> {
         } else if is_result {
             self.context.result = result.clone();
         }
-        // The return of a role that cannot replay counts as a checkpoint. A result in the blob store would not outlive that.
+        // The return of a nondeterministic role counts as a checkpoint, unless the result needs the blob store, where it would not outlive
+        // that checkpoint.
         let state = if is_result { result } else { Payload::default() };
         let is_final = self.track.is_nondeterministic() && self.context.stop.is_none() && counts && !compensations;
         if is_final && state.size() <= limits::INLINE_BYTES {
@@ -244,7 +246,7 @@ impl Runner<'_> {
             self.track.keep_local(state.clone());
         }
         if self.track.recorded().is_some() {
-            // An inherited instance passes its checkpoints again, and a role that cannot replay needs them.
+            // An inherited instance's checkpoints are replayed from its transcript, and a nondeterministic role needs them.
             if self.track.is_nondeterministic() && self.instance.marks.is_some() {
                 self.context.keep_tentative(self.track, Checkpoint { progress: self.track.progress.clone(), state });
             }
@@ -281,7 +283,7 @@ impl Runner<'_> {
         })
     }
 
-    /// Repeats the next recorded event, if the instance has come to it.
+    /// Replays the next recorded event, if the instance has reached it.
     fn replay(&mut self, network: &Network) -> Result<bool, Violation> {
         let Some(event) = self.track.recorded().cloned() else { return Ok(false) };
         let queued = self.instance.queued();
@@ -339,7 +341,8 @@ impl Runner<'_> {
         Ok(repeated)
     }
 
-    /// An idle instance will not do what its journal has next, unless it waits for a sender that is replaying too.
+    /// Whether the instance is idle and so will never reach its next recorded event. Waiting for a sender that is also replaying does not
+    /// count.
     fn is_stuck_in_replay(&self) -> bool {
         let awaits_sender = match self.track.recorded() {
             Some(Event::Received { from, .. }) => request_for(self.instance, &self.context.network, *from).is_some(),
@@ -402,7 +405,7 @@ impl Runner<'_> {
         }
         let only = match self.instance.expects.clone() {
             None => None,
-            // The engine names the next answer once this one has left.
+            // The engine sets the next expected answer once the queued one has been sent.
             Some(_) if self.instance.queued() > 0 => return false,
             Some(Expected::Request(request)) => Some(request),
             Some(Expected::Message { from, more }) => {

@@ -1,4 +1,4 @@
-//! Gives signals to a role with code, and reports what the role tells clients.
+//! Delivers signals to a role with code, and reports the role's replies and published values for clients.
 //!
 //! A wait for a signal is a timer that a signal can end first. The times in the log settle that race.
 
@@ -14,7 +14,7 @@ use super::reporter::Ticket;
 use super::track::Track;
 use crate::frames::{FromWorker, ToWorker};
 
-/// Takes in a frame about signals, with its body.
+/// Handles a signal-related frame and its body.
 pub(super) fn accept(
     instance: &mut Instance,
     context: &Context,
@@ -52,7 +52,7 @@ pub(super) fn accept(
         FromWorker::Label { key, value } => Note::Label { key, value },
         FromWorker::Publish { .. } => Note::Publish(body),
         FromWorker::Reply { signal, error, mistyped, .. } => {
-            // `report` knows the position.
+            // The position is a placeholder that `report` fills in.
             let held_for = (context.spec.has_nondeterministic_role() && !mistyped).then_some(0);
             Note::Reply { signal, reply: error.map(truncated).map_or(Ok(body), Err), held_for }
         }
@@ -67,7 +67,7 @@ pub(super) fn accept(
     Ok(())
 }
 
-/// A replay repeats only the notes that cannot replace a newer one.
+/// Reports a note. During replay only replies are reported again, because other notes could overwrite newer ones.
 pub(super) fn report(context: &mut Context, track: &Track, mut note: Box<Note>, is_live: bool) {
     let role = track.role;
     if let Note::Reply { held_for, .. } = &mut *note {
@@ -94,7 +94,7 @@ fn oldest_wait(instance: &Instance, matches: impl Fn(&Listener) -> bool) -> Opti
     instance.sleeps.iter().position(|sleep| sleep.listen.as_ref().is_some_and(|it| matches(&it.listener)))
 }
 
-/// Answers the wait that receives a signal of the journal. Returns whether there is one.
+/// Delivers a signal to the oldest wait that matches it. Returns whether there is one.
 pub(super) fn hand_over(track: &mut Track, instance: &mut Instance, signal: &Signal) -> bool {
     let Some(at) = oldest_wait(instance, |it| it.has_received(signal)) else { return false };
     let (request, now) = (instance.sleeps.remove(at).request, track.advance_clock(signal.time));

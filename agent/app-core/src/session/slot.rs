@@ -23,7 +23,7 @@ impl Slot {
         })
     }
 
-    /// Whether only a message, a timer or a signal can make the role do anything.
+    /// Whether the role can make no progress without a message, a timer or a signal.
     pub(super) fn is_blocked(&self) -> bool {
         self.role.as_ref().is_none_or(Role::is_blocked)
     }

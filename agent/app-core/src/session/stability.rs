@@ -1,8 +1,8 @@
 //! Advances the stable line: the recovery line that would result if every role failed now.
 //!
-//! In a session that can roll back, a checkpoint is tentative at first. It stays in the agent, where it serves the failure of a worker.
-//! It goes to the log once it depends on no message that a failure could take back, together with the checkpoints that make it so.
-//! Roles whose checkpoints do not fit together save in every round until they do.
+//! In a session that can roll back, a checkpoint is tentative at first. It stays in the agent, where it is used if a worker fails. It goes
+//! to the log once it depends on no message that a failure could roll back, together with the checkpoints that guarantee this. Roles whose
+//! checkpoints are inconsistent with each other checkpoint in every round until they are consistent.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Checkpoint, Record};
@@ -17,23 +17,23 @@ use super::slot::Slot;
 use super::track::Track;
 use super::{channels, receives, rollback};
 
-/// The time between commits, and the same while an output waits for one.
+/// The interval between commits, and the shorter one that applies while an output waits for a commit.
 const COMMIT_INTERVAL_MS: u64 = 250;
 const OUTPUT_INTERVAL_MS: u64 = 10;
-/// Computing a line over this many events earns a pause of a millisecond before the next one.
+/// Throttles the computation of the line: every this many events add a millisecond to the delay before the next one.
 const EVENTS_PER_MS: usize = 200;
 
 #[derive(Debug, Default)]
 pub(super) struct Schedule {
     /// The roles and positions of the outputs that the state machine holds back.
     held: Vec<(RoleId, u64)>,
-    /// A checkpoint or an output has come since the last attempt.
+    /// Whether there has been a checkpoint or an output since the last attempt.
     has_news: bool,
     attempt_at: EntryTime,
     committed_at: EntryTime,
     /// Since when a checkpoint has been waiting for those of its receivers.
     waits_since: Option<EntryTime>,
-    /// The checkpoints of some roles do not fit together.
+    /// Whether the checkpoints of some roles are inconsistent with each other.
     pub(super) is_catching_up: bool,
 }
 
@@ -67,7 +67,7 @@ impl Schedule {
 
 /// Whether other roles' checkpoints have to wait for those of this one.
 fn is_anchor(track: &Track, has_room: bool) -> bool {
-    // A role that can replay needs no checkpoints, so it must not keep the others from saving.
+    // A role that can replay needs no checkpoints, so it must not keep the other roles' checkpoints from being committed.
     track.is_nondeterministic() || (track.policy == Policy::ReplayOrRollBack && has_room)
 }
 
@@ -205,7 +205,7 @@ pub(super) fn is_settled(slots: &[Slot], context: &Context) -> bool {
     slots.iter().all(|slot| is_at_checkpoint(slot, context) && is_committed(slot))
 }
 
-/// Lets the held roles continue for whose messages a role has to wait on its way to a checkpoint. Returns whether there were any.
+/// Releases each held role whose messages another role needs in order to reach a checkpoint. Returns whether there were any.
 pub(super) fn release_awaited(slots: &mut [Slot], context: &Context) -> bool {
     if !context.rollback.is_leaving {
         return false;

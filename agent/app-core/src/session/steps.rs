@@ -15,14 +15,14 @@ use super::reporter::Ticket;
 use super::track::Track;
 use crate::frames::ToWorker;
 
-/// What outlives an instance.
+/// The state of a role's steps that outlives its instances.
 #[derive(Debug)]
 pub(super) struct StepLog {
     /// Attempts whose beginning is recorded and whose outcome is not.
     begun: Vec<OpenAttempt>,
     /// The keys of attempts whose process was killed because they outlasted their timeouts.
     timed_out: Vec<String>,
-    /// Covers the last outcome.
+    /// The ticket that covers the record of the last outcome.
     recorded: Ticket,
 }
 
@@ -47,7 +47,7 @@ impl StepLog {
         StepLog { begun, timed_out: Vec::new(), recorded: Ticket::default() }
     }
 
-    /// The runtime has ended the round in which they began.
+    /// Drops the open attempts, because the runtime has ended the round in which they began.
     pub(super) fn forget_open_attempts(&mut self, role: RoleId, context: &mut Context) {
         self.timed_out.clear();
         for OpenAttempt { attempt: Attempt { name, .. }, .. } in self.begun.drain(..).filter(|begun| begun.may_have_run)
@@ -73,7 +73,7 @@ impl StepLog {
         overdue().next().map(|step| step.attempt.name.clone())
     }
 
-    /// A rollback has displaced the open attempts. Returns each with whether it may have run.
+    /// Removes the open attempts, which a rollback has displaced. Returns each with whether it may have run.
     pub(super) fn take_open_attempts(&mut self) -> Vec<(Attempt, bool)> {
         self.timed_out.clear();
         self.begun.drain(..).map(|begun| (begun.attempt, begun.may_have_run)).collect()
@@ -142,7 +142,7 @@ impl StepLog {
         }
     }
 
-    /// Answers a step with an outcome that it has without running.
+    /// Answers a step with a known outcome, without running it.
     fn reuse(
         &mut self,
         (track, instance): (&mut Track, &mut Instance),
@@ -177,7 +177,7 @@ impl StepLog {
         self.timed_out.retain(|key| *key != step.attempt.key);
         context.steps += 1;
         let (error, order, time) = (truncated(error), context.steps, context.now);
-        // What the step has logged comes before the line about its outcome.
+        // The step's own log lines come before the line about its outcome.
         while let Some(Action::Log { level, text }) =
             instance.actions.pop_front_if(|it| matches!(it, Action::Log { .. }))
         {
@@ -227,7 +227,7 @@ impl StepLog {
         }
     }
 
-    /// The instance is gone in the middle of these steps.
+    /// Cleans up after the steps that were running when the instance ended.
     pub(super) fn abandon(&mut self, role: RoleId, instance: &Instance, context: &mut Context) {
         for step in &instance.steps {
             let Some(Grant { unknown, .. }) = step.granted else { continue };

@@ -1,4 +1,4 @@
-//! Collects the timeline entries of steps and messages until a report takes them along.
+//! Collects the timeline entries of steps and messages until they are included in a report.
 
 use std::collections::VecDeque;
 
@@ -13,7 +13,7 @@ use rekindle_statemachine::ids::EntryTime;
 use super::instance::Step;
 use super::track::Track;
 
-/// Of messages that follow each other without any other record, only the last so many are reported, so that a fast exchange of
+/// Of consecutive messages with no other record between them, only this many of the latest are reported, so that a fast exchange of
 /// messages stays out of the log.
 const MAX_PENDING_MESSAGES: usize = 256;
 
@@ -60,7 +60,7 @@ impl Recorder {
         self.add(track, outcome.time, kind);
     }
 
-    /// A rollback's compensation runs outside the journal. Returns what [`Recorder::compensation_ended`] needs.
+    /// Records the start of a rollback's compensation, which runs outside the journal. Pass the result to [`Recorder::compensation_ended`].
     pub(super) fn compensation_started(
         &mut self,
         track: &Track,

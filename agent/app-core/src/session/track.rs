@@ -1,5 +1,5 @@
-//! One role's journal and the monitor's position in it. A new instance rewinds to the checkpoint and follows the recorded events; at
-//! their end it is live, and what it does is appended.
+//! One role's journal and the monitor's position in it. A new instance rewinds to the checkpoint and replays the recorded events; after the
+//! last one it is live, and its new events are appended.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::ids::EntryTime;
 
-/// A role keeps so many tentative checkpoints, and more than two only within so many bytes.
+/// A role keeps at most this many tentative checkpoints, and more than two only while they fit in this many bytes.
 const MAX_TENTATIVE: usize = 8;
 const MAX_TENTATIVE_BYTES: usize = 256 << 20;
 /// Maximum number of alternatives that an error message lists.
@@ -21,18 +21,18 @@ const MAX_LISTED_ALTERNATIVES: usize = 6;
 pub(super) struct Track {
     pub(super) role: RoleId,
     pub(super) policy: Policy,
-    /// The failure of some role can roll it back.
+    /// Whether the failure of some role can roll this role back.
     pub(super) is_exposed: bool,
     base: Progress,
     /// The state that was saved at `base`.
     saved: Option<Payload>,
-    /// Its size, if this agent has seen it saved.
+    /// The size of that state, if it was saved on this agent.
     pub(super) saved_bytes: usize,
     /// A later checkpoint that is not in the log. The channels still hold what the role sent before it.
     local: Option<Box<Checkpoint>>,
     /// Later checkpoints that wait for the stable line, oldest first.
     tentative: Vec<Checkpoint>,
-    /// Its checkpoints on this agent.
+    /// The number of tentative checkpoints that the role has taken on this agent.
     saves: u64,
     events: Vec<Event>,
     event_bytes: usize,
@@ -42,7 +42,7 @@ pub(super) struct Track {
     /// The loop heads to which the runtime's branches return, each with the position at which the role last left it.
     heads: Vec<(StateId, Option<u64>)>,
     ended: bool,
-    /// The checkpoint is at the same place as the one before it, so the place does not identify it.
+    /// Whether the base checkpoint has the same progress as the previous one, so that its progress does not identify it.
     is_repeated: bool,
 }
 
@@ -128,7 +128,7 @@ impl Track {
         self.local.as_ref().map(|it| &it.state).or(self.saved.as_ref()).filter(|state| state.size() > 0)
     }
 
-    /// Later instances on this agent start from the current place, with this state.
+    /// Keeps a local checkpoint: later instances on this agent start from the current position, with this state.
     pub(super) fn keep_local(&mut self, state: Payload) {
         self.local = Some(Box::new(Checkpoint { progress: self.progress.clone(), state }));
     }
@@ -145,7 +145,7 @@ impl Track {
         &self.tentative
     }
 
-    /// Keeps a checkpoint until the stable line has passed it. One at which the role is down stands for its return.
+    /// Keeps a checkpoint until the stable line has passed it. A checkpoint with `down` set represents the role's return.
     pub(super) fn keep_tentative(&mut self, checkpoint: Checkpoint) {
         if !checkpoint.progress.down {
             self.tentative.pop_if(|last| last.progress.position == checkpoint.progress.position);
@@ -157,7 +157,7 @@ impl Track {
         while self.tentative.len() > MAX_TENTATIVE
             || (self.tentative.len() > 2 && bytes(&self.tentative) > MAX_TENTATIVE_BYTES)
         {
-            // The oldest is the first that a lagging peer makes stable.
+            // Keep the oldest, which is the first to become stable when a lagging peer catches up.
             self.tentative.remove(1);
         }
     }
@@ -208,7 +208,7 @@ impl Track {
         self.base.position + self.events.len() as u64
     }
 
-    /// Grows when the role gets further than a restart would take it back.
+    /// A measure of the role's progress, which grows only with work that a restart would not undo.
     pub(super) fn achievement(&self) -> u64 {
         if self.is_nondeterministic() { self.resume_position() + self.saves } else { self.last_progress_position() }
     }
@@ -226,7 +226,7 @@ impl Track {
         self.visible_from(self.progress.position).filter(is_answer).count()
     }
 
-    /// Events since the checkpoint.
+    /// The number of events since the checkpoint.
     pub(super) fn len(&self) -> usize {
         self.events.len()
     }
@@ -319,7 +319,8 @@ impl Track {
             .any(|(at, event)| at >= position && matches!(event, Event::Sent { .. } | Event::Taken(_)))
     }
 
-    /// A checkpoint inside a round that the runtime may end would leave no earlier state to continue with.
+    /// Whether the role may checkpoint here. Inside a round that the runtime may end, a checkpoint would leave no earlier state to resume
+    /// from.
     pub(super) fn may_checkpoint(&self, machine: &Participant) -> bool {
         let Some(node) = self.progress.cursor.node().filter(|_| !self.heads.is_empty()) else {
             return true;
@@ -329,7 +330,7 @@ impl Track {
         })
     }
 
-    /// Those of these step outcomes that only other outcomes and timers follow, so that deleting them changes no message.
+    /// Selects the step outcomes that are followed only by other outcomes and timers, so that deleting them changes no message.
     pub(super) fn retractable(&self, steps: impl Iterator<Item = u64>) -> Vec<u64> {
         let tail = self.events.iter().rev().take_while(|event| matches!(event, Event::Step(_) | Event::Fired(_)));
         let is_in_tail = |order: &u64| tail.clone().any(|event| event.is_outcome_of(&[*order]));
@@ -387,7 +388,7 @@ impl Track {
         (self.base, self.saved) = (checkpoint.progress.clone(), Some(checkpoint.state.clone()));
     }
 
-    /// Takes the value of a recorded outcome from this copy of it.
+    /// Replaces a recorded outcome with this copy, whose value may be a blob reference.
     pub(super) fn replace_outcome(&mut self, outcome: &StepOutcome) {
         let is_same = |event: &&mut Event| matches!(event, Event::Step(own) if own.order == outcome.order);
         if let Some(event) = self.events.iter_mut().rev().find(is_same) {
@@ -397,14 +398,14 @@ impl Track {
         }
     }
 
-    /// Takes the saved state from this copy of the checkpoint, unless a later one has replaced it.
+    /// Replaces the saved state with that of this copy of the checkpoint, unless a later checkpoint has superseded it.
     pub(super) fn replace_state(&mut self, checkpoint: &Checkpoint) {
         if checkpoint.progress == self.base && !self.is_repeated {
             self.saved = Some(checkpoint.state.clone());
         }
     }
 
-    /// Moves the monitor, before the event is passed. Returns the peers whose next message a quorum discards.
+    /// Advances the monitor; call it before [`Track::pass`]. Returns the peers whose next message a quorum discards.
     pub(super) fn follow(&mut self, network: &Network, transition: Transition<'_>) -> Vec<RoleId> {
         let node = self.progress.cursor.node();
         for (_, left) in self.heads.iter_mut().filter(|(head, _)| Some(*head) == node) {
@@ -423,7 +424,7 @@ impl Track {
     }
 }
 
-/// An outcome that is too large for the log takes only a reference there.
+/// The size of an event in the log, where an oversized outcome is stored only as a reference.
 fn logged_bytes(event: &Event) -> usize {
     match event {
         Event::Step(outcome) if outcome.value.data.len() > limits::VALUE_BYTES => event.bytes() - outcome.value.size(),

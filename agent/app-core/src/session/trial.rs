@@ -17,9 +17,9 @@ use super::slot::Slot;
 #[derive(Debug, Default)]
 pub(super) struct Trial {
     difference: Option<Finding>,
-    /// Where each role stood when it was first seen at the end of its journal.
+    /// The position of each role when it was first seen at the end of its journal.
     ends: BTreeMap<RoleId, u64>,
-    /// Roles that still fail where they did with their own code.
+    /// The roles that fail at the same point as with their original code.
     failing: BTreeSet<RoleId>,
 }
 
@@ -45,7 +45,7 @@ impl Trial {
         });
     }
 
-    /// `None` while a role has yet to repeat its journal, or to show what it does next.
+    /// The trial's result. `None` until every role has replayed its journal and has shown its next action.
     pub(super) fn finding(&mut self, slots: &[Slot]) -> Option<Finding> {
         if self.difference.is_some() {
             return self.difference.take();

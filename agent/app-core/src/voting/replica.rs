@@ -1,4 +1,4 @@
-//! One copy of a role on its way through the transcript.
+//! One copy of a role, and its position in the transcript.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -16,14 +16,14 @@ const MAX_LOG_FRAMES: usize = 1_024;
 pub(super) struct Replica {
     /// The next entry of the transcript.
     pub(super) position: u64,
-    /// It has read the inputs before this entry. Later ones are retained, because their bodies may be in shared memory.
+    /// The copy has read the inputs before this entry. Later ones are retained, because their bodies may be in shared memory.
     pub(super) confirmed: u64,
-    /// Its checkpoint, which is retained for the same reason.
+    /// The checkpoint that the copy restores, retained because it too may be in shared memory.
     restored: Bytes,
     pub(super) ballots: VecDeque<Ballot>,
-    /// Its own numbers for its pending requests, by those of the session.
+    /// Maps the session's numbers of pending requests to the copy's own.
     pub(super) requests: BTreeMap<u64, u64>,
-    /// Frames for it.
+    /// Frames that wait to be sent to the copy.
     pub(super) outbox: Vec<(ToWorker, Bytes)>,
     /// Whether its process has loaded the app.
     pub(super) is_loaded: bool,
@@ -35,7 +35,7 @@ pub(super) struct Replica {
     written: u64,
     is_idle: bool,
     awaits_cancelled: bool,
-    /// By how much its credit exceeds that of the copies that did not start at its checkpoint.
+    /// The extra credit that this copy has because it started at a checkpoint, by which time the other copies had spent some.
     surplus: u64,
 }
 
@@ -85,7 +85,7 @@ impl Replica {
         self.ballots.front().map(|ballot| &ballot.vote)
     }
 
-    /// Receives the inputs and repeats the agreed frames as far as it has got. The error describes how it disagrees.
+    /// Delivers inputs and checks the copy's frames against the agreed ones, as far as it has got. The error describes a disagreement.
     pub(super) fn follow(&mut self, transcript: &Transcript) -> Result<(), String> {
         loop {
             while self.awaits_cancelled && self.ballots.pop_front_if(|it| !it.vote.survives_cancel()).is_some() {}
@@ -126,7 +126,8 @@ impl Replica {
         self.write(header, body);
     }
 
-    /// Returns whether it is past the agreed frame. Saving at another place than the majority is no disagreement.
+    /// Checks the copy's next frame against the agreed one, and returns whether the copy has passed it. Checkpointing at a different
+    /// position than the majority is not a disagreement.
     fn repeat(&mut self, agreed: &Vote) -> Result<bool, String> {
         if !agreed.is_checkpoint() {
             while self.ballots.pop_front_if(|ballot| ballot.vote.is_checkpoint()).is_some() {}

@@ -1,4 +1,4 @@
-//! The place of one copy, which outlives the instances that fill it.
+//! A seat: the state of one copy that outlives its instances.
 
 use rekindle_statemachine::ids::EntryTime;
 
@@ -16,7 +16,7 @@ pub(super) struct Seat {
     pub(super) state: State,
     /// Why its next instance starts, unless that is the first.
     pub(super) restart: Option<Restart>,
-    /// Its process died when the transcript ended here, and no later instance has got further.
+    /// The transcript's end when the copy's process crashed. Cleared once a later instance has caught up or got further.
     pub(super) crashed_at: Option<u64>,
     pub(super) disagreements: u32,
     /// Recent faults, and the time of the last.

@@ -34,7 +34,7 @@ enum State {
         unknown: bool,
         has_streamed: bool,
     },
-    /// With the error of a compensation that failed.
+    /// The step has completed. Holds the error if it is a compensation that failed.
     Completed(Option<String>),
 }
 
@@ -72,7 +72,8 @@ impl Steps {
         }
     }
 
-    /// Gives a `complete` or a step's `stream` the session's request number. Returns false if the copy does not run that step.
+    /// Rewrites a `complete` or a step's `stream` frame to use the session's request number. Returns false if the copy does not run that
+    /// step.
     pub(super) fn accept(&mut self, copy: usize, header: &mut FromWorker) -> bool {
         let (request, failure) = match header {
             FromWorker::Complete { request, outcome, error, .. } => {
@@ -93,7 +94,8 @@ impl Steps {
         true
     }
 
-    /// The step has its result. Returns the error of a compensation that has just failed: only the copy that ran it would report that.
+    /// Removes a step that has its result. Returns the error of a compensation that has just failed, which only the copy that ran it would
+    /// report.
     pub(super) fn conclude(&mut self, request: u64) -> Option<String> {
         if let State::Completed(error) = self.0.remove(&request)?.state { error } else { None }
     }

@@ -22,7 +22,7 @@ pub(super) struct Base {
     pub(super) adopted: Vec<(ToWorker, Bytes)>,
     /// The role's clock; 0 if it has not advanced since the start.
     pub(super) now: u64,
-    /// Credit that the other copies had spent and not got back.
+    /// The credit that the other copies had spent at this position and that had not been returned.
     pub(super) spent: u64,
 }
 
@@ -31,14 +31,14 @@ pub(super) struct Transcript {
     pub(super) base: Base,
     /// The position of the first retained entry.
     first: u64,
-    /// Each with the size of all entries before it.
+    /// Each entry, with the total size of all entries before it.
     entries: VecDeque<(usize, Entry)>,
     bytes: usize,
     now: u64,
     spent: u64,
     /// Whether the session waits for a checkpoint.
     wants_checkpoint: bool,
-    /// Credit that is held back together with `due`, if that is held back.
+    /// `Some` while `due` is held back: the credit that is held back with it.
     held: Option<u64>,
     is_cancelled: bool,
 }
@@ -79,8 +79,8 @@ impl Transcript {
 
     /// Adds a frame for all copies.
     ///
-    /// A running copy would see `due` at a moment of its own, and the copies would save at different places. It is therefore held back
-    /// until they are blocked: until the next answer or, for a role that only sends, until its credit is used up.
+    /// Running copies would see `due` at different moments, and checkpoint at different positions. It is therefore held back until they are
+    /// blocked: until the next answer or, for a role that only sends, until its credit is used up.
     pub(super) fn add_input(&mut self, mut header: ToWorker, body: Bytes) {
         match (&header, &mut self.held) {
             (ToWorker::Due { .. }, _) => {
@@ -105,7 +105,7 @@ impl Transcript {
         }
     }
 
-    /// Repeats the request for a checkpoint, because the copies did not save at the same place.
+    /// Repeats the request for a checkpoint, because the copies did not checkpoint at the same position.
     pub(super) fn repeat_checkpoint_request(&mut self) {
         if self.wants_checkpoint {
             self.held.get_or_insert(0);
@@ -119,7 +119,7 @@ impl Transcript {
         }
     }
 
-    /// Adds what is held back.
+    /// Adds the `due` frame and the credit that were held back.
     pub(super) fn release(&mut self) {
         if let Some(credit) = self.held.take() {
             if self.wants_checkpoint {
@@ -129,7 +129,7 @@ impl Transcript {
         }
     }
 
-    /// Adds a frame on which a majority has agreed, and which cost so much credit.
+    /// Adds a frame on which a majority has agreed, and which used `cost` credit.
     pub(super) fn add_agreed(&mut self, vote: Vote, cost: u64) {
         self.push(Entry::Agreed(vote));
         self.spent += cost;

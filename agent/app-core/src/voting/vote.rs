@@ -99,7 +99,7 @@ impl Content {
     }
 }
 
-/// The header without what is only for display, which may differ between processes.
+/// The header without its display-only fields, which may differ between processes.
 fn compared(header: &FromWorker) -> FromWorker {
     let mut header = header.clone();
     match &mut header {
