@@ -25,11 +25,11 @@ pub(crate) struct Agent<W> {
     pub(crate) host: Host,
     pub(crate) engine: Engine,
     pub(crate) workers: W,
-    /// Those of its workers that run on other agents.
+    /// The agent's workers that run on other agents.
     pub(crate) remote: BTreeMap<ProcessId, DelegationId>,
-    /// Its requests to close a delegation, on their way to the leader.
+    /// The agent's requests to close a delegation, in flight to the leader.
     pub(crate) requests: VecDeque<(DelegationId, Stage)>,
-    /// If set, it collects the effects for other agents, and those run the remote workers.
+    /// If set, effects for other agents are collected here, and those agents run the remote workers.
     pub(crate) delegated: Option<Vec<Effect>>,
     to_leader: VecDeque<Report>,
     from_leader: VecDeque<ToAgent>,
@@ -41,7 +41,7 @@ impl<W: Workers> Agent<W> {
         Agent { host, engine, workers, remote, requests, delegated: None, to_leader, from_leader }
     }
 
-    /// It loses its memory and its workers.
+    /// Restarts the agent, which loses its in-memory state and its workers.
     pub(crate) fn restart(&mut self, cluster: &mut Cluster) {
         let delegated = self.delegated.as_ref().map(|_| Vec::new());
         *self = Agent { delegated, ..Agent::new(cluster.register(&self.host.agent.0, self.host.instance.0 + 1)) };

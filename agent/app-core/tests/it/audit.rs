@@ -1,4 +1,4 @@
-//! What has to hold once every session has finished.
+//! The invariants that must hold once every session has finished.
 
 use std::collections::BTreeSet;
 

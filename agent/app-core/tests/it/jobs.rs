@@ -178,7 +178,7 @@ fn a_pool_handles_each_item_once_and_only_poison_is_a_dead_letter() {
     }
 }
 
-/// Now and then asks for another size, unless a change is pending. Returns whether it did.
+/// Occasionally requests a resize, unless a change is pending. Returns whether it did.
 fn resize_pool(run: &mut Run, protocol: &str) -> bool {
     let session = run.cluster.machine.apps().find(&id(SESSION)).filter(|it| it.reshape.is_none());
     let Some(revision) = session.map(|it| it.revision).filter(|_| run.random.random_bool(0.3)) else { return false };

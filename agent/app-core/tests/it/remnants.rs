@@ -1,4 +1,4 @@
-//! When an engine tells the leader that no code of a terminated session runs any more.
+//! An engine's confirmation to the leader that no code of a terminated session runs any more.
 
 use std::sync::Arc;
 

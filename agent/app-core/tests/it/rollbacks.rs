@@ -75,7 +75,7 @@ impl Process {
         !self.inbox.is_empty() || !self.instances.is_empty()
     }
 
-    /// It reads a frame, or returns some of what one of its instances wrote.
+    /// The worker reads a frame, or returns some of the frames that one of its instances wrote.
     fn work(&mut self, (spec, outside, random): (&RevisionSpec, &mut Outside, &mut StdRng)) -> Vec<Frame<FromWorker>> {
         if random.random_bool(0.6)
             && let Some(Frame { instance, header, body }) = self.inbox.pop_front()
@@ -162,7 +162,7 @@ impl World {
         World { random, spec, cluster, agents, outside, searches: 0, sites }
     }
 
-    /// One role at least is not deterministic.
+    /// A world in which at least one role is nondeterministic.
     fn mixed(seed: u64, specs: &[RevisionSpec]) -> Self {
         let mut random = StdRng::seed_from_u64(!seed);
         let mut spec = specs[random.random_range(0..specs.len())].clone();
@@ -289,7 +289,7 @@ impl World {
         Err(format!("the session did not finish: {:?}\n{engines:#?}", self.cluster.get(SESSION).map(|it| it.0)))
     }
 
-    /// The roles' last lives have to be one run, and everything outside has to agree with it.
+    /// Checks that the roles' final histories form one consistent run, and that the side effects agree with it.
     fn audit(&self, details: &Details) -> Result<(), String> {
         let Outside { lives, reserved, released, .. } = &self.outside;
         for (role, life) in lives {
@@ -367,7 +367,7 @@ fn a_crash_in_a_pipeline_never_restarts_the_role_before_it() {
 }
 
 #[test]
-fn losing_the_home_agent_restarts_no_role_that_the_line_spares() {
+fn losing_the_home_agent_restarts_no_unaffected_role() {
     let [pipeline, _, train, ..] = specs();
     for (mut spec, others) in [(pipeline, &["filter", "sink"][..]), (train, &["trainer"])] {
         spec.extension.policies = others.iter().map(|name| ((*name).to_owned(), Policy::Checkpoint)).collect();
@@ -389,7 +389,7 @@ fn losing_the_home_agent_restarts_no_role_that_the_line_spares() {
 }
 
 #[test]
-fn an_inherited_instance_that_has_had_a_lost_message_does_not_continue() {
+fn an_inherited_instance_that_received_a_lost_message_does_not_continue() {
     let specs = specs();
     let is_caught = || (2..1_500).step_by(3).any(|seed| World::mixed(seed, &specs).run(Faults::All).is_err());
     assert!(mutants::with(Mutant::SurvivorKeepsOrphan, is_caught));

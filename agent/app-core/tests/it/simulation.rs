@@ -143,7 +143,7 @@ impl World {
         }
     }
 
-    /// A worker reads a frame, or some of what one of its instances wrote reaches the agent.
+    /// A worker reads a frame, or some frames of one of its instances reach the agent.
     fn work(&mut self, at: usize) {
         let Agent { engine, workers: processes, .. } = &mut self.agents[at];
         let busy =
@@ -192,7 +192,7 @@ impl World {
         let name = SESSIONS[self.random.random_range(0..SESSIONS.len())];
         match self.cluster.get(name) {
             Some((summary, _)) if summary.status == Status::Paused => {
-                // Two injected glitches at one place pause a session rightly.
+                // Two injected glitches at the same position legitimately pause a session.
                 let has_diverged = summary.reason.contains("differs") && !summary.reason.contains(GLITCH);
                 if has_diverged || summary.reason.contains("deadlock") {
                     self.outside.complaints.push(summary.reason);

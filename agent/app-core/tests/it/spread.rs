@@ -28,9 +28,9 @@ struct World {
     seats: Vec<Seat>,
     /// The process of `far`.
     remote: ProcessId,
-    /// Of the other agent, with that agent's id for the process.
+    /// The other agent's transcripts, and that agent's id for the process.
     custody: (Custody, WorkerId),
-    /// What the process has been sent.
+    /// The frames that the process has received.
     received: Vec<Frame<ToWorker>>,
 }
 
@@ -95,7 +95,7 @@ impl World {
         self.engine.accept(self.remote, frame, self.cluster.now);
     }
 
-    /// The home agent restarts, and has neither its memory nor the session.
+    /// Restarts the home agent, which loses its in-memory state and the session.
     fn lose_home(&mut self) {
         (self.home, self.engine) = (self.cluster.register("home", 2), Engine::default());
         self.wake();
@@ -108,7 +108,7 @@ impl World {
         self.settle();
     }
 
-    /// Lets the engine and the cluster exchange all they have. Returns the processes that start for roles, with their agents.
+    /// Exchanges messages between engine and cluster until none is left. Returns the processes that start for roles, with their agents.
     fn settle(&mut self) -> Vec<(ProcessId, String)> {
         let (now, mut spawned) = (self.cluster.now, Vec::new());
         while self.session().host().is_some() {
@@ -208,7 +208,7 @@ fn a_session_that_is_paused_without_a_home_waits_for_the_end_of_its_workers() {
 }
 
 #[test]
-fn what_an_inherited_instance_did_just_before_its_failure_counts() {
+fn the_last_frames_of_a_failed_inherited_instance_are_processed() {
     let mut world = World::new();
     world.lose_home();
     world.hand_over();

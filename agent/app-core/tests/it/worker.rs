@@ -29,7 +29,7 @@ pub(crate) const GLITCH: &str = "glitch";
 /// The limit of quotes and charges, if the app declares it.
 pub(crate) const LIMIT: &str = "provider";
 
-/// What has happened outside, by session and round.
+/// The side effects in external systems, by session and round.
 #[derive(Debug, Default)]
 pub(crate) struct Outside {
     pub(crate) charges: BTreeMap<(String, u64), Vec<u64>>,
@@ -40,7 +40,7 @@ pub(crate) struct Outside {
     pub(crate) has_limit: bool,
 }
 
-/// What a checkpoint holds.
+/// The contents of a checkpoint.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct State {
     round: u64,
@@ -69,7 +69,7 @@ pub(crate) struct Instance {
     pending: BTreeMap<u64, Request>,
     requests: u64,
     seen: u64,
-    /// Set while a checkpoint is due, to whether the instance stops there.
+    /// `Some` while a checkpoint is due; `true` if the instance stops after that checkpoint.
     due: Option<bool>,
     cancelled: bool,
     is_limited: bool,
@@ -152,7 +152,7 @@ impl Instance {
         }
     }
 
-    /// Says that it is blocked, if it is.
+    /// Sends `idle` if the instance is blocked.
     pub(crate) fn idle(&mut self) {
         if !self.pending.is_empty() && !self.gone {
             self.emit(FromWorker::Idle { seen: self.seen }, 0);
@@ -256,7 +256,7 @@ impl Instance {
         self.emit(FromWorker::Sleep { request, key: format!("timer/{}", self.state.round), ms: 20 }, 0);
     }
 
-    /// The amount depends on the order in which the quote and the timer come.
+    /// The amount depends on the order in which the quote and the timer arrive.
     fn race(&mut self, value: u64) {
         self.state.amount = (self.state.amount * 31 + value) % 1_000_003;
         if self.pending.is_empty() {

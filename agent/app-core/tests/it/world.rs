@@ -91,7 +91,7 @@ pub(crate) struct Cluster {
     pub(crate) store: BTreeMap<Vec<u8>, Vec<u8>>,
     pub(crate) now: EntryTime,
     pub(crate) entries: u64,
-    /// Sessions about which an agent has to be told.
+    /// The sessions for which a directive has to be sent, each with its agent.
     pub(crate) directives: Vec<(Host, Generation)>,
 }
 
@@ -168,7 +168,7 @@ impl Cluster {
         self.apply(AppCommand::Signal(Box::new(SignalRequest { id: id(name), role, label, payload, question })))
     }
 
-    /// A new instance ends the lease of the one before.
+    /// Registers an agent. A new instance ends the lease of the previous one.
     pub(crate) fn register(&mut self, name: &str, instance: u64) -> Host {
         let host = Host { agent: AgentId(name.to_owned()), instance: AgentInstance(instance) };
         let (agent, address, traits) = (host.agent.clone(), format!("{name}:1"), <_>::default());

@@ -1,4 +1,4 @@
-//! What restarts, `resume` and `cancel` do about a role that keeps failing.
+//! The effect of restarts, `resume` and `cancel` on a role that keeps failing.
 
 use std::cell::Cell;
 

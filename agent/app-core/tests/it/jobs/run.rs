@@ -29,13 +29,13 @@ const FAULTS: usize = 12;
 pub(super) struct Run {
     pub(super) cluster: Cluster,
     pub(super) random: StdRng,
-    /// A protocol with `crash` branches takes a killed worker for the end of its role.
+    /// Whether to kill workers. In a protocol with `crash` branches, a killed worker ends its role.
     pub(super) kills_workers: bool,
     program: Program,
     agent: Agent<Instances>,
 }
 
-/// What an observer of the agent sees.
+/// An event that an observer of the agent sees.
 pub(super) enum Seen {
     Written(Frame<ToWorker>),
     Read(InstanceId, FromWorker),
@@ -44,9 +44,9 @@ pub(super) enum Seen {
 
 #[derive(Default)]
 struct Instances {
-    /// Each with its process and the frames that it has not read.
+    /// The running instances, each with its process and its unread frames.
     running: BTreeMap<InstanceId, (ProcessId, VecDeque<Frame<ToWorker>>, Instance)>,
-    /// During the current step.
+    /// The events of the current simulation step.
     seen: Vec<Seen>,
 }
 
@@ -180,7 +180,7 @@ impl Run {
         drop(self.cluster.apply(AppCommand::Wake { session, host: Some(self.agent.host.clone()) }));
     }
 
-    /// A role raises an exception, and what it has not written yet is lost.
+    /// Makes a random busy role raise an exception. The frames that it has not yet written are lost.
     pub(super) fn raise(&mut self) {
         let busy = self.agent.workers.running.values_mut().map(|(.., model)| model).filter(|model| model.is_busy());
         if let Some(model) = busy.choose(&mut self.random) {

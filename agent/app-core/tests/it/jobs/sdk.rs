@@ -317,7 +317,7 @@ impl Instance {
         });
     }
 
-    /// Up to so many of the frames that it has written. One that has none and is blocked says so.
+    /// Takes up to `most` of the instance's frames. A blocked instance without any returns `idle`.
     pub(super) fn frames(&mut self, most: usize) -> Vec<(FromWorker, Bytes)> {
         let out = &mut self.io.borrow_mut().out;
         if out.is_empty() && self.body.is_some() {

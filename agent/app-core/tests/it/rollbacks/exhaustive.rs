@@ -7,7 +7,8 @@ use rekindle_statemachine::apps::rollback::{Points, Trace};
 /// A run with more cuts than this is not searched.
 const MAX_CUTS: usize = 4_000;
 
-/// Gives the roles of a run random checkpoints and failures. Returns whether it could search the run, unless the lines differ.
+/// Gives the roles of a run random checkpoints and failures. Returns whether the run was small enough to search, or an error if the lines
+/// differ.
 pub(super) fn compare(trace: &Trace<'_>, random: &mut StdRng) -> Result<bool, String> {
     let (mut points, mut allowed) = (Vec::new(), Vec::new());
     for (role, timeline) in trace.network.role_ids().zip(&trace.timelines) {

@@ -13,11 +13,11 @@ use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::rollback::Policy;
 use serde::{Deserialize, Serialize};
 
-/// A role chooses `stop` once it has sent so many messages to the receiver.
+/// A role chooses `stop` once it has sent this many messages to the receiver.
 const ROUNDS: usize = 5;
 const JSON: &str = "application/json";
 
-/// What a role has done on the way to where it is. Its checkpoint is all of this.
+/// A role's history up to its current position. Its checkpoint contains all of it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(super) struct Life {
     cursor: Cursor,
@@ -37,7 +37,7 @@ pub(super) struct Outside {
     pub(super) released: BTreeSet<String>,
     mailed: BTreeSet<String>,
     computed: BTreeMap<String, u64>,
-    /// Of the last instance of each role that has returned.
+    /// The history of the last instance of each role that has returned.
     pub(super) lives: BTreeMap<RoleId, Life>,
     pub(super) starts: BTreeMap<RoleId, u32>,
     pub(super) complaints: Vec<String>,
@@ -45,11 +45,11 @@ pub(super) struct Outside {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// With a compensation.
+    /// A step with a compensation.
     Reserve,
-    /// At most once.
+    /// A step that runs at most once.
     Mail,
-    /// Idempotent, and its argument depends on the noise.
+    /// An idempotent step whose argument depends on the noise.
     Compute,
     Release,
 }

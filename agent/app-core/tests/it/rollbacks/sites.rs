@@ -40,7 +40,7 @@ struct Link {
     home: Host,
     process: ProcessId,
     inputs: VecDeque<Input>,
-    /// `None` is the exit.
+    /// The worker's frames; `None` stands for its exit.
     outputs: VecDeque<Option<Frame<FromWorker>>>,
 }
 
@@ -108,7 +108,8 @@ impl World {
         }
     }
 
-    /// The agent loses its memory and the workers on its host. With `flushes`, what it has written to other agents still arrives.
+    /// Restarts an agent, which loses its in-memory state and the workers on its host. With `flushes`, the data that it has already sent to
+    /// other agents still arrives.
     pub(super) fn restart(&mut self, at: usize, flushes: bool) {
         for effect in self.agents[at].delegated.as_mut().map(std::mem::take).filter(|_| flushes).unwrap_or_default() {
             self.perform(at, effect);

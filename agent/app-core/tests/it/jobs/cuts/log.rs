@@ -1,4 +1,4 @@
-//! Every event that was ever committed, and what follows from them by the definitions in `docs/internals/journal.md`.
+//! Every event that was ever committed, and the cuts and messages that the definitions in `docs/internals/journal.md` derive from them.
 //!
 //! Nothing is garbage-collected here, and no count of the agent is trusted: messages are numbered by walking the protocol.
 
@@ -9,7 +9,7 @@ use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::network::{CRASH, Cursor, Network};
 use rekindle_statemachine::apps::journal::{Event, Progress};
 
-/// The search gives up after so many cuts.
+/// The search gives up after this many cuts.
 const CUTS: usize = 5_000;
 
 /// Sender, receiver, and the number in their channel.

@@ -132,7 +132,7 @@ impl<'a> Observer<'a> {
         require("the stored messages", &found, &expected)
     }
 
-    /// The agent's memory is lost. No committed event may be.
+    /// Handles a new assignment: the agent's in-memory state is lost, but no committed event may be lost.
     fn reassign(&mut self, journals: &[Journal]) -> Result<(), String> {
         (self.started, self.restored, self.instances) = Default::default();
         self.reached = self.log.ends();

@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 use crate::jobs::number;
 use crate::jobs::sdk::{Body, Ctx};
 
-/// Until it has had so many events, a role prefers to stay in its loops.
+/// A role prefers to stay in its loops until it has had this many events.
 const EVENTS: u64 = 24;
-/// A role that has sent after so many `crash` messages is in a loop that only the crashed role could have ended.
+/// A role that has sent after this many `crash` messages is in a loop that only the crashed role could have ended.
 const CRASH_ROUNDS: u64 = 60;
 /// Two such payloads in transit make a checkpoint wait for its receiver's.
 const LARGE_BYTES: usize = 9 << 10;
