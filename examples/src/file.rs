@@ -1,4 +1,4 @@
-//! Files that a crash leaves whole.
+//! Atomic file writes.
 
 use std::fs::Permissions;
 use std::io::{self, Write as _};
@@ -7,7 +7,7 @@ use std::path::Path;
 
 /// Replaces a file so that at any moment it has its old or its new content, or is not there yet.
 ///
-/// Holds when the process is killed at any moment. It is not synced: the power may not fail.
+/// This holds if the process is killed at any moment, but not after a power failure, because the file is not synced.
 pub fn write_atomically(file: &Path, content: &[u8]) -> io::Result<()> {
     let folder = file.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let mut temporary = tempfile::Builder::new().permissions(Permissions::from_mode(0o644)).tempfile_in(folder)?;

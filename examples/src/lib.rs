@@ -1,4 +1,4 @@
-//! What the examples' workers have in common besides `rekindle-worker`: settings and files.
+//! Helpers for settings and files, which the examples' workers share.
 
 pub mod family;
 pub mod file;

@@ -1,4 +1,4 @@
-//! Role C: takes expressions apart and lets the servers compute.
+//! Role C: parses expressions and sends their operations to the servers.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,14 +11,14 @@ use rekindle_worker::typed::Failure;
 use crate::calculator_c::{Role, SendAddOrOther, SendConstants, State, ValueOrUndefined};
 use crate::expression::Expression;
 
-/// A value that differs by less than this part of it is right.
+/// The relative error up to which a value counts as correct.
 const TOLERANCE: f64 = 1e-9;
 
 /// A line of the file.
 struct Line {
     text: String,
     expression: Expression,
-    /// None: it has no value.
+    /// `None` if the expression is expected to be undefined.
     expected: Option<f64>,
 }
 
@@ -55,7 +55,8 @@ impl Role for Client {
     }
 }
 
-/// The value, or none if there is none: both sides first, then the operation, by the server. And where the role is then.
+/// Evaluates both operands, and then has the server compute the operation. Returns the value, or `None` if it is undefined, and the role's
+/// next state.
 fn evaluate(
     at: SendAddOrOther,
     constants: &BTreeMap<&str, f64>,

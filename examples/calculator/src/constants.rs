@@ -1,6 +1,6 @@
 //! Role K: computes constants.
 //!
-//! Stateless: what it has to do follows from its place in the protocol, so there is a handler for each state.
+//! The role is stateless: its protocol state determines its next action, so there is a handler for each state.
 
 use rekindle_worker::typed::Failure;
 
@@ -51,7 +51,7 @@ fn e() -> f64 {
     }))
 }
 
-/// The golden section, by Newton's method for x² = x + 1.
+/// The golden ratio, by Newton's method for x² = x + 1.
 fn phi() -> f64 {
     let mut x = 2.0_f64;
     loop {
@@ -63,7 +63,7 @@ fn phi() -> f64 {
     }
 }
 
-/// The sum of terms that shrink. The smallest come first: so the rounding errors stay small.
+/// The sum of decreasing terms. Adding the smallest first keeps the rounding error small.
 fn series(terms: impl Iterator<Item = f64>) -> f64 {
     let terms: Vec<f64> = terms.take_while(|term: &f64| term.abs() > f64::EPSILON / 16.0).collect();
     terms.into_iter().rev().sum()

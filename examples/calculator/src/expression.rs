@@ -103,7 +103,7 @@ impl Parser<'_> {
 mod tests {
     use super::*;
 
-    /// With all parentheses.
+    /// Formats an expression, fully parenthesized.
     fn shown(expression: &Expression) -> String {
         match expression {
             Expression::Number(number) => number.to_string(),
@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn products_bind_before_sums_and_all_from_the_left() {
+    fn products_bind_tighter_than_sums_and_operators_are_left_associative() {
         for (text, expected) in [
             ("1", "1"),
             (" 1.5 ", "1.5"),
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn refuses_what_is_no_expression() {
+    fn rejects_malformed_expressions() {
         let deep = "(".repeat(100_000);
         for text in ["", "1 +", "* 2", "(1", "1)", "1 2", "1..2", "2 ^ 3", "pi pi", "ä", deep.as_str()] {
             assert!(Expression::parse(text).is_err(), "{text}");

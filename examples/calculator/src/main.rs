@@ -1,6 +1,6 @@
 //! The calculator's worker: plays whichever role of `calculator.scr` it is started as.
 //!
-//! The modules `calculator_…` are generated from the protocol: the compiler refuses a worker that does not keep to it.
+//! The modules `calculator_…` are generated from the protocol, so a worker that violates the protocol does not compile.
 
 mod arithmetic;
 #[rustfmt::skip]

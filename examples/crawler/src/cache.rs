@@ -1,9 +1,9 @@
-//! What a fetcher has fetched.
+//! A fetcher's on-disk cache of responses.
 //!
-//! A fetcher that is started again after a crash gets the same jobs as before and must send the same pages: the parsers
-//! have worked on them, and the supervisor refuses a repeated message that differs. Fetching twice gives no such promise,
-//! since pages change and servers fail. So each answer is written down *before* it is sent, failures included, and in
-//! a repeat it is read from here. The key is session, role and address: nothing is shared with other crawls.
+//! A fetcher that restarts after a crash gets the same jobs as before and must send the same pages: the parsers have processed them, and
+//! the agent rejects a replayed message that differs. Fetching again cannot guarantee that, since pages change and servers fail. So each
+//! response, including a failure, is stored *before* it is sent, and a replay reads it from here. The key is session, role and address:
+//! nothing is shared with other crawls.
 
 use std::path::{Path, PathBuf};
 
@@ -16,14 +16,14 @@ use serde::de::DeserializeOwned;
 /// Longest part of a file name: file systems allow 255 bytes.
 const NAME_LIMIT: usize = 200;
 
-/// The answers that one fetcher has had in one session.
+/// The responses that one fetcher has received in one session.
 #[derive(Debug)]
 pub(crate) struct Cache {
     folder: PathBuf,
 }
 
 impl Cache {
-    /// The cache of a role, below the folder `CRAWL_CACHE` or the system's temporary folder.
+    /// The cache of a role, below the directory `CRAWL_CACHE` or the system's temporary directory.
     pub(crate) fn new(session: &str, role: &str) -> Self {
         let root =
             setting::text("CRAWL_CACHE").map_or_else(|| std::env::temp_dir().join("rekindle-crawler"), PathBuf::from);
@@ -34,7 +34,7 @@ impl Cache {
         Self { folder: root.join(escaped(session)).join(escaped(role)) }
     }
 
-    /// The answer remembered under `key`. If there is none, the one that `ask` gives, remembered from now on.
+    /// Returns the response cached under `key`. If there is none, calls `ask` and caches its result.
     pub(crate) fn remember<T, F>(&self, key: &str, ask: F) -> anyhow::Result<T>
     where
         T: Serialize + DeserializeOwned,
@@ -51,15 +51,15 @@ impl Cache {
         Ok(answer)
     }
 
-    /// Forgets everything, and leaves no empty folder behind.
+    /// Deletes the cache, and leaves no empty directory behind.
     pub(crate) fn clear(self) -> anyhow::Result<()> {
         match std::fs::remove_dir_all(&self.folder) {
             Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
                 Err(error).with_context(|| format!("clearing the cache {}", self.folder.display()))
             }
             _ => {
-                // The session's folder goes with its last role, the root with its last session. Only empty folders can
-                // be removed so.
+                // The session's directory is removed with its last role, and the root with its last session. `remove_dir` fails unless the
+                // directory is empty.
                 for folder in self.folder.ancestors().skip(1).take(2) {
                     let _ = std::fs::remove_dir(folder);
                 }
@@ -68,7 +68,7 @@ impl Cache {
         }
     }
 
-    /// A file of its own for each key: the escaped key, in folders where it is long.
+    /// The file for a key: the escaped key, split into directories if it is long.
     fn file(&self, key: &str) -> PathBuf {
         let name = escaped(key);
         let mut path = self.folder.clone();
@@ -77,13 +77,13 @@ impl Cache {
             path.push(head);
             rest = tail;
         }
-        // No folder has this ending, since an escaped name has no dot.
+        // No directory has this suffix, since an escaped name has no dot.
         path.push(format!("{rest}.json"));
         path
     }
 }
 
-/// Creates a folder. Another session that ends now may remove the root just when it was found: then once more.
+/// Creates a directory. It retries, because a session that is ending may remove the root concurrently.
 fn create(folder: &Path) -> std::io::Result<()> {
     let mut attempts = 0..10;
     loop {
@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_and_roles_are_apart() {
+    fn sessions_and_roles_have_separate_caches() {
         let root = tempfile::tempdir().expect("a folder");
         for (number, (session, role)) in [("s-1", "F1"), ("s-1", "F2"), ("s-2", "F1")].into_iter().enumerate() {
             let cache = Cache::within(root.path(), session, role);
@@ -129,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_to_ask_is_not_remembered() {
+    fn an_error_is_not_cached() {
         let root = tempfile::tempdir().expect("a folder");
         let cache = Cache::within(root.path(), "s-1", "F1");
         assert!(cache.remember::<u32, _>("/", || bail!("no answer")).is_err());
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn clearing_leaves_nothing_once_every_role_of_every_session_has() {
+    fn nothing_is_left_once_every_role_has_cleared_its_cache() {
         let root = tempfile::tempdir().expect("a folder");
         let caches = [("s-1", "F1"), ("s-1", "F2"), ("s-2", "F1")];
         let caches = caches.map(|(session, role)| Cache::within(root.path(), session, role));

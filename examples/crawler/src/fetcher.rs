@@ -24,7 +24,7 @@ const PAGE_LIMIT: usize = 480 << 10;
 /// Longest `robots.txt` in bytes.
 const ROBOTS_LIMIT: u64 = 64 << 10;
 
-/// Pause before each request to a site of others, if nothing else is said.
+/// The default delay before each request to an external site.
 const DELAY_MS: u64 = 100;
 /// Total time allowed for one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -41,8 +41,8 @@ pub(crate) fn run(worker: &mut Worker, parser: &str) -> anyhow::Result<()> {
             }
             "stop" => {
                 worker.send(parser, "stop", &())?;
-                // The index is written, so these pages are not needed again, unless a crash in just this moment rolls
-                // the session back: then they are fetched again.
+                // The index is written, so these pages are no longer needed. If a crash at this moment rolls the session back, they are
+                // fetched again.
                 worker.receive_from("M")?.expect::<()>("done")?;
                 return fetcher.cache.clear();
             }
@@ -55,9 +55,9 @@ struct Fetcher {
     site: Site,
     cache: Cache,
     agent: Agent,
-    /// How long to leave the site alone before each request.
+    /// The delay before each request.
     delay: Duration,
-    /// Where the site really is. A fetcher that finds all it needs in its cache serves no site.
+    /// The site's actual address. It is set lazily, so a fetcher that finds everything in its cache starts no server.
     server: OnceCell<Url>,
 }
 
@@ -68,10 +68,10 @@ impl Fetcher {
             .user_agent(format!("{USER_AGENT}/{} (an example of Rekindle)", env!("CARGO_PKG_VERSION")))
             .timeout_global(Some(REQUEST_TIMEOUT))
             .http_status_as_error(false)
-            // A redirection is an answer like others: the parser takes it as a link.
+            // A redirect is returned like any other response, and the parser treats it as a link.
             .max_redirects(0);
         if site.is_own() {
-            // No proxy of the environment could reach this process.
+            // A proxy configured in the environment could not reach the server in this process.
             config = config.proxy(None);
         }
         let delay = if site.is_own() { 0 } else { DELAY_MS };
@@ -79,7 +79,7 @@ impl Fetcher {
         Ok(Self { site, cache, agent: config.build().into(), delay, server: OnceCell::new() })
     }
 
-    /// The page, as it is now or as it was when this session first asked.
+    /// Fetches a page, or returns the cached one if this session has fetched it before.
     fn page(&self, path: &str) -> anyhow::Result<Fetched> {
         let address = self.site.join(path)?;
         self.cache.remember(path, || {
@@ -117,7 +117,7 @@ impl Fetcher {
         })
     }
 
-    /// Fills in what the site answers. That it does not answer is a result too, not an error of the fetcher.
+    /// Fills in the site's response. A failed request is recorded in the page, and is not an error of the fetcher.
     fn fetch(&self, page: &mut Fetched) -> anyhow::Result<()> {
         let address = self.server()?.join(&page.path)?;
         match self.agent.get(address.as_str()).header(header::ACCEPT, "text/html").call() {
@@ -163,12 +163,12 @@ fn html(content_type: &str, body: &mut Body) -> Result<String, String> {
     plain(&bytes)
 }
 
-/// The bytes as text that grows to no more than twice its length in JSON.
+/// Converts the bytes to text whose length at most doubles in JSON.
 fn plain(bytes: &[u8]) -> Result<String, String> {
     // Control characters mean nothing in HTML, and take six bytes each in JSON.
     let text: String =
         String::from_utf8_lossy(bytes).chars().filter(|c| !c.is_control() || c.is_ascii_whitespace()).collect();
-    // In text that is not UTF-8 a byte may become three.
+    // Invalid UTF-8 can triple in size: each bad byte becomes a three-byte replacement character.
     if text.len() > PAGE_LIMIT { Err("too large".to_owned()) } else { Ok(text) }
 }
 

@@ -1,4 +1,4 @@
-//! What is still to be visited.
+//! The crawl frontier: the pages that are still to be visited.
 //!
 //! Invariants
 //! * breadth first: a page is handed out only when all pages that are fewer links away from the front page have been;
@@ -15,15 +15,15 @@ use crate::message::Links;
 /// Longer paths are not followed, because they tend to be crawler traps.
 const MAX_PATH_BYTES: usize = 500;
 
-/// Pages known and pages to visit. The whole state of the master.
+/// The visited pages and those to visit. This is the master's whole state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Frontier {
     limit: usize,
-    /// To be handed out: all at the same distance from the front page.
+    /// The pages to hand out next, all at the same distance from the front page.
     level: BTreeSet<String>,
-    /// One link further away.
+    /// The pages that are one link further away.
     further: BTreeSet<String>,
-    /// Handed out.
+    /// The pages that have been handed out.
     visited: BTreeSet<String>,
 }
 
@@ -93,7 +93,7 @@ mod tests {
         assert_eq!(frontier.round(2), pair("/", ""));
         frontier.admit(links(&["/c", "/a", "/b"]));
         assert_eq!(frontier.round(2), pair("/a", "/b"));
-        // Found earlier than `/c` is visited, and first in text order, yet one link further away.
+        // `/a/1` is found before `/c` is visited and sorts first, but it is one link further away.
         frontier.admit(links(&["/a/1"]));
         assert_eq!(frontier.round(2), pair("/c", ""));
         assert_eq!(frontier.round(2), pair("/a/1", ""));
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn goes_on_as_before_from_its_saved_state() {
+    fn resumes_from_its_checkpoint() {
         let mut frontier = Frontier::new("/".into(), 100);
         frontier.round(2);
         frontier.admit(links(&["/a", "/b", "/c"]));

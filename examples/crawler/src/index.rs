@@ -19,7 +19,7 @@ pub(crate) struct Index {
     words: BTreeMap<String, BTreeMap<String, u32>>,
 }
 
-/// What the index says of a page besides its words.
+/// A page's index entry, apart from its words.
 #[derive(Debug, Serialize, Deserialize)]
 struct Entry {
     status: Option<u16>,
@@ -44,7 +44,7 @@ impl Index {
         self.pages.len()
     }
 
-    /// Number of addresses without a good answer.
+    /// Number of addresses that returned an error status or no response.
     pub(crate) fn broken(&self) -> usize {
         self.pages.values().filter(|page| page.status.is_none_or(|status| status >= 400)).count()
     }
@@ -59,7 +59,7 @@ impl Index {
         self.pages.values().map(|page| page.links.len()).sum()
     }
 
-    /// Writes the index so that the file is, at any moment, whole or not there.
+    /// Writes the index atomically.
     pub(crate) fn write(&self, file: &Path) -> anyhow::Result<()> {
         let mut text = serde_json::to_vec_pretty(self)?;
         text.push(b'\n');

@@ -1,8 +1,8 @@
 //! The crawler's worker: plays whichever role of `crawler.scr` it is started as.
 //!
-//! The index must be the same to the byte whatever crashes and however messages interleave. So what a role sends
-//! depends on nothing but what it received: no clock, no order of arrival, no unordered map. The one thing that could
-//! differ the second time is the network, see [`cache`].
+//! The index must be byte-identical despite crashes and however messages interleave. So a role's messages depend only on the messages that
+//! it has received: not on a clock, the order of arrival or an unordered map. Only the network could respond differently during a replay;
+//! see [`cache`].
 
 mod cache;
 mod fetcher;

@@ -52,7 +52,7 @@ fn round(worker: &mut Worker, frontier: &mut Frontier) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Saves the frontier, now and then. One that is too large is not saved: then a crash costs more, but nothing is lost.
+/// Checkpoints the frontier when a checkpoint is due. An oversized one is skipped: recovery then takes longer, but nothing is lost.
 fn save(worker: &mut Worker, frontier: &Frontier) -> anyhow::Result<()> {
     match worker.at_border(frontier) {
         Ok(_) | Err(Error::CheckpointTooLarge { .. }) => Ok(()),

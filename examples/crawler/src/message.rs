@@ -6,16 +6,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-/// `fetch`: what to fetch, relative to the site: path and query.
+/// `fetch`: the path and query to fetch, relative to the site.
 pub(crate) type Job = Option<String>;
 
-/// `page`: what came back.
+/// `page`: the result of the fetch.
 pub(crate) type Page = Option<Fetched>;
 
 /// `links`: the pages of the same site that a page links to, relative to the site.
 pub(crate) type Links = BTreeSet<String>;
 
-/// `text`: what the index needs to know of a page.
+/// `text`: the data of a page that the index needs.
 pub(crate) type Document = Option<Parsed>;
 
 /// A page as it was fetched, or the reason why it was not.
@@ -25,11 +25,11 @@ pub(crate) struct Fetched {
     pub(crate) path: String,
     /// The same as a full address, to resolve links against.
     pub(crate) address: String,
-    /// HTTP status; none if there was no answer.
+    /// HTTP status; `None` if there was no response.
     pub(crate) status: Option<u16>,
-    /// Why there is no HTML, where that needs saying.
+    /// Why there is no HTML, if the status does not explain it.
     pub(crate) problem: Option<String>,
-    /// Where the page has moved to.
+    /// The target of a redirect.
     pub(crate) location: Option<String>,
     /// Empty if there is none.
     pub(crate) html: String,
@@ -40,36 +40,36 @@ pub(crate) struct Fetched {
 pub(crate) struct Parsed {
     /// Relative to the site.
     pub(crate) path: String,
-    /// HTTP status; none if there was no answer.
+    /// HTTP status; `None` if there was no response.
     pub(crate) status: Option<u16>,
-    /// Why there is no text, where that needs saying.
+    /// Why there is no text, if the status does not explain it.
     pub(crate) problem: Option<String>,
     /// The page's title.
     pub(crate) title: String,
     /// As in `links`.
     pub(crate) links: Links,
-    /// How often each word stands in the visible text.
+    /// How often each word occurs in the visible text.
     pub(crate) words: BTreeMap<String, u32>,
 }
 
-/// `indexed`: how far the index is.
+/// `indexed`: the indexer's progress.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Progress {
     /// Addresses in the index, broken ones included.
     pub(crate) pages: usize,
 }
 
-/// `summary`: what was written.
+/// `summary`: the statistics of the written index.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Summary {
     /// Addresses in the index, broken ones included.
     pub(crate) pages: usize,
-    /// Those without a good answer.
+    /// Addresses that returned an error status or no response.
     pub(crate) broken: usize,
     /// Different words.
     pub(crate) words: usize,
     /// Links between pages.
     pub(crate) links: usize,
-    /// The file.
+    /// The path of the index file.
     pub(crate) index: String,
 }

@@ -1,4 +1,4 @@
-//! Roles P1 and P2: take pages apart into links, for the master, and text, for the indexer.
+//! Roles P1 and P2: parse pages into links, for the master, and text, for the indexer.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -43,7 +43,7 @@ pub(crate) fn run(worker: &mut Worker, fetcher: &str) -> anyhow::Result<()> {
     }
 }
 
-/// Takes a page apart.
+/// Extracts a page's title, links and words.
 fn parse(page: Fetched) -> anyhow::Result<Parsed> {
     let address = Url::parse(&page.address).with_context(|| format!("no address: `{}`", page.address))?;
     let html = Html::parse_document(&page.html);
@@ -83,7 +83,7 @@ fn link(address: &Url, base: &Url, target: &str) -> Option<String> {
     (path.len() <= MAX_LINK_BYTES && path != site::relative(address)).then_some(path)
 }
 
-/// How often each word stands in the visible text.
+/// How often each word occurs in the visible text.
 fn words(html: &Html) -> BTreeMap<String, u32> {
     let mut words = BTreeMap::new();
     for text in visible(html) {
@@ -99,7 +99,7 @@ fn words(html: &Html) -> BTreeMap<String, u32> {
 
 /// The texts of the page, without those of invisible elements.
 fn visible(html: &Html) -> impl Iterator<Item = &str> {
-    // Elements come before what is in them, so one pass is enough.
+    // Elements come before their descendants, so one pass is enough.
     let mut hidden = HashSet::new();
     html.tree.root().descendants().filter_map(move |node| {
         let invisible = node.value().as_element().is_some_and(|element| INVISIBLE_ELEMENTS.contains(&element.name()));
@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn a_redirection_is_a_link_and_a_broken_page_none() {
+    fn a_redirect_is_a_link_and_a_broken_page_has_no_links() {
         let mut page = fetched("<title>Moved</title><a href=\"/x\">x</a>");
         (page.status, page.location) = (Some(301), Some("/docs/page.html/".to_owned()));
         let parsed = parse(page.clone()).expect("parsed");

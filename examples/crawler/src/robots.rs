@@ -1,16 +1,16 @@
-//! `robots.txt` (RFC 9309), read simply and on the side of caution.
+//! A simple, conservative parser for `robots.txt` (RFC 9309).
 
 use serde::{Deserialize, Serialize};
 
 /// The rules for this crawler.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Robots {
-    /// Beginnings of paths, and whether they may be fetched.
+    /// Path prefixes, each with whether it may be fetched.
     rules: Vec<(String, bool)>,
 }
 
 impl Robots {
-    /// Nothing may be fetched: what a site is taken to mean whose `robots.txt` cannot be had.
+    /// Rules that forbid everything, for a site whose `robots.txt` cannot be fetched.
     pub(crate) fn nothing() -> Self {
         Self { rules: vec![("/".to_owned(), false)] }
     }
@@ -50,7 +50,7 @@ impl Robots {
         if has_named { named } else { general }
     }
 
-    /// Whether the path may be fetched: the longest rule decides, of two as long the one that allows.
+    /// Whether the path may be fetched. The longest matching rule wins; in a tie, the one that allows.
     pub(crate) fn allow(&self, path: &str) -> bool {
         self.rules
             .iter()
@@ -60,7 +60,7 @@ impl Robots {
     }
 }
 
-/// A rule without patterns: a forbidden pattern forbids all that begins like it, an allowed one is left out.
+/// Converts a rule to a plain prefix. A `Disallow` pattern is cut at its first wildcard, and an `Allow` pattern is ignored.
 fn rule(value: &str, allowed: bool) -> Option<(String, bool)> {
     let plain = value.find(['*', '$']).map_or(value, |end| &value[..end]);
     let left_out = value.is_empty() || (allowed && plain.len() < value.len());
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn an_own_group_replaces_the_general_one() {
+    fn a_group_for_this_crawler_replaces_the_general_one() {
         let text = "User-agent: *\nDisallow: /\n\nUser-agent: other\nUser-agent: Crawler\nDisallow: /a\nUser-agent: last\nDisallow: /b\n";
         check(text, &["/", "/b"], &["/a"]);
         check("User-agent: crawler\nDisallow:\nUser-agent: *\nDisallow: /\n", &["/a"], &[]);

@@ -1,4 +1,4 @@
-//! The site to crawl: the one named by `SITE`, or the one in the folder `site/`, served from this process.
+//! The site to crawl: the one named by `SITE`, or the one in the directory `site/`, served from this process.
 
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};

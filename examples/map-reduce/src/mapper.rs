@@ -1,7 +1,7 @@
 //! The mappers: count the words of pieces of text.
 //!
-//! Stateless: a mapper that is started again knows from its position which round it is in, and from the events that
-//! may come next what it has to do in it. So nothing may depend on an earlier message: `map` and `finish` carry nothing.
+//! Mappers are stateless: a restarted mapper derives its round from its position, and its task from the events that may come next. So
+//! nothing may depend on an earlier message, and `map` and `finish` have no payload.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ pub(crate) type Counts = BTreeMap<String, u64>;
 
 pub(crate) fn run(worker: &mut Worker, place: usize) -> anyhow::Result<()> {
     let pieces = texts::pieces()?;
-    // In a round, `map` comes and counts go to each reducer.
+    // A round consists of receiving `map` and sending counts to each reducer.
     let mut round = usize::try_from(worker.base())? / (1 + REDUCERS.len());
     let mut task = Task::named_by(worker.next())?;
     loop {
@@ -49,7 +49,7 @@ pub(crate) fn run(worker: &mut Worker, place: usize) -> anyhow::Result<()> {
     }
 }
 
-/// What a mapper has to do in a state.
+/// A mapper's task in a protocol state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Task {
     /// Wait for the master.

@@ -33,7 +33,7 @@ pub(crate) fn run(worker: &mut Worker) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The number of words, without anybody's help.
+/// Counts the words locally, to check the result.
 fn count(pieces: &[Piece]) -> anyhow::Result<u64> {
     let mut words = 0;
     for piece in pieces {

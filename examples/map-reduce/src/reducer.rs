@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 use crate::MAPPERS;
 use crate::mapper::Counts;
 
-/// What a reducer has counted.
+/// A reducer's totals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Total {
-    /// Different words.
+    /// The number of distinct words.
     pub(crate) different: u64,
-    /// Words, each as often as it occurs.
+    /// The number of word occurrences.
     pub(crate) words: u64,
-    /// The file with all of them.
+    /// The file that lists the counts.
     pub(crate) file: String,
 }
 
@@ -56,7 +56,7 @@ fn add(sums: &mut Counts, message: Message) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Saves the sums. Too large ones are not saved: then a crash costs more, but nothing is lost.
+/// Checkpoints the sums. An oversized checkpoint is skipped: recovery then takes longer, but nothing is lost.
 fn save(worker: &mut Worker, sums: &Counts) -> anyhow::Result<()> {
     match worker.save_checkpoint(sums) {
         Err(Error::CheckpointTooLarge { .. }) => Ok(()),
@@ -64,7 +64,7 @@ fn save(worker: &mut Worker, sums: &Counts) -> anyhow::Result<()> {
     }
 }
 
-/// Writes the counts, a word a line.
+/// Writes the counts, one word per line.
 fn write(role: &str, sums: &Counts) -> anyhow::Result<String> {
     let folder = setting::text("WORDS_RESULTS").unwrap_or_default();
     let path = Path::new(&folder).join(format!("word-count-{role}.txt"));

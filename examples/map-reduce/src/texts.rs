@@ -57,7 +57,7 @@ impl Piece {
         let mut position = self.from;
         let mut skipped = Vec::new();
         if self.from > 0 {
-            // If the byte before is a line break, this reads nothing but it.
+            // If the previous byte is a line break, this skips only that byte.
             reader.seek(SeekFrom::Start(self.from - 1))?;
             position = self.from - 1 + reader.read_until(b'\n', &mut skipped)? as u64;
         }
@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn cutting_loses_and_doubles_no_word() {
+    fn splitting_neither_loses_nor_duplicates_a_word() {
         let folder = tempfile::tempdir().expect("a folder");
         let text = "One two,\nthree\n\nvier fünf sechs\r\nseven-eight\na b\n\n9";
         std::fs::write(folder.path().join("b.txt"), text).expect("written");

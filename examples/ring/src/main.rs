@@ -11,7 +11,7 @@ use rekindle_worker::Worker;
 
 use crate::tally::Tally;
 
-/// The roles, as the token goes.
+/// The roles, in the order in which the token passes them.
 const RING: [&str; 5] = ["R1", "R2", "R3", "R4", "R5"];
 
 fn main() -> anyhow::Result<()> {
@@ -23,7 +23,7 @@ fn main() -> anyhow::Result<()> {
     if place == 0 { lead(&mut worker, before, after) } else { follow(&mut worker, before, after) }
 }
 
-/// R1: makes the token, and takes it from the ring when all is done.
+/// R1: creates the token, and removes it from the ring when the work is done.
 fn lead(worker: &mut Worker, before: &str, after: &str) -> anyhow::Result<()> {
     let mut segments: u64 = worker.checkpoint()?.unwrap_or(0);
     if segments == 0 {
@@ -61,7 +61,7 @@ fn follow(worker: &mut Worker, before: &str, after: &str) -> anyhow::Result<()> 
     }
 }
 
-/// Works on the token and passes it on. Afterwards the worker knows nothing but how often it did so: its checkpoint.
+/// Processes one segment and passes the token on. The worker's only remaining state, and so its checkpoint, is its count of segments.
 fn work(worker: &mut Worker, after: &str, mut tally: Tally, segments: &mut u64) -> anyhow::Result<()> {
     tally.add_segment();
     worker.send(after, "token", &tally)?;

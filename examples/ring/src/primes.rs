@@ -1,4 +1,4 @@
-//! Primes, in two ways that know nothing of each other: listed by a sieve, counted without one.
+//! Two independent algorithms for primes: a sieve that lists them, and a method that only counts them.
 
 /// The primes `p` with `from <= p < to`: a segment of the sieve of Eratosthenes.
 pub(crate) fn between(from: usize, to: usize) -> Vec<usize> {
@@ -13,7 +13,7 @@ pub(crate) fn between(from: usize, to: usize) -> Vec<usize> {
     (from..to).zip(composite).filter(|(_, composite)| !composite).map(|(number, _)| number).collect()
 }
 
-/// How many primes are below `numbers`, after Legendre: strike out the multiples of each prime, but keep only counts.
+/// The number of primes below `numbers`, by Legendre's method: strike out the multiples of each prime, but keep only counts.
 ///
 /// With `n` the last of the numbers, `small[k]` and `large[k]` count what is left of 2 to `k`, and of 2 to `n / k`.
 pub(crate) fn count(numbers: usize) -> usize {

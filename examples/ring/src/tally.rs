@@ -1,41 +1,41 @@
-//! The token: what the ring has found so far.
+//! The token, which carries the ring's results so far.
 
 use serde::{Deserialize, Serialize};
 
 use crate::primes;
 
-/// What is known of the primes among the numbers below `next`.
+/// Statistics of the primes below `next`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tally {
-    /// The ring looks at the numbers below this.
+    /// The ring examines the numbers below this.
     pub(crate) numbers: usize,
-    /// How many of them make a segment.
+    /// The length of a segment.
     segment: usize,
-    /// The first number not looked at.
+    /// The first number that has not been examined.
     next: usize,
     /// Primes found.
     pub(crate) primes: usize,
     /// The largest of them; 0 if there is none.
     largest: usize,
-    /// The widest distance between two neighbours.
+    /// The widest gap between consecutive primes.
     widest_gap: usize,
     /// The prime after which that gap comes.
     gap_after: usize,
 }
 
 impl Tally {
-    /// Nothing is known yet of the `numbers`, which will be looked at in so many segments.
+    /// An empty tally for the numbers below `numbers`, which are examined in `segments` segments.
     pub(crate) fn new(numbers: usize, segments: usize) -> Self {
         let segment = numbers.div_ceil(segments).max(1);
         Self { numbers, segment, next: 0, primes: 0, largest: 0, widest_gap: 0, gap_after: 0 }
     }
 
-    /// Whether all numbers were looked at.
+    /// Whether all numbers have been examined.
     pub(crate) fn is_complete(&self) -> bool {
         self.next >= self.numbers
     }
 
-    /// Looks at the next segment, if there is one.
+    /// Examines the next segment, if there is one.
     pub(crate) fn add_segment(&mut self) {
         let end = self.numbers.min(self.next + self.segment);
         for prime in primes::between(self.next, end) {
@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn has_an_end_without_primes_too() {
+    fn completes_for_a_range_without_primes() {
         for numbers in 0..3 {
             assert_eq!(whole(numbers, 5).primes, 0, "below {numbers}");
         }

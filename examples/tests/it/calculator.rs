@@ -34,7 +34,7 @@ fn evaluates_all_expressions() {
 }
 
 #[test]
-fn the_order_of_things_does_not_matter() {
+fn the_delivery_order_does_not_matter() {
     let (first, program_one) = program();
     run(&program_one, Order::Eager);
     let (second, program_two) = program();
@@ -44,7 +44,7 @@ fn the_order_of_things_does_not_matter() {
 }
 
 #[test]
-fn the_stateless_server_goes_on_in_any_state() {
+fn the_stateless_server_resumes_in_any_state() {
     let (_results, program) = program();
     let sent = run(&program, Order::Eager).sent.remove("K").expect("constants");
     assert_eq!(sent.len(), 3);

@@ -45,7 +45,7 @@ fn pages(index: &Value) -> Vec<&str> {
     index["pages"].as_object().expect("pages").keys().map(String::as_str).collect()
 }
 
-/// All HTML files below a folder.
+/// All HTML files below a directory.
 fn html_files(folder: &Path) -> BTreeSet<PathBuf> {
     let entries = folder.read_dir().expect("a folder").map(|entry| entry.expect("an entry").path());
     let mut files = BTreeSet::new();
@@ -60,7 +60,7 @@ fn html_files(folder: &Path) -> BTreeSet<PathBuf> {
 }
 
 #[test]
-fn indexes_all_that_can_be_reached() {
+fn indexes_all_reachable_pages() {
     let (index, finished) = Crawl::new().run();
     let index = read(&index);
     let site = folder("crawler").join("site");
@@ -95,7 +95,7 @@ fn the_index_has_the_words_of_the_pages() {
     for file in files.iter().filter(|file| !file.ends_with("closed/accounts.html") && !file.ends_with("index.html")) {
         let path = format!("/{}", file.strip_prefix(&site).expect("is of the site").display());
         let html = std::fs::read_to_string(file).expect("a page");
-        // Between tags that hold text, words are what lies between spaces.
+        // Strip the tags, and split the remaining text into words.
         let visible = html.split_once("<body>").expect("a body").1;
         let text: String = visible
             .split('<')
@@ -111,7 +111,7 @@ fn the_index_has_the_words_of_the_pages() {
 }
 
 #[test]
-fn the_index_does_not_depend_on_the_order_of_things() {
+fn the_index_does_not_depend_on_the_delivery_order() {
     let (eager, _) = Crawl::new().run();
     let (last_first, _) = Crawl { order: Order::LastFirst, ..Crawl::new() }.run();
     assert!(eager == last_first, "the indexes differ");
@@ -134,7 +134,7 @@ fn fetches_no_more_pages_than_allowed() {
 }
 
 #[test]
-fn behaves_on_a_site_of_others() {
+fn crawls_an_external_site_politely() {
     let web = Web::start();
     let (index, _) = Crawl::new().env("SITE", &&web.address).run();
     let index = read(&index);
@@ -161,7 +161,7 @@ fn behaves_on_a_site_of_others() {
 }
 
 #[test]
-fn begins_where_the_address_says() {
+fn starts_at_the_configured_address() {
     let web = Web::start();
     let (index, _) = Crawl::new().env("SITE", &format!("{}/a#part", web.address)).run();
     assert_eq!(pages(&read(&index)), ["/a", "/b"]);

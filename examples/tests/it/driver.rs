@@ -1,4 +1,4 @@
-//! A supervisor for tests: starts one worker for each role, and carries their messages until all have ended.
+//! A stand-in for the agent: starts one worker for each role, and carries their messages until all have ended.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::mpsc::{self, Receiver};
@@ -15,23 +15,23 @@ const WORKER_TIMEOUT: Duration = Duration::from_mins(2);
 /// When a message is delivered to a worker that asks for one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Order {
-    /// At once: workers run side by side.
+    /// At once, so workers run concurrently.
     Eager,
-    /// When nobody can go on without: one worker runs at a time, the last role first.
+    /// Only when every worker is blocked, so one worker runs at a time, the last role first.
     LastFirst,
 }
 
-/// What to run.
+/// The description of a session to run.
 #[derive(Clone, Debug)]
 pub(crate) struct Session<'a> {
     /// The roles, each with its program.
     pub(crate) roles: Vec<(&'a str, Program)>,
-    /// What the `start` line says of roles that want to know: their state, the events that may come first.
+    /// The `start` line's fields for the roles that need them: their state, and the events that may come first.
     pub(crate) begins: BTreeMap<&'a str, Value>,
     pub(crate) order: Order,
 }
 
-/// What a session has done.
+/// The record of a finished session.
 #[derive(Debug, Default)]
 pub(crate) struct Finished {
     /// Lines for the log.
@@ -79,7 +79,7 @@ impl<'a> Session<'a> {
     }
 }
 
-/// Whose message a worker asks for.
+/// The sender from which a worker wants to receive.
 #[derive(Clone, Debug)]
 enum From {
     Anyone,
@@ -155,7 +155,7 @@ impl Run {
         false
     }
 
-    /// Takes a line of a worker.
+    /// Handles a line from a worker.
     fn take(&mut self, role: &str, line: &str) {
         let mut fields = json(line);
         let text = |name: &str| fields[name].as_str().map(str::to_owned);

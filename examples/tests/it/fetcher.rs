@@ -16,7 +16,7 @@ fn program(cache: &Path, site: &str) -> Program {
         .env("CRAWL_CACHE", &cache.display())
 }
 
-/// Feeds jobs to a fetcher. Its `send` lines, as it wrote them.
+/// Feeds jobs to a fetcher. Returns its `send` lines verbatim.
 fn fetch(process: &mut Process, lines: &mut Lines, jobs: &[&str]) -> Vec<String> {
     let mut sent = Vec::new();
     for job in jobs {
@@ -36,7 +36,7 @@ fn replay(incarnation: u64, position: usize) -> Value {
 }
 
 #[test]
-fn sends_the_same_again_though_the_site_changes() {
+fn resends_the_same_pages_although_the_site_changes() {
     let web = Web::start();
     let cache = tempfile::tempdir().expect("a folder");
     let program = program(cache.path(), &web.address);
@@ -49,12 +49,12 @@ fn sends_the_same_again_though_the_site_changes() {
     let (mut process, mut lines) = program.spawn(&replay(2, 2 * JOBS.len()));
     let second = fetch(&mut process, &mut lines, &JOBS);
     assert_eq!(second, first);
-    // It goes on where the first one was killed.
+    // The second process continues where the first one was killed.
     assert!(fetch(&mut process, &mut lines, &["/b"])[0].contains("visit1"));
     drop(process);
     assert_eq!(web.requests()["/a"], 1);
 
-    // Another session has nothing to do with it.
+    // Another session does not share the cache.
     let mut other = replay(1, 0);
     other["session"] = json!("s-other");
     let (mut process, mut lines) = program.spawn(&other);
@@ -62,7 +62,7 @@ fn sends_the_same_again_though_the_site_changes() {
 }
 
 #[test]
-fn forgets_when_the_session_is_over() {
+fn clears_its_cache_when_the_session_ends() {
     let web = Web::start();
     let cache = tempfile::tempdir().expect("a folder");
     let (mut process, mut lines) = program(cache.path(), &web.address).spawn(&replay(1, 0));
@@ -78,7 +78,7 @@ fn forgets_when_the_session_is_over() {
 }
 
 #[test]
-fn ends_when_the_supervisor_is_gone() {
+fn exits_when_the_agent_is_gone() {
     let web = Web::start();
     let cache = tempfile::tempdir().expect("a folder");
     let (mut process, mut lines) = program(cache.path(), &web.address).spawn(&replay(1, 0));

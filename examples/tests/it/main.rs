@@ -1,5 +1,5 @@
-//! Runs each example's workers to their end, with a driver that plays the supervisor: it starts them and carries their
-//! messages, but knows no protocol and recovers nothing. The real run, with crashes, is tested where the supervisor is.
+//! Runs each example's workers to completion, with a driver in place of the agent: it starts them and carries their messages, but checks no
+//! protocol and recovers nothing. Runs with a real agent and with crashes are tested outside this crate.
 
 mod driver;
 mod process;
@@ -16,7 +16,7 @@ mod ring;
 
 use std::path::{Path, PathBuf};
 
-/// The folder of an example.
+/// The directory of an example.
 fn folder(example: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(example)
 }

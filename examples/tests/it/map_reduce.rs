@@ -62,7 +62,7 @@ fn counts_texts_as_often_as_asked() {
 }
 
 #[test]
-fn a_mapper_goes_on_in_any_state() {
+fn a_mapper_resumes_in_any_state() {
     let (_results, program) = program();
     let sent = run(&program, Order::Eager).sent.remove("W2").expect("counts");
     let rounds = sent.len() / 2 - 1;
@@ -84,7 +84,7 @@ fn a_mapper_goes_on_in_any_state() {
 }
 
 #[test]
-fn a_reducer_goes_on_from_its_checkpoint() {
+fn a_reducer_resumes_from_its_checkpoint() {
     let (_results, program) = program();
     let finished = run(&program, Order::Eager);
     let mut line = start("R1", &["W1?counts", "W1?finish"]);

@@ -24,7 +24,7 @@ fn run(results: &Path, order: Order) -> Finished {
     Session { roles, begins: BTreeMap::new(), order }.run()
 }
 
-/// What the audit says, if it finds nothing wrong; else what is.
+/// Runs the audit script. Returns its output: `Ok` if the audit passes, `Err` otherwise.
 fn audit(results: &Path) -> Result<String, String> {
     let mut audit = Command::new(folder("orders").join("audit.py"));
     let output = audit.env("ORDERS_RESULTS", results).output().expect("the audit runs");
@@ -33,7 +33,7 @@ fn audit(results: &Path) -> Result<String, String> {
 }
 
 #[test]
-fn every_order_ends_right() {
+fn every_order_passes_the_audit() {
     if !has_python() {
         return;
     }
@@ -48,7 +48,7 @@ fn every_order_ends_right() {
 }
 
 #[test]
-fn the_audit_finds_what_is_wrong() {
+fn the_audit_detects_wrong_results() {
     if !has_python() {
         return;
     }

@@ -1,4 +1,4 @@
-//! One worker process, seen from its supervisor.
+//! One worker process, from the agent's side.
 
 use std::io::{BufRead, BufReader, Write as _};
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ impl Program {
         self
     }
 
-    /// Starts the worker and writes its `start` line. The lines that it writes are read from the second part.
+    /// Starts the worker and writes its `start` line. Returns the process and a reader of its output lines.
     pub(crate) fn spawn(&self, start: &Value) -> (Process, Lines) {
         let mut child = Command::new(&self.command)
             .current_dir(&self.folder)
@@ -41,7 +41,7 @@ impl Program {
     }
 }
 
-/// A `start` line, of the first incarnation at the beginning.
+/// The `start` line for a role's first incarnation, at position 0.
 pub(crate) fn start(role: &str, next: &[&str]) -> Value {
     json!({
         "type": "start", "session": "s-test", "role": role, "incarnation": 1, "position": 0, "base": 0, "state": "",
@@ -58,7 +58,7 @@ pub(crate) struct Process {
 
 impl Process {
     pub(crate) fn write(&mut self, line: &Value) {
-        // A worker that has died is seen by its end of file.
+        // Ignore write errors: a dead worker is detected by the end of its output.
         let _ = self.stdin.as_mut().expect("is open").write_all(format!("{line}\n").as_bytes());
     }
 
@@ -84,7 +84,7 @@ impl Drop for Process {
     }
 }
 
-/// The lines that a worker writes, as they are.
+/// The unparsed lines that a worker writes.
 #[derive(Debug)]
 pub(crate) struct Lines(BufReader<ChildStdout>);
 

@@ -1,4 +1,4 @@
-//! The library for workers in Python passes its own tests, where there is a Python.
+//! Runs the tests of the Python worker library, if Python is installed.
 
 use std::io::{self, Write as _};
 use std::path::PathBuf;
@@ -6,12 +6,12 @@ use std::process::Command;
 
 use crate::folder;
 
-/// The folder of the library.
+/// The library's directory.
 pub(crate) fn package() -> PathBuf {
     folder("../clients/python").canonicalize().expect("is there")
 }
 
-/// Whether there is a Python that can run workers. Says so if not.
+/// Whether a Python that can run workers is installed. Prints a notice if not.
 pub(crate) fn has_python() -> bool {
     let asks = Command::new("python3").args(["-c", "import sys; sys.exit(sys.version_info < (3, 9))"]).status();
     let found = asks.is_ok_and(|status| status.success());

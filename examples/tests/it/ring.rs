@@ -30,12 +30,12 @@ fn finds_all_primes() {
 }
 
 #[test]
-fn goes_on_from_a_checkpoint() {
+fn resumes_from_a_checkpoint() {
     let (_results, program) = program();
     let program = program.env("RING_NUMBERS", &1000).env("RING_ROUNDS", &4);
     let finished = Session::of(&ROLES, &program).run();
     for (role, before) in [("R1", "R5"), ("R4", "R3")] {
-        // The second round is over for it, and it was killed in the third.
+        // Restart the role from its checkpoint after the second round, as if it was killed in the third.
         let mut line = start(role, &[]);
         line["checkpoint"] = finished.checkpoints[role][1].clone();
         let (mut process, mut lines) = program.spawn(&line);

@@ -31,7 +31,7 @@ impl Web {
         web
     }
 
-    /// The paths that were asked for, each with how often.
+    /// The number of requests for each path.
     pub(crate) fn requests(&self) -> BTreeMap<String, usize> {
         self.requests.lock().expect("is not poisoned").clone()
     }
@@ -56,7 +56,7 @@ fn answer(mut stream: TcpStream, requests: &Requests) -> std::io::Result<()> {
     write!(stream, "HTTP/1.1 {head}\r\nContent-Length: {}\r\nConnection: close\r\n\r\n{body}", body.len())
 }
 
-/// Status and headers, and the body. None: the connection is closed without an answer.
+/// The status line with headers, and the body. `None` closes the connection without a response.
 fn page(path: &str, times: usize) -> Option<(&'static str, String)> {
     const HTML: &str = "200 OK\r\nContent-Type: text/html";
     Some(match path {
