@@ -10,6 +10,7 @@ use std::io;
 use std::time::{Duration, SystemTime};
 
 use super::copy::CopyError;
+use super::errors::describe;
 use super::{Blobs, Reader};
 
 const HOLD_PREFIX: &str = "hold-";
@@ -27,10 +28,15 @@ impl Blobs {
         }
     }
 
-    /// Whether a backup is in progress. Removes an expired hold.
+    /// Whether a backup may be in progress. Removes an expired hold.
     pub(super) async fn is_held(&self) -> bool {
-        // Ignore a listing error: the deletion that follows then fails too, and is reported.
-        let names = self.0.backend.list("").await.unwrap_or_default();
+        let names = match self.0.backend.list("").await {
+            Ok(names) => names,
+            Err(error) => {
+                tracing::warn!(error = describe(&error), "cannot check for a running backup; deletions are postponed");
+                return true;
+            }
+        };
         let expiry =
             |name: &String| name.strip_prefix(HOLD_PREFIX)?.split_once('-')?.0.parse().ok().map(Duration::from_secs);
         if let Some(expired) = names.iter().find(|name| expiry(name).is_some_and(|expiry| expiry <= now())) {

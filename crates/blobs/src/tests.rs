@@ -101,6 +101,17 @@ async fn a_directory_is_a_store() {
 }
 
 #[tokio::test]
+async fn a_store_that_cannot_be_listed_counts_as_held() {
+    let folder = tempfile::tempdir().expect("a directory");
+    let (blobs, root) = in_directory(&folder);
+    blobs.save(&session("s1"), ROLE, name(1), &json(2), 2).await.expect("saved");
+    assert!(!blobs.is_held().await);
+    fs::remove_dir_all(&root).expect("removed");
+    fs::write(&root, "").expect("writable");
+    assert!(blobs.is_held().await);
+}
+
+#[tokio::test]
 async fn a_missing_blob_is_lost_only_if_the_store_is_the_same() {
     let folder = tempfile::tempdir().expect("a folder");
     let (blobs, root) = in_directory(&folder);
