@@ -335,7 +335,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_keeper_that_takes_no_orders_holds_nobody_up_and_misses_none() {
+    fn an_unresponsive_keeper_blocks_no_caller_and_misses_no_order() {
         let folder = tempfile::tempdir().expect("a folder");
         let (go, taken) = (folder.path().join("go"), folder.path().join("taken"));
         // A fake keeper that reads nothing until told to, and then signals that it received the last order.

@@ -92,7 +92,7 @@ impl TcpProxy {
 }
 
 #[tokio::test]
-async fn a_connection_that_is_cut_loses_and_doubles_nothing() {
+async fn a_cut_connection_neither_loses_nor_duplicates_messages() {
     let leader = Leader::start(1, LEASE).await;
     let west = Host::start(&leader, "west").await;
     // Use small windows, so that every cut hits messages in every stage.

@@ -191,7 +191,7 @@ exit 7
 }
 
 #[tokio::test]
-async fn a_worker_that_could_act_and_does_not_is_stuck() {
+async fn a_worker_that_ignores_an_enabled_action_is_stuck() {
     let leader = Leader::start(1, LEASE).await;
     let host = Host::start(&leader, "one").await;
     let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[IDLER, IDLER]);

@@ -37,7 +37,7 @@ fn next_message(seal: Vec<u8>) -> v1::Envelope {
 }
 
 #[tokio::test]
-async fn a_forged_message_is_refused_and_the_session_goes_on() {
+async fn a_forged_message_is_rejected_and_the_session_continues() {
     logs::listen();
     let leader = Leader::start(1, LEASE).await;
     let west = Host::start(&leader, "west").await;

@@ -298,7 +298,7 @@ fn setting(name: &str) -> Option<u64> {
 const MIN_CHARGES_FOR_RATIO: usize = 1_000;
 
 #[test]
-fn whatever_fails_each_order_is_charged_once() {
+fn each_order_is_charged_once_under_any_failure() {
     if !Command::new("python3").arg("--version").output().is_ok_and(|output| output.status.success()) {
         println!("skipped: there is no python3");
         return;

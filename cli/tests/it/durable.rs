@@ -13,7 +13,7 @@ roles.B = { command = ["sh", "b.sh"], recovery = "replay" }
 "#;
 
 #[test]
-fn killed_local_supervisors_lose_nothing() {
+fn killed_agents_lose_nothing() {
     let site = Site::start(DEPLOYMENT, RECEIVER_SCRIPT);
     let mut agents = [site.agent("east"), site.agent("west")];
     site.run();

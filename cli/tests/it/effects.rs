@@ -61,7 +61,7 @@ const READER_SCRIPT: &str = "read start; echo \"$start\" > start; echo '{\"type\
 
 /// Covers the last hop of deadline propagation. See `node/tests/it/hops.rs` for the earlier hops.
 #[test]
-fn a_worker_is_told_by_when_its_work_is_wanted() {
+fn a_worker_receives_its_deadline() {
     let a = r#"echo '{"type":"send","to":"B","label":"done"}'"#;
     let site = Site::with(&DEPLOYMENT.replace("checkpoint", "restart"), a, READER_SCRIPT);
     let _agents = [site.agent("east"), site.agent("west")];

@@ -37,7 +37,7 @@ fn watched(site: &Site) -> String {
 }
 
 #[test]
-fn roles_that_wait_for_each_other_pause_their_session_which_says_so() {
+fn a_deadlock_pauses_the_session_with_its_reason() {
     whoever_starts_over_alone_is_waited_for("one-for-one");
 }
 
@@ -79,7 +79,7 @@ fn whoever_starts_over_alone_is_waited_for(strategy: &str) {
 }
 
 #[test]
-fn whoever_waits_for_a_process_that_was_stopped_is_told_so() {
+fn a_wait_for_a_stopped_process_is_reported() {
     let site = Site::start(&ONE_FOR_ONE_DEPLOYMENT.replace("one-for-one", "protocol"), RECEIVER_SCRIPT);
     let _agents = [site.agent("east"), site.agent("west")];
     site.run();

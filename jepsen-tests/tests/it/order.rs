@@ -58,7 +58,7 @@ fn an_unknown_outcome_allows_only_its_possible_effects() {
 }
 
 #[test]
-fn a_read_excuses_nothing() {
+fn a_read_does_not_hide_a_violation() {
     let read = operation(1, get(), Known(Answer::Absent), (0, 10));
     let history =
         [read, at(5, start(0), Known(Answer::Started), (20, 30)), at(6, cancel(), Known(Answer::Absent), (20, 30))];

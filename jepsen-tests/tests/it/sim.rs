@@ -65,7 +65,7 @@ fn regression_cases_pass() {
 
 /// Other recovery strategies can deadlock. Deadlocks are detected, with no false positives.
 #[test]
-fn roles_that_wait_for_each_other_are_found_and_no_others() {
+fn deadlocks_are_detected_without_false_positives() {
     let fates: Vec<SessionOutcome> = (1..=400)
         .map(|seed| sim::without_protocol(seed).unwrap_or_else(|broken| panic!("seed {seed}: {}", broken.what)))
         .collect();
@@ -112,7 +112,7 @@ const EVENTS: usize = 40_000;
 /// The data that agents and the replicated state retain for a session does not grow with the session's length.
 #[test]
 #[expect(clippy::print_stdout, reason = "how much is held is what somebody looks for")]
-fn a_long_session_is_forgotten_on_the_way() {
+fn a_long_session_is_garbage_collected_as_it_runs() {
     let events = std::env::var("REKINDLE_EVENTS").map_or(EVENTS, |events| events.parse().expect("a number"));
     let mut least = usize::MAX;
     for seed in (1..=12).chain([17, 22, 25, 31]) {

@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn work_may_end_while_old_results_are_forgotten() {
+    fn work_may_finish_while_old_results_are_evicted() {
         let (result_tx, result_rx): (Vec<_>, Vec<_>) = (0..100_000).map(|_| watch::channel(None)).unzip();
         let mut jobs = Jobs(result_rx.into_iter().map(|result_rx| ([0; 32], result_rx)).collect());
         let work = std::thread::spawn(move || {

@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_that_is_being_ended_does_not_begin_again() {
+    fn an_expiring_lease_is_not_restarted() {
         let ttl = Duration::from_secs(3);
         let (leases, start) = (Leases::new(ttl), Instant::now());
         assert!(leases.renew(holder("a"), start) && leases.renew(holder("b"), start));

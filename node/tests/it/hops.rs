@@ -16,7 +16,7 @@ use crate::relays::{channel, follower};
 use crate::stand_in::Agent;
 
 #[tokio::test]
-async fn a_request_keeps_its_deadline_and_its_name_at_each_hop() {
+async fn a_request_keeps_its_deadline_and_its_id_at_each_hop() {
     let cluster = Cluster::start(3, |config| config);
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
     let follower = follower(&cluster).await;

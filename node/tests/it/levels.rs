@@ -37,7 +37,7 @@ async fn a_new_cluster_is_at_the_highest_level() {
 
 /// One node initially supports only the first level, like a node of the previous release.
 #[tokio::test]
-async fn the_level_is_raised_when_all_speak_it_and_never_falls() {
+async fn the_level_rises_when_all_support_it_and_never_falls() {
     let (old, speaks) = (Arc::new(AtomicU64::new(3)), Arc::new(AtomicU32::new(Level::FIRST.0)));
     let (which, highest) = (Arc::clone(&old), Arc::clone(&speaks));
     let mut cluster = Cluster::start(3, move |config| {

@@ -212,7 +212,7 @@ mod tests {
         words.sort_unstable();
         words.dedup();
         assert_eq!(words.len(), usize::try_from(count).expect("a few"), "{words:?}");
-        let unspecified = T::from_wire(0).expect_err("the request has no signal").to_string();
+        let unspecified = T::from_wire(0).expect_err("unset").to_string();
         assert!(unspecified.starts_with("no ") && unspecified.ends_with(" is given"), "{unspecified}");
         for number in [count + 1, -1, i32::MAX] {
             let unknown = T::from_wire(number).expect_err("no value").to_string();

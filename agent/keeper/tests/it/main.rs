@@ -270,7 +270,7 @@ fn nothing_is_left_whichever_two_of_three_are_killed() {
 }
 
 #[test]
-fn nobody_runs_past_the_lease_and_all_go_on_if_it_stands() {
+fn workers_stop_at_lease_expiry_and_resume_if_it_is_renewed() {
     let millis = |time: Duration| u64::try_from(time.as_millis()).expect("a time");
     let connection = keeper();
     let mut output = start(&connection, 1, DAEMON);
@@ -292,7 +292,7 @@ fn nobody_runs_past_the_lease_and_all_go_on_if_it_stands() {
 
 /// The process that enforces the lease can itself be stopped. The others then resume or kill it.
 #[test]
-fn nobody_runs_past_the_lease_though_those_who_see_to_it_were_stopped() {
+fn workers_stop_at_lease_expiry_even_if_their_keeper_was_frozen() {
     for guard_too in [false, true] {
         let connection = keeper();
         let mut output = start(&connection, 1, DAEMON);

@@ -79,7 +79,7 @@ fn a_border_is_a_state_of_its_own() {
 
 /// Otherwise the role would stop taking checkpoints, and its session would never be garbage-collected.
 #[test]
-fn a_round_ends_at_a_border_though_others_choose_how() {
+fn a_round_ends_at_a_border_even_if_other_roles_choose() {
     for other in [
         "continue Inner;",
         "continue Outer;",
