@@ -424,7 +424,7 @@ fn open_data_dir(folder: &Path) -> Result<(File, WorkerRecords), StartError> {
         Err(TryLockError::WouldBlock) => return Err(StartError::DataDirInUse { folder: folder.to_owned() }),
         Err(TryLockError::Error(source)) => return Err(unusable(source)),
     }
-    // Open the records only under the lock: a second key would invalidate the records made with the first.
+    // Opening may create the records' MAC key. Without the lock, two agents could each create one.
     let records = WorkerRecords::open(folder).map_err(unusable)?;
     records.kill_leftovers().map_err(unusable)?;
     Ok((lock, records))

@@ -62,7 +62,7 @@ saved = start["checkpoint"]
 done = saved["done"] if saved else 0
 assert not saved or len(saved["state"]) == SIZE
 tell(done)
-# A session that is over has left this.
+# A leftover of a finished session.
 for _ in range(6000):
     if not os.path.exists(os.environ.get("LEFT", "")):
         break
@@ -76,7 +76,7 @@ while done < 12:
     if done == 6 and start["incarnation"] == 1 and "SPOIL" in os.environ:
         spoil = os.environ["SPOIL"]
         if spoil == "all":
-            # Only those are left that a failure may need.
+            # Only the checkpoints that a recovery may need remain.
             while len(blobs()) > 2:
                 time.sleep(0.01)
             for blob in blobs():

@@ -22,7 +22,7 @@ pub(super) struct Ledger<'a> {
     channels: Vec<Channel>,
 }
 
-/// A role whose position was queried, with its history expanded into events.
+/// A role that the recovery table marks as possibly affected, so that its position is known. Its history is expanded into events.
 pub(super) struct QueriedRole<'a> {
     pub(super) role: usize,
     pub(super) run: &'a RoleRun,

@@ -179,7 +179,7 @@ pub enum Change {
         role: RoleId,
         outcome: StepOutcome,
     },
-    /// A displaced step is compensated, or never ran.
+    /// A step that a rollback removed from the journal has been compensated, or never ran.
     Forget {
         role: RoleId,
         key: String,
@@ -341,9 +341,9 @@ impl Rollbacks {
         self.held.push((role, position, output.clone()));
     }
 
-    /// Whether an output repeats the next of those that were released before a divergence. `recent` are the role's last outputs.
+    /// Whether an output equals the one that was released at this point before a rollback. `recent` are the role's last outputs.
     ///
-    /// A deterministic role's outputs do not wait for its checkpoints, so such a rollback can pass them.
+    /// A deterministic role's outputs are released at once, so a rollback after a divergence may return to before them.
     pub(super) fn repeats_output(&mut self, role: RoleId, output: &Payload, recent: &[Payload]) -> bool {
         let Some(count) = self.displaced_outputs.remove(&role) else { return false };
         let is_repeated = recent.len().checked_sub(count).and_then(|at| recent.get(at)) == Some(output);

@@ -37,7 +37,7 @@ pub struct Saved {
     signalled: u64,
     steps: u64,
     past_steps: Vec<StepSummary>,
-    /// Numbers the resizes, to distinguish a member that is added again from its predecessor.
+    /// Counts the resizes of role families, to distinguish a member that is added again from its predecessor.
     version: u64,
     /// The external roles, whose journals differ in kind from those of roles with code.
     external: Vec<String>,
@@ -49,7 +49,7 @@ pub struct Saved {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
     pub id: SessionId,
-    /// The leader has compared its protocol with that of the copy.
+    /// The revision to run. The leader has checked that its protocol matches the saved session's.
     pub revision: RevisionId,
     pub timeout_ms: Option<u64>,
     pub labels: BTreeMap<String, String>,

@@ -24,7 +24,7 @@ const PLACEMENT_TIMEOUT_MS: u64 = 30_000;
 #[derive(Clone, Debug)]
 pub struct Remote {
     pub session: Generation,
-    /// This agent's epoch as the session's home. Set only if the remote workers can outlive this agent.
+    /// The epoch in which this agent is the session's home agent. Set only if a later one may take the workers over.
     pub epoch: Option<Epoch>,
     pub delegation: Delegation,
 }

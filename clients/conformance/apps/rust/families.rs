@@ -1,4 +1,4 @@
-//! Families, runtime-taken branches and child sessions in Rust. ../../README.md describes the app.
+//! Families, `on failure`, `after` and `crash` branches, and child sessions in Rust. ../../README.md describes the app.
 
 #[expect(dead_code, reason = "the scenarios use the rest")]
 mod job;
