@@ -64,7 +64,7 @@ from .worker.progress import NO_STATE
 from .worker.steps import idempotency_key, step_attempt
 from .workflows import Protocol
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 # Stubs that users generate from the .proto files form the package `rekindle.v1`, which this package would otherwise
 # hide.
