@@ -25,8 +25,9 @@ const SHARED_BYTES: [&str; 9] = [
     ".rekindle.v1.WorkerOutput",
 ];
 
-/// Boxed, because it is many times the size of the other commands of a stream.
-const LARGE_COMMAND: &str = ".rekindle.v1.CommandRequest.command.start_session";
+/// Boxed, because each is many times the size of the other variants of its `oneof`.
+const LARGE_VARIANTS: [&str; 2] =
+    [".rekindle.v1.CommandRequest.command.start_session", ".rekindle.v1.FoundSession.kind.app"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     for file in FILES {
@@ -36,7 +37,10 @@ fn main() -> Result<(), Box<dyn Error>> {
     compiler.include_source_info(true).include_imports(true).open_files(FILES)?;
     let described = Path::new(&std::env::var("OUT_DIR")?).join("descriptors.bin");
     std::fs::write(described, compiler.encode_file_descriptor_set())?;
-    let mut builder = tonic_prost_build::configure().codec_path("crate::codec::Codec").boxed(LARGE_COMMAND);
+    let mut builder = tonic_prost_build::configure().codec_path("crate::codec::Codec");
+    for path in LARGE_VARIANTS {
+        builder = builder.boxed(path);
+    }
     for path in SHARED_BYTES {
         builder = builder.bytes(path);
     }

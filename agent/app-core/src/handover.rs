@@ -51,7 +51,7 @@ pub enum Item {
         number: u64,
         stamp: Option<Stamp>,
     },
-    Line(Line),
+    Line(Box<Line>),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -122,7 +122,7 @@ pub(crate) fn parse(frames: Vec<Frame<Item>>) -> Option<Vec<(Option<WorkerInfo>,
             Item::Segment { number, stamp } => {
                 workers.last_mut()?.1.last_mut()?.segments.push(Segment { number, stamp, lines: Vec::new() });
             }
-            Item::Line(line) => workers.last_mut()?.1.last_mut()?.segments.last_mut()?.lines.push((line, body)),
+            Item::Line(line) => workers.last_mut()?.1.last_mut()?.segments.last_mut()?.lines.push((*line, body)),
         }
     }
     Some(workers)

@@ -75,7 +75,9 @@ impl RemoteWorkers {
     }
 
     pub(super) fn write(&self, id: ProcessId, frames: Vec<Frame<ToWorker>>) {
-        chunks(frames).into_iter().for_each(|chunk| self.send(id, input(worker_input::Kind::Frames(chunk))));
+        for chunk in chunks(frames) {
+            self.send(id, input(worker_input::Kind::Frames(chunk)));
+        }
     }
 
     pub(super) fn mark(&self, id: ProcessId, instance: InstanceId, mark: Mark) {
@@ -91,7 +93,9 @@ impl RemoteWorkers {
 
     fn send(&self, id: ProcessId, input: WorkerInput) {
         // If the stream has ended, its own task reports that.
-        drop(self.inputs.get(&id).map(|inputs| inputs.send(input)));
+        if let Some(inputs) = self.inputs.get(&id) {
+            drop(inputs.send(input));
+        }
     }
 
     /// Asks an agent for the transcripts of its instances. The answer comes from [`RemoteWorkers::next_handover`].

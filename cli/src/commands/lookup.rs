@@ -18,7 +18,7 @@ pub(super) struct FoundApp {
 pub(super) fn find(id: &str, stale: bool, global: &Global) -> Result<Option<FoundApp>> {
     let found = block_on(async { Ok(client(global)?.find_session(id, stale).await?) })?;
     Ok(match found.kind {
-        Some(Kind::App(summary)) => Some(FoundApp { summary, generation: found.generation }),
+        Some(Kind::App(summary)) => Some(FoundApp { summary: *summary, generation: found.generation }),
         Some(Kind::Deployment(_)) | None => None,
     })
 }

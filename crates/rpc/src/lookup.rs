@@ -26,7 +26,7 @@ impl Client {
             let app = self.get_app_session(id).await;
             // Release 0.1.0 has no apps.
             if !has_code(&app, Code::Unimplemented) {
-                return Ok(v1::FoundSession { kind: Some(Kind::App(app?)), generation: 0 });
+                return Ok(v1::FoundSession { kind: Some(Kind::App(Box::new(app?))), generation: 0 });
             }
         }
         let summary = deployment?.summary.unwrap_or_default();

@@ -24,7 +24,7 @@ pub(super) fn find(cluster: &ClusterService, id: &SessionId) -> Result<v1::Found
         let summary = lookup::find(cluster, id, None)?.summary();
         return Ok(v1::FoundSession {
             generation: summary.generation.0,
-            kind: Some(Kind::App(convert::summary(summary))),
+            kind: Some(Kind::App(Box::new(convert::summary(summary)))),
         });
     }
     let state = cluster.view_with(&id.0)?;

@@ -79,8 +79,9 @@ impl Custody {
                 worker.info.last_instance = worker.info.last_instance.max(id.0);
             }
             (Mark::Saved { number, stamp }, Some(transcript)) => {
-                let segment = transcript.segments.iter_mut().rfind(|segment| segment.number == number);
-                segment.into_iter().for_each(|segment| segment.stamp = Some(stamp));
+                if let Some(segment) = transcript.segments.iter_mut().rfind(|segment| segment.number == number) {
+                    segment.stamp = Some(stamp);
+                }
             }
             (Mark::Stable { number }, Some(transcript)) => {
                 while transcript.segments.get(1).is_some_and(|next| next.number <= number) {
@@ -224,8 +225,10 @@ impl Transcript {
         frames.push(item(id, Item::Instance(Ledger { may_continue, ..self.ledger })));
         for Segment { number, stamp, lines } in &self.segments {
             frames.push(item(id, Item::Segment { number: *number, stamp: *stamp }));
-            let frame =
-                |(line, body): &(Line, Bytes)| Frame { body: body.clone(), ..item(id, Item::Line(line.clone())) };
+            let frame = |(line, body): &(Line, Bytes)| Frame {
+                body: body.clone(),
+                ..item(id, Item::Line(Box::new(line.clone())))
+            };
             frames.extend(lines.iter().map(frame));
         }
     }

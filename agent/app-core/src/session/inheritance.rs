@@ -30,11 +30,11 @@ pub(super) struct Marks {
 }
 
 impl Marks {
-    pub(super) fn start(track: &Track, context: &Context, only_compensates: bool) -> Box<Self> {
+    pub(super) fn start(track: &Track, context: &Context, only_compensates: bool) -> Self {
         let mut marks = Marks { branches: branches(track), ..Marks::default() };
         let stamp = (!only_compensates).then(|| marks.stamp(track, context));
         marks.due.push(Mark::Started { role: track.role, stamp });
-        Box::new(marks)
+        marks
     }
 
     fn stamp(&self, track: &Track, context: &Context) -> Stamp {

@@ -98,7 +98,7 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, context: &Context,
             None => role.start(track, start, identity.input.data.clone()),
         }
         if context.has_extensions && context.spec.survives_its_home() {
-            role.instance.marks = Some(Marks::start(track, context, only_compensates));
+            role.instance.marks = Some(Box::new(Marks::start(track, context, only_compensates)));
         }
         out.push(Output::Launch(track.role));
     }

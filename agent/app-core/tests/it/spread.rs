@@ -36,7 +36,7 @@ struct World {
 
 fn keyed(name: &str) -> Start {
     let mut start = start(name);
-    start.extension.flow.key = "ann".to_owned();
+    start.extension.flow.key = "ann".into();
     start
 }
 

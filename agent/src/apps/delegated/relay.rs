@@ -195,7 +195,9 @@ impl Feeder {
                     if let Some(mark) = mark {
                         custody.mark(self.id, InstanceId(mark.instance), serde_json::from_slice(&mark.mark).ok()?);
                     }
-                    frames.iter_mut().for_each(|frame| custody.input(self.id, frame));
+                    for frame in &mut frames {
+                        custody.input(self.id, frame);
+                    }
                     process.write(Outgoing::Frames(frames));
                 }
                 None if epoch > 0 => return None,

@@ -123,15 +123,15 @@ pub(in crate::commands) fn control(command: &Session, global: &Global, output: &
             (AppAction::Cancel, None) => client
                 .cancel_session(v1::CancelSessionRequest { session, generation, ..Default::default() })
                 .await
-                .map(|_| String::new()),
+                .map(|()| String::new()),
             (AppAction::Delete, None) => client
                 .delete_session(v1::DeleteSessionRequest { session, generation, ..Default::default() })
                 .await
-                .map(|_| String::new()),
+                .map(|()| String::new()),
             (AppAction::Resume, None) => client
                 .resume_session(v1::ResumeSessionRequest { session, generation, ..Default::default() })
                 .await
-                .map(|_| String::new()),
+                .map(|()| String::new()),
             _ => client
                 .control_app_session(v1::AppControlRequest { id: session, ..request.clone() })
                 .await

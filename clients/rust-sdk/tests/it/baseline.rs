@@ -26,6 +26,7 @@ type Res<T> = Result<T, Error>;
 type Done<T> = std::future::Ready<rekindle_sdk::Result<T>>;
 type Act = fn() -> Done<u8>;
 type Undo = fn(u8) -> Done<()>;
+type WithDuration = fn(Step<u8>, Duration) -> Step<u8>;
 type Plain = fn(Context) -> Done<u8>;
 type WithInput = fn(Context, String) -> Done<()>;
 type Predicate = fn(&(dyn std::error::Error + 'static)) -> bool;
@@ -122,7 +123,7 @@ const _: fn(&Context, Family<'_>, Step<u8>) = |ctx, family, step| {
         family.pool("") => Family<'_>;
         Box::new(family.messages()) => Box<dyn Stream<Item = Res<Message>> + Send + Unpin + '_>;
         Step::retry => fn(Step<u8>, Retry) -> Step<u8>;
-        [Step::timeout, Step::cancel_grace] => [fn(Step<u8>, Duration) -> Step<u8>; 2];
+        [Step::timeout, Step::cancel_grace] => [WithDuration; 2];
         Step::idempotent => fn(Step<u8>) -> Step<u8>;
         Step::unknown => fn(Step<u8>, Act) -> Step<u8>;
         Step::compensate => fn(Step<u8>, Undo) -> Step<u8>;

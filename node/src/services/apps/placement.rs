@@ -176,12 +176,11 @@ impl<'a> Placement<'a> {
         let wanted: BTreeMap<_, _> = session.destinations().filter(|_| is_new).collect();
         let (mut placed, mut open) = (Vec::new(), Vec::new());
         for (seat, role) in spread::seats(spec, session.network(spec)) {
-            match session.host_of(seat) {
-                Some(host) => placed.push((seat, role, target_of(host))),
-                None => {
-                    let agent = wanted.get(&seat.role);
-                    open.push((seat, role, agent.and_then(|it| agents.iter().position(|(to, _)| to.is(Some(it))))));
-                }
+            if let Some(host) = session.host_of(seat) {
+                placed.push((seat, role, target_of(host)));
+            } else {
+                let agent = wanted.get(&seat.role);
+                open.push((seat, role, agent.and_then(|it| agents.iter().position(|(to, _)| to.is(Some(it))))));
             }
         }
         let chosen = distribute(&targets, label, &placed, &open);

@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::spread::{self, DelegationId, Place, Share, Stage};
 use rekindle_statemachine::ids::{Epoch, SessionSecret};
 
+use super::model::Instance;
 use super::{Faults, Process, SESSION, World};
 use crate::{delegates, world};
 
@@ -45,7 +46,7 @@ struct Link {
 }
 
 enum Input {
-    Frame(Frame<ToWorker>),
+    Frame(Box<Frame<ToWorker>>),
     Mark(InstanceId, Mark),
     Kill,
 }
@@ -59,7 +60,8 @@ impl Link {
 impl Worker {
     fn read(&mut self, id: WorkerId, custody: &mut Custody) {
         match self.link.as_mut().and_then(|link| link.inputs.pop_front()) {
-            Some(Input::Frame(mut frame)) => {
+            Some(Input::Frame(frame)) => {
+                let mut frame = *frame;
                 custody.input(id, &mut frame);
                 self.process.inbox.push_back(frame);
             }
@@ -102,7 +104,7 @@ impl World {
         let processes = self.agents.iter().flat_map(|it| it.workers.0.values()).chain(remote.map(|it| &it.process));
         let mut acting = BTreeSet::new();
         if let Some(role) =
-            processes.flat_map(|it| it.instances.values()).filter_map(|it| it.role()).find(|it| !acting.insert(*it))
+            processes.flat_map(|it| it.instances.values()).filter_map(Instance::role).find(|it| !acting.insert(*it))
         {
             self.outside.complaints.push(format!("{role:?} runs twice at once"));
         }
@@ -169,7 +171,7 @@ impl World {
                 site.custody.attach(worker, &aliases);
                 return site.workers.get_mut(&worker).expect("handed over").link = Some(Link::new(&host, process));
             }
-            Effect::Write(process, frame) => (process, Input::Frame(frame)),
+            Effect::Write(process, frame) => (process, Input::Frame(Box::new(frame))),
             Effect::Mark(process, instance, mark) => (process, Input::Mark(instance, mark)),
             Effect::Kill(process) => (process, Input::Kill),
             other => panic!("{other:?}"),
