@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 from typing import TYPE_CHECKING, Any
 
 from ..signals import Signals
@@ -65,3 +66,8 @@ class Context(Messages, Families, Children, Steps, Clock, Outputs, Checkpoints, 
 
     def __repr__(self) -> str:
         return f"Context(session={self.session!r}, role={self.role!r}, incarnation={self.incarnation})"
+
+
+# Python's own errors and warnings name a method by `__qualname__`, and users know only `Context`.
+for _name, _method in inspect.getmembers(Context, inspect.isfunction):
+    _method.__qualname__ = f"Context.{_name}"
