@@ -136,10 +136,10 @@ def test_the_graph_shows_where_each_role_is(waiting):
 def test_an_edge_lists_the_actions_of_parallel_branches(cluster):
     cluster.deploy(HERE / "observed" / "survey.py")
     with cluster.client() as client:
-        client.start("survey", id="survey")
+        client.start("survey", id="survey", sizes={"voter": 3})
     graphs = {graph["role"]: graph for graph in timeline(cluster, "survey")["graphs"]}
-    assert [edge["parallel"] for edge in graphs["main"]["edges"]] == [["receive no from right", "receive yes from left"]]
-    assert [edge["parallel"] for edge in graphs["left"]["edges"]] == [[]]
+    assert [edge["parallel"] for edge in graphs["main"]["edges"]] == [["receive vote from voter[1..3]"]]
+    assert [edge["parallel"] for edge in graphs["voter"]["edges"]] == [[]]
 
 
 def test_one_trace_leads_from_the_request_through_a_crash_to_the_childs_step(collector, waiting):

@@ -1,13 +1,16 @@
-"""A role that waits in two parallel branches."""
+"""A role that waits for a family, whose members answer in parallel."""
 
 import rekindle
 
 app = rekindle.App("survey", protocol="observed.scr", global_protocol="Survey")
-app.external("left")
-app.external("right")
 
 
 @app.role("main")
 async def main(ctx: rekindle.Context) -> None:
-    await ctx.receive("left")
-    await ctx.receive("right")
+    await ctx.gather("voter")
+
+
+@app.role("voter")
+async def voter(ctx: rekindle.Context) -> None:
+    await ctx.sleep("1h")
+    await ctx.send("main", "vote")
