@@ -44,6 +44,10 @@ pub(super) fn is_pending(context: &Context) -> bool {
     displaced(context).any(|(.., step)| step.to_compensate().is_some())
 }
 
+pub(super) fn is_pending_for(role: RoleId, context: &Context) -> bool {
+    displaced(context).any(|(its, _, step)| its == role && step.to_compensate().is_some())
+}
+
 pub(super) fn gate(slots: &[Slot], context: &Context) -> Gate {
     // A step that is still running may need a compensation, and is newer than those that have ended.
     let still_runs = |(role, _, step): (RoleId, &String, &Displaced)| {

@@ -5,13 +5,13 @@ use std::collections::VecDeque;
 use rekindle_statemachine::apps::journal::Event;
 use rekindle_statemachine::ids::EntryTime;
 
-use super::Output;
 use super::context::Context;
 use super::instance::Instance;
 use super::reporter::{Reporter, Ticket};
 use super::role::{Lifecycle, Role};
 use super::slot::Slot;
 use super::track::Track;
+use super::{Output, compensation};
 use crate::frames::{Restart, RestartKind};
 use crate::handover::{Expected, Mark, Stamp};
 
@@ -85,6 +85,8 @@ pub(super) fn continues_from(slot: &Slot, context: &Context, stamp: Stamp) -> bo
         && slot.role.as_ref().is_some_and(|role| matches!(role.lifecycle, Lifecycle::Absent(_)))
         && !track.progress.down
         && context.stop.is_none()
+        // The instance started after a compensation whose record was lost. It would be given the outcome of the compensated step.
+        && !compensation::is_pending_for(track.role, context)
 }
 
 /// Adopts an inherited instance for the role, at the instance's checkpoint with this number.

@@ -327,6 +327,15 @@ fn no_orphan_survives_no_output_is_retracted_and_no_compensation_is_lost() {
     }
 }
 
+/// In these runs, the home agent is lost after a compensation has run and its role has restarted, but before either is recorded.
+#[test]
+fn an_inherited_instance_does_not_continue_before_its_roles_compensation() {
+    let specs = specs();
+    for seed in [2_510, 6_524, 9_476, 11_066] {
+        World::mixed(seed, &specs).run(Faults::All).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+    }
+}
+
 #[test]
 fn every_rollback_mutant_is_caught() {
     let specs = specs();
