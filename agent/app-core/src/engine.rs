@@ -279,10 +279,10 @@ impl Engine {
     }
 
     fn abort(&mut self, id: InstanceId, timeout_ms: u64, now: EntryTime) {
-        self.abort_with(id, (timeout_ms, false), now);
+        self.abort_with(id, (timeout_ms, ToWorker::Abort { abandoned: false, stopping: false }), now);
     }
 
-    fn abort_with(&mut self, id: InstanceId, (timeout_ms, abandoned): (u64, bool), now: EntryTime) {
+    fn abort_with(&mut self, id: InstanceId, (timeout_ms, abort): (u64, ToWorker), now: EntryTime) {
         let Some(placed) = self.instances.get_mut(&id).filter(|placed| placed.abort_deadline.is_none()) else { return };
         if placed.process == NO_PROCESS {
             return self.lose(id, None, now);
@@ -290,7 +290,7 @@ impl Engine {
         let deadline = EntryTime(now.0.saturating_add(timeout_ms));
         placed.abort_deadline = Some(deadline);
         self.abort_deadlines.insert((deadline, id));
-        self.write(id, ToWorker::Abort { abandoned }, Bytes::new());
+        self.write(id, abort, Bytes::new());
     }
 
     fn write(&mut self, instance: InstanceId, header: ToWorker, body: Bytes) {
@@ -522,8 +522,8 @@ impl Engine {
                 hosted.copies.get_mut(&role)?.voter.write(header, body);
                 self.dirty.insert(generation);
             }
-            Output::Abort { role, abandoned } if hosted.copies.contains_key(&role) => {
-                hosted.copies.get_mut(&role)?.voter.write(ToWorker::Abort { abandoned }, Bytes::new());
+            Output::Abort(role, abort) if hosted.copies.contains_key(&role) => {
+                hosted.copies.get_mut(&role)?.voter.write(abort, Bytes::new());
                 self.dirty.insert(generation);
             }
             Output::Ended(role) if hosted.copies.contains_key(&role) => {
@@ -535,13 +535,13 @@ impl Engine {
                 let id = hosted.roles[role.index()].instance?;
                 self.write(id, header, body);
             }
-            Output::Abort { role, abandoned } => {
+            Output::Abort(role, abort) => {
                 let id = hosted.roles[role.index()].instance?;
                 if Mutant::AbortedInstanceHeard.is_injected() {
                     hosted.session.lose_instance(role, None, now);
                     self.dirty.insert(generation);
                 }
-                self.abort_with(id, (timeout_ms, abandoned), now);
+                self.abort_with(id, (timeout_ms, abort), now);
             }
             Output::Ended(role) => {
                 let id = hosted.roles[role.index()].instance?;

@@ -163,6 +163,9 @@ pub enum ToWorker {
         /// The runtime has ended the role's round, and no instance repeats its steps, so those need not be waited for.
         #[serde(default, skip_serializing_if = "is_default")]
         abandoned: bool,
+        /// The session is stopping instead, and every success with a compensation is recorded. The worker must not compensate any itself.
+        #[serde(default, skip_serializing_if = "is_default")]
+        stopping: bool,
     },
 }
 

@@ -80,10 +80,8 @@ pub(crate) enum Output {
     /// Create an instance of the role; frames for it follow.
     Launch(RoleId),
     Write(RoleId, ToWorker, Bytes),
-    Abort {
-        role: RoleId,
-        abandoned: bool,
-    },
+    /// Carries the `abort` frame.
+    Abort(RoleId, ToWorker),
     /// The instance has ended by itself.
     Ended(RoleId),
     Report(Report),
@@ -746,7 +744,9 @@ impl Session {
                 && !role.instance.runs_a_step()
             {
                 role.lifecycle = Lifecycle::Aborting(next);
-                out.push(Output::Abort { role: track.role, abandoned: role.instance.is_abandoned });
+                let abandoned = role.instance.is_abandoned;
+                let stopping = abandoned && self.context.stop.is_some();
+                out.push(Output::Abort(track.role, ToWorker::Abort { abandoned, stopping }));
             }
         }
         if let Stage::Releasing(release) = &self.stage

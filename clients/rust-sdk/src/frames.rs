@@ -200,6 +200,8 @@ pub(crate) enum FromAgent {
     Abort {
         #[serde(default)]
         abandoned: bool,
+        #[serde(default)]
+        stopping: bool,
     },
     #[serde(other)]
     Unknown,

@@ -116,7 +116,8 @@ impl Engine {
                 continue;
             } else if is_ready {
                 self.last_instance += 1;
-                let (instance, header) = (InstanceId(self.last_instance), ToWorker::Abort { abandoned: false });
+                let (instance, header) =
+                    (InstanceId(self.last_instance), ToWorker::Abort { abandoned: false, stopping: false });
                 self.effects.push(Effect::Write(process, Frame { instance, header, body: Bytes::new() }));
                 watch.probe = Some(instance);
             }

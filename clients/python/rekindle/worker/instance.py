@@ -217,7 +217,7 @@ class Instance:
             self.checkpoint_due = True
             self.stops_at_checkpoint |= bool(header.get("stop"))
         elif kind == "abort":
-            if header.get("abandoned"):
+            if header.get("abandoned") and not header.get("stopping"):
                 for step in dict.fromkeys((*self.steps.values(), *self.running_steps)):
                     step.outlive_round()
             self._abort(header.get("abandoned", False))

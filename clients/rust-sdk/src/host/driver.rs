@@ -69,7 +69,9 @@ pub(super) async fn drive(
             tokio::select! {
                 biased;
                 frame = inbox.recv() => match frame {
-                    Some(Frame { kind: FromAgent::Abort { abandoned: true }, .. }) => return Ending::Abandoned,
+                    Some(Frame { kind: FromAgent::Abort { abandoned: true, stopping: false }, .. }) => {
+                        return Ending::Abandoned;
+                    }
                     None | Some(Frame { kind: FromAgent::Abort { .. }, .. }) => return Ending::Aborted,
                     frame => break frame,
                 },

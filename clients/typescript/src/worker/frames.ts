@@ -91,7 +91,7 @@ export type ToWorker =
   | { type: "credit"; bytes: number }
   | { type: "cancel"; reason?: string }
   | { type: "due"; stop?: boolean }
-  | { type: "abort"; abandoned?: boolean }
+  | { type: "abort"; abandoned?: boolean; stopping?: boolean }
   | { type: "restore" };
 
 /** The frames that the agent answers, without their `request`. */

@@ -228,7 +228,7 @@ export class Instance {
   /** Queues a frame for `deliverNext`. */
   receive(header: ToWorker, payload: Payload): void {
     this.#seen += 1;
-    if (header.type === "abort") this.#abort(header.abandoned === true);
+    if (header.type === "abort") this.#abort(header.abandoned === true, header.stopping === true);
     else if (!this.#aborted) this.#inbox.push([header, payload]);
   }
 
@@ -404,11 +404,11 @@ export class Instance {
    * A function cannot be stopped from outside. It is never resumed instead, and running steps are waited for unless
    * their round is abandoned.
    */
-  #abort(isAbandoned: boolean): void {
+  #abort(isAbandoned: boolean, isStopping: boolean): void {
     this.closed = this.#aborted = true;
     this.#isAbandoned = isAbandoned;
     this.#inbox.length = 0;
-    if (isAbandoned) for (const step of this.steps.values()) step.outliveRound();
+    if (isAbandoned && !isStopping) for (const step of this.steps.values()) step.outliveRound();
     for (const answer of this.#forgetRequests()) answer.abandon();
     for (const { controller } of this.running) controller.abort(new CancelledError("the role was stopped"));
     if (isAbandoned) this.running.clear();
