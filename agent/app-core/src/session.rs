@@ -96,7 +96,7 @@ pub(crate) struct Session {
     slots: Vec<Slot>,
     context: Context,
     stage: Stage,
-    /// The version of the last notices, and the number of the last signal in any of them.
+    /// The version of the last notices, and the number of the last signal that the session has seen.
     notices: (u64, u64),
     /// Since when every role has been waiting for a timer or a signal.
     waiting_since: Option<EntryTime>,
@@ -196,6 +196,9 @@ impl Session {
             trial: None,
         };
         session.notify(assignment.notices);
+        // A rollback returns journaled signals to the buffer, here and on the leader, whose notices then list them.
+        let journaled = session.slots.iter().map(|slot| signals::last_journaled(&slot.track));
+        session.notices.1 = journaled.fold(session.notices.1, u64::max);
         session
     }
 

@@ -90,6 +90,16 @@ pub(super) fn report(context: &mut Context, track: &Track, mut note: Box<Note>, 
     }
 }
 
+/// The highest number of a signal in a role's journal, or 0.
+pub(super) fn last_journaled(track: &Track) -> u64 {
+    let number = |event: &Event| match event {
+        Event::Signal(signal) => Some(signal.number),
+        Event::Taken(taken) => taken.signal,
+        _ => None,
+    };
+    track.events().iter().filter_map(number).max().unwrap_or(0)
+}
+
 fn oldest_wait(instance: &Instance, matches: impl Fn(&Listener) -> bool) -> Option<usize> {
     instance.sleeps.iter().position(|sleep| sleep.listen.as_ref().is_some_and(|it| matches(&it.listener)))
 }

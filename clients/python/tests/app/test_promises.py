@@ -106,3 +106,15 @@ def test_a_rewind_to_new_code_first_replays_what_it_keeps(cluster):
     kept.rewind(step="second", upgrade=True)
     kept.send("finish")
     assert kept.result(TIMEOUT) == ["first", "other"]
+
+
+def test_a_new_agent_that_rolls_a_role_back_delivers_each_signal_once(cluster, tmp_path):
+    effects = tmp_path / "effects"
+    handle = cluster.admin.start("promises.collect", str(tmp_path))
+    handle.send("tick", 1)
+    until(effects.exists)
+    cluster.restart_agent()
+    until(lambda: effects.read_text().count("begin") == 2)
+    handle.send("tick", 2)
+    (tmp_path / "gate").touch()
+    assert handle.result(TIMEOUT) == [1, 2]

@@ -39,6 +39,13 @@ async def lottery(ctx, directory: str):
             raise ConnectionError("after the reply, and before the checkpoint")
 
 
+@app.workflow(deterministic=False)
+async def collect(ctx, directory: str):
+    ticks = [await ctx.signal("tick")]
+    await ctx.step("work", work, directory, ctx.incarnation, idempotent=True)
+    return [*ticks, await ctx.signal("tick")]
+
+
 @app.workflow
 async def two_steps(ctx):
     names = [await ctx.step(name, str, name) for name in ("first", "second")]
