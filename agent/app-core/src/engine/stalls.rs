@@ -197,7 +197,7 @@ impl Engine {
 
     fn log_stall(&mut self, id: InstanceId, is_culprit: bool, stack: Option<&str>, now: EntryTime) -> Option<()> {
         let placed = self.instances.get(&id).filter(|_| self.stalls.warned.insert(id))?;
-        let what = if is_culprit { "the role blocks the event loop" } else { "the event loop is blocked" };
+        let what = if is_culprit { "the role blocks the event loop" } else { "other code blocks the event loop" };
         let place = stack.map(|stack| format!(", at:\n{stack}")).unwrap_or_default();
         let text = format!(
             "{what} of its worker, which stalls every role in that process; move blocking calls to a thread, or set \
