@@ -71,6 +71,19 @@ const scenarios: Record<string, (ctx: Context, job: Job) => Promise<unknown>> = 
     }
   },
 
+  async overtaken(ctx, job) {
+    if (ctx.restored === undefined) {
+      const loser = new AbortController();
+      await Promise.race([ctx.sleep(200, loser), ctx.step("quick", () => 1)]);
+      loser.abort();
+      Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 600);
+    }
+    await ctx.checkpoint(true);
+    job.record(`${ctx.now().getTime()}`);
+    await ctx.step("after", () => 1);
+    job.crashPoint("main");
+  },
+
   blocks(ctx) {
     const block = (): string => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
     return ctx.step("block", block, { timeout: 50 }).catch((error: { code: string }) => error.code);

@@ -66,6 +66,12 @@ def test_a_restore_repeats_the_time_before_the_loop_and_no_uuid_of_an_earlier_ro
     assert len(set(zip(numbers, uuids))) == len(set(uuids)) == 2
 
 
+def test_a_timer_that_fires_during_a_checkpoint_does_not_change_the_restored_time(session):
+    result(session.start("overtaken", "exception"))
+    first, restored = session.effects()
+    assert first == restored
+
+
 def test_a_step_whose_late_success_was_compensated_runs_again_under_a_new_key(session):
     handle = session.start("late")
     logged(handle, "failed in attempt 1")

@@ -341,7 +341,8 @@ impl Context {
         let (stopped, hold) = oneshot::channel();
         {
             let (state, mut own) = (state.encode()?, self.instance.state());
-            let position = own.requests.progress.save(dispatching);
+            let mut position = own.requests.progress.save(dispatching);
+            position.now_ms = Some(own.now_ms);
             let unsent = Unsent::new(&self.instance, &own, position, state)?;
             (own.checkpoint_due, own.saved_bytes) = (false, unsent.payload.data.len());
             own.forget_requests();

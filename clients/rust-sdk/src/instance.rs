@@ -60,6 +60,8 @@ pub(crate) struct State {
     /// Oldest first.
     pub(crate) compensations: Vec<Compensation>,
     pub(crate) now_ms: u64,
+    /// The time in the `start` frame.
+    started_ms: u64,
     pub(crate) checkpoint_due: bool,
     pub(crate) unsent_checkpoint: Option<Unsent>,
     /// Of its last checkpoint.
@@ -89,6 +91,7 @@ impl Instance {
             credit: Credit::default(),
             compensations: Vec::new(),
             now_ms,
+            started_ms: now_ms,
             checkpoint_due: false,
             unsent_checkpoint: None,
             saved_bytes: 0,
@@ -194,6 +197,8 @@ impl Instance {
             FromAgent::Credit { bytes } => state.credit.grant(&self.port, bytes),
             FromAgent::Cancel { reason } => {
                 self.port.write(ToAgent::Cancelled);
+                // A restored role may not have seen an abandoned timer fire, and `cancel` carries no time.
+                state.now_ms = state.now_ms.max(state.started_ms);
                 if state.cancelled.is_none() {
                     state.cancelled = Some(reason);
                     state.cancel_unreported = !state.waits_for_agent() && state.stopped.is_none();

@@ -22,6 +22,7 @@ async fn lead(ctx: Context, job: Job) -> Result<Value> {
         "blocks" => blocks(&ctx, &job).await.into(),
         "late" => late(&ctx, &job).await?.into(),
         "prologue" => prologue(&ctx, &job).await.map(|()| Value::Null)?,
+        "overtaken" => overtaken(&ctx, &job).await.map(|()| Value::Null)?,
         "unnamed" => {
             ctx.send("hidden", "item", &UNNAMED).await?;
             ctx.receive("hidden").await?.label.into()
@@ -114,6 +115,22 @@ async fn late(ctx: &Context, job: &Job) -> Result<String> {
     let timeout =
         if job.directory.join("finish").exists() { Duration::from_secs(3600) } else { Duration::from_millis(500) };
     Ok(ctx.step("book", book).idempotent().timeout(timeout).compensate(undo).await?.0)
+}
+
+async fn overtaken(ctx: &Context, job: &Job) -> Result {
+    let quick = |name| ctx.step(name, job.with(async |_| Ok(1))).into_future();
+    if ctx.restored::<()>()?.is_none() {
+        tokio::select! {
+            biased;
+            slept = ctx.sleep(Duration::from_millis(200)) => slept?,
+            done = quick("quick") => _ = done?,
+        }
+        std::thread::sleep(Duration::from_millis(600));
+    }
+    ctx.checkpoint(&()).await?;
+    job.record(&ctx.now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis().to_string())?;
+    quick("after").await?;
+    job.crash_point("main")
 }
 
 async fn prologue(ctx: &Context, job: &Job) -> Result {

@@ -87,7 +87,7 @@ class Checkpoints(Base):
             state, directory = None, await directories.pack(state)
             if not instance.can_checkpoint():
                 return
-        content_type, parts = progress.save(state, directory, instance.compensations)
+        content_type, parts = progress.save(state, directory, instance.compensations, instance.now_ms)
         size = codecs.size((content_type, parts))
         self._postpone_local_save(size)
         if size > _SMALL_CHECKPOINT_BYTES:
@@ -106,7 +106,7 @@ class Checkpoints(Base):
             return
         self._local_at = time.monotonic() + _LOCAL_INTERVAL
         try:
-            content_type, parts = instance.progress.save(state, None, [])
+            content_type, parts = instance.progress.save(state, None, [], instance.now_ms)
         except PayloadError:
             # The role gets this error when a checkpoint is due.
             self._local_calls = math.inf

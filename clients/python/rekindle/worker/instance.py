@@ -246,6 +246,8 @@ class Instance:
             self.position.note_message(header.get("state"))
             self.mailbox.deliver(header, body)
         elif kind == "cancel":
+            # A restored role may not have seen an abandoned timer fire, and `cancel` carries no time.
+            self.now_ms = max(self.now_ms, self.start["now"])
             self._cancel(header.get("reason") or "the session was cancelled")
         elif kind == "spread" and self._cancellation is not None:
             self._cancellation.spread()
@@ -424,7 +426,7 @@ class Instance:
         self.progress.source = role.source
         restored = None
         if checkpoint is not None:
-            restored, self.compensations = self.progress.restore(*checkpoint)
+            restored, self.compensations, self.now_ms = self.progress.restore(*checkpoint)
         if self._adopted:
             known = {compensation.order for compensation in self.compensations}
             self.compensations += [Compensation.adopt(*it) for it in self._adopted if it[0]["order"] not in known]

@@ -202,7 +202,7 @@ class Progress:
         self._dispatch_draws = self._draws()
         return position
 
-    def save(self, state: Any, directory: bytes | None, compensations: list[Compensation]) -> Encoded:
+    def save(self, state: Any, directory: bytes | None, compensations: list[Compensation], now_ms: int) -> Encoded:
         """Encodes a checkpoint."""
         from . import loops
 
@@ -215,6 +215,7 @@ class Progress:
             "stop": tuple(loops.stop_at(places.site())),
             "positions": [sorted(it.positions.items()) for it in draws] or [[], []],
             "times": sorted(self._readings.times.items()),
+            "now": now_ms,
             "crashed": sorted(self.crashed),
             "directory": directory,
             "calls": self.checkpoint_calls,
@@ -231,8 +232,11 @@ class Progress:
         content_type, parts = codecs.check_size(exact.encode(record, set_order=True), "the checkpoint")
         return content_type + (f"{undo.MARK}0" if compensations and "undo" in self._start else ""), parts
 
-    def restore(self, content_type: str, body: Body) -> tuple[Any, list[Compensation]]:
-        """Decodes a checkpoint. Returns the value of `ctx.restored` and the compensations."""
+    def restore(self, content_type: str, body: Body) -> tuple[Any, list[Compensation], int]:
+        """Decodes a checkpoint. Returns the value of `ctx.restored`, the compensations and the role's time.
+
+        The agent's time is later if an abandoned timer fired while the checkpoint was on its way.
+        """
         content_type, body, _ = undo.detach(content_type, body)
         record = exact.decode(content_type, body)
         self._stable_round = record.get("round", record["calls"])
@@ -261,7 +265,8 @@ class Progress:
 
             self._directory = SavedDirectory(record["directory"])
             state = self._directory.path
-        return state, [Compensation(*fields) for fields in record["compensations"]]
+        now_ms = min(self._start["now"], record.get("now", self._start["now"]))
+        return state, [Compensation(*fields) for fields in record["compensations"]], now_ms
 
     def take_unloaded_directory(self) -> SavedDirectory | None:
         """Returns the restored directory, once."""

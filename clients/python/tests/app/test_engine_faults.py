@@ -110,6 +110,12 @@ def test_a_replay_differs_in_the_middle_of_a_large_message(client, tmp_path):
         session.result()
 
 
+def test_a_timer_that_fires_during_a_checkpoint_does_not_change_the_restored_time(client, tmp_path):
+    client.start("faults.overtaken", str(tmp_path)).result(TIMEOUT, or_paused=True)
+    first, restored = (tmp_path / "notes").read_text().splitlines()
+    assert first == restored
+
+
 def test_a_step_that_outlives_its_round_is_compensated(client, tmp_path):
     session = Session(client, "skipped_round", tmp_path)
     until(session.notes)

@@ -80,6 +80,7 @@ async fn play(instance: &Arc<Instance>, role: &Role, input: Payload, past: Past)
         // `dispatch` saves no state of the role unless it is given one.
         let has_state = checkpoint.position.dispatching.is_none() || !checkpoint.state.content_type.is_empty();
         let mut state = instance.state();
+        state.now_ms = state.now_ms.min(checkpoint.position.now_ms.unwrap_or(u64::MAX));
         state.requests.progress = Progress::restore(checkpoint.position);
         state.compensations = checkpoint.compensations;
         has_state.then_some(checkpoint.state)

@@ -30,6 +30,8 @@ pub(crate) struct Position {
     pub(crate) dispatching: Option<Dispatching>,
     /// Set in a session with `stable_keys`.
     stable: Option<Stable>,
+    /// The role's time. The agent's is later if an abandoned timer fired while the checkpoint was on its way.
+    pub(crate) now_ms: Option<u64>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]

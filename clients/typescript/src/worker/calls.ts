@@ -32,6 +32,8 @@ interface Checkpoint {
   state: unknown;
   position: Position;
   compensations: Compensation<string>[];
+  /** The role's time. The agent's is later if an abandoned timer fired while the checkpoint was on its way. */
+  nowMs?: number;
 }
 
 export class RoleContext extends RoleSignals implements Context {
@@ -62,6 +64,7 @@ export class RoleContext extends RoleSignals implements Context {
     if (checkpoint === undefined) return;
     const saved = exact.decode({ ...checkpoint, contentType: splitUndo(checkpoint.contentType)[0] }) as Checkpoint;
     instance.progress.restore(saved.position);
+    instance.nowMs = Math.min(instance.nowMs, saved.nowMs ?? Infinity);
     instance.compensations = saved.compensations.map((it) => loadCompensation(it, instance.app));
     this.#restored = saved.state;
   }
@@ -266,7 +269,7 @@ export class RoleContext extends RoleSignals implements Context {
       const looksNew = state === undefined && this.#readsRestored && !progress.position.loopComesFirst;
       if (!maySave || looksNew || !instance.checkpointDue || !instance.canCheckpoint) return;
       const compensations = instance.compensations.map((it) => saveCompensation(it, app));
-      const saved: Checkpoint = { state, position: progress.save(dispatching), compensations };
+      const saved: Checkpoint = { state, position: progress.save(dispatching), compensations, nowMs: instance.nowMs };
       const stopped = instance.stopsAtCheckpoint || undefined;
       const encoded = checkSize(exact.encode(saved), "the checkpoint");
       const mark = compensations.length > 0 && instance.start.undo !== undefined ? UNDO : "";

@@ -268,6 +268,8 @@ export class Instance {
         this.stopsAtCheckpoint ||= header.stop === true;
         break;
       case "cancel":
+        // A restored role may not have seen an abandoned timer fire, and `cancel` carries no time.
+        this.nowMs = Math.max(this.nowMs, this.start.now);
         this.#cancel(header.reason || "the session was cancelled");
         break;
     }

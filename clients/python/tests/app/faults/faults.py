@@ -170,3 +170,18 @@ async def peer(ctx, job):
             note(job["directory"], f"peer {message.payload}")
             await asyncio.sleep(0.01)
         await ctx.send("main", "done")
+
+
+@app.workflow(checkpoint_every=1)
+async def overtaken(ctx, directory):
+    if ctx.restored is None:
+        racers = [asyncio.create_task(ctx.sleep(0.2)), asyncio.create_task(ctx.step("quick", len, directory))]
+        await asyncio.wait(racers, return_when=asyncio.FIRST_COMPLETED)
+        racers[0].cancel()
+        await asyncio.wait(racers)
+        time.sleep(0.6)
+    await ctx.checkpoint(True)
+    note(directory, ctx.now())
+    await ctx.step("after", len, directory)
+    if first(directory, "crashed"):
+        raise RuntimeError("unrelated")
