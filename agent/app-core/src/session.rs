@@ -527,12 +527,11 @@ impl Session {
                 out.push(Output::Write(track.role, header, body));
             }
         }
-        if !matches!(self.stage, Stage::Closed) {
-            permits::settle(&mut self.slots, &mut self.context);
-        }
+        let is_open = !matches!(self.stage, Stage::Closed);
+        let next_start = is_open.then(|| permits::settle(&mut self.slots, &mut self.context)).flatten();
         out.extend(self.context.streams.drain(..).map(Output::Stream));
         out.extend(self.context.reporter.next(now).map(Output::Report));
-        self.deadline()
+        self.deadline().into_iter().chain(next_start).min()
     }
 
     fn settle_dependencies(&mut self) {

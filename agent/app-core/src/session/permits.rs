@@ -7,10 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::directive::Notices;
-use rekindle_statemachine::apps::flow::permits::{Grant, PermitChange, StepLimit};
+use rekindle_statemachine::apps::flow::permits::{Grant, PermitChange, Rate, StepLimit};
 use rekindle_statemachine::apps::journal::Record;
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::ids::EntryTime;
 use rekindle_statemachine::printable::excerpt;
 
 use super::context::Context;
@@ -22,6 +23,7 @@ use super::slot::Slot;
 /// the agent.
 const MAX_REQUESTS_PER_KEY: usize = 32;
 const MAX_REQUESTS: usize = 256;
+const MAX_START_ALLOWANCE_MS: u64 = 1_000;
 
 /// The limit of a step.
 #[derive(Debug)]
@@ -43,8 +45,8 @@ struct UsedGrant {
     grant: Grant,
     /// The id of the instance's request for the step.
     request: u64,
-    /// Whether the cluster waits for the start, to count it against a rate.
-    must_report_start: bool,
+    /// Set while the cluster waits for the start, to count it against a rate. See [`start_allowance_ms`].
+    start_allowance_ms: Option<u64>,
 }
 
 /// Counts the requests of one role's steps, in the order of the steps.
@@ -88,8 +90,9 @@ pub(super) fn acquire(role: RoleId, step: &mut Step, requests: &mut Requests, co
     let Some(Limited { limit, is_requested }) = &mut step.limited else { return true };
     let permits = &mut context.permits;
     if let Some(at) = permits.unused.iter().position(|grant| grant.role == role && grant.attempt == step.attempt.key) {
-        let must_report_start = context.spec.extension.limits.get(&limit.name).is_some_and(|it| it.rate.is_some());
-        permits.used.push(UsedGrant { grant: permits.unused.remove(at), request: step.request, must_report_start });
+        let rate = context.spec.extension.limits.get(&limit.name).and_then(|it| it.rate);
+        let (grant, start_allowance_ms) = (permits.unused.remove(at), rate.as_ref().map(start_allowance_ms));
+        permits.used.push(UsedGrant { grant, request: step.request, start_allowance_ms });
         return true;
     }
     if requests.total < MAX_REQUESTS {
@@ -105,22 +108,37 @@ pub(super) fn acquire(role: RoleId, step: &mut Step, requests: &mut Requests, co
     false
 }
 
-/// Reports the attempts that have started, and releases the grants that no attempt uses or is about to use.
-pub(super) fn settle(slots: &mut [Slot], context: &mut Context) {
-    let Context { permits, reporter, now, .. } = context;
+/// How long after its `run` frame an attempt that has not ended counts as started. A busy worker runs attempts late and together, so
+/// they keep their tokens reserved meanwhile. The allowance is the time in which half of the burst refills, so it does not lower
+/// the throughput.
+fn start_allowance_ms(rate: &Rate) -> u64 {
+    (rate.burst().saturating_mul(rate.interval_us()) / 2_000).min(MAX_START_ALLOWANCE_MS)
+}
+
+/// Reports the attempts that have started, and releases the grants that no attempt uses or is about to use. Returns when the next
+/// attempt counts as started.
+pub(super) fn settle(slots: &mut [Slot], context: &mut Context) -> Option<EntryTime> {
+    let (Context { permits, reporter, now, .. }, mut next_start) = (context, None);
     let mut report = |grant: &Grant, change| _ = reporter.push_now(Record::Permit { role: grant.role, change });
-    permits.used.retain_mut(|UsedGrant { grant, request, must_report_start }| {
+    permits.used.retain_mut(|UsedGrant { grant, request, start_allowance_ms }| {
         let Some(Role { instance, lifecycle, .. }) = &slots[grant.role.index()].role else { return false };
-        let is_running = instance.steps.iter().any(|step| step.request == *request && step.granted.is_some());
+        let step = instance.steps.iter().find(|step| step.request == *request && step.granted.is_some());
         // The steps of an abandoned instance run until it has confirmed `abort`.
         let is_ending = instance.is_abandoned && matches!(lifecycle, Lifecycle::Draining(_) | Lifecycle::Aborting(_));
-        if !is_running && !is_ending {
+        if step.is_none() && !is_ending {
             report(grant, PermitChange::Release { number: grant.number });
-        } else if *must_report_start && !instance.withholds_run(*request) {
-            *must_report_start = false;
-            report(grant, PermitChange::Start { number: grant.number });
+        } else if let Some(allowance_ms) = *start_allowance_ms
+            && !instance.withholds_run(*request)
+        {
+            let start = step.and_then(|step| step.started).map_or(*now, |sent| EntryTime(sent.0 + allowance_ms));
+            if start <= *now {
+                *start_allowance_ms = None;
+                report(grant, PermitChange::Start { number: grant.number });
+            } else {
+                next_start = next_start.into_iter().chain([start]).min();
+            }
         }
-        is_running || is_ending
+        step.is_some() || is_ending
     });
     permits.unused.retain(|grant| {
         let role = slots.get_mut(grant.role.index()).and_then(|slot| Some((&slot.track, slot.role.as_mut()?)));
@@ -140,4 +158,5 @@ pub(super) fn settle(slots: &mut [Slot], context: &mut Context) {
         report(grant, PermitChange::Release { number: grant.number });
         false
     });
+    next_start
 }

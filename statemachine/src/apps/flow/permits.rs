@@ -35,11 +35,12 @@ pub struct Rate {
 }
 
 impl Rate {
-    pub(super) fn interval_us(&self) -> u64 {
+    /// The time between two tokens.
+    pub fn interval_us(&self) -> u64 {
         self.period_ms.saturating_mul(1_000).div_ceil(u64::from(self.count.max(1))).max(1)
     }
 
-    pub(super) fn burst(&self) -> u64 {
+    pub fn burst(&self) -> u64 {
         self.burst.map_or((u64::from(self.count) * 1_000).div_ceil(self.period_ms.max(1)), u64::from)
     }
 }
@@ -60,7 +61,7 @@ pub enum PermitChange {
         attempt: String,
         limit: StepLimit,
     },
-    /// The worker has been told to run the attempt.
+    /// The worker has been told to run the attempt, and has had time to begin it.
     Start {
         number: u64,
     },
