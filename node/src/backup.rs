@@ -11,12 +11,15 @@ mod survivor;
 
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use rekindle_files::Links;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::blobs::Reference;
+use rekindle_statemachine::apps::history::Audit;
+use rekindle_statemachine::command::Entry;
 use rekindle_statemachine::ids::{Generation, NodeId, SessionId};
 use rekindle_statemachine::saved::Blob;
 use serde::Serialize;
@@ -26,13 +29,16 @@ use self::file::{Header, Verified};
 pub use self::survivor::Survivor;
 use crate::error::StartError;
 use crate::membership::participation::{self, ClusterIdentity};
-use crate::raft::history::References;
+use crate::raft::history::pages::References;
 use crate::raft::restore;
+use crate::state::history_buffer::{HistoryBuffer, PREFIX, TABLE, on_disk};
 use crate::storage::{Disk, Durability, Op, data_dir};
 
 /// Log indexes that the new cluster skips, because the old one may have continued after the backup: more than a month
 /// at ten thousand entries per second.
 const INDEX_GAP: u64 = 1 << 35;
+/// The amount of history that is stored in one write.
+const BATCH_BYTES: usize = 4 << 20;
 
 /// A summary of a backup file.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
@@ -163,9 +169,19 @@ impl Restoration {
     }
 
     /// Creates the data directory of the first node, which others reach at `endpoint`, `host:port`.
-    pub fn write(mut self, endpoint: &str) -> Result<Restored, BackupError> {
-        let source = self.source.take();
-        self.write_after(endpoint, |disk| {
+    pub fn write(self, endpoint: &str) -> Result<Restored, BackupError> {
+        self.write_with_entries(endpoint, |_| None)
+    }
+
+    /// Like [`Restoration::write`], but first applies the entries that `next` returns for the state so far. Benchmarks use it to create a
+    /// large history.
+    pub fn write_with_entries(
+        self,
+        endpoint: &str,
+        next: impl FnMut(&StateMachine) -> Option<Entry>,
+    ) -> Result<Restored, BackupError> {
+        let source = self.source.clone();
+        self.write_after(endpoint, next, |disk| {
             let Some((path, checksum)) = source else { return Ok(()) };
             let source = rekindle_files::open(&path, Links::Followed)?;
             if file::read(source, |page| disk.write(page, Durability::Buffered))?.checksum != checksum {
@@ -179,22 +195,68 @@ impl Restoration {
     fn write_after(
         self,
         endpoint: &str,
+        next_entry: impl FnMut(&StateMachine) -> Option<Entry>,
         older_history: impl FnOnce(&dyn Disk) -> io::Result<()>,
     ) -> Result<Restored, BackupError> {
-        let Restoration { restored, identity, mut state, history, folder, .. } = self;
+        let Restoration { restored, identity, mut state, history, source, folder } = self;
+        // Only a backup of level 6 has exactly the records of its state.
+        let is_exact = source.is_some() && state.apps().history().is_indexed_in_store();
         let node = NodeId(restored.node);
         state.note_nodes([node]);
-        state.restore_into_new_cluster(node, &rand::random());
-        let data = Bytes::from(state.snapshot());
         data_dir::fill(&folder, &restored.cluster, node, |disk| {
+            if state.apps().history().is_indexed_in_store() {
+                disk.compress(TABLE)?;
+            }
             older_history(disk)?;
             disk.write(&history, Durability::Buffered)?;
-            let mut marks = restore::write(disk, node, endpoint, restored.from.index + INDEX_GAP, &data)?;
+            if !is_exact {
+                audit(disk, &mut state, restored.from.index)?;
+            }
+            let (buffer, index) = (HistoryBuffer::default(), restored.from.index + INDEX_GAP);
+            buffer.push_effects(index, state.restore_into_new_cluster(node, &rand::random()));
+            let index = apply_all(disk, (&mut state, buffer), index, next_entry)?;
+            let mut marks = restore::write(disk, node, endpoint, index, &Bytes::from(state.snapshot()))?;
             marks.push(participation::keep(identity));
             Ok(marks)
         })?;
         Ok(restored)
     }
+}
+
+/// Deletes the history records that do not belong to the state after the entry at `index`, and recounts the others.
+fn audit(disk: &dyn Disk, state: &mut StateMachine, index: u64) -> io::Result<()> {
+    let (mut audit, mut next) = (Audit::new(state, index), Some(on_disk(&[])));
+    while let Some(from) = next.take() {
+        let buffer = HistoryBuffer::default();
+        disk.scan(TABLE, &from, &on_disk(&[u8::MAX]), &mut |key, value| {
+            if buffer.bytes() >= BATCH_BYTES {
+                next = Some(Bytes::copy_from_slice(key));
+                return ControlFlow::Break(());
+            }
+            audit.check(&key[PREFIX.len()..], value).into_iter().for_each(|write| buffer.push(index, write));
+            ControlFlow::Continue(())
+        })?;
+        disk.write(&buffer.pending().ops(), Durability::Buffered)?;
+    }
+    audit.finish(state);
+    Ok(())
+}
+
+/// Applies entries after the one at `index`, and writes their history records after those in the buffer. Returns the index of the last.
+fn apply_all(
+    disk: &dyn Disk,
+    (state, mut buffer): (&mut StateMachine, HistoryBuffer),
+    mut index: u64,
+    mut next: impl FnMut(&StateMachine) -> Option<Entry>,
+) -> io::Result<u64> {
+    while let Some(entry) = next(state) {
+        index += 1;
+        buffer.push_effects(index, state.apply(index, &entry).app_effects);
+        if buffer.bytes() >= BATCH_BYTES {
+            disk.write(&std::mem::take(&mut buffer).pending().ops(), Durability::Buffered)?;
+        }
+    }
+    disk.write(&buffer.pending().ops(), Durability::Buffered).map(|()| index)
 }
 
 fn read(path: &Path) -> Result<(Contents, StateMachine, blake3::Hash), BackupError> {
@@ -246,13 +308,11 @@ mod tests {
     use rekindle_proto::convert::request;
     use rekindle_proto::v1;
     use rekindle_rpc::Client;
-    use rekindle_statemachine::command::Entry;
     use rekindle_statemachine::ids::EntryTime;
 
     use super::file::tests::saved;
     use super::*;
     use crate::NodeConfig;
-    use crate::state::history_buffer::{TABLE, on_disk};
     use crate::storage::free_space::Limits;
 
     fn restore(file: &Path, folder: &Path, endpoint: &str, name: Option<&str>) -> Result<Restored, BackupError> {
@@ -300,7 +360,7 @@ mod tests {
         let (file, folder) = (place.path().join("saved"), place.path().join("node"));
         let command = request::register_protocol(&protocol("Before"), || true).expect("a protocol");
         let mut state = StateMachine::default();
-        state.apply(41, &Entry { time: EntryTime(5), proposer: NodeId(1), request: None, command });
+        state.apply(41, &Entry { time: EntryTime(5), proposer: NodeId(1), request: None, command, lookups: None });
         state.note_nodes([1, 2, 3].map(NodeId));
         std::fs::write(&file, saved(&state, 0, 0)).expect("written");
 

@@ -279,6 +279,7 @@ pub fn rejection_code(rejection: &Rejection) -> (Code, &'static str) {
             Refusal::QueueFull(_) => (Code::ResourceExhausted, "QUEUE_FULL"),
             Refusal::Invalid(_) => (Code::InvalidArgument, "INVALID"),
             Refusal::Limit(_) => (Code::ResourceExhausted, "LIMIT"),
+            Refusal::StaleLookup => (Code::Unavailable, "UNAVAILABLE"),
             Refusal::Stale => (Code::FailedPrecondition, "STALE_ORDER"),
         },
     }

@@ -1,4 +1,4 @@
-//! Applications: revisions, their sessions, and the index of finished sessions.
+//! Applications: revisions, their sessions, and the history of finished sessions.
 //!
 //! One agent runs an application session, although its workers may be [`spread`] over others. Every role is in mode
 //! `replay`, and messages stay in that agent's memory. The log holds each role's [`Journal`](journal::Journal): enough
@@ -150,10 +150,14 @@ impl Apps {
         revision.spec.workflow(&session.extension.workflow).expect("a session's revision has its workflow")
     }
 
-    /// The writes that delete from the history store the records that this state has and `later` does not.
+    /// The writes that delete from the history store the records that this state has and `later` does not. From level 6 on, the
+    /// leader sends these deletions before its snapshot.
     pub fn obsolete_in(&self, later: &Apps) -> Vec<HistoryWrite> {
+        if later.history.is_indexed_in_store() {
+            return Vec::new();
+        }
         let is_gone = |session: &&Shared<AppSession>| {
-            let finished = later.history.get(&session.id).map(|finished| finished.generation);
+            let finished = later.history.in_state(&session.id).map(|finished| finished.generation);
             later.session(session.generation).is_none() && finished != Some(session.generation)
         };
         let spilled = self.sessions.values().filter(|session| session.spilled_bytes > 0).filter(is_gone);

@@ -14,9 +14,11 @@ mod v2;
 mod v3;
 mod v4;
 
+use serde::de::DeserializeOwned;
 use serde::ser::{Serialize, SerializeTuple, Serializer};
 
 use crate::apps::extensions::AppsExtension;
+use crate::apps::history::StoredIndex;
 use crate::apps::{AppIndex, Apps};
 use crate::bytes;
 use crate::command::{Command, Entry};
@@ -32,6 +34,8 @@ pub use crate::bytes::DecodeError;
 
 /// The format version of entries.
 const ENTRY_VERSION: u8 = 5;
+/// From level 6 on: an entry that is followed by its lookups.
+const ENTRY_WITH_LOOKUPS_VERSION: u8 = 6;
 /// The format version of snapshots at the first feature level.
 const SNAPSHOT_VERSION: u8 = 5;
 /// The format version of snapshots that begin with their level.
@@ -41,7 +45,10 @@ const EXTENDED_SNAPSHOT_VERSION: u8 = 7;
 
 /// Encodes an entry.
 pub fn encode_entry(entry: &Entry) -> Vec<u8> {
-    bytes::versioned(ENTRY_VERSION, entry)
+    match &entry.lookups {
+        Some(lookups) => bytes::versioned(ENTRY_WITH_LOOKUPS_VERSION, &(entry, lookups)),
+        None => bytes::versioned(ENTRY_VERSION, entry),
+    }
 }
 
 /// Decodes an entry of any supported version.
@@ -52,7 +59,11 @@ pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
         (v3::VERSION, body) => bytes::decode::<v3::Entry>(body).map(Entry::from),
         (v4::VERSION, body) => v4::decode_entry(body),
         (ENTRY_VERSION, body) => bytes::decode(body).and_then(check_entry_level),
-        (found, _) => Err(DecodeError::Version { found, known: ENTRY_VERSION }),
+        (ENTRY_WITH_LOOKUPS_VERSION, body) => {
+            let (entry, lookups) = bytes::decode(body)?;
+            check_entry_level(Entry { lookups: Some(lookups), ..entry })
+        }
+        (found, _) => Err(DecodeError::Version { found, known: ENTRY_WITH_LOOKUPS_VERSION }),
     }
 }
 
@@ -76,10 +87,12 @@ impl Serialize for FullState<'_> {
         let FullState(state) = self;
         if self.version() == EXTENDED_SNAPSHOT_VERSION {
             let released = (state.level, state, &state.credentials, extensions::of_roles(state), &state.apps);
-            if state.apps.extension == AppsExtension::default() {
-                return released.serialize(serializer);
-            }
-            return (released, Head("", &state.apps.extension)).serialize(serializer);
+            let extension = Head("", &state.apps.extension);
+            return match state.apps.history.stored.as_ref().filter(|index| **index != StoredIndex::default()) {
+                Some(index) => (released, extension, Head("", index)).serialize(serializer),
+                None if state.apps.extension == AppsExtension::default() => released.serialize(serializer),
+                None => (released, extension).serialize(serializer),
+            };
         }
         if state.level.has(Feature::Levels) {
             return (state.level, state, &state.credentials).serialize(serializer);
@@ -124,13 +137,23 @@ fn levelled(body: &[u8]) -> Result<State, DecodeError> {
 fn extended(body: &[u8]) -> Result<State, DecodeError> {
     let (level, body) = bytes::decode_first::<Level>(body)?;
     check_level(level)?;
-    let ((state, credentials, roles, mut apps), end) = bytes::decode_first::<(State, _, _, Apps)>(body)?;
-    if level.has(Feature::Extensions) && !end.is_empty() {
-        apps.extension = bytes::decode::<Head<String, _>>(end)?.1;
-    } else {
-        bytes::decode::<()>(end)?;
+    let ((state, credentials, roles, mut apps), mut end) = bytes::decode_first::<(State, _, _, Apps)>(body)?;
+    if level.has(Feature::Extensions) {
+        apps.extension = optional_part(&mut end)?;
+        apps.history.stored = Some(optional_part(&mut end)?);
     }
+    bytes::decode::<()>(end)?;
     extensions::attach(State { credentials, level, apps, ..state }, roles)
+}
+
+/// Reads the next tagged part from the end of a snapshot. A part that is absent has its default value.
+fn optional_part<T: DeserializeOwned + Default>(end: &mut &[u8]) -> Result<T, DecodeError> {
+    if end.is_empty() {
+        return Ok(T::default());
+    }
+    let (Head::<String, T>(_, part), rest) = bytes::decode_first(end)?;
+    *end = rest;
+    Ok(part)
 }
 
 fn whole(body: &[u8]) -> Result<State, DecodeError> {

@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::access::{Access, TokenDigest};
 use crate::apps::command::AppCommand;
+use crate::apps::history::Lookups;
 use crate::features::{Feature, Level};
 use crate::ids::{
     AgentId, AgentInstance, EntryTime, Generation, NodeId, ProtocolId, RequestId, SessionId, SessionSecret, StoreId,
@@ -40,6 +41,9 @@ pub struct Entry {
     /// A repeated id gets the first reply again, and changes nothing.
     pub request: Option<RequestId>,
     pub command: Command,
+    /// What the leader read from the history store for this command. Entries of format 6 have it after the other fields.
+    #[serde(skip)]
+    pub lookups: Option<Lookups>,
 }
 
 tagged::tagged! {

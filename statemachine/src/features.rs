@@ -58,7 +58,8 @@ pub enum Feature {
     ExhaustedAgents,
     /// A role under retention `durable` can move to another agent's disk.
     DurableMoves,
-    /// The [`extensions`](crate::apps::extensions) of applications, and the rules and commands that use them.
+    /// The [`extensions`](crate::apps::extensions) of applications, the rules and commands that use them, and the index of
+    /// the [`history`](crate::apps::history) on disk.
     Extensions,
 }
 

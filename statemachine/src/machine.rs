@@ -22,7 +22,7 @@ mod tests {
 
 use crate::agents::Agent;
 use crate::apps::AppIndex;
-use crate::apps::command::AppEffect;
+use crate::apps::command::{AppEffect, Refusal};
 use crate::command::{Command, Entry, Rejection, Reply};
 use crate::deployment::effect::Effect;
 use crate::deployment::events::EmittedEvent;
@@ -75,10 +75,9 @@ impl StateMachine {
             return Applied { reply, effects: Vec::new(), emitted: Vec::new(), app_effects: Vec::new() };
         }
         let mut effects = Vec::new();
-        let reply = match self.execute(meta, index, &entry.command, &mut effects) {
-            Ok(reply) => reply,
-            Err(rejection) => Reply::Rejected(rejection),
-        };
+        self.state.apps.history.begin_entry(entry.lookups.as_ref());
+        let reply = self.execute(meta, index, &entry.command, &mut effects).unwrap_or_else(Reply::Rejected);
+        self.state.apps.history.end_entry();
         // An app's refusal changes nothing and may be transient, so it is not cached: a retry with the same idempotency key is evaluated
         // again.
         let is_refusal = matches!(reply, Reply::Rejected(Rejection::App(_))) && meta.has_feature(Feature::Extensions);
@@ -113,6 +112,9 @@ impl StateMachine {
     ) -> Result<Reply, Rejection> {
         if let Some(feature) = command.needs().filter(|feature| !meta.has_feature(*feature)) {
             return Err(Rejection::invalid(format!("it needs feature level {}", feature.since())));
+        }
+        if command.named_session().is_some_and(|id| !self.state.apps.history.knows(id)) {
+            return Err(Rejection::App(Refusal::StaleLookup));
         }
         match command {
             Command::RegisterProtocol { image } => self.register_protocol(image),
@@ -181,6 +183,9 @@ impl StateMachine {
             return Err(Rejection::invalid(format!("no rules of feature level {to} are known")));
         }
         self.state.level = self.state.level.max(to);
+        if to.has(Feature::Extensions) {
+            self.state.apps.history.stored.get_or_insert_default();
+        }
         Ok(Reply::Done)
     }
 

@@ -115,6 +115,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-rpc",
             "rekindle-net",
             "rekindle-client",
+            "rekindle-node",
             "rekindle-local",
             "rekindle-sdk",
         ],

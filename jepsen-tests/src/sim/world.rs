@@ -219,7 +219,7 @@ impl World {
     pub(super) fn apply(&mut self, request: Option<RequestId>, command: Command) -> Reply {
         self.index += 1;
         let time = EntryTime(1_000 + u64::try_from(self.now.as_millis()).unwrap_or_default());
-        let entry = Entry { time, proposer: NodeId(self.leader.number), request, command };
+        let entry = Entry { time, proposer: NodeId(self.leader.number), request, command, lookups: None };
         let applied = self.machine.apply(self.index, &entry);
         self.trace.tell(self.now, "log", || format!("{}: {}", self.index, super::trace::command(&entry.command)));
         if let Reply::Rejected(rejection) = &applied.reply {

@@ -18,7 +18,7 @@ use rekindle_statemachine::{StateMachine, View};
 use serde::{Deserialize, Serialize};
 
 use crate::membership::participation::ClusterIdentity;
-use crate::raft::history;
+use crate::raft::history::pages;
 use crate::storage::Op;
 
 const MAGIC: &[u8] = b"rekindle cluster snapshot\n";
@@ -158,7 +158,7 @@ pub(super) fn read(source: impl Read, mut visit: impl FnMut(&[Op]) -> io::Result
             if page.is_empty() {
                 break;
             }
-            visit(&history::puts(&page).map_err(|_| damaged("a page of its history cannot be decoded"))?)?;
+            visit(&pages::puts(&page).map_err(|_| damaged("a page of its history cannot be decoded"))?)?;
         }
     }
     let rest = match header.bytes {
@@ -237,7 +237,7 @@ pub(super) mod tests {
     use super::*;
 
     fn page(number: u8) -> Bytes {
-        history::page([(vec![2, number], Bytes::from(vec![number; 20]))])
+        pages::page([(vec![2, number], Bytes::from(vec![number; 20]))])
     }
 
     fn header() -> Header {
@@ -270,7 +270,7 @@ pub(super) mod tests {
             let file = read(&[&bytes, CHECKPOINTS, b"more"].concat()[..], keep).expect("as it was written");
             assert_eq!((file.header.cluster.as_str(), file.header.index, file.end), ("test", 41, bytes.len() as u64));
             assert_eq!(file.state, StateMachine::default());
-            assert_eq!(writes, (0..pages).map(|it| history::puts(&page(it)).expect("a page")).collect::<Vec<_>>());
+            assert_eq!(writes, (0..pages).map(|it| pages::puts(&page(it)).expect("a page")).collect::<Vec<_>>());
         }
     }
 

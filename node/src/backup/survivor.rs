@@ -11,16 +11,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{BackupError, Header, Restoration, Restored, contents};
+use super::{BATCH_BYTES, BackupError, Header, Restoration, Restored, contents};
 use crate::error::StartError;
 use crate::membership::participation;
 use crate::raft::replay::replay;
 use crate::state::history_buffer::{PREFIX, TABLE, on_disk};
 use crate::storage::free_space::Limits;
 use crate::storage::{Disk, Durability, Op, data_dir};
-
-/// The amount of history that is copied in one write.
-const BATCH_BYTES: usize = 4 << 20;
 
 /// A stopped node. Its directory stays locked, so it cannot start meanwhile.
 pub struct Survivor {
@@ -71,7 +68,8 @@ impl Survivor {
     /// would give the old cluster a quorum again.
     pub fn rebuild(self, endpoint: &str) -> Result<Restored, BackupError> {
         let into = self.restoration.folder.clone();
-        let restored = self.restoration.write_after(endpoint, |disk| copy_history(self.disk.as_ref(), disk))?;
+        let restored =
+            self.restoration.write_after(endpoint, |_| None, |disk| copy_history(self.disk.as_ref(), disk))?;
         data_dir::retire(&self.directory, &into)
             .map_err(|source| StartError::DataDir { path: self.directory, source })?;
         Ok(restored)

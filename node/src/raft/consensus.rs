@@ -6,7 +6,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::{Stream, StreamExt, future};
+use futures::{FutureExt, Stream, StreamExt, future};
 use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ForwardToLeader, InitializeError, RaftError};
@@ -34,6 +34,7 @@ use super::election_timer::{LeaderActivity, run_election_timer};
 use super::group_commit::GroupCommitter;
 use super::heartbeat::beat;
 use super::history::HistoryStore;
+use super::history::lookups::{Hold, InFlight};
 use super::level_check::SupportedLevel;
 use super::log_store::LogStore;
 use super::network::Network;
@@ -73,6 +74,7 @@ pub(crate) struct Consensus {
     pub(super) raft: Raft,
     pub(super) log: LogStore,
     history: HistoryStore,
+    lookups: InFlight,
     /// The peers that this node was started with.
     peers: Arc<BTreeMap<NodeId, String>>,
     peer_reports: PeerReports,
@@ -93,7 +95,7 @@ pub(crate) struct Engine {
     pub(crate) service: InterceptedService<RaftServer<RaftService>, TargetCheck>,
     /// Completes with the cause when the node cannot continue.
     pub(crate) failure: JoinHandle<FailureCause>,
-    tasks: [JoinHandle<()>; 7],
+    tasks: [JoinHandle<()>; 8],
 }
 
 /// Why Raft did not start.
@@ -130,7 +132,7 @@ pub(crate) async fn start(
     (clients, stop): (Handle, CancellationToken),
 ) -> Result<Engine, EngineError> {
     let log = LogStore::open(Arc::clone(&disk), writer.clone())?;
-    let history = HistoryStore::new(Arc::clone(&disk), writer.clone(), Arc::clone(replica.apps()));
+    let history = HistoryStore::open(Arc::clone(&disk), writer.clone(), Arc::clone(&replica))?;
     let snapshots = Snapshots::new(disk, writer.clone());
     let reachability = Reachability::default();
     let quorum_acks = Arc::clone(&reachability.quorum_acks);
@@ -204,13 +206,16 @@ pub(crate) async fn start(
     let (reads, confirming) = Reads::new(raft.clone(), quorum_acks);
     let (groups, committing) = GroupCommitter::new(raft.clone());
     let purging = tokio::spawn(purge(raft.clone(), purgeable));
-    let tasks =
-        [follow, heartbeat, election_timer, directory, purging, clients.spawn(confirming), clients.spawn(committing)];
+    // It fails only if the disk does, which stops the node.
+    let indexing = clients.spawn(history.clone().complete_index().map(drop));
+    let (confirming, committing) = (clients.spawn(confirming), clients.spawn(committing));
+    let tasks = [follow, heartbeat, election_timer, directory, purging, indexing, confirming, committing];
     let consensus = Consensus {
         id: config.id,
         raft,
         log,
         history,
+        lookups: InFlight::default(),
         peers,
         peer_reports,
         validator,
@@ -404,8 +409,14 @@ impl Consensus {
         commands: Vec<(Option<RequestId>, Command)>,
     ) -> Result<impl Stream<Item = Result<Reply, RequestError>> + Send + Unpin + use<>, RequestError> {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
-        let answers = Submission::begin(self.raft.clone(), self.entries(commands)?).await?.answers();
-        Ok(answers.inspect(move |_| metrics.committed(start)).map(|answer| answer.map(|committed| committed.reply)))
+        let (entries, hold) = self.entries(commands)?;
+        let answers = Submission::begin(self.raft.clone(), entries).await?.answers();
+        Ok(answers.map(move |answer| {
+            // The stream keeps the lookups valid for as long as it lives.
+            let _ = &hold;
+            metrics.committed(start);
+            answer.map(|committed| committed.reply)
+        }))
     }
 
     /// Like `submit`, but first waits in the admission queue for at most `queue_timeout`; the replies arrive together.
@@ -417,7 +428,7 @@ impl Consensus {
         commands: Vec<(Option<RequestId>, Command)>,
     ) -> Result<impl Future<Output = Vec<Result<Committed, RequestError>>> + Send + use<>, RequestError> {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
-        let entries = self.entries(commands)?;
+        let (entries, hold) = self.entries(commands)?;
         let bytes = entries.iter().map(|entry| entry.0.len()).sum();
         let permit =
             timeout(queue_timeout, self.fair_queue.next(caller, entries.len().div_ceil(COMMANDS_PER_WEIGHT), bytes))
@@ -428,7 +439,7 @@ impl Consensus {
         let answers = self.groups.submit(entries).await?;
         Ok(async move {
             let answers = answers.await;
-            drop(permit);
+            drop((permit, hold));
             for _ in &answers {
                 metrics.committed(start);
             }
@@ -436,12 +447,19 @@ impl Consensus {
         })
     }
 
-    fn entries(&self, commands: Vec<(Option<RequestId>, Command)>) -> Result<Vec<EntryBytes>, RequestError> {
+    /// Encodes the commands with their lookups, which stay valid until the [`Hold`] is dropped.
+    fn entries(
+        &self,
+        commands: Vec<(Option<RequestId>, Command)>,
+    ) -> Result<(Vec<EntryBytes>, Option<Hold>), RequestError> {
         self.takes_work()?;
         self.check_feature_level(&commands)?;
         let time = self.replica.now();
-        let entry = |(request, command)| {
-            let entry = Entry { time, proposer: self.id, request, command };
+        let read = self.lookups.look_up(&self.history, commands.iter().map(|(_, command)| command), time);
+        // A read error stops this node, so the client should try another.
+        let (lookups, hold) = read.map_err(|_| RequestError::NotLeader { leader: None })?;
+        let entry = |((request, command), lookups)| {
+            let entry = Entry { time, proposer: self.id, request, command, lookups };
             let bytes = encode_entry(&entry);
             if bytes.len() > ENTRY_LIMIT {
                 let message = format!("the request has {} bytes, {ENTRY_LIMIT} are allowed", bytes.len());
@@ -449,7 +467,7 @@ impl Consensus {
             }
             Ok(EntryBytes(bytes.into()))
         };
-        commands.into_iter().map(entry).collect()
+        Ok((commands.into_iter().zip(lookups).map(entry).collect::<Result<_, _>>()?, hold))
     }
 
     /// Rejects commands above the cluster's feature level, because some nodes may be unable to read them.

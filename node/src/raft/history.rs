@@ -1,146 +1,247 @@
 //! The records of finished sessions on this node's disk.
 //!
-//! Invariant: before a snapshot becomes current, every record that its state refers to is on disk. A node writes its own before it
-//! takes a snapshot, and receives the leader's before it receives one.
+//! Invariants
+//! * before a snapshot becomes current, the disk has the history's changes up to its last entry. A node flushes its own before it takes a
+//!   snapshot, and receives the leader's before it receives one ([`catch_up`]);
+//! * the disk may be ahead of the state, after a restart or a catch-up. Applying the log then leads to the same records.
+//!
+//! Keys that begin with 255 are derived by each node, and are never sent or saved: `255, 0` has the [`Marks`], `255, 1` the list of
+//! [`changes`], and `255, 2` the [`search_index`].
+
+pub(crate) mod catch_up;
+mod changes;
+pub(super) mod lookups;
+pub(crate) mod pages;
+pub(crate) mod search_index;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use rekindle_proto::payload::Format;
-use rekindle_statemachine::apps::blobs::Reference;
-use rekindle_statemachine::apps::{Apps, history};
-use rekindle_statemachine::ids::Generation;
+use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::history::{self, Finished, Store};
+use rekindle_statemachine::ids::SessionId;
+use serde::{Deserialize, Serialize};
+use tokio::sync::Mutex;
 
 use super::log_store::corrupt;
-use super::types::EntryBytes;
-use crate::state::app_hub::AppHub;
-use crate::state::history_buffer::{PREFIX, TABLE, on_disk};
+use crate::runtime::threads::run_blocking;
+use crate::state::history_buffer::{HistoryBuffer, PREFIX, TABLE, Writes, covers, on_disk, op};
+use crate::state::replica::Replica;
 use crate::storage::writer::Writer;
-use crate::storage::{Disk, Durability, Op};
+use crate::storage::{Disk, Durability, Op, Visit};
 
-const RECORDS: Format = Format::wire("history records", 1);
-/// Buffered changes are written once they have this size, and a page of an export ends at about this size.
+const MARKS: Format = Format::disk("history's marks", 1);
+const MARKS_KEY: &[u8] = &[u8::MAX, 0];
+/// Buffered changes are written once they have this size, and a page ends at about this size.
 const BATCH_BYTES: usize = 1 << 20;
-/// Sorts after every history key.
+/// Sorts after every replicated key.
 const END_KEY: &[u8] = &[u8::MAX];
+
+type Records = Vec<(Vec<u8>, Bytes)>;
 
 #[derive(Clone)]
 pub(crate) struct HistoryStore {
     disk: Arc<dyn Disk>,
     writer: Writer,
-    hub: Arc<AppHub>,
+    replica: Arc<Replica>,
+    /// Serializes whole writes, and is deliberately held across `.await`.
+    progress: Arc<Mutex<Progress>>,
+    /// Whether the search index has every summary on disk.
+    is_indexed: Arc<AtomicBool>,
 }
 
-/// A page of encoded records, and the key at which the next page begins.
-pub(crate) struct Page {
-    pub(crate) records: Bytes,
-    pub(crate) next: Vec<u8>,
+#[derive(Default)]
+struct Progress {
+    /// `None` below feature level 6, where the node may still return to a release that maintains no derived keys.
+    marks: Option<Marks>,
+    /// The disk has the changes of all entries up to this index.
+    flushed: u64,
+    copy: Option<catch_up::PartialCopy>,
+}
+
+/// How much the derived keys cover.
+#[derive(Clone, Serialize, Deserialize)]
+struct Marks {
+    /// The list of changes is complete for the entries after this index.
+    changes_after: u64,
+    /// The key of the first summary that may be missing from the search index.
+    unindexed_from: Option<Vec<u8>>,
+}
+
+impl Marks {
+    fn put(&self) -> Op {
+        op(MARKS_KEY, Some(MARKS.encode(self).into()))
+    }
 }
 
 impl HistoryStore {
-    pub(super) fn new(disk: Arc<dyn Disk>, writer: Writer, hub: Arc<AppHub>) -> Self {
-        HistoryStore { disk, writer, hub }
+    pub(super) fn open(disk: Arc<dyn Disk>, writer: Writer, replica: Arc<Replica>) -> io::Result<Self> {
+        let stored = disk.get(TABLE, &on_disk(MARKS_KEY))?;
+        let marks: Option<Marks> = stored.map(|bytes| MARKS.decode(&bytes).map_err(corrupt)).transpose()?;
+        if marks.is_some() {
+            disk.compress(TABLE)?;
+        }
+        let is_indexed = Arc::new(AtomicBool::new(marks.as_ref().is_some_and(|it| it.unindexed_from.is_none())));
+        let progress = Arc::new(Mutex::new(Progress { marks, ..Progress::default() }));
+        Ok(HistoryStore { disk, writer, replica, progress, is_indexed })
+    }
+
+    fn buffer(&self) -> &HistoryBuffer {
+        &self.replica.apps().history
     }
 
     pub(super) async fn flush_if_full(&self) -> io::Result<()> {
-        if self.hub.history.bytes() < BATCH_BYTES { Ok(()) } else { self.flush().await }
+        if self.buffer().bytes() < BATCH_BYTES { Ok(()) } else { self.flush().await }
     }
 
     /// Writes the buffered records without a sync. The next synced write makes them durable.
     pub(super) async fn flush(&self) -> io::Result<()> {
-        let ops = self.hub.history.take_ops();
+        self.flush_locked(&mut *self.progress.lock().await).await
+    }
+
+    async fn flush_locked(&self, progress: &mut Progress) -> io::Result<()> {
+        let (writes, index, is_in_store, sessions) = self.replica.with_state(|state, index| {
+            let history = state.apps().history();
+            (self.buffer().pending(), index, history.is_indexed_in_store(), history.count())
+        });
+        let mut ops = Vec::new();
+        if is_in_store && progress.marks.is_none() {
+            ops.push(self.start_changes_after(progress, index)?);
+        }
+        if !writes.is_empty() {
+            ops.extend(self.ops(progress, &writes)?);
+            ops.extend(progress.marks.iter_mut().flat_map(|marks| changes::record(marks, index, &writes, sessions)));
+        }
         if !ops.is_empty() {
             self.writer.write(ops, Durability::Buffered).await?;
-            self.hub.history.clear();
+            self.buffer().clear_through(index);
         }
+        progress.flushed = index;
         Ok(())
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
-        match self.hub.history.get(key) {
-            Some(value) => Ok(Some(value)),
-            None => Ok(self.writer.damage.note(self.disk.get(TABLE, &on_disk(key)))?.map(Bytes::from)),
+    /// Declares the list of changes incomplete up to `index`. The first call also turns on the derived keys and compression.
+    fn start_changes_after(&self, progress: &mut Progress, index: u64) -> io::Result<Op> {
+        if progress.marks.is_none() {
+            run_blocking(|| self.disk.compress(TABLE))?;
         }
+        let marks = progress.marks.get_or_insert(Marks { changes_after: 0, unindexed_from: Some(Vec::new()) });
+        marks.changes_after = marks.changes_after.max(index);
+        Ok(marks.put())
+    }
+
+    /// The operations that store `writes` and keep the search index in step.
+    fn ops(&self, progress: &Progress, writes: &Writes) -> io::Result<Vec<Op>> {
+        run_blocking(|| {
+            let mut ops = writes.ops();
+            if progress.marks.is_some() {
+                ops.extend(search_index::updates(writes, |key| self.get_on_disk(key))?);
+            }
+            Ok(ops)
+        })
+    }
+
+    /// The finished session with this id. The answer is at least as recent as `apps`.
+    pub(crate) fn find(&self, apps: &Apps, id: &SessionId) -> io::Result<Option<Finished>> {
+        match apps.history().in_state(id) {
+            None if apps.history().is_indexed_in_store() => self.finished(&history::finished_key(id)),
+            finished => Ok(finished),
+        }
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        self.buffer().get_or(key, || self.get_on_disk(key))
+    }
+
+    fn get_on_disk(&self, key: &[u8]) -> io::Result<Option<Bytes>> {
+        Ok(self.writer.damage.note(self.disk.get(TABLE, &on_disk(key)))?.map(Bytes::from))
     }
 
     /// The first records in `from..to`: at most `limit`, and about [`BATCH_BYTES`]. Empty only if there is none. Blocks.
-    pub(crate) fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<(Vec<u8>, Bytes)>> {
+    pub(crate) fn scan(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Records> {
         // Read the buffer before the disk: a record that is flushed in between is then found on disk.
-        let mut records = self.hub.history.range(from, to, limit);
-        let (mut count, mut bytes, mut last) = (0, 0, None);
-        let scanned = self.disk.scan(TABLE, &on_disk(from), &on_disk(to), &mut |key, value| {
-            let key = key[PREFIX.len()..].to_vec();
-            records.entry(key.clone()).or_insert_with(|| Bytes::copy_from_slice(value));
-            (count, bytes) = (count + 1, bytes + value.len());
-            last = (count >= limit || bytes >= BATCH_BYTES).then_some(key);
-            if last.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        });
-        self.writer.damage.note(scanned)?;
-        Ok(records
-            .into_iter()
-            .take_while(|(key, _)| last.as_ref().is_none_or(|last| key <= last))
-            .take(limit)
-            .collect())
+        self.scan_under(&self.buffer().range(from, to), from, to, limit)
     }
 
-    /// Exports the page of records that begins at `from`; `None` after the last page. Blocks.
-    pub(crate) fn export(&self, from: &[u8]) -> io::Result<Option<Page>> {
-        let records = self.scan(from, END_KEY, usize::MAX)?;
-        let Some((last, _)) = records.last() else { return Ok(None) };
-        let next = [&last[..], &[0]].concat();
-        Ok(Some(Page { records: page(records), next }))
+    fn scan_under(&self, overlay: &Writes, from: &[u8], to: &[u8], limit: usize) -> io::Result<Records> {
+        let scan = |visit: Visit<'_>| self.disk.scan(TABLE, &on_disk(from), &on_disk(to), visit);
+        self.writer.damage.note(merge(overlay, from, limit, scan))
     }
 
-    /// The pages of a backup of the state after the entry at `index`, without the records that later entries wrote. Blocks.
-    pub(crate) fn pages_as_of(self, apps: Apps, index: u64) -> impl Iterator<Item = io::Result<Bytes>> {
-        let mut from = Vec::new();
-        let mut next = move || -> io::Result<Option<Bytes>> {
-            let records = self.scan(&from, END_KEY, usize::MAX)?;
-            let Some((last, _)) = records.last() else { return Ok(None) };
-            from = [&last[..], &[0]].concat();
-            Ok(Some(page(records.into_iter().filter(|(key, _)| !history::is_later(key, &apps, index)))))
-        };
-        std::iter::from_fn(move || next().transpose())
-    }
-
-    pub(super) async fn import(&self, records: &[u8]) -> io::Result<()> {
-        self.writer.commit(puts(records)?).await
-    }
-}
-
-/// The blobs that records refer to, by session.
-#[derive(Default)]
-pub(crate) struct References(Vec<(Generation, Reference)>);
-
-impl References {
-    pub(crate) fn note(&mut self, writes: &[Op]) {
-        let records = writes.iter().filter_map(|write| match write {
-            Op::Put { key, value, .. } => history::values(key.strip_prefix(PREFIX)?, value),
-            Op::Delete { .. } | Op::DeleteRange { .. } => None,
-        });
-        for (session, values) in records {
-            self.0.extend(values.iter().filter_map(Reference::of).map(|reference| (session, reference)));
+    /// Runs until the derived keys are complete: waits for feature level 6, and indexes the summaries from before it.
+    pub(super) async fn complete_index(self) -> io::Result<()> {
+        let mut applied = self.replica.applied();
+        while !self.replica.state().apps().history().is_indexed_in_store() {
+            applied.changed().await.map_err(io::Error::other)?;
         }
-    }
-
-    /// Returns the references of the sessions that `apps` still has, finished or not.
-    pub(crate) fn kept_by(mut self, apps: &Apps) -> Vec<Reference> {
-        let kept = apps.history().among(&self.0.iter().map(|(session, _)| *session).collect());
-        self.0.retain(|(session, _)| kept.contains(session) || apps.session(*session).is_some());
-        self.0.into_iter().map(|(_, reference)| reference).collect()
+        self.flush().await?;
+        while !self.is_indexed.load(Ordering::Acquire) {
+            let mut progress = self.progress.lock().await;
+            let Some(marks) = &mut progress.marks else { break };
+            let (mut ops, next) = run_blocking(|| self.index_batch(marks.unindexed_from.as_deref()))?;
+            marks.unindexed_from = next;
+            ops.push(marks.put());
+            self.writer.write(ops, Durability::Buffered).await?;
+            self.is_indexed.store(marks.unindexed_from.is_none(), Ordering::Release);
+        }
+        Ok(())
     }
 }
 
-/// Encodes records. [`EntryBytes`] has the encoding of `Vec<u8>`, and is copied at once instead of byte by byte.
-pub(crate) fn page(records: impl IntoIterator<Item = (Vec<u8>, Bytes)>) -> Bytes {
-    let pairs: Vec<_> = records.into_iter().map(|(key, value)| (key, EntryBytes(value))).collect();
-    RECORDS.encode(&pairs).into()
+impl Store for HistoryStore {
+    type Error = io::Error;
+
+    fn finished(&self, key: &[u8]) -> io::Result<Option<Finished>> {
+        let decoded = self.get(key)?.map(|value| history::decode(&value).map_err(corrupt));
+        self.writer.damage.note(decoded.transpose())
+    }
+
+    fn keys(&self, from: &[u8], to: &[u8], limit: usize) -> io::Result<Vec<Vec<u8>>> {
+        Ok(self.scan(from, to, limit)?.into_iter().map(|(key, _)| key).collect())
+    }
 }
 
-/// The writes that store an exported page.
-pub(crate) fn puts(records: &[u8]) -> io::Result<Vec<Op>> {
-    let pairs: Vec<(Vec<u8>, EntryBytes)> = RECORDS.decode(records).map_err(corrupt)?;
-    Ok(pairs.into_iter().map(|(key, EntryBytes(value))| Op::Put { table: TABLE, key: on_disk(&key), value }).collect())
+/// The first records that `scan` visits, with the writes of `overlay` from the key `from` on applied to them.
+fn merge(
+    overlay: &Writes,
+    from: &[u8],
+    limit: usize,
+    scan: impl FnOnce(Visit<'_>) -> io::Result<()>,
+) -> io::Result<Records> {
+    let (mut records, mut bytes) = (Records::new(), 0);
+    let mut push = |key: &[u8], value: Option<Bytes>| {
+        bytes += value.as_ref().map_or(0, |value| key.len() + value.len());
+        records.extend(value.map(|value| (key.to_vec(), value)));
+        if records.len() >= limit || bytes >= BATCH_BYTES { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+    };
+    let mut buffered = overlay.records.range(from.to_vec()..).peekable();
+    let mut step = |key: &[u8], value: &[u8]| {
+        while let Some((newer, value)) = buffered.next_if(|(newer, _)| newer.as_slice() <= key) {
+            push(newer, value.clone())?;
+            if newer == key {
+                return ControlFlow::Continue(());
+            }
+        }
+        push(key, (!covers(&overlay.ranges, key)).then(|| Bytes::copy_from_slice(value)))
+    };
+    let mut flow = ControlFlow::Continue(());
+    scan(&mut |key, value| {
+        flow = step(&key[PREFIX.len()..], value);
+        flow
+    })?;
+    if flow.is_continue() {
+        let _ = buffered.try_for_each(|(key, value)| push(key, value.clone()));
+    }
+    Ok(records)
+}
+
+/// The key that follows the last of these records.
+fn key_after(records: &Records) -> Option<Vec<u8>> {
+    records.last().map(|(last, _)| [&last[..], &[0]].concat())
 }

@@ -3,6 +3,7 @@
 //! * [`consensus`]: the handle that the rest of the node uses to propose, read and watch leadership; it builds on
 //!   [`submission`] and [`reads`].
 //! * [`log_store`], [`state_store`], [`snapshots`]: openraft's storage on the [`Disk`](crate::storage::Disk).
+//! * [`history`]: the records of finished sessions.
 //! * [`compaction`]: when the log is compacted into a snapshot.
 //! * [`restore`]: the initial storage of a restored cluster; [`replay`]: the state of a stopped node.
 //! * [`network`], [`service`]: the gRPC client and server for openraft; [`directory`]: the other nodes' endpoints.

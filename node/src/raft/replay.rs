@@ -5,7 +5,6 @@ use std::io;
 
 use openraft::EntryPayload;
 use rekindle_statemachine::StateMachine;
-use rekindle_statemachine::apps::command::AppEffect;
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::NodeId;
 
@@ -46,11 +45,7 @@ pub(crate) fn replay(disk: &dyn Disk) -> io::Result<Replayed> {
         match entry.payload {
             EntryPayload::Blank => {}
             EntryPayload::Normal(bytes) => {
-                for effect in state.apply(next, &supported.entry(&bytes.0).map_err(corrupt)?).app_effects {
-                    if let AppEffect::History(write) = effect {
-                        history.push(write);
-                    }
-                }
+                history.push_effects(next, state.apply(next, &supported.entry(&bytes.0).map_err(corrupt)?).app_effects);
             }
             EntryPayload::Membership(members) => {
                 membership = Membership::new(Some(entry.log_id), members);
@@ -66,6 +61,6 @@ pub(crate) fn replay(disk: &dyn Disk) -> io::Result<Replayed> {
         committed: log_store::committed(disk)?.max(in_snapshot).map_or(0, |last| last.index),
         members: endpoints(&membership),
         voters: membership.voter_ids().map(NodeId).collect(),
-        history: history.take_ops(),
+        history: history.pending().ops(),
     })
 }

@@ -1,8 +1,10 @@
 //! The server side of Raft's RPCs.
 
 use std::fmt::Display;
+use std::io;
 use std::sync::{Arc, OnceLock};
 
+use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt};
 use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderRequest, VoteRequest};
@@ -156,11 +158,12 @@ impl raft_server::Raft for RaftService {
         let chunk = request.into_inner();
         let header = log_rejection(&self.log_throttle, "snapshot", Header::read(&chunk))?;
         self.validator.snapshot(&header.vote, &header.meta)?;
-        // Ignore records from a deposed leader. It learns of the newer vote from the response to the snapshot that it sends next.
-        if self.validator.newer_vote(&header.vote).is_none() {
-            self.history.import(&chunk.data).await.map_err(|error| Status::unavailable(error.to_string()))?;
-        }
-        Ok(Response::new(HistoryStored {}))
+        // Ignore records from a deposed leader. Its transfer fails, and it learns of the newer vote from its other calls.
+        let page = if self.validator.newer_vote(&header.vote).is_none() { chunk.data } else { Bytes::new() };
+        // A task of its own stores the page completely, even if the leader cancels the call.
+        let stored = tokio::spawn(self.history.clone().receive(page)).await.map_err(io::Error::other).flatten();
+        let position = stored.map_err(|error| Status::unavailable(error.to_string()))?;
+        Ok(Response::new(HistoryStored { position: position.encode().into() }))
     }
 
     async fn transfer_leader(&self, request: Request<RaftMessage>) -> Result<Response<RaftMessage>, Status> {
@@ -200,6 +203,11 @@ impl RaftService {
             return Ok(Response::new(message(&SnapshotResponse::<TypeConfig>::new(newer))));
         }
         let arrived = self.receiver.receive(&header, first, chunks).await?;
+        let last = header.meta.last_log_id.map_or(0, |last| last.index);
+        if arrived.needs_history && self.history.position().await.through < last {
+            // This node has restarted since it received the history, and may have undone some of it by replaying its log.
+            return Err(Status::unavailable("this node lacks the history that the snapshot refers to"));
+        }
         let snapshot = Snapshot { meta: header.meta, snapshot: Data::Held(arrived.data.clone()) };
         answer(self.raft.install_full_snapshot(header.vote, snapshot).await)
     }

@@ -102,6 +102,8 @@ struct Partial {
 /// A snapshot that is ready to install. No other can be received until this is dropped.
 pub(super) struct VerifiedSnapshot {
     pub(super) data: Bytes,
+    /// Whether its state relies on the history store for the index of finished sessions.
+    pub(super) needs_history: bool,
     received: Received,
     _turn: OwnedSemaphorePermit,
 }
@@ -176,8 +178,9 @@ impl SnapshotReceiver {
         let (announced, supported) = (header.clone(), self.supported);
         let (data, state) =
             offload(move || check(&announced, &file, supported)).await.map_err(|error| task_failed(&error))??;
+        let needs_history = state.apps().history().is_indexed_in_store();
         self.received.put(header.meta.last_log_id.map(|last| (last, state)));
-        Ok(VerifiedSnapshot { data, received: self.received.clone(), _turn: turn })
+        Ok(VerifiedSnapshot { data, needs_history, received: self.received.clone(), _turn: turn })
     }
 
     async fn gather(

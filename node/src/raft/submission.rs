@@ -17,11 +17,14 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{ClientWriteError, ForwardReason};
 use openraft::raft::WriteResult;
 use rekindle_proto::status::RequestError;
-use rekindle_statemachine::command::Reply;
+use rekindle_statemachine::apps::command::Refusal;
+use rekindle_statemachine::command::{Rejection, Reply};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::consensus::{QUORUM_TIMEOUT, not_leader, stopping};
 use super::types::{EntryBytes, Raft, TypeConfig};
+
+const STALE_LOOKUP: Reply = Reply::Rejected(Rejection::App(Refusal::StaleLookup));
 
 /// The index and reply of an applied entry.
 pub(crate) struct Committed {
@@ -69,6 +72,10 @@ impl Submission {
                         self.wait_for_new_leader().await;
                     }
                     Err(not_leader(forward))
+                }
+                // The entry's lookups were too old, mostly because a new leader had not applied the whole log. Clients retry this error.
+                Ok(Some(Ok(Ok(written)))) if written.response == STALE_LOOKUP => {
+                    Err(RequestError::NotLeader { leader: None })
                 }
                 Ok(Some(Ok(Ok(written)))) => Ok(Committed { index: written.log_id.index, reply: written.response }),
                 Ok(Some(Ok(Err(error)))) => Err(RequestError::OutcomeUnknown { message: error.to_string() }),

@@ -295,12 +295,13 @@ impl AgentsService {
         self.replica.with_state(|state, applied| {
             let stands = |kept: &v1::KeptSession| {
                 let id = SessionId(kept.session.clone());
-                let archived = || state.apps().history().get(&id).map(|finished| finished.generation);
-                state
-                    .session(&id)
-                    .map(|known| known.generation)
-                    .or_else(archived)
-                    .is_some_and(|it| it.0 == kept.generation)
+                match state.session(&id) {
+                    Some(known) => known.generation.0 == kept.generation,
+                    // A read error does not prove deletion.
+                    None => self.consensus.history().find(state.apps(), &id).map_or(true, |archived| {
+                        archived.is_some_and(|finished| finished.generation.0 == kept.generation)
+                    }),
+                }
             };
             // A generation is the index of the session's first entry. Until that is applied, absence does not prove deletion.
             sessions.retain(|kept| kept.generation <= applied && !stands(kept));

@@ -16,12 +16,15 @@ pub(super) fn unreadable(error: impl Display) -> RequestError {
 impl ClusterService {
     /// The current state, or, for a session that has moved to the history, a state that holds only that session.
     pub(super) fn view_with(&self, session: &str) -> Result<View, RequestError> {
-        let (id, view) = (SessionId(session.to_owned()), self.replica.view());
-        let finished = view.session(&id).is_none().then(|| view.apps().history().get(&id)).flatten();
+        let (id, history) = (SessionId(session.to_owned()), self.consensus.history());
+        let (view, finished) = self.replica.with_state(|state, _| {
+            (state.view(), if state.session(&id).is_none() { history.find(state.apps(), &id) } else { Ok(None) })
+        });
+        let finished = finished.map_err(unreadable)?;
         if !finished.is_some_and(|finished| matches!(finished.kind, Kind::Deployment { .. })) {
             return Ok(view);
         }
-        match self.consensus.history().get(&snapshot_key(&id)).map_err(unreadable)? {
+        match history.get(&snapshot_key(&id)).map_err(unreadable)? {
             Some(snapshot) => Ok(StateMachine::restore(&snapshot).map_err(unreadable)?.view()),
             // The record has expired since the state was read.
             None => Ok(view),
@@ -33,8 +36,12 @@ impl ClusterService {
         let state = self.replica.state();
         let apps = state.apps();
         let (bytes, budget) = (apps.history().bytes(), self.history_budget.bytes(apps.history()));
-        let exists = |id| apps.find(&id).is_some() || apps.history().get(&id).is_some() || state.session(&id).is_some();
-        if bytes < budget || exists(SessionId(session.to_owned())) {
+        let id = SessionId(session.to_owned());
+        if bytes < budget
+            || apps.find(&id).is_some()
+            || state.session(&id).is_some()
+            || self.consensus.history().find(apps, &id).map_err(unreadable)?.is_some()
+        {
             return Ok(());
         }
         let message = format!(

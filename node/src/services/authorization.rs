@@ -213,12 +213,13 @@ impl Admission {
             if let Some(session) = state.apps().find(id) {
                 return !access.covers_app_session(&state.apps().spec_of(session).name(), &id.0);
             }
-            match state.apps().history().get(id) {
-                Some(finished) if matches!(finished.kind, Kind::App { .. }) => finished.generation,
-                finished => return (finished.is_some() || state.session(id).is_some()) && !access.covers(&id.0),
+            match self.consensus.history().find(state.apps(), id) {
+                Ok(Some(finished)) if matches!(finished.kind, Kind::App { .. }) => finished.generation,
+                Ok(finished) => return (finished.is_some() || state.session(id).is_some()) && !access.covers(&id.0),
+                Err(_) => return true,
             }
         };
-        // The state has only a hash of a finished session's app.
+        // The index has only a hash of a finished session's app.
         let record = self.consensus.history().get(&history::summary_key(generation)).ok().flatten();
         let summary = record.and_then(|record| history::decode::<Summary>(&record).ok());
         summary.is_none_or(|summary| {

@@ -24,7 +24,7 @@ pub(super) async fn save(
 ) -> Result<Response<Pieces>, Status> {
     let (_, v1::SaveClusterRequest { streamed }) = service.admission.admit(request).await?;
     service.before_reading(false).await?;
-    let pieces = pieces(service, if streamed { LOOKAHEAD_BYTES } else { LEGACY_LOOKAHEAD_BYTES });
+    let pieces = pieces(service, if streamed { LOOKAHEAD_BYTES } else { LEGACY_LOOKAHEAD_BYTES })?;
     Ok(Response::new(pieces.take_until(service.stop.clone().cancelled_owned()).boxed()))
 }
 
@@ -32,17 +32,18 @@ pub(super) async fn save(
 fn pieces(
     service: &ClusterService,
     lookahead_bytes: usize,
-) -> impl Stream<Item = Result<v1::SavedPiece, Status>> + Send + use<> {
-    let (view, apps, index) = service.replica.with_state(|state, index| (state.view(), state.apps().clone(), index));
+) -> Result<impl Stream<Item = Result<v1::SavedPiece, Status>> + Send + use<>, Status> {
+    let history = service.consensus.history();
+    let (view, pages, index) = service.replica.with_state(|state, index| (state.view(), history.frozen_pages(), index));
     let header = Header::new(service.cluster.clone(), service.members.participation.affiliation().identity(), index);
-    let pages = service.consensus.history().clone().pages_as_of(apps, index);
+    let pages = pages.map_err(unreadable)?;
     let start = (FileWriter::new(header, view, pages, lookahead_bytes), service.saving.clone());
     let parts = stream::try_unfold(start, |(mut writer, limiter)| async move {
         let (parts, writer) = limiter.work(move || (writer.next_parts(), writer)).await.ok_or_else(stopping)?;
         let parts = parts.map_err(unreadable)?;
         Ok::<_, Status>((!parts.is_empty()).then_some((parts, (writer, limiter))))
     });
-    parts.map_ok(|parts| stream::iter(parts.into_iter().flat_map(cut).map(Ok).collect::<Vec<_>>())).try_flatten()
+    Ok(parts.map_ok(|parts| stream::iter(parts.into_iter().flat_map(cut).map(Ok).collect::<Vec<_>>())).try_flatten())
 }
 
 fn cut(part: Bytes) -> impl Iterator<Item = v1::SavedPiece> {

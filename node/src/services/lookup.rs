@@ -16,7 +16,9 @@ use super::cluster::ClusterService;
 pub(super) fn is_of_app(cluster: &ClusterService, id: &SessionId) -> bool {
     let state = cluster.replica.state();
     let apps = state.apps();
-    apps.find(id).is_some() || apps.history().get(id).is_some_and(|it| matches!(it.kind, history::Kind::App { .. }))
+    // After a read error, the lookup of either kind reports it.
+    let finished = || cluster.consensus.history().find(apps, id).ok().flatten();
+    apps.find(id).is_some() || finished().is_some_and(|it| matches!(it.kind, history::Kind::App { .. }))
 }
 
 pub(super) fn find(cluster: &ClusterService, id: &SessionId) -> Result<v1::FoundSession, RequestError> {

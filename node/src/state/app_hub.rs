@@ -17,7 +17,6 @@ use super::app_stores::Stores;
 use super::app_streams::StreamBuffers;
 use super::app_trials::Trials;
 use super::history_buffer::HistoryBuffer;
-use super::history_index::HistoryIndex;
 
 #[derive(Default)]
 pub(crate) struct AppHub {
@@ -26,7 +25,6 @@ pub(crate) struct AppHub {
     /// Notified when the scheduler may have work.
     pub(crate) work: Notify,
     pub(crate) history: HistoryBuffer,
-    pub(crate) history_index: HistoryIndex,
     pub(crate) streams: StreamBuffers,
     pub(crate) stores: Stores,
 }
@@ -108,7 +106,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 impl AppHub {
     /// Delivers an entry's effects. Called under the state lock, so that readers never see a finished session without its history records.
-    pub(super) fn deliver(&self, effects: Vec<AppEffect>, finished: impl Fn(&Summary)) {
+    pub(super) fn deliver(&self, index: u64, effects: Vec<AppEffect>, finished: impl Fn(&Summary)) {
         for effect in effects {
             match effect {
                 AppEffect::Direct { host, session } => {
@@ -124,35 +122,23 @@ impl AppHub {
                 AppEffect::Changed(session) => self.touch(session),
                 AppEffect::Measured { .. } | AppEffect::Event(_) => {}
                 AppEffect::History(write) => {
-                    if matches!(write, HistoryWrite::Delete { .. }) {
-                        self.stores.deletions.send_replace(());
+                    match &write {
+                        HistoryWrite::Put { key, value } if history::summary_generation(key).is_some() => {
+                            history::decode(value).iter().for_each(&finished);
+                        }
+                        HistoryWrite::Delete { .. } => self.stores.deletions.send_replace(()),
+                        HistoryWrite::Put { .. } | HistoryWrite::DeleteRange { .. } => {}
                     }
-                    self.write_history(write, &finished);
+                    self.history.push(index, write);
                 }
             }
         }
     }
 
-    fn write_history(&self, write: HistoryWrite, finished: impl Fn(&Summary)) {
-        if let HistoryWrite::Put { key, value } = &write
-            && history::summary_generation(key).is_some()
-            && let Ok(summary) = history::decode(value)
-        {
-            self.history_index.insert(&summary);
-            finished(&summary);
-        } else if let HistoryWrite::Delete { key } = &write
-            && let Some(session) = history::summary_generation(key)
-        {
-            self.history_index.remove(session);
-        }
-        self.history.push(write);
-    }
-
     /// Called after installing a snapshot that ends at `entry`. `obsolete` deletes the records that only the old state had.
     pub(super) fn replaced(&self, entry: u64, obsolete: Vec<HistoryWrite>) {
-        self.history_index.forget_up_to(entry);
         for write in obsolete {
-            self.write_history(write, |_| ());
+            self.history.push(entry, write);
         }
         lock(&self.watchers).values().for_each(|watcher| watcher.send_replace(()));
     }

@@ -1,10 +1,11 @@
 //! Changes to the history that are applied and not on disk yet. The log has them, so they need no sync of their own.
 
 use std::collections::BTreeMap;
+use std::ops::Bound;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use rekindle_statemachine::apps::command::HistoryWrite;
+use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite};
 
 use crate::storage::{Op, Table};
 
@@ -17,15 +18,54 @@ pub(crate) fn on_disk(key: &[u8]) -> Bytes {
     [PREFIX, key].concat().into()
 }
 
+/// The keys from the first up to, but not including, the second.
+pub(crate) type KeyRange = (Vec<u8>, Vec<u8>);
+
+/// The net effect of a sequence of writes.
+#[derive(Default)]
+pub(crate) struct Writes {
+    /// Deleted before `records` are written.
+    pub(crate) ranges: Vec<KeyRange>,
+    /// `None` deletes the key.
+    pub(crate) records: BTreeMap<Vec<u8>, Option<Bytes>>,
+}
+
+impl Writes {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.ranges.is_empty() && self.records.is_empty()
+    }
+
+    pub(crate) fn ops(&self) -> Vec<Op> {
+        let range = |(from, to): &KeyRange| Op::DeleteRange { table: TABLE, from: on_disk(from), to: on_disk(to) };
+        let records = self.records.iter().map(|(key, value)| op(key, value.clone()));
+        self.ranges.iter().map(range).chain(records).collect()
+    }
+}
+
+/// Sets a key of the history, or deletes it.
+pub(crate) fn op(key: &[u8], value: Option<Bytes>) -> Op {
+    match value {
+        Some(value) => Op::Put { table: TABLE, key: on_disk(key), value },
+        None => Op::Delete { table: TABLE, key: on_disk(key) },
+    }
+}
+
+pub(crate) fn covers(ranges: &[KeyRange], key: &[u8]) -> bool {
+    ranges.iter().any(|(from, to)| (from.as_slice()..to.as_slice()).contains(&key))
+}
+
 #[derive(Default)]
 pub(crate) struct HistoryBuffer(Mutex<Buffered>);
 
+/// Each write has the index of its entry.
 #[derive(Default)]
 struct Buffered {
-    ops: Vec<Op>,
+    records: BTreeMap<Vec<u8>, (u64, Option<Bytes>)>,
+    ranges: Vec<(u64, KeyRange)>,
+    /// The size of the writes since the last [`HistoryBuffer::pending`].
     bytes: usize,
-    /// The buffered records by key. Deletions need no tombstone, because the state determines which records exist.
-    records: BTreeMap<Vec<u8>, Bytes>,
+    last_written: u64,
+    imported_through: u64,
 }
 
 impl HistoryBuffer {
@@ -33,45 +73,92 @@ impl HistoryBuffer {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn push(&self, write: HistoryWrite) {
+    /// Buffers a write of the entry at `index`, unless the disk already has that entry's effects or later ones.
+    pub(crate) fn push(&self, index: u64, write: HistoryWrite) {
         let mut buffered = self.lock();
-        let op = match write {
-            HistoryWrite::Put { key, value } => {
-                let (stored_as, value) = (on_disk(&key), Bytes::from(value));
-                buffered.bytes += value.len();
-                buffered.records.insert(key, value.clone());
-                Op::Put { table: TABLE, key: stored_as, value }
-            }
-            HistoryWrite::Delete { key } => Op::Delete { table: TABLE, key: on_disk(&key) },
-            HistoryWrite::DeleteRange { from, to } => {
-                Op::DeleteRange { table: TABLE, from: on_disk(&from), to: on_disk(&to) }
-            }
-        };
+        if index <= buffered.imported_through {
+            return;
+        }
+        buffered.last_written = index;
         buffered.bytes += size_of::<Op>();
-        buffered.ops.push(op);
+        match write {
+            HistoryWrite::Put { key, value } => {
+                buffered.bytes += value.len();
+                buffered.records.insert(key, (index, Some(value.into())));
+            }
+            HistoryWrite::Delete { key } => drop(buffered.records.insert(key, (index, None))),
+            HistoryWrite::DeleteRange { from, to } => {
+                buffered.records.extract_if(from.clone()..to.clone(), |_, _| true).for_each(drop);
+                buffered.ranges.push((index, (from, to)));
+            }
+        }
+    }
+
+    /// Buffers the writes among an entry's effects, and drops the rest.
+    pub(crate) fn push_effects(&self, index: u64, effects: Vec<AppEffect>) {
+        for effect in effects {
+            if let AppEffect::History(write) = effect {
+                self.push(index, write);
+            }
+        }
     }
 
     pub(crate) fn bytes(&self) -> usize {
         self.lock().bytes
     }
 
-    /// Takes the pending writes. The records stay readable here until [`HistoryBuffer::clear`].
-    pub(crate) fn take_ops(&self) -> Vec<Op> {
-        std::mem::take(&mut self.lock().ops)
+    /// The index of the last entry that changed the history.
+    pub(crate) fn last_written(&self) -> u64 {
+        self.lock().last_written
     }
 
-    /// Empties the buffer after a flush. Only the task that applies entries calls this, so nothing was pushed since `take_ops`.
-    pub(crate) fn clear(&self) {
-        *self.lock() = Buffered::default();
+    /// The index up to which the leader has sent the history.
+    pub(crate) fn imported_through(&self) -> u64 {
+        self.lock().imported_through
     }
 
-    pub(crate) fn get(&self, key: &[u8]) -> Option<Bytes> {
-        self.lock().records.get(key).cloned()
+    /// Records that the disk has the effects of all entries up to `index`. Their writes would now undo later ones, and are dropped.
+    pub(crate) fn set_imported_through(&self, index: u64) {
+        self.lock().imported_through = index;
     }
 
-    pub(crate) fn range(&self, from: &[u8], to: &[u8], limit: usize) -> BTreeMap<Vec<u8>, Bytes> {
+    /// A copy of all writes, for a flush. They stay readable here until [`HistoryBuffer::clear_through`].
+    pub(crate) fn pending(&self) -> Writes {
+        self.lock().bytes = 0;
+        self.range(&[], &[u8::MAX])
+    }
+
+    /// Drops the writes of the entries up to `index`, which are on disk now.
+    pub(crate) fn clear_through(&self, index: u64) {
+        let mut buffered = self.lock();
+        buffered.records.retain(|_, (written, _)| *written > index);
+        buffered.ranges.retain(|(written, _)| *written > index);
+    }
+
+    /// The buffered value of a key, or else the result of `read`.
+    pub(crate) fn get_or<E>(
+        &self,
+        key: &[u8],
+        read: impl FnOnce() -> Result<Option<Bytes>, E>,
+    ) -> Result<Option<Bytes>, E> {
         let buffered = self.lock();
-        let records = buffered.records.range(from.to_vec()..).take_while(|(key, _)| key.as_slice() < to);
-        records.take(limit).map(|(key, value)| (key.clone(), value.clone())).collect()
+        if let Some((_, value)) = buffered.records.get(key) {
+            return Ok(value.clone());
+        }
+        let is_deleted = buffered.ranges.iter().any(|(_, range)| covers(std::slice::from_ref(range), key));
+        drop(buffered);
+        if is_deleted { Ok(None) } else { read() }
+    }
+
+    /// The writes that affect the keys in `from..to`.
+    pub(crate) fn range(&self, from: &[u8], to: &[u8]) -> Writes {
+        let buffered = self.lock();
+        let records = buffered.records.range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
+        let records = records.take_while(|(key, _)| key.as_slice() < to);
+        let ranges = buffered.ranges.iter().map(|(_, range)| range);
+        Writes {
+            ranges: ranges.filter(|(first, end)| first.as_slice() < to && from < end.as_slice()).cloned().collect(),
+            records: records.map(|(key, (_, value))| (key.clone(), value.clone())).collect(),
+        }
     }
 }

@@ -29,7 +29,7 @@ use super::history_budget::HistoryBudget;
 use crate::state::app_metrics::AppMetrics;
 use crate::state::leadership::{Leadership, Progress};
 use crate::state::session_metrics::SessionMetrics;
-use crate::storage::{Disk, Durability, Op, Table, Visit};
+use crate::storage::{Disk, Durability, FrozenTable, Op, Table, Visit};
 
 /// 50 µs to 3 s, each twice the one before.
 fn short() -> Histogram {
@@ -340,6 +340,14 @@ impl Disk for MeasuredDisk {
 
     fn reclaim(&self, table: Table, from: &[u8], to: &[u8]) -> io::Result<()> {
         self.disk.reclaim(table, from, to)
+    }
+
+    fn compress(&self, table: Table) -> io::Result<()> {
+        self.disk.compress(table)
+    }
+
+    fn freeze(self: Arc<Self>, table: Table) -> io::Result<Box<dyn FrozenTable>> {
+        Arc::clone(&self.disk).freeze(table)
     }
 
     fn settled(&self) -> BoxFuture<'static, ()> {

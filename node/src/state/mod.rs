@@ -7,7 +7,6 @@ mod app_streams;
 mod app_trials;
 pub(crate) mod history_budget;
 pub(crate) mod history_buffer;
-pub(crate) mod history_index;
 pub(crate) mod hub;
 pub(crate) mod journal;
 pub(crate) mod leadership;

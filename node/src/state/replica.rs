@@ -149,7 +149,7 @@ impl Replica {
         let has_work = state.apps().unfinished() > 0 || state.apps().remnants().next().is_some();
         if !applied.app_effects.is_empty() || has_work {
             self.metrics.measured(&applied.app_effects);
-            self.apps.deliver(applied.app_effects, |summary| self.metrics.app_finished(summary));
+            self.apps.deliver(index, applied.app_effects, |summary| self.metrics.app_finished(summary));
             self.apps.work.notify_one();
         }
         if !applied.emitted.is_empty() || !app_events.is_empty() {

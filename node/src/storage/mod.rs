@@ -16,8 +16,10 @@ pub(crate) mod rocks;
 mod sync_mark;
 pub(crate) mod writer;
 
+use std::collections::BTreeMap;
 use std::io;
 use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use futures::future::{self, BoxFuture};
@@ -86,6 +88,21 @@ pub trait Disk: Send + Sync + 'static {
         Ok(())
     }
 
+    /// Compresses the files that are written for this table from now on. Releases before feature level 6 cannot read those.
+    fn compress(&self, _table: Table) -> io::Result<()> {
+        Ok(())
+    }
+
+    /// A view of a table that later writes do not change. The default copies the table, which suits only a disk in memory.
+    fn freeze(self: Arc<Self>, table: Table) -> io::Result<Box<dyn FrozenTable>> {
+        let mut pairs = BTreeMap::new();
+        self.scan(table, &[], &[u8::MAX], &mut |key, value| {
+            pairs.insert(key.to_vec(), value.to_vec());
+            ControlFlow::Continue(())
+        })?;
+        Ok(Box::new(pairs))
+    }
+
     /// Completes when all [`Durability::Synced`] writes are durable. That is immediate unless `write` cannot block, as
     /// in a single-threaded simulation. Only [`WriterMode::Task`](writer::WriterMode::Task) calls this.
     fn settled(&self) -> BoxFuture<'static, ()> {
@@ -100,4 +117,18 @@ pub trait Disk: Send + Sync + 'static {
 
     /// The pair with the greatest key.
     fn last(&self, table: Table) -> io::Result<Option<(Vec<u8>, Vec<u8>)>>;
+}
+
+/// A table as it was when [`Disk::freeze`] was called.
+pub trait FrozenTable: Send {
+    /// See [`Disk::scan`].
+    fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()>;
+}
+
+impl FrozenTable for BTreeMap<Vec<u8>, Vec<u8>> {
+    fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()> {
+        let mut pairs = self.range(from.to_vec()..).take_while(|(key, _)| key.as_slice() < to);
+        let _ = pairs.try_for_each(|(key, value)| visit(key, value));
+        Ok(())
+    }
 }

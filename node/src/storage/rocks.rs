@@ -7,19 +7,20 @@
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use rekindle_files::open_despite_torn_log;
 use rocksdb::{
-    BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBRecoveryMode, ErrorKind,
-    IngestExternalFileOptions, IteratorMode, Options, ReadOptions, SstFileWriter, WriteBatch, WriteOptions,
+    BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
+    DBRecoveryMode, ErrorKind, IngestExternalFileOptions, IteratorMode, Options, ReadOptions, Snapshot, SstFileWriter,
+    WriteBatch, WriteOptions,
 };
 
 use super::free_space::Limits;
 use super::sync_mark::Mark;
-use super::{Disk, Durability, Op, Table, Visit};
+use super::{Disk, Durability, FrozenTable, Op, Table, Visit};
 
 /// The number of `RocksDB` info log files that are kept.
 const INFO_LOGS: usize = 4;
@@ -29,8 +30,11 @@ const BYTES_PER_SYNC: u64 = 1 << 20;
 /// The minimum interval between forced flushes of the write buffers, each of which costs a few syncs.
 const MIN_FLUSH_INTERVAL: Duration = Duration::from_secs(10);
 /// The size of the block cache that all tables share. The kernel caches the files too.
-const CACHE_BYTES: usize = 8 << 20;
+const CACHE_BYTES: usize = 16 << 20;
 const HISTORY_BUFFER_BYTES: u64 = 16 << 20;
+/// Records of sessions resemble their neighbours, so larger blocks compress better. A lookup decompresses one.
+const HISTORY_BLOCK_BYTES: usize = 16 << 10;
+const FILTER_BITS_PER_KEY: f64 = 10.0;
 
 /// Why a database could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -58,6 +62,23 @@ pub(crate) struct RocksDisk {
     mark: Mark,
     /// When the write buffers were last flushed.
     flushed: Mutex<Instant>,
+}
+
+self_cell::self_cell!(
+    struct OwnedSnapshot {
+        owner: Arc<RocksDisk>,
+        #[covariant]
+        dependent: Snapshot,
+    }
+);
+
+impl FrozenTable for (OwnedSnapshot, Table) {
+    fn scan(&self, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()> {
+        let ((snapshot, table), mut options) = (self, ReadOptions::default());
+        options.set_snapshot(snapshot.borrow_dependent());
+        options.fill_cache(false);
+        snapshot.borrow_owner().scan_with(options, *table, from, to, visit)
+    }
 }
 
 impl Table {
@@ -119,6 +140,24 @@ impl RocksDisk {
         Table::ALL.into_iter().try_for_each(|table| self.db.flush_cf(self.family(table)?).map_err(io_error))
     }
 
+    fn scan_with(
+        &self,
+        mut options: ReadOptions,
+        table: Table,
+        from: &[u8],
+        to: &[u8],
+        visit: Visit<'_>,
+    ) -> io::Result<()> {
+        options.set_iterate_lower_bound(from);
+        options.set_iterate_upper_bound(to);
+        let mut pairs = self.db.raw_iterator_cf_opt(self.family(table)?, options);
+        pairs.seek_to_first();
+        while pairs.item().is_some_and(|(key, value)| visit(key, value).is_continue()) {
+            pairs.next();
+        }
+        pairs.status().map_err(io_error)
+    }
+
     fn family(&self, table: Table) -> io::Result<&ColumnFamily> {
         self.db
             .cf_handle(table.name())
@@ -133,7 +172,8 @@ fn unfinished(db: &DB) -> PathBuf {
 
 /// Writes an SST file.
 fn write_file(path: &Path, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
-    let options = Options::default();
+    let mut options = Options::default();
+    options.set_compression_type(DBCompressionType::None);
     let mut writer = SstFileWriter::create(&options);
     writer.open(path).map_err(io_error)?;
     let (file, mut synced) = (File::open(path)?, 0);
@@ -153,7 +193,19 @@ fn family_options(table: Table, limits: Limits, cache: &Cache) -> Options {
     // A large buffer lets log entries be purged before they reach a file. History records are long-lived, so they gain nothing.
     let buffer = if table == Table::Meta { limits.write_buffer.min(HISTORY_BUFFER_BYTES) } else { limits.write_buffer };
     options.set_write_buffer_size(usize::try_from(buffer).unwrap_or(usize::MAX));
+    // The default is LZ4, which earlier releases lack.
+    options.set_compression_type(DBCompressionType::None);
     blocks.set_block_cache(cache);
+    if table == Table::Meta {
+        blocks.set_block_size(HISTORY_BLOCK_BYTES);
+        // Every start looks up an id that is usually absent. Filters and indexes are partitioned, and share the cache instead of staying
+        // in memory for every file.
+        blocks.set_bloom_filter(FILTER_BITS_PER_KEY, false);
+        blocks.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
+        blocks.set_partition_filters(true);
+        blocks.set_cache_index_and_filter_blocks(true);
+        blocks.set_pin_top_level_index_and_filter(true);
+    }
     options.set_block_based_table_factory(&blocks);
     options
 }
@@ -224,21 +276,20 @@ impl Disk for RocksDisk {
         self.empty_buffers()
     }
 
+    fn compress(&self, table: Table) -> io::Result<()> {
+        self.db.set_options_cf(self.family(table)?, &[("compression", "kLZ4Compression")]).map_err(io_error)
+    }
+
+    fn freeze(self: Arc<Self>, table: Table) -> io::Result<Box<dyn FrozenTable>> {
+        Ok(Box::new((OwnedSnapshot::new(self, |disk| disk.db.snapshot()), table)))
+    }
+
     fn get(&self, table: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
         self.db.get_cf(self.family(table)?, key).map_err(io_error)
     }
 
     fn scan(&self, table: Table, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()> {
-        let mut options = ReadOptions::default();
-        options.set_iterate_lower_bound(from);
-        options.set_iterate_upper_bound(to);
-        for pair in self.db.iterator_cf_opt(self.family(table)?, options, IteratorMode::Start) {
-            let (key, value) = pair.map_err(io_error)?;
-            if visit(&key, &value).is_break() {
-                break;
-            }
-        }
-        Ok(())
+        self.scan_with(ReadOptions::default(), table, from, to, visit)
     }
 
     fn last(&self, table: Table) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {

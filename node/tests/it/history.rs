@@ -1,9 +1,14 @@
 //! Finished sessions on disk: they reach a node with a snapshot, outlive a restart, and count against a budget.
 
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+
 use rekindle_node::NodeConfig;
 use rekindle_proto::v1;
 use rekindle_proto::v1::applications_client::ApplicationsClient;
 use rekindle_rpc::{Client, ClientError};
+use rekindle_statemachine::features::Level;
 use rekindle_statemachine::limits::ENDED_SESSIONS;
 use tonic::transport::Channel;
 use tonic::{Code, Status};
@@ -40,7 +45,9 @@ async fn deploy(client: &Client) {
 /// Starts a session, which stays queued because there is no agent. Returns whether it was newly created.
 async fn start(client: &Client, id: &str) -> Result<bool, Status> {
     let input = Some(v1::Payload { content_type: "text/plain".to_owned(), data: id.repeat(10_000).into() });
-    let request = v1::AppStartRequest { app: "ping".to_owned(), id: id.to_owned(), input, ..Default::default() };
+    let labels = [("ending".to_owned(), id[id.len() - 1..].to_owned())].into();
+    let request =
+        v1::AppStartRequest { app: "ping".to_owned(), id: id.to_owned(), input, labels, ..Default::default() };
     call(client, async |mut apps| apps.start(request.clone()).await).await.map(|reply| reply.created)
 }
 
@@ -50,6 +57,23 @@ async fn control(client: &Client, id: &str, action: v1::AppAction) {
     call(client, async |mut apps| apps.control(request.clone()).await).await.expect("done");
 }
 
+/// The ids on all pages, oldest first.
+async fn list(client: &Client, request: v1::AppListRequest) -> Vec<String> {
+    let (mut listed, mut request) = (Vec::new(), v1::AppListRequest { limit: 3, ..request });
+    loop {
+        let page = call(client, async |mut apps| apps.list(request.clone()).await).await.expect("a page");
+        listed.extend(page.sessions.into_iter().map(|session| session.id));
+        request.page_token = page.next_page_token;
+        if request.page_token.is_empty() {
+            return listed.into_iter().rev().collect();
+        }
+    }
+}
+
+fn ending_in(digit: &str) -> v1::AppListRequest {
+    v1::AppListRequest { labels: [("ending".to_owned(), digit.to_owned())].into(), ..Default::default() }
+}
+
 #[tokio::test]
 async fn a_node_that_needs_a_snapshot_gets_the_history_too() {
     let disks = Disks::default();
@@ -57,8 +81,16 @@ async fn a_node_that_needs_a_snapshot_gets_the_history_too() {
     let mut cluster = Cluster::start_in(3, compact_soon, move |id, _| mounts.mount(id));
     let client = cluster.client();
     deploy(&client).await;
+    // Enough entries for every node to store these.
+    for id in (0..20).map(|number| format!("old-{number}")) {
+        start(&client, &id).await.expect("started");
+        control(&client, &id, v1::AppAction::Terminate).await;
+    }
     let away = cluster.follower().await;
     cluster.kill(away);
+    for number in 0..20 {
+        control(&client, &format!("old-{number}"), v1::AppAction::Delete).await;
+    }
     // More than one page of records.
     let ids: Vec<String> = (0..40).map(|number| format!("s-{number:02}")).collect();
     for id in &ids {
@@ -68,7 +100,7 @@ async fn a_node_that_needs_a_snapshot_gets_the_history_too() {
     start(&client, "unfinished").await.expect("started");
     wait_until("the log to be purged", async || {
         let leader = cluster.leader().await;
-        disks.logs().remove(&leader)?.keys().next().is_none_or(|first| *first > 40).then_some(())
+        disks.logs().remove(&leader)?.keys().next().is_none_or(|first| *first > 100).then_some(())
     })
     .await;
     cluster.restart(away);
@@ -78,17 +110,42 @@ async fn a_node_that_needs_a_snapshot_gets_the_history_too() {
     assert_eq!((first.status(), first.input.map(|input| input.data.len())), (v1::AppStatus::Terminated, Some(40_000)));
     assert_eq!(start(&client, &ids[0]).await.ok(), Some(false));
 
-    let (mut listed, mut request) = (Vec::new(), v1::AppListRequest { limit: 7, ..Default::default() });
-    loop {
-        let page = call(&client, async |mut apps| apps.list(request.clone()).await).await.expect("a page");
-        listed.extend(page.sessions.into_iter().map(|session| session.id));
-        request.page_token = page.next_page_token;
-        if request.page_token.is_empty() {
-            break;
-        }
+    assert_eq!(list(&client, v1::AppListRequest::default()).await, [ids, vec!["unfinished".to_owned()]].concat());
+    assert_eq!(list(&client, ending_in("7")).await, ["s-07", "s-17", "s-27", "s-37"]);
+    assert_eq!(start(&client, "old-0").await.ok(), Some(true));
+}
+
+#[tokio::test]
+async fn a_history_of_level_5_moves_to_disk_and_is_indexed_for_searches() {
+    let level = Arc::new(AtomicU32::new(5));
+    let supported = Arc::clone(&level);
+    let config = move |config| NodeConfig { highest_level: Level(supported.load(Relaxed)), ..compact_soon(config) };
+    let mut cluster = Cluster::start(1, config);
+    let client = cluster.client();
+    deploy(&client).await;
+    for id in (0..30).map(|number| format!("s-{number:02}")) {
+        start(&client, &id).await.expect("started");
+        control(&client, &id, if id == "s-13" { v1::AppAction::Cancel } else { v1::AppAction::Terminate }).await;
     }
-    listed.reverse();
-    assert_eq!(listed, [ids, vec!["unfinished".to_owned()]].concat());
+    level.store(6, Relaxed);
+    for deleted in ["s-03", "s-23"] {
+        cluster.kill(1);
+        cluster.restart(1);
+        let raised = async || (client.get_status(<_>::default()).await.ok()?.level == 6).then_some(());
+        wait_until("level 6", raised).await;
+        assert_eq!(start(&client, "s-29").await.ok(), Some(false));
+        control(&client, deleted, v1::AppAction::Delete).await;
+    }
+    assert_eq!(list(&client, ending_in("3")).await, ["s-13"]);
+    let with = |statuses: &[v1::AppStatus], digit| v1::AppListRequest {
+        app: "ping".to_owned(),
+        status: statuses.iter().map(|status| (*status).into()).collect(),
+        ..ending_in(digit)
+    };
+    assert_eq!(list(&client, with(&[v1::AppStatus::Failed, v1::AppStatus::Cancelled], "3")).await, ["s-13"]);
+    assert_eq!(list(&client, with(&[v1::AppStatus::Terminated], "4")).await, ["s-04", "s-14", "s-24"]);
+    assert!(list(&client, with(&[v1::AppStatus::Cancelled], "4")).await.is_empty());
+    assert_eq!(start(&client, "s-03").await.ok(), Some(true));
 }
 
 #[tokio::test]

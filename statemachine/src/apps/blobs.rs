@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Apps;
 use super::directive::Assignment;
-use super::history::id_hash;
+use super::history::{id_hash, summary_key};
 use super::journal::{Event, Journal, Record};
 use super::limits;
 use super::payload::Payload;
@@ -216,25 +216,20 @@ impl Apps {
     }
 
     /// The blobs in `found` that no entry refers to or will refer to. The state must be at least as recent as the listing of the store, and
-    /// the caller must exclude uploads that it has yet to propose.
-    pub fn garbage(&self, mut found: Vec<Name>) -> Vec<Name> {
+    /// the caller must exclude uploads that it has yet to propose. `is_stored` tells whether the history store has a key.
+    pub fn garbage(&self, mut found: Vec<Name>, is_stored: impl Fn(&[u8]) -> bool) -> Vec<Name> {
         // Reading every session is slow, and needed only for a blob whose own session is unknown.
         let everywhere = OnceCell::<BTreeSet<Name>>::new();
         let is_used = |name: &Name| {
             everywhere.get_or_init(|| self.sessions.values().flat_map(|it| it.blobs()).collect()).contains(name)
         };
         let is_code = |name: &Name| self.bundles().any(|bundle| bundle.name == *name);
-        let owner = |name: &Name| match name {
-            Name::Reported { session, lifetime: Lifetime::History, .. } => Some(*session),
-            Name::Reported { .. } | Name::Uploaded { .. } => None,
-        };
-        let finished = self.history.among(&found.iter().filter_map(owner).collect());
         let mut own: Option<(Generation, BTreeSet<Name>)> = None;
         found.sort_unstable();
         found.retain(|name| match *name {
-            Name::Uploaded { id, .. } => self.history.by_hash(&id).is_none() && !is_code(name) && !is_used(name),
+            Name::Uploaded { id, .. } => !self.history.has_hash(&id, &is_stored) && !is_code(name) && !is_used(name),
             Name::Reported { session, lifetime: Lifetime::History, .. } => {
-                self.session(session).is_none() && !finished.contains(&session) && !is_used(name)
+                self.session(session).is_none() && !is_stored(&summary_key(session)) && !is_used(name)
             }
             Name::Reported { session, epoch, sequence, .. } => self.session(session).is_none_or(|session| {
                 let last_applied = if session.host().is_some() { session.sequence } else { u64::MAX };

@@ -99,6 +99,16 @@ impl AppSession {
         self.children.iter().filter(|child| self.awaits_wake(child)).count()
     }
 
+    /// The id of the child that the next `Wake` starts, after `earlier` others.
+    pub(super) fn requested_child(&self, earlier: usize) -> Option<&SessionId> {
+        self.children.iter().filter(|child| self.awaits_wake(child)).map(|child| &child.request.id).nth(earlier)
+    }
+
+    /// The id that a child gets, and the one that it gets if an earlier session holds the first.
+    pub(super) fn possible_child_ids(&self, id: &SessionId) -> [SessionId; 2] {
+        [id.clone(), with_suffix(id, self.generation)]
+    }
+
     /// Children with sizes that are requested and not started. Each takes one `StartChild`.
     pub fn sized_children(&self) -> impl Iterator<Item = &ChildRequest> {
         self.children.iter().filter(|child| self.awaits_protocol(child)).map(|child| &child.request)
@@ -178,9 +188,13 @@ fn start(
 ) -> Result<(), Refusal> {
     let parent = context.state.session(generation).ok_or(Refusal::Stale)?;
     let request = &parent.children[at].request;
+    if !parent.possible_child_ids(&request.id).iter().all(|id| context.state.history.knows(id)) {
+        // The leader expected another child to be next. This one stays requested, so the leader proposes its start again.
+        return Ok(());
+    }
     // An earlier session with the parent's id may have left a child with this id.
     let unfinished = context.state.find(&request.id).map(|session| session.generation);
-    let holder = unfinished.or_else(|| context.state.history.get(&request.id).map(|finished| finished.generation));
+    let holder = unfinished.or_else(|| context.state.history.in_state(&request.id).map(|finished| finished.generation));
     let id = match holder {
         Some(holder) if holder < generation => with_suffix(&request.id, generation),
         _ => request.id.clone(),

@@ -43,7 +43,7 @@ pub enum AppCommand {
         session: Generation,
         host: Option<Host>,
     },
-    /// Deletes some of the history that has expired.
+    /// Deletes some of the history that has expired, and moves some of its index from the state to the store.
     Expire,
     // From agents.
     Report(Report),
@@ -226,6 +226,9 @@ pub enum Refusal {
     UnknownWorkflow(String),
     #[error("the callback is not open: it was used, has expired, or never existed")]
     UnknownCallback,
+    /// The entry's [`Lookups`](super::history::Lookups) are too old. The command had no effect, and may be proposed again.
+    #[error("the history has changed since the leader read it; retry")]
+    StaleLookup,
 }
 
 /// Work for a node after it applies an entry. Every node maintains the history; only the leader has agents and watchers to notify.

@@ -21,7 +21,7 @@ pub(super) fn unfinished<'a>(context: &'a ApplyContext<'_>, id: &SessionId) -> R
 }
 
 pub(super) fn unfinished_in<'a>(apps: &'a Apps, id: &SessionId) -> Result<&'a AppSession, Refusal> {
-    apps.find(id).ok_or_else(|| match apps.history.get(id) {
+    apps.find(id).ok_or_else(|| match apps.history.in_state(id) {
         Some(_) => Refusal::Finished(id.clone()),
         None => Refusal::UnknownSession(SessionId(excerpt(&id.0, limits::ID_BYTES))),
     })
@@ -134,7 +134,7 @@ pub(super) fn control(
     reason: &str,
 ) -> Result<AppReply, Refusal> {
     let reason = |default: &str| truncated(if reason.is_empty() { default } else { reason }.to_owned());
-    if action == Action::Delete && context.state.history.get(id).is_some() {
+    if action == Action::Delete && context.state.history.in_state(id).is_some() {
         context.state.history.delete(id, context.effects);
         return Ok(AppReply::Done);
     }

@@ -262,7 +262,7 @@ pub(super) fn debounce(context: &mut ApplyContext<'_>, start: &Start) -> Option<
     };
     let session = match context.state.find(&start.id) {
         Some(session) => Some(session).filter(is_open),
-        None if context.state.history.get(&start.id).is_some() => None,
+        None if context.state.history.in_state(&start.id).is_some() => None,
         None => {
             let bound = |generation| (spec.app.clone(), key.clone(), Generation(generation));
             let bursts = context.index.admissions.bursts.range(bound(0)..=bound(u64::MAX));

@@ -59,7 +59,7 @@ impl Facts {
     /// If the change has broken an invariant.
     pub(super) fn check_change(&self, session: &AppSession, apps: &Apps) {
         let id = &session.id;
-        let is_finished_too = apps.history.get(id).is_some() && !Mutant::IdRunsTwice.is_injected();
+        let is_finished_too = apps.history.in_state(id).is_some() && !Mutant::IdRunsTwice.is_injected();
         assert!(apps.ids.get(id) == Some(&session.generation) && !is_finished_too, "the id `{id}` has two sessions");
         let after = Facts::of(session);
         assert_eq!(self.broken_by(&after), None, "session `{id}` changed from {self:?} to {after:?}");

@@ -45,7 +45,7 @@ pub(super) fn start_from(
     }
     let resolved = context.state.resolve(&start.app);
     let name = resolved.as_ref().map_or_else(|_| start.app.clone(), |(_, spec)| spec.name());
-    let is_reused = start.extension.reuses_finished && context.state.history.get(&start.id).is_some();
+    let is_reused = start.extension.reuses_finished && context.state.history.in_state(&start.id).is_some();
     match owner(context, &start.id, &name) {
         Some(false) => {
             let unknown = resolved.err().filter(|refusal| matches!(refusal, Refusal::UnknownWorkflow(_)));
@@ -105,7 +105,7 @@ fn owner(context: &ApplyContext<'_>, id: &SessionId, name: &str) -> Option<bool>
     if let Some(session) = context.state.find(id) {
         return Some(context.state.spec_of(session).name() == name);
     }
-    let finished = context.state.history.get(id).filter(|_| !Mutant::IdRunsTwice.is_injected());
+    let finished = context.state.history.in_state(id).filter(|_| !Mutant::IdRunsTwice.is_injected());
     match finished.map(|finished| finished.kind) {
         Some(Kind::App { app, .. }) => Some(app == app_hash(name)),
         Some(Kind::Deployment { .. }) => Some(false),

@@ -123,7 +123,7 @@ pub(super) enum Command {
 impl From<Entry> for command::Entry {
     fn from(old: Entry) -> Self {
         let Entry { time, proposer, request, command } = old;
-        command::Entry { time, proposer, request, command: command.into() }
+        command::Entry { time, proposer, request, command: command.into(), lookups: None }
     }
 }
 

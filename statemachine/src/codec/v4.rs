@@ -96,7 +96,7 @@ pub(super) fn decode_entry(body: &[u8]) -> Result<command::Entry, DecodeError> {
         STORE_CHECKPOINT => read::<StoreCheckpoint>(fields)?,
         _ => bytes::decode(command)?,
     };
-    Ok(command::Entry { time, proposer, request, command })
+    Ok(command::Entry { time, proposer, request, command, lookups: None })
 }
 
 fn read<T: DeserializeOwned + Into<Command>>(fields: &[u8]) -> Result<Command, DecodeError> {

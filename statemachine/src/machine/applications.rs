@@ -75,7 +75,7 @@ impl StateMachine {
 
     /// Rejects the start of a session from a deployment file if its id belongs to an application or is in the history.
     pub(super) fn check_id_is_free(&self, id: &SessionId) -> Result<(), Rejection> {
-        match self.state.apps.history().get(id).map(|finished| finished.kind) {
+        match self.state.apps.history().in_state(id).map(|finished| finished.kind) {
             Some(Kind::Deployment { outcome }) => {
                 let outcome = OUTCOMES.get(usize::from(outcome)).copied().unwrap_or(Outcome::Failed);
                 Err(Rejection::NameTaken { session: id.clone(), outcome, reason: None })
@@ -113,7 +113,7 @@ impl StateMachine {
 
     /// Deletes a session of a deployment file from the history, and returns whether it was there.
     pub(super) fn delete_archived(&mut self, id: &SessionId, named: Generation) -> bool {
-        let found = self.state.apps.history().get(id).is_some_and(|finished| {
+        let found = self.state.apps.history().in_state(id).is_some_and(|finished| {
             matches!(finished.kind, Kind::Deployment { .. })
                 && [Generation::UNNAMED, finished.generation].contains(&named)
         });

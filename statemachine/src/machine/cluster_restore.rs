@@ -6,12 +6,14 @@
 
 use std::collections::BTreeSet;
 
+use crate::apps::command::AppEffect;
 use crate::ids::{AgentId, NodeId, SessionSecret};
 use crate::machine::StateMachine;
 
 impl StateMachine {
-    /// Makes this the state of a new cluster, which node `by` bootstraps. `key` must be random and secret.
-    pub fn restore_into_new_cluster(&mut self, by: NodeId, key: &[u8; 32]) {
+    /// Makes this the state of a new cluster, which node `by` bootstraps. `key` must be random and secret. Returns the effects on the
+    /// history, to which a session that fails here may move an older one.
+    pub fn restore_into_new_cluster(&mut self, by: NodeId, key: &[u8; 32]) -> Vec<AppEffect> {
         let meta = self.meta(by);
         // Declare all agents lost before updating any session, so that no role moves to an agent that is declared lost next.
         let old: BTreeSet<AgentId> = self.state.agents.keys().chain(self.index.homes.keys()).cloned().collect();
@@ -32,5 +34,6 @@ impl StateMachine {
             let name = format!("{}/{}", session.id, session.generation);
             session.secret = Some(SessionSecret::new(*blake3::keyed_hash(key, name.as_bytes()).as_bytes()));
         }
+        std::mem::take(&mut self.app_effects)
     }
 }

@@ -37,7 +37,7 @@ impl Default for Fixture {
 pub(crate) fn machine_at(to: Level) -> StateMachine {
     let mut machine = StateMachine::default();
     let command = Command::RaiseLevel { to };
-    machine.apply(1, &Entry { time: EntryTime(0), proposer: NodeId(0), request: None, command });
+    machine.apply(1, &Entry { time: EntryTime(0), proposer: NodeId(0), request: None, command, lookups: None });
     machine
 }
 
@@ -47,7 +47,7 @@ impl Fixture {
     }
 
     pub(crate) fn apply_request(&mut self, command: Command, request: Option<RequestId>) -> Applied {
-        let entry = Entry { time: EntryTime(self.time), proposer: NodeId(self.node), request, command };
+        let entry = Entry { time: EntryTime(self.time), proposer: NodeId(self.node), request, command, lookups: None };
         assert_eq!(decode_entry(&encode_entry(&entry)).as_ref(), Ok(&entry));
         let before = self.machine.snapshot();
         let applied = self.machine.apply(self.next_index(), &entry);

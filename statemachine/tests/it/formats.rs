@@ -127,7 +127,7 @@ fn agent_tokens_are_the_last_part_of_a_snapshot() {
     let (mut machine, mut log, mut before) = (StateMachine::default(), Vec::new(), Vec::new());
     for (index, command) in (2..).zip([register, know]) {
         before = machine.snapshot();
-        let entry = Entry { time: EntryTime(index), proposer: NodeId(1), request: None, command };
+        let entry = Entry { time: EntryTime(index), proposer: NodeId(1), request: None, command, lookups: None };
         machine.apply(index, &entry);
         let encoded = encode_entry(&entry);
         log.extend(u32::try_from(encoded.len()).expect("a small entry").to_be_bytes());

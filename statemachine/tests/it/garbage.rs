@@ -345,7 +345,7 @@ proptest! {
         bytes[place] ^= 1 << bit;
         if let Ok(mut machine) = StateMachine::restore(&bytes) {
             for command in after {
-                machine.apply(2, &Entry { time: EntryTime(1), proposer: NodeId(1), request: None, command });
+                machine.apply(2, &Entry { time: EntryTime(1), proposer: NodeId(1), request: None, command, lookups: None });
             }
             machine.agents().for_each(|agent| machine.outstanding(&agent.id).for_each(drop));
             machine.awaited(..).for_each(drop);
@@ -356,7 +356,7 @@ proptest! {
 
 fn probe() -> Entry {
     let command = Command::CancelSession { session: SessionId("s1".to_owned()), generation: Generation::UNNAMED };
-    Entry { time: EntryTime(1), proposer: NodeId(1), request: None, command }
+    Entry { time: EntryTime(1), proposer: NodeId(1), request: None, command, lookups: None }
 }
 
 #[test]

@@ -101,6 +101,7 @@ fn data_of_a_higher_level_is_neither_read_nor_applied() {
         proposer: NodeId(1),
         request: None,
         command: Command::RaiseLevel { to: Level(to) },
+        lookups: None,
     };
     let next = Level::HIGHEST.0 + 1;
     let error = decode_entry(&encode_entry(&raise(next))).expect_err("nobody knows that level");
@@ -133,7 +134,7 @@ fn reserving_an_agent_for_a_namespace_requires_the_feature_level() {
         (AgentId("a".to_owned()), AgentProfile { labels: [namespace_label("ci")].into(), capacity: None });
     let (instance, address, store) = (AgentInstance(1), "a:1".to_owned(), StoreId::NONE);
     let command = Command::RegisterAgent { agent: agent.clone(), instance, address, store, traits };
-    let entry = Entry { time: EntryTime(1), proposer: NodeId(1), request: None, command };
+    let entry = Entry { time: EntryTime(1), proposer: NodeId(1), request: None, command, lookups: None };
     for (level, is_there) in [(2, false), (3, true)] {
         let mut machine = machine_at(Level(level));
         machine.apply(2, &entry);

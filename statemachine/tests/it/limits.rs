@@ -32,7 +32,7 @@ impl Harness {
     }
 
     fn apply(&mut self, command: Command, request: Option<RequestId>) -> Reply {
-        let entry = Entry { time: EntryTime(self.time), proposer: NodeId(1), request, command };
+        let entry = Entry { time: EntryTime(self.time), proposer: NodeId(1), request, command, lookups: None };
         self.index += 1;
         self.machine.apply(self.index, &entry).reply
     }

@@ -5,6 +5,7 @@ mod fixture;
 mod flow;
 mod formats;
 mod garbage;
+mod history;
 mod images;
 mod layering;
 mod layers;

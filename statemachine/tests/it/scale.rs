@@ -82,6 +82,7 @@ fn ten_thousand_sessions_of_a_hundred_roles() {
                 proposer: rekindle_statemachine::ids::NodeId(1),
                 request: None,
                 command: start,
+                lookups: None,
             },
         );
         assert_eq!(applied.reply, Reply::Done, "session {number}");

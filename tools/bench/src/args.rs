@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use clap::Subcommand;
 
 use crate::cluster::args::BenchCluster;
+use crate::history::BenchHistory;
 use crate::load::Kind;
 use crate::messages::args::BenchMessages;
 use crate::strategies::args::BenchStrategies;
@@ -22,6 +23,9 @@ pub enum Bench {
     Messages(BenchMessages),
     /// Compare the cost of worker crashes under different recovery strategies
     Strategies(BenchStrategies),
+    /// Create a data directory with many finished sessions, for `scale.py history`
+    #[command(hide = true)]
+    History(BenchHistory),
     /// Run a worker for `bench strategies`
     #[command(hide = true)]
     Part {

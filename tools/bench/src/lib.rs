@@ -3,6 +3,7 @@
 mod args;
 mod cluster;
 mod floors;
+mod history;
 mod load;
 mod messages;
 mod neighbour;
@@ -38,6 +39,7 @@ pub fn run(bench: Bench, global: &Global, output: &Output) -> Result<ExitCode> {
         Bench::Recovery { crashes } => Scratch::with(|scratch| recovery::run(crashes, scratch, global, output)),
         Bench::Messages(args) => Scratch::with(|scratch| messages::run(&args, scratch, global, output)),
         Bench::Strategies(args) => Scratch::with(|scratch| strategies::run(&args, scratch, global, output)),
+        Bench::History(args) => history::run(&args),
         Bench::Part { plan } => strategies::play_part(&plan),
         Bench::Roles { roles } => strategies::host_roles(&roles),
         Bench::Player { rounds, bytes, crash_every, under_way, times } => {

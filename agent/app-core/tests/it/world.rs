@@ -110,7 +110,7 @@ impl Cluster {
 
     pub(crate) fn commit(&mut self, command: Command) -> Reply {
         self.entries += 1;
-        let entry = Entry { time: self.now, proposer: NodeId(1), request: None, command };
+        let entry = Entry { time: self.now, proposer: NodeId(1), request: None, command, lookups: None };
         let applied = self.machine.apply(self.entries, &entry);
         for effect in applied.app_effects {
             match effect {
@@ -182,7 +182,7 @@ impl Cluster {
         if let Some((session, revision)) = apps.share(&id(name)) {
             return Some((Summary::of(&session, &revision), Details::of(&session, &revision)));
         }
-        let generation = apps.history().get(&id(name))?.generation;
+        let generation = apps.history().in_state(&id(name))?.generation;
         let summary = history::decode(&self.store[&history::summary_key(generation)]).expect("a summary");
         Some((summary, history::decode(&self.store[&history::details_key(generation)]).expect("details")))
     }

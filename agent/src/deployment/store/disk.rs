@@ -11,7 +11,8 @@ use rekindle_session::store::{Change, StoredSession, events};
 use rekindle_statemachine::agents::{DiskProgress, RoleProgress};
 use rekindle_statemachine::ids::{SessionKey, StoreId};
 use rocksdb::{
-    DB, DBRecoveryMode, Direction as Order, ErrorKind, IteratorMode, Options, ReadOptions, WriteBatch, WriteOptions,
+    DB, DBCompressionType, DBRecoveryMode, Direction as Order, ErrorKind, IteratorMode, Options, ReadOptions,
+    WriteBatch, WriteOptions,
 };
 
 use super::floors::Floors;
@@ -49,6 +50,8 @@ impl Disk {
         let mut options =
             Options::default().get_options_from_string(FLUSH_AT_TOMBSTONES).map_err(|error| error.to_string())?;
         options.create_if_missing(true);
+        // The default is LZ4, which earlier releases cannot read.
+        options.set_compression_type(DBCompressionType::None);
         options.set_wal_recovery_mode(DBRecoveryMode::TolerateCorruptedTailRecords);
         options.set_track_and_verify_wals_in_manifest(true);
         options.set_paranoid_checks(true);

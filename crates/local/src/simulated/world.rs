@@ -226,7 +226,7 @@ impl World {
     }
 
     fn ending(&self) -> Option<(Summary, Details)> {
-        let generation = self.machine.apps().history().get(&self.session)?.generation;
+        let generation = self.machine.apps().history().in_state(&self.session)?.generation;
         let summary = history::decode(self.history.get(&history::summary_key(generation))?).ok()?;
         Some((summary, history::decode(self.history.get(&history::details_key(generation))?).ok()?))
     }
@@ -322,7 +322,7 @@ impl World {
 
     fn commit(&mut self, command: Command) -> Result<(), Rejection> {
         self.entries += 1;
-        let entry = Entry { time: self.now, proposer: NodeId(1), request: None, command };
+        let entry = Entry { time: self.now, proposer: NodeId(1), request: None, command, lookups: None };
         let applied = self.machine.apply(self.entries, &entry);
         let mut changed: Vec<Generation> = Vec::new();
         for effect in applied.app_effects {

@@ -1,6 +1,7 @@
 //! Sends a snapshot to a node whose next entries have been purged.
 //! [`snapshot_receiver`](crate::raft::snapshot_receiver) is the other end.
 
+use std::io;
 use std::pin::pin;
 
 use bytes::Bytes;
@@ -10,8 +11,8 @@ use openraft::OptionalSend;
 use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError};
 use openraft::network::{NetSnapshot, RPCOption, RPCTypes};
 use openraft::raft::SnapshotResponse;
-use rekindle_proto::v1::SnapshotChunk;
 use rekindle_proto::v1::raft_client::RaftClient;
+use rekindle_proto::v1::{HistoryStored, SnapshotChunk};
 use tokio::time::timeout;
 use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
@@ -19,6 +20,7 @@ use tonic::{Code, Status};
 
 use super::{Error, Peer, TargetStamp};
 use crate::raft::SNAPSHOT_HEADER;
+use crate::raft::history::catch_up::Position;
 use crate::raft::snapshot_receiver::{Header, transfer_timeout};
 use crate::raft::snapshots::Data;
 use crate::raft::types::{Snapshot, TypeConfig, Vote};
@@ -60,9 +62,13 @@ impl Peer {
         let (mut client, soon) = (self.client()?, self.timings.replication_timeout);
         let nothing: Bytes = SNAPSHOT_HEADER.encode(&Header::of(vote, meta.clone(), &[])).into();
         self.outcome(turn, RPCTypes::InstallSnapshot, soon, timeout(soon, find(&mut client, nothing.clone())).await)?;
-        self.transfer_history(nothing, option).await?;
+        if self.history.sends_changes().await {
+            self.update_history(nothing, meta.last_log_id.map_or(0, |last| last.index), option).await?;
+        } else {
+            self.copy_history(nothing, option).await?;
+        }
         let read = run_low_priority(move || Ok(data.read()?.map(|data| (Header::of(vote, meta, &data), data)))).await;
-        let read = read.flatten().map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
+        let read = read.flatten().map_err(|error| failed(&error))?;
         let replaced = || RPCError::Network(NetworkError::from_string("there is a newer snapshot"));
         let (header, data) = read.ok_or_else(replaced)?;
         let time_limit = transfer_timeout(option.hard_ttl(), data.len() as u64);
@@ -76,29 +82,47 @@ impl Peer {
         self.read(self.outcome(turn, RPCTypes::InstallSnapshot, time_limit, answer)?.get_ref())
     }
 
-    /// Sends every record of the history. Those that the snapshot does not refer to yet are committed too, so they do no harm.
-    async fn transfer_history(&self, header: Bytes, option: &RPCOption) -> Result<(), Error> {
-        let (mut client, mut from) = (self.client()?, Vec::new());
+    /// Sends what the node's history lacks, up to the entry at `index` or a later one.
+    async fn update_history(&self, header: Bytes, index: u64, option: &RPCOption) -> Result<(), Error> {
+        let (mut page, mut before) = (Bytes::new(), None);
+        loop {
+            let stored = self.store_history(&header, page, option).await?;
+            let position = Position::decode(&stored.position).map_err(|error| failed(&error))?;
+            if position.through >= index {
+                return Ok(());
+            }
+            if before.replace(position.clone()).is_some_and(|before| before == position) {
+                return Err(RPCError::Network(NetworkError::from_string("it has not accepted a page of the history")));
+            }
+            page = self.history.page_for(position).await.map_err(|error| failed(&error))?;
+        }
+    }
+
+    /// Sends every record of the history, at feature level 5. Those that the snapshot does not refer to yet are committed too, so they do no
+    /// harm.
+    async fn copy_history(&self, header: Bytes, option: &RPCOption) -> Result<(), Error> {
+        let mut from = Vec::new();
         loop {
             let history = self.history.clone();
             let page = run_low_priority(move || history.export(&from)).await.flatten();
-            let Some(page) = page.map_err(|error| RPCError::Network(NetworkError::new(&error)))? else { return Ok(()) };
-            let time_limit = transfer_timeout(option.hard_ttl(), page.records.len() as u64);
-            let turn = self
-                .peer_state
-                .call_after_backoff(self.timings.replication_timeout)
-                .await
-                .ok_or_else(|| self.backing_off())?;
-            let chunk = SnapshotChunk { header: header.clone(), data: page.records, offset: 0 };
-            self.outcome(
-                turn,
-                RPCTypes::InstallSnapshot,
-                time_limit,
-                timeout(time_limit, client.store_history(chunk)).await,
-            )?;
-            from = page.next;
+            let Some((page, next)) = page.map_err(|error| failed(&error))? else { return Ok(()) };
+            self.store_history(&header, page, option).await?;
+            from = next;
         }
     }
+
+    async fn store_history(&self, header: &Bytes, page: Bytes, option: &RPCOption) -> Result<HistoryStored, Error> {
+        let time_limit = transfer_timeout(option.hard_ttl(), page.len() as u64);
+        let turn = self.peer_state.call_after_backoff(self.timings.replication_timeout).await;
+        let (turn, mut client) = (turn.ok_or_else(|| self.backing_off())?, self.client()?);
+        let chunk = SnapshotChunk { header: header.clone(), data: page, offset: 0 };
+        let answer = timeout(time_limit, client.store_history(chunk)).await;
+        Ok(self.outcome(turn, RPCTypes::InstallSnapshot, time_limit, answer)?.into_inner())
+    }
+}
+
+fn failed(error: &io::Error) -> Error {
+    RPCError::Network(NetworkError::new(error))
 }
 
 /// Asks a node how many bytes it already has of the snapshot with this header.

@@ -47,7 +47,8 @@ fn open(folder: &Path, mode: WriterMode) -> (LogStore, StateStore, WriterThread)
     let (writer, thread) = Writer::start(Arc::clone(&disk), mode, watch::channel(Space::Enough).1).expect("a writer");
     let log = LogStore::open(Arc::clone(&disk), writer.clone()).expect("an empty log");
     let replica = Arc::new(Replica::new(Arc::new(Hub::default()), Arc::new(SystemClock::default())));
-    let history = HistoryStore::new(Arc::clone(&disk), writer.clone(), Arc::clone(replica.apps()));
+    let history =
+        HistoryStore::open(Arc::clone(&disk), writer.clone(), Arc::clone(&replica)).expect("an empty history");
     let (snapshots, supported) = (Snapshots::new(disk, writer), SupportedLevel(Level::HIGHEST));
     let always = Compaction { snapshot_after: 0, replay: Duration::ZERO, ..Compaction::default() };
     let compactor = Compactor::new(always, Box::new(|_| true));

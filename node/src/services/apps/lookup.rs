@@ -37,7 +37,8 @@ pub(in crate::services) fn find(
         if let Some((session, revision)) = state.apps().share(id).filter(|(session, _)| is_meant(session.generation)) {
             return Ok(Found::Unfinished(session, revision));
         }
-        let finished = state.apps().history().get(id).filter(|finished| matches!(finished.kind, Kind::App { .. }));
+        let finished = cluster.consensus.history().find(state.apps(), id).map_err(unreadable)?;
+        let finished = finished.filter(|finished| matches!(finished.kind, Kind::App { .. }));
         finished.map(|finished| finished.generation).filter(|it| is_meant(*it)).ok_or_else(unknown)?
     };
     // The records may have expired since the state was read.

@@ -10,6 +10,7 @@ use rekindle_statemachine::ids::{Generation, SessionId};
 use rekindle_statemachine::printable::excerpt;
 
 use super::placement::Placement;
+use crate::services::archived::unreadable;
 use crate::services::cluster::ClusterService;
 
 /// The role that a request refers to.
@@ -22,12 +23,15 @@ pub(in crate::services) struct NamedRole<'a> {
 
 impl NamedRole<'_> {
     pub(in crate::services) fn restart(&self, cluster: &ClusterService) -> Result<Command, RequestError> {
-        self.command(&cluster.replica.state(), None)
+        let state = cluster.replica.state();
+        self.check_unfinished(cluster, &state)?;
+        self.command(&state, None)
     }
 
     /// The command that moves the role to `agent` or, if that is empty, to any agent other than the current one.
     pub(in crate::services) fn move_to(&self, cluster: &ClusterService, agent: &str) -> Result<Command, RequestError> {
         let (offers, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
+        self.check_unfinished(cluster, &state)?;
         let (session, role) = state.apps().role_to_relocate(&self.id, self.role)?;
         let current = session.host_of_role(role);
         if current.map_or("", |host| &host.agent.0) == agent {
@@ -40,6 +44,11 @@ impl NamedRole<'_> {
             None if agent.is_empty() => Err(Rejection::NoOtherAgent { role: self.role.to_owned() }.into()),
             None => Err(unfit(&state, self.role, agent).into()),
         }
+    }
+
+    fn check_unfinished(&self, cluster: &ClusterService, state: &StateMachine) -> Result<(), RequestError> {
+        let finished = cluster.consensus.history().find(state.apps(), &self.id).map_err(unreadable)?;
+        finished.map_or(Ok(()), |_| Err(Refusal::Finished(self.id.clone()).into()))
     }
 
     fn command(&self, state: &StateMachine, to: Option<Host>) -> Result<Command, RequestError> {

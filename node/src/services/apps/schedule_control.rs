@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::schedules::{ScheduleAction, ScheduleControl};
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 
 use super::schedules::{Times, session_id};
+use crate::services::archived::unreadable;
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
 
@@ -58,7 +59,8 @@ pub(super) async fn control<F: Future<Output = Result<AppReply, RequestError>>>(
     for id in ids {
         let created = if request.dry_run {
             let state = cluster.replica.state();
-            state.apps().find(&id).is_none() && state.apps().history().get(&id).is_none()
+            state.apps().find(&id).is_none()
+                && cluster.consensus.history().find(state.apps(), &id).map_err(unreadable)?.is_none()
         } else {
             cluster.check_history_budget(&id.0)?;
             let action = ScheduleAction::Start { id: id.clone(), seed: rand::random(), apps: apps.clone() };

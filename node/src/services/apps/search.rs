@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::io;
 
 use rekindle_proto::convert::apps as convert;
 use rekindle_proto::status::RequestError;
@@ -15,9 +15,9 @@ use rekindle_statemachine::apps::workflows::qualified;
 use rekindle_statemachine::ids::{Generation, SessionId};
 
 use crate::raft::history::HistoryStore;
+use crate::raft::history::search_index::Candidates;
 use crate::services::archived::unreadable;
 use crate::services::cluster::{ClusterService, stopping};
-use crate::state::history_index::{HistoryIndex, Signature};
 
 const DEFAULT_PAGE: usize = 100;
 const MAX_PAGE: usize = 1_000;
@@ -41,9 +41,9 @@ pub(in crate::services) async fn sessions(
     let (app, workflow) = apps.split_name(&request.app);
     let workflow = workflow.to_owned();
     request.app = app.to_owned();
-    let (search, hub) = (Search { apps, access, request, workflow, limit }, Arc::clone(cluster.replica.apps()));
+    let search = Search { apps, access, request, workflow, limit };
     let page = move || {
-        let finished = search.finished(&store, &hub.history_index, newest)?;
+        let finished = search.finished(&store, newest).map_err(unreadable)?;
         Ok(search.unfinished(newest).merge(finished, limit))
     };
     cluster.limiter.work(page).await.ok_or_else(stopping)?
@@ -137,33 +137,43 @@ impl Search {
         found
     }
 
-    fn finished(
+    fn finished(&self, store: &HistoryStore, newest: Generation) -> io::Result<Matches> {
+        match store.candidates(&self.request) {
+            _ if !self.wants(true) => Ok(Matches::default()),
+            Some(candidates) => self.read_candidates(store, candidates, newest),
+            None => self.scan(store, newest),
+        }
+    }
+
+    fn read_candidates(
         &self,
         store: &HistoryStore,
-        index: &HistoryIndex,
+        mut candidates: Candidates<'_>,
         newest: Generation,
-    ) -> Result<Matches, RequestError> {
-        let (mut found, wanted) = (Matches::default(), Signature::wanted(&self.request));
-        let decode = |value: &[u8]| history::decode::<Summary>(value).map_err(unreadable);
-        let mut next = Some(newest).filter(|_| self.wants(true));
-        while let Some(from) = next {
-            if let Some(candidates) = index.candidates(from, &wanted) {
-                for session in candidates.sessions {
-                    if let Some(value) = store.get(&history::summary_key(session)).map_err(unreadable)?
-                        && !self.examine(decode(&value)?, &mut found)
-                    {
-                        return Ok(found);
-                    }
-                }
-                next = candidates.next;
-            } else {
-                let records =
-                    store.scan(&history::summary_key(from), &SUMMARIES_END, SCAN_BATCH_SIZE).map_err(unreadable)?;
-                let summaries = records.iter().map(|(_, value)| decode(value)).collect::<Result<Vec<_>, _>>()?;
-                index.extend(from, &summaries);
-                next = summaries.last().and_then(|oldest| oldest.generation.0.checked_sub(1)).map(Generation);
-                if !summaries.into_iter().all(|summary| self.examine(summary, &mut found)) {
-                    break;
+    ) -> io::Result<Matches> {
+        let (mut found, mut next) = (Matches::default(), Some(newest));
+        while let Some(from) = next
+            && let Some(session) = candidates.skip_from(from)?
+        {
+            let is_candidate = session == from;
+            let summary = if is_candidate { store.get(&history::summary_key(session))? } else { None };
+            let continues = match summary {
+                Some(summary) => self.examine(store, decode(&summary)?, &mut found)?,
+                None => found.admits(session, self.limit),
+            };
+            next = session.0.checked_sub(u64::from(is_candidate)).map(Generation).filter(|_| continues);
+        }
+        Ok(found)
+    }
+
+    fn scan(&self, store: &HistoryStore, newest: Generation) -> io::Result<Matches> {
+        let (mut found, mut next) = (Matches::default(), Some(newest));
+        while let Some(from) = next.take() {
+            for (_, value) in store.scan(&history::summary_key(from), &SUMMARIES_END, SCAN_BATCH_SIZE)? {
+                let summary = decode(&value)?;
+                next = summary.generation.0.checked_sub(1).map(Generation);
+                if !self.examine(store, summary, &mut found)? {
+                    return Ok(found);
                 }
             }
         }
@@ -171,16 +181,21 @@ impl Search {
     }
 
     /// Keeps a finished session if it matches, and returns whether the search continues.
-    fn examine(&self, summary: Summary, found: &mut Matches) -> bool {
+    fn examine(&self, store: &HistoryStore, summary: Summary, found: &mut Matches) -> io::Result<bool> {
         if summary.started.0 < self.request.since_ms || !found.admits(summary.generation, self.limit) {
-            return false;
+            return Ok(false);
         }
-        // The disk may be ahead of this copy of the state, or behind it.
+        // The disk may be ahead of this copy of the state, and an earlier release may have left summaries of deleted sessions.
         if self.matches(&summary.id, (&summary.app, &summary.extension.workflow), summary.status, &summary.labels)
-            && self.apps.history().get(&summary.id).is_some_and(|known| known.generation == summary.generation)
+            && self.apps.session(summary.generation).is_none()
+            && store.find(&self.apps, &summary.id)?.is_some_and(|known| known.generation == summary.generation)
         {
             found.sessions.push(summary);
         }
-        true
+        Ok(true)
     }
+}
+
+fn decode(value: &[u8]) -> io::Result<Summary> {
+    history::decode(value).map_err(io::Error::other)
 }

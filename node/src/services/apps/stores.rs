@@ -80,7 +80,8 @@ impl StoreStream {
         // Check the protection before reading the state: once an upload's protection ends, its reference is in the state.
         found.retain(|name| !self.replica.apps().stores.is_protected(name));
         self.consensus.read_barrier().await.ok()?;
-        let apps = self.replica.state().apps().clone();
-        offload(move || apps.garbage(found)).await.ok()
+        let (apps, history) = (self.replica.state().apps().clone(), self.consensus.history().clone());
+        // A record that cannot be read keeps its blobs.
+        offload(move || apps.garbage(found, |key| !matches!(history.get(key), Ok(None)))).await.ok()
     }
 }

@@ -84,7 +84,7 @@ impl World {
 
     pub(super) fn apply(&mut self, command: Command, request: Option<RequestId>) -> Reply {
         self.index += 1;
-        let entry = Entry { time: EntryTime(self.time), proposer: NodeId(1), request, command };
+        let entry = Entry { time: EntryTime(self.time), proposer: NodeId(1), request, command, lookups: None };
         self.machine.apply(self.index, &entry).reply
     }
 

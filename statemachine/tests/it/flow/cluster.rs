@@ -19,19 +19,19 @@ use rekindle_statemachine::shared::Shared;
 
 use crate::fixture::machine_at;
 
-pub(super) fn seeds() -> std::ops::Range<u64> {
+pub(crate) fn seeds() -> std::ops::Range<u64> {
     0..std::env::var("REKINDLE_SEEDS").map_or(60, |count| count.parse().expect("a number"))
 }
 
-pub(super) struct Random(pub(super) u64);
+pub(crate) struct Random(pub(crate) u64);
 
 impl Random {
-    pub(super) fn below(&mut self, bound: u64) -> u64 {
+    pub(crate) fn below(&mut self, bound: u64) -> u64 {
         self.0 = self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
         (self.0 >> 33) % bound
     }
 
-    pub(super) fn choose<T: Clone>(&mut self, items: &[T]) -> Option<T> {
+    pub(crate) fn choose<T: Clone>(&mut self, items: &[T]) -> Option<T> {
         items.get(usize::try_from(self.below(items.len().max(1) as u64)).ok()?).cloned()
     }
 }
@@ -100,7 +100,9 @@ impl Cluster {
 
     fn commit(&mut self, command: Command) -> Reply {
         self.entries += 1;
-        self.machine.apply(self.entries, &Entry { time: self.now, proposer: NodeId(1), request: None, command }).reply
+        self.machine
+            .apply(self.entries, &Entry { time: self.now, proposer: NodeId(1), request: None, command, lookups: None })
+            .reply
     }
 
     pub(super) fn apply(&mut self, command: AppCommand) -> Result<AppReply, Refusal> {

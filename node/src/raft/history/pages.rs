@@ -1,0 +1,85 @@
+//! Pages of history records, as backups hold them and as a leader at feature level 5 sends them.
+
+use std::io;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rekindle_proto::payload::Format;
+use rekindle_statemachine::apps::blobs::Reference;
+use rekindle_statemachine::apps::{Apps, history};
+use rekindle_statemachine::ids::Generation;
+
+use super::{END_KEY, HistoryStore, key_after, merge};
+use crate::raft::log_store::corrupt;
+use crate::raft::types::EntryBytes;
+use crate::state::history_buffer::{PREFIX, TABLE, on_disk, op};
+use crate::storage::Op;
+
+const RECORDS: Format = Format::wire("history records", 1);
+
+impl HistoryStore {
+    /// The page of records that begins at `from`, and the key at which the next begins; `None` after the last page. Blocks.
+    pub(in crate::raft) fn export(&self, from: &[u8]) -> io::Result<Option<(Bytes, Vec<u8>)>> {
+        let records = self.scan(from, END_KEY, usize::MAX)?;
+        Ok(key_after(&records).map(|next| (page(records), next)))
+    }
+
+    pub(super) async fn import(&self, page: &[u8]) -> io::Result<()> {
+        let (puts, progress) = (puts(page)?, self.progress.lock().await);
+        // A node that has reached level 6 is ahead of a leader that still sends these pages.
+        if progress.marks.is_some() { Ok(()) } else { self.writer.commit(puts).await }
+    }
+
+    /// The pages of the history as it is now, whatever is applied later. The caller holds the state's lock. Reading a page blocks.
+    pub(crate) fn frozen_pages(&self) -> io::Result<impl Iterator<Item = io::Result<Bytes>> + use<>> {
+        let (overlay, damage) = (self.buffer().range(&[], END_KEY), self.writer.damage.clone());
+        let table = damage.note(Arc::clone(&self.disk).freeze(TABLE))?;
+        let mut from = Vec::new();
+        let mut next = move || -> io::Result<Option<Bytes>> {
+            let read =
+                merge(&overlay, &from, usize::MAX, |visit| table.scan(&on_disk(&from), &on_disk(END_KEY), visit));
+            let records = damage.note(read)?;
+            let Some(next) = key_after(&records) else { return Ok(None) };
+            from = next;
+            Ok(Some(page(records)))
+        };
+        Ok(std::iter::from_fn(move || next().transpose()))
+    }
+}
+
+/// The blobs that records refer to, by session.
+#[derive(Default)]
+pub(crate) struct References(Vec<(Generation, Reference)>);
+
+impl References {
+    pub(crate) fn note(&mut self, writes: &[Op]) {
+        let records = writes.iter().filter_map(|write| match write {
+            Op::Put { key, value, .. } => history::values(key.strip_prefix(PREFIX)?, value),
+            Op::Delete { .. } | Op::DeleteRange { .. } => None,
+        });
+        for (session, values) in records {
+            self.0.extend(values.iter().filter_map(Reference::of).map(|reference| (session, reference)));
+        }
+    }
+
+    /// Returns the references of the sessions that `apps` still has, finished or not.
+    pub(crate) fn kept_by(mut self, apps: &Apps) -> Vec<Reference> {
+        if !apps.history().is_indexed_in_store() {
+            let kept = apps.history().among(&self.0.iter().map(|(session, _)| *session).collect());
+            self.0.retain(|(session, _)| kept.contains(session) || apps.session(*session).is_some());
+        }
+        self.0.into_iter().map(|(_, reference)| reference).collect()
+    }
+}
+
+/// Encodes records. [`EntryBytes`] has the encoding of `Vec<u8>`, and is copied at once instead of byte by byte.
+pub(crate) fn page(records: impl IntoIterator<Item = (Vec<u8>, Bytes)>) -> Bytes {
+    let pairs: Vec<_> = records.into_iter().map(|(key, value)| (key, EntryBytes(value))).collect();
+    RECORDS.encode(&pairs).into()
+}
+
+/// The writes that store a page.
+pub(crate) fn puts(records: &[u8]) -> io::Result<Vec<Op>> {
+    let pairs: Vec<(Vec<u8>, EntryBytes)> = RECORDS.decode(records).map_err(corrupt)?;
+    Ok(pairs.into_iter().map(|(key, EntryBytes(value))| op(&key, Some(value))).collect())
+}

@@ -1,0 +1,145 @@
+//! An inverted index of the finished sessions by status, app and label, so that a search reads only summaries that may match.
+//!
+//! A key is `255, 2`, a hash of the term, and the key of a summary, so each term lists its sessions newest first. The keys are written
+//! and deleted in the same batch as their summary.
+
+use std::collections::{BTreeSet, VecDeque};
+use std::io;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use rekindle_proto::convert::apps as convert;
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::history::{self, SUMMARIES_END, summary_generation, summary_key};
+use rekindle_statemachine::apps::summary::Summary;
+use rekindle_statemachine::ids::Generation;
+
+use super::{HistoryStore, key_after};
+use crate::state::history_buffer::{Writes, op};
+use crate::storage::Op;
+
+const INDEX: [u8; 2] = [u8::MAX, 2];
+/// The number of a term's keys that a search reads at once.
+const READ_AHEAD: usize = 256;
+/// The number of earlier summaries that are indexed in one write. Flushes wait for it.
+const BACKFILL_BATCH_SIZE: usize = 2_048;
+
+/// The common prefix of a term's keys.
+struct Term(Vec<u8>);
+
+impl Term {
+    fn new(parts: &[&[u8]]) -> Self {
+        let mut hasher = blake3::Hasher::new();
+        for part in parts {
+            hasher.update(&(part.len() as u64).to_le_bytes()).update(part);
+        }
+        Term([&INDEX[..], &hasher.finalize().as_bytes()[..8]].concat())
+    }
+
+    fn status(status: v1::AppStatus) -> Self {
+        Term::new(&[b"status", &i32::from(status).to_le_bytes()])
+    }
+
+    fn app(name: &str) -> Self {
+        Term::new(&[b"app", name.as_bytes()])
+    }
+
+    fn label((key, value): (&String, &String)) -> Self {
+        Term::new(&[b"label", key.as_bytes(), value.as_bytes()])
+    }
+
+    fn key(&self, summary_key: &[u8]) -> Vec<u8> {
+        [&self.0, summary_key].concat()
+    }
+}
+
+/// The index keys of a stored summary. One that cannot be decoded has none; reading it reports the error.
+fn keys(key: &[u8], value: &[u8]) -> Vec<Vec<u8>> {
+    let Ok(summary) = history::decode::<Summary>(value) else { return Vec::new() };
+    let terms = [Term::status(convert::status(summary.status)), Term::app(&summary.app)];
+    terms.into_iter().chain(summary.labels.iter().map(Term::label)).map(|term| term.key(key)).collect()
+}
+
+/// The changes to the index that go with `writes`. `stored` reads a key from the disk as it is before them.
+pub(super) fn updates(writes: &Writes, stored: impl Fn(&[u8]) -> io::Result<Option<Bytes>>) -> io::Result<Vec<Op>> {
+    let mut ops = Vec::new();
+    for (key, value) in writes.records.range(..SUMMARIES_END.to_vec()) {
+        let summary = if value.is_some() { value.clone() } else { stored(key)? };
+        let keys = summary.iter().flat_map(|summary| keys(key, summary));
+        ops.extend(keys.map(|key| op(&key, value.as_ref().map(|_| Bytes::new()))));
+    }
+    Ok(ops)
+}
+
+/// The sessions of one term, newest first.
+struct Postings {
+    term: Term,
+    ahead: VecDeque<Generation>,
+    is_exhausted: bool,
+}
+
+impl Postings {
+    fn new(term: Term) -> Self {
+        Postings { term, ahead: VecDeque::new(), is_exhausted: false }
+    }
+
+    fn seek(&mut self, store: &HistoryStore, newest: Generation) -> io::Result<Option<Generation>> {
+        self.ahead.drain(..self.ahead.partition_point(|session| *session > newest));
+        if self.ahead.is_empty() && !self.is_exhausted {
+            let read = store.scan(&self.term.key(&summary_key(newest)), &self.term.key(&SUMMARIES_END), READ_AHEAD)?;
+            self.is_exhausted = read.len() < READ_AHEAD;
+            self.ahead = read.iter().filter_map(|(key, _)| summary_generation(&key[self.term.0.len()..])).collect();
+        }
+        Ok(self.ahead.front().copied())
+    }
+}
+
+/// The sessions that may match a filter.
+pub(crate) struct Candidates<'a> {
+    store: &'a HistoryStore,
+    /// A session must have one term of each clause.
+    clauses: Vec<Vec<Postings>>,
+    /// The sessions that were not flushed when the search began.
+    buffered: BTreeSet<Generation>,
+}
+
+impl Candidates<'_> {
+    /// Returns `newest` if it is a candidate, and otherwise an older generation, with no candidate in between. `None` if none is left.
+    /// Successive calls must not go back. Blocks.
+    pub(crate) fn skip_from(&mut self, newest: Generation) -> io::Result<Option<Generation>> {
+        let mut bound = Some(newest);
+        for clause in &mut self.clauses {
+            let Some(from) = bound.take() else { break };
+            for postings in clause {
+                bound = bound.max(postings.seek(self.store, from)?);
+            }
+        }
+        Ok(bound.max(self.buffered.range(..=newest).next_back().copied()))
+    }
+}
+
+impl HistoryStore {
+    /// `None` if the request has no indexed filter, or the index is incomplete.
+    pub(crate) fn candidates(&self, request: &v1::AppListRequest) -> Option<Candidates<'_>> {
+        let app = (!request.app.is_empty()).then(|| Term::app(&request.app));
+        let single = request.labels.iter().map(Term::label).chain(app).map(|term| vec![Postings::new(term)]);
+        let statuses: Vec<_> = request.status().map(Term::status).map(Postings::new).collect();
+        let clauses: Vec<_> = single.chain([statuses]).filter(|clause| !clause.is_empty()).collect();
+        (!clauses.is_empty() && self.is_indexed.load(Ordering::Acquire)).then(|| {
+            let buffered = self.buffer().range(&[], &SUMMARIES_END).records;
+            Candidates {
+                store: self,
+                clauses,
+                buffered: buffered.keys().filter_map(|it| summary_generation(it)).collect(),
+            }
+        })
+    }
+
+    /// The writes that index the next summaries on disk, and the key after them. Blocks.
+    pub(super) fn index_batch(&self, from: Option<&[u8]>) -> io::Result<(Vec<Op>, Option<Vec<u8>>)> {
+        let Some(from) = from else { return Ok((Vec::new(), None)) };
+        let summaries = self.scan_under(&Writes::default(), from, &SUMMARIES_END, BACKFILL_BATCH_SIZE)?;
+        let keys = summaries.iter().flat_map(|(key, value)| keys(key, value));
+        Ok((keys.map(|key| op(&key, Some(Bytes::new()))).collect(), key_after(&summaries)))
+    }
+}

@@ -1,0 +1,183 @@
+//! A follower's store, under any order of applied entries, pages and restarts, ends with exactly the leader's keys.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use rekindle_statemachine::StateMachine;
+use rekindle_statemachine::apps::command::HistoryWrite;
+use rekindle_statemachine::command::{Command, Entry};
+use rekindle_statemachine::features::Level;
+use rekindle_statemachine::ids::{EntryTime, NodeId};
+use tokio::sync::watch;
+
+use super::*;
+use crate::runtime::clock::SystemClock;
+use crate::state::hub::Hub;
+use crate::storage::Table;
+use crate::storage::free_space::Space;
+use crate::storage::writer::WriterMode;
+
+/// Large enough for a copy to take several pages.
+static VALUE: [u8; BATCH_BYTES / 4] = [0; BATCH_BYTES / 4];
+
+#[derive(Default)]
+struct MemoryDisk(std::sync::Mutex<BTreeMap<Bytes, Bytes>>);
+
+impl Disk for MemoryDisk {
+    fn write(&self, ops: &[Op], _: Durability) -> io::Result<()> {
+        let mut pairs = self.0.lock().expect("no panic");
+        for op in ops.iter().cloned() {
+            match op {
+                Op::Put { key, value, .. } => drop(pairs.insert(key, value)),
+                Op::Delete { key, .. } => drop(pairs.remove(&key)),
+                Op::DeleteRange { from, to, .. } => pairs.retain(|key, _| *key < from || *key >= to),
+            }
+        }
+        Ok(())
+    }
+
+    fn get(&self, _: Table, key: &[u8]) -> io::Result<Option<Vec<u8>>> {
+        Ok(self.0.lock().expect("no panic").get(key).map(|value| value.to_vec()))
+    }
+
+    fn scan(&self, _: Table, from: &[u8], to: &[u8], visit: Visit<'_>) -> io::Result<()> {
+        let pairs = self.0.lock().expect("no panic");
+        let mut within = pairs.iter().filter(|(key, _)| (from..to).contains(&key.as_ref()));
+        let _: ControlFlow<()> = within.try_for_each(|(key, value)| visit(key, value));
+        Ok(())
+    }
+
+    fn last(&self, _: Table) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
+        unimplemented!("the history does not use it")
+    }
+}
+
+/// A store at feature level 6, whose state comes from a snapshot at `index`.
+async fn open(disk: Arc<dyn Disk>, index: u64) -> HistoryStore {
+    let writer = Writer::start(Arc::clone(&disk), WriterMode::Task, watch::channel(Space::Enough).1).expect("a writer");
+    let replica = Arc::new(Replica::new(Arc::new(Hub::default()), Arc::new(SystemClock::default())));
+    let store = HistoryStore::open(disk, writer.0, replica).expect("readable marks");
+    install(&store, index).await;
+    store
+}
+
+async fn install(store: &HistoryStore, index: u64) {
+    let (mut state, command) = (StateMachine::default(), Command::RaiseLevel { to: Level::HIGHEST });
+    state.apply(1, &Entry { time: EntryTime(0), proposer: NodeId(1), request: None, command, lookups: None });
+    store.replica.install(index, state, 0, BTreeMap::new());
+    store.flush().await.expect("written");
+}
+
+fn applied(store: &HistoryStore) -> u64 {
+    *store.replica.applied().borrow()
+}
+
+/// Applies the next entry of a log that begins at index 2. Its value is identified by its length.
+fn apply_next(store: &HistoryStore, log: &[(u8, u8)]) {
+    let index = applied(store) + 1;
+    let at = usize::try_from(index).expect("a short log");
+    let Some(&(action, key)) = log.get(at - 2) else { return };
+    let write = match action {
+        0..=5 => HistoryWrite::Put { key: vec![2, key], value: VALUE[at..].to_vec() },
+        6..=8 => HistoryWrite::Delete { key: vec![2, key] },
+        _ => HistoryWrite::DeleteRange { from: vec![2, key], to: vec![2, key + 2] },
+    };
+    store.buffer().push(index, write);
+    store.replica.pass(index);
+}
+
+fn contents(store: &HistoryStore) -> Vec<(Vec<u8>, usize)> {
+    let pages =
+        std::iter::successors(store.scan(&[], END_KEY, 3).ok(), |page| store.scan(&key_after(page)?, END_KEY, 3).ok());
+    pages.flatten().map(|(key, value)| (key, value.len())).collect()
+}
+
+/// Returns how many snapshots the follower has installed.
+async fn follow(seed: u64) -> usize {
+    let mut random = StdRng::seed_from_u64(seed);
+    let log: Vec<(u8, u8)> = (0..120).map(|_| (random.random_range(0..10), random.random_range(0..16))).collect();
+    let disk: Arc<dyn Disk> = Arc::new(MemoryDisk::default());
+    let (leader, mut follower) = (open(Arc::new(MemoryDisk::default()), 1).await, open(Arc::clone(&disk), 1).await);
+    let (mut leader_snapshot, mut follower_snapshot, mut late, mut installed) = (1, 1, Bytes::new(), 0);
+    while applied(&leader) <= log.len() as u64 {
+        match random.random_range(0..32) {
+            0..=11 => apply_next(&leader, &log),
+            12..=14 => {
+                leader.flush().await.expect("written");
+                leader_snapshot = applied(&leader);
+            }
+            15 => drop(leader.start_changes_after(&mut *leader.progress.lock().await, leader_snapshot)),
+            16..=18 if applied(&follower) < applied(&leader) => apply_next(&follower, &log),
+            19 => follower.flush().await.expect("written"),
+            20 => follower = open(Arc::clone(&disk), follower_snapshot).await,
+            21 => drop(follower.clone().receive(late.clone()).await.expect("a valid page")),
+            22..=23 if applied(&follower) < leader_snapshot && follower.position().await.through >= leader_snapshot => {
+                follower.flush().await.expect("written");
+                install(&follower, leader_snapshot).await;
+                (follower_snapshot, installed) = (leader_snapshot, installed + 1);
+            }
+            _ if follower.position().await.through < leader_snapshot => {
+                let page = leader.page_for(follower.position().await).await.expect("a page");
+                if random.random_ratio(1, 5) {
+                    late = page;
+                } else {
+                    follower.clone().receive(page).await.expect("a valid page");
+                }
+            }
+            _ => {}
+        }
+    }
+    while applied(&follower) < applied(&leader) {
+        apply_next(&follower, &log);
+    }
+    let expected = contents(&leader);
+    assert_eq!(contents(&follower), expected, "seed {seed}");
+    follower.flush().await.expect("written");
+    assert_eq!(contents(&follower), expected, "seed {seed}");
+    installed
+}
+
+#[tokio::test]
+async fn a_follower_ends_with_the_leaders_records() {
+    let mut installed = 0;
+    for seed in 0..std::env::var("REKINDLE_SEEDS").map_or(150, |count| count.parse().expect("a number")) {
+        installed += follow(seed).await;
+    }
+    assert!(installed > 100, "only {installed} snapshots were installed");
+}
+
+#[tokio::test]
+async fn a_follower_that_lacks_few_changes_receives_only_those() {
+    let log: Vec<(u8, u8)> = (0..13).map(|key| (0, key)).chain([(6, 0)]).collect();
+    let (leader, follower) =
+        (open(Arc::new(MemoryDisk::default()), 1).await, open(Arc::new(MemoryDisk::default()), 1).await);
+    for number in 0..log.len() {
+        apply_next(&leader, &log);
+        leader.flush().await.expect("written");
+        if number < 12 {
+            apply_next(&follower, &log);
+        }
+    }
+    let page = leader.page_for(follower.position().await).await.expect("a page");
+    assert!(page.len() < 2 * VALUE.len());
+    assert_eq!(follower.clone().receive(page).await.expect("a valid page").through, applied(&leader));
+    assert_eq!(contents(&follower), contents(&leader));
+}
+
+#[tokio::test]
+async fn frozen_pages_ignore_later_writes() {
+    let (store, log) =
+        (open(Arc::new(MemoryDisk::default()), 1).await, [(0, 1), (0, 2), (0, 3), (6, 1), (6, 2), (0, 4)]);
+    (0..2).for_each(|_| apply_next(&store, &log));
+    store.flush().await.expect("written");
+    (0..2).for_each(|_| apply_next(&store, &log));
+    let frozen = store.frozen_pages().expect("a view");
+    (0..2).for_each(|_| apply_next(&store, &log));
+    store.flush().await.expect("written");
+    let puts = frozen.flat_map(|page| pages::puts(&page.expect("readable")).expect("a valid page"));
+    let keys: Vec<_> = puts.filter_map(|put| if let Op::Put { key, .. } = put { Some(key) } else { None }).collect();
+    assert_eq!(keys, [on_disk(&[2, 2]), on_disk(&[2, 3])]);
+}
