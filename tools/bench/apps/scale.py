@@ -31,7 +31,17 @@ def main() -> int:
     capacity = add_check("capacity", "cost of waiting and finished sessions, then catch-up and restart of a node")
     capacity.add_argument("--waiting", type=size, default=1_000_000, help="sessions")
     capacity.add_argument("--finished", type=size, default=1_000_000, help="sessions")
-    capacity.add_argument("--rest", type=float, default=10, help="seconds over which CPU use at rest is measured")
+
+    history = add_check("history", "a node with many finished sessions, beside an empty one")
+    history.add_argument("--sessions", type=size, default=20_000_000, help="finished sessions, which are generated")
+    history.add_argument("--seconds", type=float, default=10, help="length of each of three measurements of the rate")
+    for check in (capacity, history):
+        check.add_argument("--rest", type=float, default=10, help="seconds over which CPU use at rest is measured")
+
+    soak = add_check("soak", "memory, disk use and latency under full load, with a short `keep`")
+    soak.add_argument("--seconds", type=float, default=3600, help="of the load")
+    soak.add_argument("--keep-seconds", type=size, default=30, help="the app's `keep`")
+    soak.add_argument("--concurrency", type=size, default=32, help="sessions in flight")
 
     standby = add_check("standby", "time from the crash of a slowly loading worker to its next event")
     standby.add_argument("--load", type=float, default=10, help="seconds that a worker takes to load")

@@ -52,10 +52,10 @@ class Capacity:
         self.client = rekindle.AsyncClient([endpoint(node) for node in NODES], timeout=120)
         self.waiting = self.finished = 0
 
-    async def settle(self) -> float:
+    async def settle(self, timeout: float = SETTLE_TIMEOUT) -> float:
         """Waits for the snapshots and compactions that follow a load, and returns how long they took."""
         begun = time.monotonic()
-        while time.monotonic() < begun + SETTLE_TIMEOUT:
+        while time.monotonic() < begun + timeout:
             cpu, start = processes.cpu_seconds(), time.monotonic()
             await asyncio.sleep(self.options.rest / 2)
             if processes.growth(cpu, processes.cpu_seconds(), 1 / (time.monotonic() - start))["nodes"] < BUSY_CORES:

@@ -1,0 +1,54 @@
+"""Full load with a short `keep`: the nodes' memory and disk use and the sessions' latency must stay level."""
+
+import argparse
+import contextlib
+import statistics
+import time
+from pathlib import Path
+
+import rekindle
+
+from harness.cluster import NODES, Cluster
+from harness.load import Clients
+
+PERIODS = 20
+MAX_GROWTH = 1.25
+
+
+async def order(client: rekindle.AsyncClient, number: int) -> float:
+    """Returns the session's latency in milliseconds."""
+    begun = time.monotonic()
+    handle = await client.start("receipt", {"number": number}, id=f"receipt-{number}")
+    if (result := await handle.result(timeout=120)) != {"number": number, "issued": True}:
+        raise ValueError(f"receipt-{number} has the result {result!r}")
+    return 1000 * (time.monotonic() - begun)
+
+
+def disk_mib(node: int) -> float:
+    size = 0
+    for file in Path(f"node-{node}", "db").iterdir():
+        # A compaction may have deleted it.
+        with contextlib.suppress(FileNotFoundError):
+            size += file.stat().st_size
+    return size / 2**20
+
+
+async def main(options: argparse.Namespace) -> bool:
+    cluster = Cluster(options)
+    await cluster.start()
+    await cluster.deploy("receipt.py", keep_ms=1000 * options.keep_seconds)
+    clients, seconds, samples = Clients(cluster, 1), options.seconds / PERIODS, []
+    for period in range(1, PERIODS + 1):
+        numbers = range(clients.next_number, 10**12)
+        latencies = sorted((await clients.run("soak", order, numbers, options.concurrency, seconds)).values())
+        sample = max(cluster.resident_mib().values()), max(map(disk_mib, NODES)), latencies[len(latencies) * 99 // 100]
+        samples.append(sample)
+        figures = "{:,.0f} MiB resident, {:,.0f} MiB on disk, p99 {:.0f} ms".format(*sample)
+        print(f"after {period * seconds:.0f} s: {len(latencies) / seconds:,.0f} sessions/s, {figures}")
+    clients.close()
+    quarter, is_level = PERIODS // 4, True
+    for name, values in zip(("memory", "disk", "p99"), zip(*samples)):
+        growth = statistics.mean(values[-quarter:]) / statistics.mean(values[quarter : 2 * quarter])
+        print(f"{name}: the last quarter has {growth:.2f} times the mean of the second")
+        is_level &= growth <= MAX_GROWTH
+    return is_level
