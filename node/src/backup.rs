@@ -18,7 +18,6 @@ use bytes::Bytes;
 use rekindle_files::Links;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::blobs::Reference;
-use rekindle_statemachine::apps::history::Audit;
 use rekindle_statemachine::command::Entry;
 use rekindle_statemachine::ids::{Generation, NodeId, SessionId};
 use rekindle_statemachine::saved::Blob;
@@ -225,7 +224,7 @@ impl Restoration {
 
 /// Deletes the history records that do not belong to the state after the entry at `index`, and recounts the others.
 fn audit(disk: &dyn Disk, state: &mut StateMachine, index: u64) -> io::Result<()> {
-    let (mut audit, mut next) = (Audit::new(state, index), Some(on_disk(&[])));
+    let (mut audit, mut next) = (state.begin_audit(index), Some(on_disk(&[])));
     while let Some(from) = next.take() {
         let buffer = HistoryBuffer::default();
         disk.scan(TABLE, &from, &on_disk(&[u8::MAX]), &mut |key, value| {
@@ -238,7 +237,7 @@ fn audit(disk: &dyn Disk, state: &mut StateMachine, index: u64) -> io::Result<()
         })?;
         disk.write(&buffer.pending().ops(), Durability::Buffered)?;
     }
-    audit.finish(state);
+    state.finish_audit(&audit);
     Ok(())
 }
 

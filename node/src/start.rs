@@ -125,7 +125,7 @@ pub async fn start(config: NodeConfig, listener: std::net::TcpListener) -> Resul
     // Connections close when their threads end, so no cancellation is needed.
     let incoming = incoming(listener, config.connections, CancellationToken::new());
     let environment = Environment { connector: Arc::new(config.transport.clone()), ..Environment::default() };
-    start_on(threads, config, environment, address, incoming).await
+    Box::pin(start_on(threads, config, environment, address, incoming)).await
 }
 
 /// Starts a node with the caller's clock, disk and network.
@@ -145,7 +145,7 @@ where
         WriterMode::Thread => Threads::own().map_err(StartError::Threads)?,
         WriterMode::Task => Threads::on_current_runtime(),
     };
-    start_on(threads, config, environment, address, incoming).await
+    Box::pin(start_on(threads, config, environment, address, incoming)).await
 }
 
 async fn start_on<IO, E>(

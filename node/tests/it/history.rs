@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
 
 use rekindle_node::NodeConfig;
 use rekindle_proto::v1;
@@ -119,7 +120,11 @@ async fn a_node_that_needs_a_snapshot_gets_the_history_too() {
 async fn a_history_of_level_5_moves_to_disk_and_is_indexed_for_searches() {
     let level = Arc::new(AtomicU32::new(5));
     let supported = Arc::clone(&level);
-    let config = move |config| NodeConfig { highest_level: Level(supported.load(Relaxed)), ..compact_soon(config) };
+    let config = move |config| NodeConfig {
+        highest_level: Level(supported.load(Relaxed)),
+        raise_after: Duration::ZERO,
+        ..compact_soon(config)
+    };
     let mut cluster = Cluster::start(1, config);
     let client = cluster.client();
     deploy(&client).await;

@@ -1,10 +1,12 @@
 //! Connects applications and the history to the rest of the state.
 
+use std::collections::BTreeMap;
+
 use crate::agents::Agent;
 use crate::apps::command::{AppCommand, Host, Refusal};
-use crate::apps::history::Kind;
+use crate::apps::history::{Audit, Kind, Query};
 use crate::apps::{AppIndex, ApplyContext, Apps, Cluster};
-use crate::command::{Duty, Outcome, Rejection, Reply};
+use crate::command::{Command, Duty, Outcome, Rejection, Reply};
 use crate::deployment::session::{Phase, Session};
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
 use crate::limits;
@@ -43,7 +45,40 @@ impl Cluster for ClusterView<'_> {
     }
 }
 
+impl Command {
+    /// The id whose presence in the history decides the command's result.
+    pub(super) fn named_session(&self) -> Option<&SessionId> {
+        match self {
+            Command::StartSession { session, .. }
+            | Command::StartSessionWithSteps { session, .. }
+            | Command::DeleteSession { session, .. } => Some(session),
+            Command::App(command) => command.named_session(),
+            _ => None,
+        }
+    }
+}
+
 impl StateMachine {
+    /// What the leader must read from its history store for each command of a batch.
+    pub fn queries<'a>(&self, commands: impl IntoIterator<Item = &'a Command>) -> Vec<Option<Query>> {
+        let mut wakes = BTreeMap::new();
+        let query = |command: &Command| {
+            let of_apps = if let Command::App(command) = command { Some(command) } else { None };
+            self.state.apps.query(command.named_session(), of_apps, &mut wakes)
+        };
+        commands.into_iter().map(query).collect()
+    }
+
+    /// Begins an audit of a history store against this state, whose last entry is at `index`.
+    pub fn begin_audit(&self, index: u64) -> Audit {
+        Audit::new(self.state.apps.clone(), self.state.sessions.keys(), index)
+    }
+
+    /// Adopts the totals of an audit that has checked every record.
+    pub fn finish_audit(&mut self, audit: &Audit) {
+        audit.correct(&mut self.state.apps.history);
+    }
+
     pub fn apps(&self) -> &Apps {
         &self.state.apps
     }

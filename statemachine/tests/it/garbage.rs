@@ -364,7 +364,7 @@ fn errors_for_unknown_versions_name_the_version() {
     let mut bytes = encode_entry(&probe());
     bytes[0] = 9;
     let error = decode_entry(&bytes).expect_err("another version");
-    assert_eq!(error.to_string(), "format version 9, this program reads 5 and earlier ones");
+    assert_eq!(error.to_string(), "format version 9, this program reads 6 and earlier ones");
     bytes[0] = 4;
     bytes.push(0);
     assert_eq!(decode_entry(&bytes).expect_err("too long").to_string(), "damaged: 1 bytes too many");

@@ -10,7 +10,7 @@ use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{
     Action, AppCommand, AppEffect, AppReply, HistoryWrite, Host, Refusal, Start,
 };
-use rekindle_statemachine::apps::history::{self, Audit, Finished, Store};
+use rekindle_statemachine::apps::history::{self, Finished, Store};
 use rekindle_statemachine::apps::journal::{ChildRequest, Record, Report};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::codec::{decode_entry, encode_entry};
@@ -60,7 +60,7 @@ impl Node {
 
     /// Also returns the query's sequence. `oldest` is that of the oldest entry in flight.
     fn propose(&self, command: Command, oldest: Option<u64>) -> (Entry, Option<u64>) {
-        let Some(query) = self.machine.apps().queries([&command]).remove(0) else { return (self.entry(command), None) };
+        let Some(query) = self.machine.queries([&command]).remove(0) else { return (self.entry(command), None) };
         let sequence = query.sequence();
         let Ok(lookups) = query.run(&self.records, self.now, oldest.unwrap_or(sequence));
         let entry = Entry { lookups: Some(lookups), ..self.entry(command) };
@@ -218,6 +218,19 @@ fn an_index_of_level_5_moves_to_the_store_and_refuses_its_ids_throughout() {
 }
 
 #[test]
+fn at_level_5_a_node_that_installs_a_snapshot_deletes_the_records_that_have_gone_meanwhile() {
+    let (mut follower, mut leader) = (Node::new(Level(5)), Node::new(Level(5)));
+    for node in [&mut follower, &mut leader] {
+        node.run("a");
+        node.run("b");
+    }
+    leader.commit(control("a", Action::Delete));
+    let obsolete = follower.machine.apps().obsolete_in(leader.machine.apps());
+    follower.records.0.retain(|key, _| !obsolete.contains(&HistoryWrite::Delete { key: key.clone() }));
+    assert_eq!((follower.records.0.len(), &follower.records), (2, &leader.records));
+}
+
+#[test]
 fn an_audit_fits_a_store_that_is_ahead_to_the_state() {
     for level in [Level(5), Level::HIGHEST] {
         let (mut survivor, mut leader) = (Node::new(level), Node::new(level));
@@ -228,9 +241,9 @@ fn an_audit_fits_a_store_that_is_ahead_to_the_state() {
         leader.commit(control("unfinished", Action::Terminate));
         leader.run("later");
         let (totals, expected) = (survivor.totals(), std::mem::replace(&mut survivor.records, leader.records));
-        let mut audit = Audit::new(&survivor.machine, survivor.index);
+        let mut audit = survivor.machine.begin_audit(survivor.index);
         survivor.records.0.retain(|key, value| !matches!(audit.check(key, value), Some(HistoryWrite::Delete { .. })));
-        audit.finish(&mut survivor.machine);
+        survivor.machine.finish_audit(&audit);
         // The expiry keys of the deleted sessions stay until they are due.
         let sessions = |records: &Records| records.0.range(..vec![4]).map(|(key, _)| key.clone()).collect::<Vec<_>>();
         assert_eq!((survivor.totals(), sessions(&survivor.records)), (totals, sessions(&expected)), "level {level}");

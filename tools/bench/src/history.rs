@@ -85,7 +85,7 @@ fn start_and_terminate(app: &str, number: u64) -> [AppCommand; 2] {
 }
 
 fn entry(state: &StateMachine, command: Command) -> Entry {
-    let (time, query) = (state.time(), state.apps().queries([&command]).pop().flatten());
+    let (time, query) = (state.time(), state.queries([&command]).pop().flatten());
     let lookups = query.map(|query| {
         let release = query.sequence();
         let Ok(lookups) = query.run(&Unused, time, release);

@@ -520,8 +520,8 @@ fn tree(ctx: Ctx) -> Body {
 fn each_child_runs_once_and_returns_its_result() {
     for_seeds(&patient(spec_of(TREE, &[], &["log"])), tree, &json!(3), |run| {
         run.finish(|_| ());
-        // A summary, details and journals for each of the 13 sessions.
-        assert_eq!((run.result(), run.cluster.store.len()), (json!(9), 3 * 13));
+        // A summary, details, journals and two index keys for each of the 13 sessions.
+        assert_eq!((run.result(), run.cluster.store.len()), (json!(9), 5 * 13));
     });
 }
 

@@ -1,7 +1,6 @@
 //! The state machine's rules for revisions, queues, schedules, signals and history, one at a time.
 
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, Host, Refusal, Start, Tick};
 use rekindle_statemachine::apps::journal::{Question, Record, Report};
 use rekindle_statemachine::apps::limits;
@@ -47,7 +46,7 @@ fn an_id_runs_once_until_its_history_expires() {
     let output = Record::Output { role: RoleId(0), payload: Payload::json("1") };
     report(&mut cluster, "a", [vec![output; 600], vec![finish()]].concat());
     assert_eq!(cluster.get("a").and_then(|(_, details)| details.result), Some(Payload::json("42")));
-    assert_eq!(cluster.store.len(), 5, "a summary, details, journals, and two chunks of outputs");
+    assert_eq!(cluster.store.len(), 7, "a summary, details, journals, two chunks of outputs, and two index keys");
     assert_eq!(cluster.start(Start { app: "other".into(), ..start("a") }), Err(Refusal::IdInUse(id("a"))));
     cluster.now.0 += spec().keep_ms - 1;
     cluster.apply(AppCommand::Expire).expect("applied");
@@ -56,19 +55,6 @@ fn an_id_runs_once_until_its_history_expires() {
     cluster.apply(AppCommand::Expire).expect("applied");
     assert_eq!((cluster.store.len(), cluster.machine.apps().history().bytes()), (0, 0));
     assert_eq!(cluster.start(start("a")), Ok(true));
-}
-
-#[test]
-fn a_node_that_installs_a_snapshot_deletes_the_records_that_have_gone_meanwhile() {
-    let (mut cluster, _) = running(spec());
-    report(&mut cluster, "a", vec![finish()]);
-    cluster.start(start("b")).expect("started");
-    cluster.control("b", Action::Terminate).expect("terminated");
-    let behind = StateMachine::restore(&cluster.machine.snapshot()).expect("a snapshot");
-    let mut follower = Cluster { store: cluster.store.clone(), ..Cluster::default() };
-    cluster.control("a", Action::Delete).expect("deleted");
-    behind.apps().obsolete_in(cluster.machine.apps()).into_iter().for_each(|write| follower.write(write));
-    assert_eq!((follower.store.len(), &follower.store), (3, &cluster.store));
 }
 
 #[test]

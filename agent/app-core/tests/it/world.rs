@@ -125,7 +125,7 @@ impl Cluster {
         applied.reply
     }
 
-    pub(crate) fn write(&mut self, write: HistoryWrite) {
+    fn write(&mut self, write: HistoryWrite) {
         match write {
             HistoryWrite::Put { key, value } => drop(self.store.insert(key, value)),
             HistoryWrite::Delete { key } => drop(self.store.remove(&key)),

@@ -123,7 +123,7 @@ async fn overtaken(ctx: &Context, job: &Job) -> Result {
         tokio::select! {
             biased;
             slept = ctx.sleep(Duration::from_millis(200)) => slept?,
-            done = quick("quick") => _ = done?,
+            done = quick("quick") => done.map(drop)?,
         }
         std::thread::sleep(Duration::from_millis(600));
     }

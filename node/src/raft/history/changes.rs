@@ -4,6 +4,7 @@
 
 use std::io;
 
+use bytes::Bytes;
 use rekindle_proto::payload::Format;
 
 use super::{BATCH_BYTES, HistoryStore, Marks};
@@ -41,13 +42,13 @@ impl HistoryStore {
     /// The current values of about [`BATCH_BYTES`] of the keys that the entries in `after + 1..=flushed` changed, and the index of the
     /// last entry that they cover. Blocks.
     pub(super) fn changes(&self, after: u64, flushed: u64) -> io::Result<(Writes, u64)> {
-        let flushes = self.scan(&key(after + 1), &key(flushed + 1), FLUSHES_PER_PAGE)?;
+        let lists = self.scan(&key(after + 1), &key(flushed + 1), FLUSHES_PER_PAGE)?;
         let (mut writes, mut bytes, mut through) = (Writes::default(), 0, flushed);
-        for (listed, value) in flushes {
+        for (listed, value) in lists {
             let (ranges, keys): (Vec<KeyRange>, Vec<Vec<u8>>) = CHANGED_KEYS.decode(&value).map_err(corrupt)?;
             let records = keys.into_iter().map(|key| self.get(&key).map(|value| (key, value)));
             let records = records.collect::<io::Result<Vec<_>>>()?;
-            bytes += value.len() + records.iter().flat_map(|(_, value)| value).map(|it| it.len()).sum::<usize>();
+            bytes += value.len() + records.iter().flat_map(|(_, value)| value).map(Bytes::len).sum::<usize>();
             if bytes > BATCH_BYTES && !writes.is_empty() {
                 break;
             }

@@ -59,12 +59,12 @@ impl InFlight {
         now: EntryTime,
     ) -> io::Result<(Vec<Option<Lookups>>, Option<Hold>)> {
         // Register under the state's lock, or a batch that reads a later state could release too much.
-        let (queries, held) = store.replica.with_state(|state, _| {
-            let queries = state.apps().queries(commands);
-            let held = queries.iter().flatten().next().map(|query| self.hold(query.sequence()));
-            (queries, held)
+        let (queries, registered) = store.replica.with_state(|state, _| {
+            let queries = state.queries(commands);
+            let registered = queries.iter().flatten().next().map(|query| self.hold(query.sequence()));
+            (queries, registered)
         });
-        let (hold, release) = held.unzip();
+        let (hold, release) = registered.unzip();
         let reads: usize = queries.iter().flatten().map(Query::reads).sum();
         let run = |query: Option<Query>| query.map(|query| query.run(store, now, release.unwrap_or(0))).transpose();
         let read = || queries.into_iter().map(run).collect::<io::Result<_>>();

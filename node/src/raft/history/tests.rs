@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use rand::rngs::StdRng;
-use rand::{Rng, SeedableRng};
+use rand::{RngExt, SeedableRng};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::HistoryWrite;
 use rekindle_statemachine::command::{Command, Entry};

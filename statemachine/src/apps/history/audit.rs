@@ -3,11 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use super::History;
 use super::records::{Finished, IdHash, Key, decode, id_hash};
-use crate::StateMachine;
 use crate::apps::Apps;
 use crate::apps::command::HistoryWrite;
-use crate::ids::Generation;
+use crate::ids::{Generation, SessionId};
 
 /// Checks every record of a store, and then corrects the state's totals.
 #[derive(Debug)]
@@ -25,9 +25,9 @@ pub struct Audit {
 }
 
 impl Audit {
-    pub fn new(machine: &StateMachine, index: u64) -> Self {
-        let apps = machine.apps().clone();
-        let live = apps.ids.keys().chain(machine.state.sessions.keys()).map(id_hash).collect();
+    /// `others` are the sessions of deployment files that the state holds.
+    pub(crate) fn new<'a>(apps: Apps, others: impl Iterator<Item = &'a SessionId>, index: u64) -> Self {
+        let live = apps.ids.keys().map(id_hash).chain(others.map(id_hash)).collect();
         let in_memory = || apps.history.memory.iter();
         let finished = apps.history.stored.is_none().then(|| in_memory().map(|it| it.generation).collect());
         let (count, bytes) = in_memory().fold((0, 0), |(count, bytes), it| (count + 1, bytes + it.bytes));
@@ -78,8 +78,7 @@ impl Audit {
         self.first_expiry_second = self.first_expiry_second.into_iter().chain([second]).min();
     }
 
-    pub fn finish(self, machine: &mut StateMachine) {
-        let history = &mut machine.state.apps.history;
+    pub(crate) fn correct(&self, history: &mut History) {
         (history.count, history.bytes) = (self.count, self.bytes);
         history.stored.iter_mut().for_each(|index| index.release_all(self.first_expiry_second));
     }

@@ -10,7 +10,6 @@ use super::records::{EXPIRIES_END, Finished, IdHash, expiry_key, id_hash, id_key
 use crate::apps::Apps;
 use crate::apps::command::AppCommand;
 use crate::apps::schedules::ScheduleAction;
-use crate::command::Command;
 use crate::ids::{EntryTime, Generation, SessionId};
 
 /// Read access to the index in a node's history store, which must be at least as recent as the state that a [`Query`] was made from.
@@ -79,50 +78,36 @@ fn expiries<S: Store>(store: &S, from_second: u64, now: EntryTime) -> Result<Exp
 }
 
 impl Apps {
-    /// The query for each command of a batch; `None` if its entry needs no [`Lookups`].
-    pub fn queries<'a>(&self, commands: impl IntoIterator<Item = &'a Command>) -> Vec<Option<Query>> {
-        // Each `Wake` of a session starts its next child.
-        let mut wakes = BTreeMap::<Generation, usize>::new();
-        let mut query = |command: &Command| {
-            let index = self.history.stored.as_ref()?;
-            let mut query = Query { sequence: index.sequence(), ids: Vec::new(), expiries_from_second: None };
-            query.ids.extend(command.named_session().map(id_hash));
-            let child = match command {
-                Command::App(AppCommand::Wake { session, .. }) => {
-                    let earlier = *wakes.entry(*session).and_modify(|count| *count += 1).or_default();
-                    self.session(*session).and_then(|parent| Some((parent, parent.requested_child(earlier)?)))
-                }
-                Command::App(AppCommand::StartChild(child)) => self.session(child.parent).map(|it| (it, &child.id)),
-                Command::App(AppCommand::Expire) => {
-                    query.expiries_from_second = index.first_expiry_second();
-                    None
-                }
-                _ => None,
-            };
-            query
-                .ids
-                .extend(child.iter().flat_map(|(parent, id)| parent.possible_child_ids(id)).map(|it| id_hash(&it)));
-            (query.reads() > 0 || index.has_changes()).then_some(query)
-        };
-        commands.into_iter().map(&mut query).collect()
-    }
-}
-
-impl Command {
-    /// The id whose presence in the history decides the command's result.
-    pub(crate) fn named_session(&self) -> Option<&SessionId> {
-        match self {
-            Command::StartSession { session, .. }
-            | Command::StartSessionWithSteps { session, .. }
-            | Command::DeleteSession { session, .. } => Some(session),
-            Command::App(command) => command.named_session(),
+    /// The query for a command that names the session `id`, and is `command` if it is for applications. `None` if its entry needs no
+    /// [`Lookups`]. `wakes` counts the batch's earlier `Wake` commands, each of which starts a session's next child.
+    pub(crate) fn query(
+        &self,
+        id: Option<&SessionId>,
+        command: Option<&AppCommand>,
+        wakes: &mut BTreeMap<Generation, usize>,
+    ) -> Option<Query> {
+        let index = self.history.stored.as_ref()?;
+        let child = match command {
+            Some(AppCommand::Wake { session, .. }) => {
+                let earlier = *wakes.entry(*session).and_modify(|count| *count += 1).or_default();
+                self.session(*session).and_then(|parent| Some((parent, parent.requested_child(earlier)?)))
+            }
+            Some(AppCommand::StartChild(child)) => self.session(child.parent).map(|parent| (parent, &child.id)),
             _ => None,
-        }
+        };
+        let child_ids = child.iter().flat_map(|(parent, id)| parent.possible_child_ids(id)).map(|it| id_hash(&it));
+        let query = Query {
+            sequence: index.sequence(),
+            ids: id.map(id_hash).into_iter().chain(child_ids).collect(),
+            expiries_from_second: index.first_expiry_second().filter(|_| matches!(command, Some(AppCommand::Expire))),
+        };
+        (query.reads() > 0 || index.has_changes()).then_some(query)
     }
 }
 
 impl AppCommand {
-    fn named_session(&self) -> Option<&SessionId> {
+    /// The id whose presence in the history decides the command's result.
+    pub(crate) fn named_session(&self) -> Option<&SessionId> {
         match self {
             AppCommand::Start(start) => Some(&start.id),
             AppCommand::Restore(restore) => Some(&restore.id),
