@@ -84,9 +84,6 @@ impl HistoryStore {
     pub(super) fn open(disk: Arc<dyn Disk>, writer: Writer, replica: Arc<Replica>) -> io::Result<Self> {
         let stored = disk.get(TABLE, &on_disk(MARKS_KEY))?;
         let marks: Option<Marks> = stored.map(|bytes| MARKS.decode(&bytes).map_err(corrupt)).transpose()?;
-        if marks.is_some() {
-            disk.compress(TABLE)?;
-        }
         let is_indexed = Arc::new(AtomicBool::new(marks.as_ref().is_some_and(|it| it.unindexed_from.is_none())));
         let progress = Arc::new(Mutex::new(Progress { marks, ..Progress::default() }));
         Ok(HistoryStore { disk, writer, replica, progress, is_indexed })

@@ -107,8 +107,11 @@ impl RocksDisk {
         options.set_keep_log_file_num(INFO_LOGS);
         options.set_max_log_file_size(INFO_LOG_SIZE);
         let cache = Cache::new_lru_cache(CACHE_BYTES);
-        let families =
-            || Table::ALL.map(|table| ColumnFamilyDescriptor::new(table.name(), family_options(table, limits, &cache)));
+        let family = |table: Table| {
+            let is_compressed = compression_mark(folder, table).exists();
+            ColumnFamilyDescriptor::new(table.name(), family_options(table, limits, &cache, is_compressed))
+        };
+        let families = || Table::ALL.map(family);
         let open = || DB::open_cf_descriptors(&options, folder, families());
         let db = open_despite_torn_log(folder, open, |error| error.kind() == ErrorKind::Corruption)
             .map_err(|error| open_error(&error))?;
@@ -170,6 +173,11 @@ fn unfinished(db: &DB) -> PathBuf {
     db.path().join("ingesting")
 }
 
+/// An empty file that marks a table as compressed. Opening flushes and compacts at once, so it must know before it can read the database.
+fn compression_mark(folder: &Path, table: Table) -> PathBuf {
+    folder.join(format!("{}.compressed", table.name()))
+}
+
 /// Writes an SST file.
 fn write_file(path: &Path, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
     let mut options = Options::default();
@@ -188,13 +196,13 @@ fn write_file(path: &Path, pairs: &[(Bytes, Bytes)]) -> io::Result<()> {
     writer.finish().map_err(io_error)
 }
 
-fn family_options(table: Table, limits: Limits, cache: &Cache) -> Options {
+fn family_options(table: Table, limits: Limits, cache: &Cache, is_compressed: bool) -> Options {
     let (mut options, mut blocks) = (Options::default(), BlockBasedOptions::default());
     // A large buffer lets log entries be purged before they reach a file. History records are long-lived, so they gain nothing.
     let buffer = if table == Table::Meta { limits.write_buffer.min(HISTORY_BUFFER_BYTES) } else { limits.write_buffer };
     options.set_write_buffer_size(usize::try_from(buffer).unwrap_or(usize::MAX));
-    // The default is LZ4, which earlier releases lack.
-    options.set_compression_type(DBCompressionType::None);
+    // Earlier releases lack LZ4, which is the default.
+    options.set_compression_type(if is_compressed { DBCompressionType::Lz4 } else { DBCompressionType::None });
     blocks.set_block_cache(cache);
     if table == Table::Meta {
         blocks.set_block_size(HISTORY_BLOCK_BYTES);
@@ -277,6 +285,7 @@ impl Disk for RocksDisk {
     }
 
     fn compress(&self, table: Table) -> io::Result<()> {
+        fs::write(compression_mark(self.db.path(), table), [])?;
         self.db.set_options_cf(self.family(table)?, &[("compression", "kLZ4Compression")]).map_err(io_error)
     }
 
@@ -321,6 +330,23 @@ mod tests {
         let files = fs::read_dir(&path).expect("a folder").flatten();
         let bytes: u64 = files.map(|file| file.metadata().expect("a file").len()).sum();
         assert!(bytes < 1 << 20, "{bytes} bytes");
+    }
+
+    #[test]
+    fn a_table_is_compressed_only_on_request_and_also_while_it_is_reopened() {
+        for is_compressed in [false, true] {
+            let folder = tempfile::tempdir().expect("a folder");
+            let open = || RocksDisk::open(&folder.path().join("db"), Create::IfMissing, Limits::of(1 << 40, None));
+            let disk = open().expect("it opens");
+            if is_compressed {
+                disk.compress(Table::Meta).expect("set");
+            }
+            let put = Op::Put { table: Table::Meta, key: Bytes::from_static(b"a"), value: vec![7; 1 << 20].into() };
+            disk.write(&[put], Durability::Synced).expect("written");
+            drop(disk);
+            let files = open().expect("it opens").db.live_files().expect("its files");
+            assert_eq!(files.iter().map(|file| file.size < 1 << 19).collect::<Vec<_>>(), [is_compressed]);
+        }
     }
 
     /// A database with two records, of which the second is synced or not, and the path of its log.

@@ -93,7 +93,8 @@ class FilledNode:
                 raise ValueError(f"filled-{number} has another session's input")
 
         async def start_again(number: int) -> None:
-            if (await client.start("receipt", receipt_input(number), id=f"filled-{number}")).created:
+            original = {"order": number, "customer": number % CUSTOMERS}
+            if (await client.start("receipt", original, id=f"filled-{number}")).created:
                 raise ValueError(f"filled-{number} has started twice")
 
         async def search(number: int) -> None:
