@@ -51,7 +51,7 @@ impl Disk for MemoryDisk {
     }
 
     fn last(&self, _: Table) -> io::Result<Option<(Vec<u8>, Vec<u8>)>> {
-        unimplemented!("the history does not use it")
+        Ok(self.0.lock().expect("no panic").last_key_value().map(|(key, value)| (key.to_vec(), value.to_vec())))
     }
 }
 
