@@ -102,6 +102,23 @@ def test_no_new_step_runs_in_the_place_of_an_interrupted_one(client, tmp_path):
     assert session.notes() == ["charge"]
 
 
+def test_a_resume_asks_a_failed_lookup_again_instead_of_running_its_step(client, tmp_path):
+    session = Session(client, "failing_lookup", tmp_path)
+    until(lambda: session.handle.status().status in ("paused", "completed"))
+    assert session.notes() == ["charge"]
+    session.release()
+    session.handle.resume()
+    assert (session.handle.result(TIMEOUT), session.notes()) == ("found", ["charge"])
+
+
+def test_an_asyncio_timer_that_cancelled_a_call_wins_again_on_replay(client, tmp_path):
+    session = Session(client, "cancelled_call", tmp_path)
+    until(session.notes)
+    session.handle.signal("user", "go")
+    assert session.result() == "timer"
+    assert any("a timer of asyncio cancelled a call" in text and "faults.py:" in text for text in session.logs())
+
+
 def test_a_replay_differs_in_the_middle_of_a_large_message(client, tmp_path):
     session = Session(client, "large_message", tmp_path)
     session.reaches("waiting")

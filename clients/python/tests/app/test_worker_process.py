@@ -77,7 +77,9 @@ async def producer(ctx):
 
 @app.role()
 async def forking(ctx):
-    await ctx.output("once")
+    # The first frame after a pause may be sent at once.
+    await ctx.output("sent")
+    await ctx.output("queued")
     if not (child := os.fork()):
         time.sleep(0.02)
         logging.info("in the child")
@@ -276,8 +278,11 @@ def test_breakpoint_uses_the_named_terminal_and_stdin_is_free(agent, tmp_path):
 
 def test_a_forked_child_sends_no_frames(agent):
     agent.start("forking")
-    agent.expect("output")
-    agent.expect("done")
+    frames = []
+    while (frame := agent.expect(None))["type"] != "done":
+        frames.append(frame)
+    assert [frame["body"] for frame in frames if frame["type"] == "output"] == [b'"sent"', b'"queued"']
+    assert {frame["type"] for frame in frames} <= {"output", "idle"}
 
 
 def test_a_blocked_event_loop_reports_its_stack(agent, tmp_path):

@@ -117,6 +117,33 @@ async def renamed_step(ctx, directory):
     await ctx.step("charge" if first(directory, "named") else "renamed", charge)
 
 
+async def failing_lookup(ctx, directory):
+    def charge():
+        note(directory, "charge")
+        if first(directory, "killed"):
+            os.kill(os.getpid(), signal.SIGKILL)
+
+    def lookup():
+        if not Path(directory, "release").exists():
+            raise ConnectionError("no answer")
+        return "found"
+
+    return await ctx.step("charge", charge, unknown=lookup)
+
+
+async def cancelled_call(ctx, directory):
+    await ctx.send("user", "ask")
+    winner = "call"
+    try:
+        await asyncio.wait_for(ctx.receive("user"), 0.2)
+    except asyncio.TimeoutError:
+        note(directory, winner := "timer")
+        await ctx.receive("user")
+    if first(directory, "crashed"):
+        raise RuntimeError("unrelated")
+    return winner
+
+
 async def large_message(ctx, directory):
     await ctx.send("peer", "item", bytes(100_000) + os.urandom(16) + bytes(100_000))
     await ctx.receive("peer")
