@@ -40,6 +40,8 @@ def build_editable(directory, config_settings=None, metadata_directory=None):
         wheel.writestr("library-1.0.dist-info/RECORD", "")
     return "library-1.0-py3-none-any.whl"
 """
+BUILD = "[build-system]\nrequires = []\nbuild-backend = 'backend'\nbackend-path = ['.']"
+LIBRARY = {"lib/pyproject.toml": f"[project]\nname = 'library'\nversion = '1.0'\n{BUILD}", "lib/backend.py": BACKEND}
 
 
 def write(directory, files):
@@ -65,6 +67,13 @@ def shared_wheels(host):
     for path in (wheels, *wheels.iterdir()):
         path.chmod(0o755)
     return wheels
+
+
+def deploy_offline(host, directory, **variables):
+    """Sets the variables for the deployer and for the agent. Neither may find a public package of the same name."""
+    variables["UV_OFFLINE"] = "1"
+    flags = [f"--env={name}={value}" for name, value in variables.items()]
+    host.cli("deploy", f"{directory}/flow.py:app", *flags, **variables)
 
 
 def test_a_package_from_uv_init_deploys_by_module_and_by_file(host, tmp_path, monkeypatch):
@@ -111,15 +120,13 @@ def test_a_poetry_project_gets_its_locked_versions_from_the_index_of_pip(host, t
 
 def test_a_new_revision_of_a_workspace_runs_the_new_library(host, tmp_path):
     write_flow(tmp_path / "apps/store", "workspace", "import library", "library.TEXT")
-    build = "[build-system]\nrequires = []\nbuild-backend = 'backend'\nbackend-path = ['.']"
     store = "[project]\nname = 'store'\nversion = '1'\ndependencies = ['library']"
     write(
         tmp_path,
         {
             "pyproject.toml": "[tool.uv]\nworkspace.members = ['apps/*', 'lib']\nsources.library.workspace = true",
             "apps/store/pyproject.toml": store,
-            "lib/pyproject.toml": f"[project]\nname = 'library'\nversion = '1.0'\n{build}",
-            "lib/backend.py": BACKEND,
+            **LIBRARY,
         },
     )
     uv(tmp_path, "lock")
@@ -134,6 +141,48 @@ def test_a_new_revision_of_a_workspace_runs_the_new_library(host, tmp_path):
     for path in (str(PACKAGE), f"{PACKAGE}:{tmp_path}/lib"):
         error = host.cli("deploy", app, status=1, PYTHONPATH=path).stderr
         assert "uv.lock is out of date" in error and "`greeting`" in error and "uv lock" in error
+
+
+def test_a_wildcard_in_gitignore_uploads_no_credentials(host, tmp_path):
+    write_flow(tmp_path, "wildcard", "", "sorted(set(os.listdir()) - {'__pycache__'})")
+    write(tmp_path, {".gitignore": "*\n!*/\n!*.*\n", ".env": "KEY=secret", "server.key": "secret"})
+    host.cli("deploy", f"{tmp_path}/flow.py:app")
+    assert host.result("wildcard") == ["flow.py", "hello.scr"]
+
+
+def test_uv_installs_requirements_from_the_index_of_pip(host, tmp_path):
+    write_flow(tmp_path, "index", "import greeting", 'version("greeting")')
+    write(tmp_path, {"requirements.txt": "greeting"})
+    deploy_offline(host, tmp_path, PIP_NO_INDEX="1", PIP_FIND_LINKS=str(shared_wheels(host)))
+    assert host.result("index") == "1.1"
+
+
+def test_a_stale_lock_file_is_named_as_the_cause_of_a_missing_module(host, tmp_path):
+    project = "[project]\nname = 'stale'\nversion = '1'\n"
+    write(tmp_path, {"pyproject.toml": project})
+    uv(tmp_path, "lock")
+    write(tmp_path, {"pyproject.toml": f"{project}dependencies = ['greeting']"})
+    write_flow(tmp_path, "stale", "import greeting", "None")
+    assert "uv.lock is out of date" in host.cli("deploy", f"{tmp_path}/flow.py:app", status=1).stderr
+
+
+def test_the_dependencies_of_poetry_are_installed(host, tmp_path):
+    write_flow(tmp_path, "flat", "import greeting", 'version("greeting")')
+    write(tmp_path, {"pyproject.toml": "[tool.poetry]\nname = 'flat'\n[tool.poetry.dependencies]\ngreeting = '~1.0'"})
+    deploy_offline(host, tmp_path, UV_FIND_LINKS=str(shared_wheels(host)))
+    assert host.result("flat") == "1.0"
+
+
+def test_an_app_at_the_root_of_a_workspace_runs_the_new_library(host, tmp_path):
+    write_flow(tmp_path, "root", "import library", "library.TEXT")
+    project = "[project]\nname = 'root'\nversion = '1'\ndependencies = ['library']\n"
+    workspace = "[tool.uv]\nworkspace.members = ['lib']\nsources.library.workspace = true"
+    write(tmp_path, {"pyproject.toml": project + workspace, **LIBRARY})
+    uv(tmp_path, "lock")
+    for text in ("old", "new"):
+        write(tmp_path, {"lib/library.py": f"TEXT = {text!r}"})
+        host.cli("deploy", f"{tmp_path}/flow.py:app")
+        assert host.result("root") == text
 
 
 def test_run_and_dev_load_the_env_file(tmp_path):
