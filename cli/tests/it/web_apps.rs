@@ -183,3 +183,14 @@ fn app_sessions_are_found_inspected_and_controlled() {
         browser.complaints().into_iter().filter(|it| !it.contains(r#""source":"network""#)).collect();
     assert_eq!(exceptions, Vec::<String>::new());
 }
+
+#[test]
+fn the_page_of_a_failed_session_does_not_deny_the_failure() {
+    let Some(mut browser) = Browser::start() else { return };
+    let shop = Shop::start();
+    shop.order("failed", &json!({"fail": true}), true);
+    browser.open(&format!("http://127.0.0.1:{}/#/sessions/failed", shop.port));
+    shop.log_in(&mut browser, "read");
+    shows(&mut browser, ".title .phase", &["failed"]);
+    assert_eq!(browser.value("document.querySelector('.recoveries p').textContent"), "No role has been restarted.");
+}
