@@ -166,7 +166,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("node/src/raft/group_commit.rs", "commit", &[For("requests, and the group before, with a deadline")]),
     ("node/src/raft/heartbeat.rs", "beat", &[For("changes of the leadership"), For("the next heartbeat")]),
     ("node/src/raft/network.rs", "next", &[For("answers, each with a deadline; `PeerReachability` paces new streams")]),
-    ("node/src/raft/network.rs", "with_commits_on_entries", &[For("entries to go with a commit, with a deadline")]),
+    ("node/src/raft/network/pacing.rs", "apply", &[For("entries to go with a commit, with a deadline")]),
     ("node/src/raft/reads.rs", "ask", &[For("a majority, with a deadline")]),
     ("node/src/raft/reads.rs", "confirm", &[For("readers, and a majority for them")]),
     ("node/src/raft/snapshot_receiver.rs", "expire", &[For("a snapshot that is abandoned, looked at")]),

@@ -46,7 +46,7 @@ const CACHED_ENTRY_BYTES: usize = 128;
 /// A read, and thus a message to a follower, stops at the first entry that exceeds this total.
 const READ_BYTES: usize = 1 << 20;
 /// The minimum interval between writes of the commit mark, each of which delays the following entries.
-const COMMIT_MARK_INTERVAL: Duration = Duration::from_millis(10);
+const COMMIT_MARK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// The log. Clones share it; each is also a reader.
 #[derive(Clone)]

@@ -6,6 +6,7 @@
 //! * a call names its target node, and any other node rejects it;
 //! * calls to an unresponsive node back off, see [`reachability`](super::reachability).
 
+mod pacing;
 mod transfer;
 
 use std::future::Future;
@@ -39,6 +40,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
+use self::pacing::Pace;
 use super::directory::{Directory, Purpose};
 use super::history::HistoryStore;
 use super::log_store::LogStore;
@@ -50,9 +52,6 @@ use super::unknown_peers::PeerReports;
 use super::validation::Answer;
 use super::{MESSAGE, MESSAGE_LIMIT, TARGET_NODE_HEADER, target_name};
 use crate::config::{NodeConfig, Timings};
-
-/// How long a commit notification waits for entries to piggyback on.
-const COMMIT_PIGGYBACK_DELAY: Duration = Duration::from_millis(2);
 
 type Error = RPCError<TypeConfig>;
 
@@ -299,8 +298,8 @@ impl Peer {
         // Bounded by the number of requests in flight, which the connection limits.
         let (sending, unanswered) = mpsc::unbounded_channel();
         let quorum_acks = Arc::clone(&self.quorum_acks);
-        let input = until_stale(input).boxed();
-        let requests = with_commits_on_entries(input).map(move |request| {
+        let pace = Pace::default();
+        let requests = pace.apply(until_stale(input).boxed()).map(move |request| {
             // The receiver may have been dropped.
             let _ = sending.send(quorum_acks.sending(request.vote.leader_id.term));
             message(&request)
@@ -315,33 +314,15 @@ impl Peer {
         let mut client = self.client()?;
         let answers = timeout(time_limit, client.append_entries(requests)).await;
         let answers = self.outcome(turn, RPCTypes::AppendEntries, time_limit, answers)?;
-        Ok(Answers { peer: self, unanswered, stream: answers.into_inner() })
+        Ok(Answers { peer: self, unanswered, pace, stream: answers.into_inner() })
     }
-}
-
-/// Piggybacks commit notifications on later requests.
-///
-/// openraft announces each commit in a separate empty request, which doubles the number of messages. Such a request is
-/// dropped if another one follows promptly: the later one carries the commit index too, and its response counts for
-/// both.
-fn with_commits_on_entries(
-    requests: impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
-) -> impl Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + 'static {
-    stream::unfold((requests.fuse(), true), async |(mut requests, is_first)| {
-        let mut request = requests.next().await?;
-        // Keep the first request, which probes where the logs match.
-        while request.entries.is_empty() && !is_first {
-            let Ok(Some(next)) = timeout(COMMIT_PIGGYBACK_DELAY, requests.next()).await else { break };
-            request = next;
-        }
-        Some((request, (requests, false)))
-    })
 }
 
 /// The responses of one replication stream.
 struct Answers<'a> {
     peer: &'a Peer,
     unanswered: mpsc::UnboundedReceiver<Sent>,
+    pace: Pace,
     stream: Streaming<RaftMessage>,
 }
 
@@ -352,7 +333,12 @@ impl Answers<'_> {
         loop {
             match timeout(time_limit, self.stream.message()).await {
                 Ok(Ok(Some(answer))) => {
-                    return Some(self.peer.read_appended(&answer, self.unanswered.try_recv().ok()));
+                    let answer = self.peer.read_appended(&answer, self.unanswered.try_recv().ok());
+                    if let Ok(Ok(matched)) = &answer {
+                        let committed = self.peer.log.log_status().committed;
+                        self.pace.acknowledge(matched.map(|id| id.index), committed.map(|id| id.index));
+                    }
+                    return Some(answer);
                 }
                 Ok(Ok(None)) => return None,
                 Ok(Err(status)) => return Some(Err(failed(&status))),

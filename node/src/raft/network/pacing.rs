@@ -1,0 +1,119 @@
+//! Decides when a replication stream sends its next request.
+//!
+//! A request costs the leader a message and the follower a sync, however few entries it has. Two kinds can wait:
+//! * openraft announces each commit in an empty request. It is dropped if another request follows promptly, because that one
+//!   carries the commit index too;
+//! * a *spare* follower is one whose last entries were committed before it acknowledged them. It gets its entries in batches, until a
+//!   commit depends on it again.
+//!
+//! Invariant: if the other followers stall, a commit is delayed by at most [`MAX_DELAY`].
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use futures::stream::BoxStream;
+use futures::{Stream, StreamExt, stream};
+use openraft::EntryPayload;
+use openraft::raft::AppendEntriesRequest;
+use tokio::time::{sleep, timeout};
+
+use crate::raft::types::{LogEntry, TypeConfig};
+
+/// How long a commit notification waits for entries, and a spare follower for its next batch.
+const MAX_DELAY: Duration = Duration::from_millis(10);
+/// A request of this size gains nothing from a delay. A follower that catches up gets only such requests.
+const FULL_BATCH_ENTRIES: usize = 64;
+const FULL_BATCH_BYTES: usize = 64 << 10;
+
+type Request = AppendEntriesRequest<TypeConfig>;
+
+/// The pace of one stream, which follows its acknowledgements.
+#[derive(Default)]
+pub(super) struct Pace {
+    /// The index of the last acknowledged entry.
+    matched: Option<u64>,
+    is_spare: Arc<AtomicBool>,
+}
+
+impl Pace {
+    /// Records that the follower has the log up to `matched`, while the leader has committed it up to `committed`.
+    pub(super) fn acknowledge(&mut self, matched: Option<u64>, committed: Option<u64>) {
+        // The response to an empty request does not show whether the follower is needed.
+        if matched > self.matched {
+            self.matched = matched;
+            self.is_spare.store(committed >= matched, Ordering::Relaxed);
+        }
+    }
+
+    /// Paces `requests`. openraft reads the log when the stream is polled, so a delay makes the next request larger.
+    pub(super) fn apply(&self, requests: BoxStream<'static, Request>) -> impl Stream<Item = Request> + Send + use<> {
+        // `was_full` is `None` before the first request, which probes where the logs match and is therefore kept.
+        let start = (requests.fuse(), None, Arc::clone(&self.is_spare));
+        stream::unfold(start, async |(mut requests, was_full, is_spare)| {
+            if was_full == Some(false) && is_spare.load(Ordering::Relaxed) {
+                sleep(MAX_DELAY).await;
+            }
+            let mut request = requests.next().await?;
+            while request.entries.is_empty() && was_full.is_some() {
+                let Ok(Some(next)) = timeout(MAX_DELAY, requests.next()).await else { break };
+                request = next;
+            }
+            let was_full = Some(is_full(&request.entries));
+            Some((request, (requests, was_full, is_spare)))
+        })
+    }
+}
+
+fn is_full(entries: &[LogEntry]) -> bool {
+    let bytes = |entry: &LogEntry| if let EntryPayload::Normal(bytes) = &entry.payload { bytes.0.len() } else { 0 };
+    entries.len() >= FULL_BATCH_ENTRIES || entries.iter().map(bytes).sum::<usize>() >= FULL_BATCH_BYTES
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+    use openraft::RaftTypeConfig;
+    use openraft::vote::RaftLeaderIdExt;
+
+    use super::*;
+    use crate::raft::types::{EntryBytes, LogId, Vote};
+
+    fn request(entries: usize, bytes: usize) -> Request {
+        let log_id = LogId::new(<TypeConfig as RaftTypeConfig>::LeaderId::new_committed(1, 1), 1);
+        let entry = LogEntry { log_id, payload: EntryPayload::Normal(EntryBytes(vec![0; bytes].into())) };
+        Request { vote: Vote::new(1, 1), prev_log_id: None, entries: vec![entry; entries], leader_commit: None }
+    }
+
+    /// Whether a request follows `first` at once, after these acknowledgements of (matched, committed).
+    fn is_prompt(first: Request, acknowledgements: &[(u64, u64)]) -> bool {
+        let mut pace = Pace::default();
+        let mut requests = pace.apply(stream::iter([first, request(1, 1)]).boxed()).boxed();
+        assert!(requests.next().now_or_never().is_some());
+        for (matched, committed) in acknowledgements {
+            pace.acknowledge(Some(*matched), Some(*committed));
+        }
+        requests.next().now_or_never().is_some()
+    }
+
+    #[tokio::test]
+    async fn only_a_follower_that_no_commit_needed_waits() {
+        assert!(is_prompt(request(1, 1), &[(5, 4)]));
+        assert!(!is_prompt(request(1, 1), &[(5, 5)]));
+        assert!(is_prompt(request(1, 1), &[(5, 5), (6, 5)]), "it is needed again");
+        assert!(is_prompt(request(1, 1), &[(5, 4), (5, 5)]), "it has acknowledged a commit notification");
+    }
+
+    #[tokio::test]
+    async fn a_follower_that_catches_up_does_not_wait() {
+        assert!(is_prompt(request(FULL_BATCH_ENTRIES, 1), &[(5, 900)]));
+        assert!(is_prompt(request(1, FULL_BATCH_BYTES), &[(5, 900)]));
+    }
+
+    #[tokio::test]
+    async fn a_commit_notification_is_dropped_only_if_a_request_follows() {
+        let requests = stream::iter([0, 0, 2, 0].map(|entries| request(entries, 1))).boxed();
+        let sent: Vec<_> = Pace::default().apply(requests).map(|request| request.entries.len()).collect().await;
+        assert_eq!(sent, [0, 2, 0]);
+    }
+}
