@@ -76,7 +76,7 @@ pub struct NodeConfig {
 /// vote), which should finish before the next candidate starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timings {
-    /// The interval between the leader's heartbeats.
+    /// The interval between the leader's heartbeats. It is up to twice as long while the log does not grow.
     pub heartbeat: Duration,
     /// Lower bound of the random election timeout.
     pub election_min: Duration,

@@ -87,7 +87,7 @@ pub(crate) struct NodeStart {
     /// Duration of an agent's lease; if it expires without renewal, the agent's roles count as failed
     #[arg(long, default_value = "3s", value_parser = rekindle_files::parse_duration)]
     pub(crate) lease_ttl: Duration,
-    /// Time between heartbeats of the leader
+    /// Time between heartbeats of the leader; up to twice as long while nothing is written
     #[arg(long, default_value = "40ms", value_parser = rekindle_files::parse_duration)]
     pub(crate) heartbeat: Duration,
     /// Minimum time without a heartbeat before a node starts an election; the maximum is 1.5 times this value

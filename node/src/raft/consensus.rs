@@ -192,7 +192,7 @@ pub(crate) async fn start(
     );
     let (leadership_tx, leadership) = watch::channel(Leadership::Unknown);
     let follow = tokio::spawn(follow_leadership(raft.clone(), leadership_tx));
-    let heartbeat = tokio::spawn(beat(raft.clone(), leadership.clone(), config.timings.heartbeat));
+    let heartbeat = tokio::spawn(beat(raft.clone(), leadership.clone(), config.timings));
     let (hang_tx, hangs) = watch::channel(false);
     let election_timer = tokio::spawn(run_election_timer(
         raft.clone(),
