@@ -1,6 +1,7 @@
 """Checks Rekindle's applications at scale. The exit status is 1 if a result is wrong or missing."""
 
 import argparse
+import os
 import sys
 
 from harness import sandbox
@@ -37,6 +38,15 @@ def main() -> int:
     history.add_argument("--seconds", type=float, default=10, help="length of each of three measurements of the rate")
     for check in (capacity, history):
         check.add_argument("--rest", type=float, default=10, help="seconds over which CPU use at rest is measured")
+
+    migration = add_check("migration", "the history of an earlier release is migrated while nodes are killed")
+    previous = "that release and its `clients/python`"
+    migration.add_argument(
+        "--previous", nargs=2, required=True, type=os.path.abspath, metavar=("BINARY", "SDK"), help=previous
+    )
+    migration.add_argument("--sessions", type=size, default=100_000, help="finished sessions")
+    migration.add_argument("--kills", type=size, default=8, help="each hits one to three nodes")
+    migration.add_argument("--kill-within", type=float, default=0.3, help="seconds after a leader is back")
 
     soak = add_check("soak", "memory, disk use and latency under full load, with a short `keep`")
     soak.add_argument("--seconds", type=float, default=3600, help="of the load")
@@ -97,7 +107,7 @@ def main() -> int:
 
     for check in (faults, pool, races, flow):
         check.add_argument("--fault-interval", type=float, default=3, help="mean seconds between kills")
-    for check in (faults, pool, races, restart_all, flow):
+    for check in (faults, pool, races, restart_all, flow, migration):
         check.add_argument("--seed", type=int, default=1, help="of the kills")
     for check in (faults, races):
         check.add_argument("--clients", type=int, default=2, help="client processes")
