@@ -5,21 +5,18 @@ import os
 import sys
 import tempfile
 import time
-from pathlib import Path
 
-from goals import BASELINE, GOALS, print_tables
+from goals import GOALS, print_table
 from harness import sandbox
 
 SYSTEMS = ("rekindle", "dbos", "ray", "temporal")
 
 
-def turn(options: argparse.Namespace, label: str) -> argparse.Namespace:
-    """Returns the options with which one system, or the baseline, runs its measures."""
-    system = "rekindle" if label == BASELINE else label
+def turn(options: argparse.Namespace, system: str) -> argparse.Namespace:
+    """Returns the options with which one system runs its measures."""
     goals = [goal for goal in GOALS if goal.measure.startswith(tuple(options.workloads))]
     measures = [goal.measure_of(system) for goal in goals if system in ("rekindle", *goal.peers)]
-    build = {"rekindle": options.baseline[0], "sdk": options.baseline[1]} if label == BASELINE else {}
-    return argparse.Namespace(**vars(options) | build | {"system": system, "label": label, "measures": measures})
+    return argparse.Namespace(**vars(options) | {"system": system, "measures": measures})
 
 
 def main() -> int:
@@ -28,13 +25,6 @@ def main() -> int:
     measures = sorted({goal.measure for goal in GOALS})
     workloads = sorted({measure[:2] for measure in measures})
     parser.add_argument("--systems", nargs="*", choices=SYSTEMS, default=SYSTEMS, help="none: only print --out")
-    parser.add_argument(
-        "--baseline",
-        nargs=2,
-        type=os.path.abspath,
-        metavar=("BINARY", "SDK"),
-        help="another build and its `clients/python`, which takes turns with this one",
-    )
     parser.add_argument("--workloads", nargs="+", choices=sorted({*workloads, *measures}), default=workloads)
     parser.add_argument("--repeats", type=int, default=1, help="the table shows medians")
     parser.add_argument(
@@ -48,12 +38,8 @@ def main() -> int:
     options = parser.parse_args()
     if min(options.repeats, options.seconds, options.kills, options.waiting) <= 0:
         parser.error("--repeats, --seconds, --kills and --waiting must be positive")
-    labels = [*([BASELINE] if options.baseline else []), *options.systems]
-    for each in (turn(options, label) for label in labels if label in ("rekindle", BASELINE)):
-        if not os.access(each.rekindle, os.X_OK):
-            parser.error(f"{each.rekindle} is not an executable")
-        if not Path(each.sdk, "rekindle", "__init__.py").exists():
-            parser.error(f"{each.sdk} does not contain the Python package `rekindle`")
+    if "rekindle" in options.systems:
+        sandbox.require_build(parser, options.rekindle, options.sdk)
 
     succeeded, started = True, time.monotonic()
     with tempfile.NamedTemporaryFile() as scratch:
@@ -61,13 +47,13 @@ def main() -> int:
         open(options.out, "a").close()
         try:
             # Every other repeat is in reverse, so that a drift of the machine's speed favours no system.
-            for label in (label for repeat in range(options.repeats) for label in labels[:: (-1) ** repeat]):
-                if (each := turn(options, label)).measures:
+            for system in (it for repeat in range(options.repeats) for it in options.systems[:: (-1) ** repeat]):
+                if (each := turn(options, system)).measures:
                     seconds = len(each.measures) * (10 + 3 * options.seconds) + 20 * options.kills
                     succeeded &= sandbox.run("systems.workloads", each, 120 + seconds + options.waiting / 25)
-                    print(f"{label} ended at {time.monotonic() - started:.0f} s", flush=True)
+                    print(f"{system} ended at {time.monotonic() - started:.0f} s", flush=True)
         finally:
-            print_tables(options.out)
+            print_table(options.out)
     return 0 if succeeded else 1
 
 

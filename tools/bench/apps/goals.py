@@ -1,14 +1,10 @@
-"""The goals of the comparison, and the tables of its results."""
+"""The goals of the comparison, and the table of its results."""
 
 import json
 import statistics
 from collections import defaultdict
 from dataclasses import dataclass
 from typing import Any
-
-BASELINE = "baseline"
-"""The name of another build of Rekindle in the results."""
-MAX_LOSS = 0.05
 
 Results = dict[str, dict[str, list[dict[str, Any]]]]
 """By measure and system, in the order of the runs."""
@@ -95,36 +91,9 @@ def goal_rows(results: Results) -> list[list[str]]:
     return rows
 
 
-def baseline_rows(results: Results) -> list[list[str]]:
-    """Compares the two builds. A ratio is the median over adjacent runs, which met the most similar machine."""
-    rows = []
-    for goal in {goal.measure: goal for goal in GOALS}.values():
-        own, other = results[goal.measure]["rekindle"], results[goal.measure][BASELINE]
-        if not (ratios := [one["value"] / its["value"] for one, its in zip(own, other) if its["value"] > 0]):
-            continue
-        ratio = statistics.median(ratios)
-        holds = ratio >= 1 - MAX_LOSS if goal.higher_is_better else ratio <= 1 + MAX_LOSS
-        figures = [f"{_median(own):,.1f}", f"{_median(other):,.1f}"]
-        spread = f"{ratio:.2f} ({min(ratios):.2f} to {max(ratios):.2f})"
-        rows.append([goal.title, *figures, spread, _cpu(own), _cpu(other), "met" if holds else "missed"])
-    return rows
-
-
-def _cpu(runs: list[dict[str, Any]]) -> str:
-    groups = sorted({group for run in runs for group in run.get("cpu_ms", {})})
-    medians = {group: statistics.median(run["cpu_ms"].get(group, 0) for run in runs) for group in groups}
-    parts = ", ".join(f"{group} {value:.3f}" for group, value in medians.items())
-    return f"{sum(medians.values()):.3f} ({parts})" if medians else "-"
-
-
-def print_tables(path: str) -> None:
+def print_table(path: str) -> None:
     """Prints the medians of a results file as Markdown."""
-    results = read(path)
-    cpu = ("CPU ms each", "baseline's CPU ms each")
-    for heading, rows in (
-        (("workload", "Rekindle", "peer", "ratio", "goal", ""), goal_rows(results)),
-        (("workload", "Rekindle", "baseline", "ratio", *cpu, f"loss ≤ {MAX_LOSS:.0%}"), baseline_rows(results)),
-    ):
-        if rows:
-            print(f"\n| {' | '.join(heading)} |\n{'|---' * len(heading)}|")
-            print("\n".join(f"| {' | '.join(row)} |" for row in rows))
+    heading = ("workload", "Rekindle", "peer", "ratio", "goal", "")
+    if rows := goal_rows(read(path)):
+        print(f"\n| {' | '.join(heading)} |\n{'|---' * len(heading)}|")
+        print("\n".join(f"| {' | '.join(row)} |" for row in rows))

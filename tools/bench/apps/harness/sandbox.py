@@ -42,6 +42,14 @@ def add_options(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("--keep", action="store_true", help="keep data and logs also after a successful run")
 
 
+def require_build(parser: argparse.ArgumentParser, binary: str, sdk: str) -> None:
+    """Exits with a usage error unless both parts of a build exist."""
+    if not os.access(binary, os.X_OK):
+        parser.error(f"{binary} is not an executable")
+    if not Path(sdk, "rekindle", "__init__.py").exists():
+        parser.error(f"{sdk} does not contain the Python package `rekindle`")
+
+
 def run(module: str, options: argparse.Namespace, timeout: float) -> bool:
     """Calls `await module.main(options)` in a new sandbox and directory. Returns whether it succeeded."""
     if os.geteuid() != 0:

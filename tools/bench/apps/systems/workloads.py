@@ -45,7 +45,7 @@ class Costs:
         return Figure(value, f"{details}, each {entries}{processes.describe(self.cpu_ms, 'ms of CPU')}", self.cpu_ms)
 
 
-async def _orders(system: System, variant: str, clients: int, seconds: float) -> list[float]:
+async def closed_loop(system: System, variant: str, clients: int, seconds: float) -> list[float]:
     """Runs a closed loop and returns the latencies."""
     latencies = []
     numbers = itertools.count()
@@ -66,11 +66,11 @@ async def _orders(system: System, variant: str, clients: int, seconds: float) ->
 async def orders(system: System, clients: int, variant: str = "order") -> Figure:
     """W1: the median latency in ms with one client, and orders per second with several."""
     # The first order starts the workers, and the warm-up outlasts the start of spare ones.
-    await _orders(system, variant, 1, 0.01)
-    await _orders(system, variant, clients, min(system.options.seconds, 1.5))
+    await closed_loop(system, variant, 1, 0.01)
+    await closed_loop(system, variant, clients, min(system.options.seconds, 1.5))
     await (costs := Costs(system)).begin()
     begun = time.monotonic()
-    latencies = await _orders(system, variant, clients, system.options.seconds)
+    latencies = await closed_loop(system, variant, clients, system.options.seconds)
     rate = len(latencies) / (time.monotonic() - begun)
     p50, p99 = (latencies[int(len(latencies) * share)] * 1000 for share in (0.5, 0.99))
     await costs.end(len(latencies))
@@ -78,7 +78,7 @@ async def orders(system: System, clients: int, variant: str = "order") -> Figure
 
 
 @contextlib.asynccontextmanager
-async def _running(system: System, conversation: Conversation) -> AsyncIterator[None]:
+async def running(system: System, conversation: Conversation) -> AsyncIterator[None]:
     stop = await system.converse(conversation)
     try:
         await _more_rounds(conversation.progress)
@@ -98,7 +98,7 @@ async def _more_rounds(progress: str) -> None:
 
 async def _rounds(system: System, variant: str, large: bool) -> tuple[float, Costs]:
     progress = progress_file()
-    async with _running(system, Conversation(progress, large, variant)):
+    async with running(system, Conversation(progress, large, variant)):
         await asyncio.sleep(min(system.options.seconds, 1.5))
         await (costs := Costs(system)).begin()
         first, begun = work.mark_count(progress), time.monotonic()
@@ -133,14 +133,14 @@ async def _reached(progress: str, round: int) -> float:
 async def kills(system: System, variant: str) -> Figure:
     """W4: ms from SIGKILL until the second round that the killed process never saw is answered."""
     # A system that starts its workers on demand has no spare one before its first conversation.
-    async with _running(system, Conversation(progress_file(), variant=variant)):
+    async with running(system, Conversation(progress_file(), variant=variant)):
         pass
     delays = []
     for _ in range(system.options.kills):
         # A new conversation for each kill keeps the history short for systems that replay all of it.
         await system.prepare_spare()
         progress = progress_file()
-        async with _running(system, Conversation(progress, variant=variant)):
+        async with running(system, Conversation(progress, variant=variant)):
             await asyncio.sleep(0.3)
             victim = work.marks(progress)[-1].pid
             killed = processes.kill(victim)
@@ -156,7 +156,7 @@ async def exceptions(system: System) -> Figure:
     delays = []
     for fail_at in (210, 230, 250, 270, 290):
         progress = progress_file()
-        async with _running(system, Conversation(progress, variant="tuned-conversation", fail_at=fail_at)):
+        async with running(system, Conversation(progress, variant="tuned-conversation", fail_at=fail_at)):
             resumed = await _reached(progress, fail_at + 2)
         raised, _replayed = (mark.time for mark in work.marks(progress) if mark.round == fail_at)
         delays.append(resumed - raised)
@@ -222,10 +222,7 @@ MEASURES: dict[str, Callable[[System], Awaitable[Figure]]] = {
 
 
 async def main(options: argparse.Namespace) -> bool:
-    """Appends a line to `options.out` for each of `options.measures` that succeeds on `options.system`.
-
-    The lines name the system as `options.label`.
-    """
+    """Appends a line to `options.out` for each of `options.measures` that succeeds on `options.system`."""
     system: System = getattr(importlib.import_module(f"systems.on_{options.system}"), options.system.title())(options)
     await system.start()
     succeeded, has_services = True, False
@@ -237,10 +234,10 @@ async def main(options: argparse.Namespace) -> bool:
             timeout = 45 + 3 * options.seconds + 5 * options.kills + options.waiting / 50
             figure = await asyncio.wait_for(MEASURES[name](system), timeout)
         except Exception:
-            print(f"{options.label} {name}: FAILED\n{traceback.format_exc()}")
+            print(f"{options.system} {name}: FAILED\n{traceback.format_exc()}")
             succeeded = False
             continue
-        print(f"{options.label} {name}: {figure.value:,.2f}  [{figure.details}]")
+        print(f"{options.system} {name}: {figure.value:,.2f}  [{figure.details}]")
         with open(options.out, "a") as file:
-            print(json.dumps({"system": options.label, "measure": name, **asdict(figure)}), file=file)
+            print(json.dumps({"system": options.system, "measure": name, **asdict(figure)}), file=file)
     return succeeded

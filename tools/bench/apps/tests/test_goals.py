@@ -14,9 +14,3 @@ def test_a_variant_is_compared_with_the_measure_that_its_peer_has(tmp_path):
     measured = results(tmp_path, ("rekindle", "W1.default.concurrent", 600), ("ray", "W1.concurrent", 300))
     ((_, own, peer, ratio, _, verdict),) = goals.goal_rows(measured)
     assert (own, peer, ratio, verdict) == ("600.0", "300.0 (ray)", "2 ×", "missed")
-
-
-def test_a_loss_against_the_baseline_depends_on_the_direction_of_the_measure(tmp_path):
-    pairs = [("W1.concurrent", 94), ("W1.single", 94), ("W2.plain", 96), ("W4.kill", 106)]
-    runs = [run for measure, own in pairs for run in (("rekindle", measure, own), ("baseline", measure, 100))]
-    assert [row[-1] for row in goals.baseline_rows(results(tmp_path, *runs))] == ["missed", "met", "met", "missed"]

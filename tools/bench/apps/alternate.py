@@ -1,0 +1,64 @@
+"""Compares two builds of Rekindle on W1 and W2. Both clusters stay up, and take turns at short slices of load.
+
+A shared machine changes its speed within seconds, so only neighbouring slices are compared.
+"""
+
+import argparse
+import json
+import multiprocessing
+import os
+import statistics
+import sys
+import tempfile
+from pathlib import Path
+
+from harness import sandbox
+from harness.medians import median_with_interval
+
+WORKLOADS = {"W1.single": "p50 ms", "W1.concurrent": "orders/s", "W2.plain": "rounds/s"}
+
+
+def measure(options: argparse.Namespace) -> None:
+    timeout = 120 + 2 * len(options.workloads) * options.slices * (options.seconds + 0.5)
+    sys.exit(0 if sandbox.run("systems.slices", options, timeout) else 1)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.ArgumentDefaultsHelpFormatter)
+    sandbox.add_options(parser)
+    parser.add_argument("baseline", type=os.path.abspath, help="the other build's binary")
+    parser.add_argument("baseline_sdk", type=os.path.abspath, help="its `clients/python`")
+    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
+    parser.add_argument("--slices", type=int, default=60, help="of each workload on each build")
+    parser.add_argument("--seconds", type=float, default=0.4, help="length of a slice")
+    options = parser.parse_args()
+    if min(options.slices, options.seconds) <= 0:
+        parser.error("--slices and --seconds must be positive")
+    sandbox.require_build(parser, options.rekindle, options.sdk)
+    sandbox.require_build(parser, options.baseline, options.baseline_sdk)
+    builds = [{}, {"rekindle": options.baseline, "sdk": options.baseline_sdk}]
+    with tempfile.TemporaryDirectory() as scratch:
+        sides = []
+        for side, build in enumerate(builds):
+            os.mkfifo(f"{scratch}/{side}")
+            files = {"turn": f"{scratch}/{side}", "next": f"{scratch}/{1 - side}", "out": f"{scratch}/{side}.json"}
+            own = argparse.Namespace(**vars(options) | build | files | {"checkpoint_every": 0})
+            sides.append(multiprocessing.Process(target=measure, args=[own]))
+        with open(f"{scratch}/0", "r+b", buffering=0) as first, open(f"{scratch}/1", "r+b", buffering=0):
+            first.write(b".")
+            for process in sides:
+                process.start()
+            for process in sides:
+                process.join()
+        if any(process.exitcode for process in sides):
+            return 1
+        ours, theirs = (json.loads(Path(scratch, f"{side}.json").read_text()) for side in (0, 1))
+    for name, values in ours.items():
+        ratio = "{:.2f} ({:.2f} to {:.2f})".format(*median_with_interval([a / b for a, b in zip(values, theirs[name])]))
+        medians = f"{statistics.median(values):,.1f} against {statistics.median(theirs[name]):,.1f}"
+        print(f"{name}: {medians} {WORKLOADS[name]}; ratio {ratio}")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
