@@ -67,6 +67,9 @@ pub enum ToWorker {
         joined: bool,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         recovery: Option<Box<Restart>>,
+        /// The number of recorded events that the instance repeats, after a failure or an eviction.
+        #[serde(default, skip_serializing_if = "is_default")]
+        replay: usize,
         /// The index of the copy, if the role is replicated.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         replica: Option<usize>,
@@ -195,6 +198,9 @@ pub enum FromWorker {
         to: String,
         label: String,
         content_type: Option<String>,
+        /// The line of the app that sends, for the error if a replay differs.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        place: Option<String>,
     },
     Receive {
         request: u64,
@@ -512,7 +518,7 @@ mod tests {
     #[test]
     fn a_frame_is_read_however_it_is_cut() {
         let whole = bytes_of(r#"{"type":"send","to":"b","label":"x","later":1}"#, b"\0\xff");
-        let header = FromWorker::Send { to: "b".into(), label: "x".into(), content_type: None };
+        let header = FromWorker::Send { to: "b".into(), label: "x".into(), content_type: None, place: None };
         let expected = Frame { instance: InstanceId(7), header, body: Bytes::from_static(b"\0\xff") };
         for cut in 0..whole.len() {
             let mut buffer = BytesMut::from(&whole[..cut]);

@@ -331,7 +331,7 @@ impl Adapter {
         match line {
             WorkerLine::Send { to, label, payload } => {
                 self.out.frame(
-                    FromWorker::Send { to: to.clone(), label: label.clone(), content_type: json() },
+                    FromWorker::Send { to: to.clone(), label: label.clone(), content_type: json(), place: None },
                     Some(&payload),
                 );
                 self.saved.sent += 1;

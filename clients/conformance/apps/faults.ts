@@ -84,6 +84,13 @@ const scenarios: Record<string, (ctx: Context, job: Job) => Promise<unknown>> = 
     job.crashPoint("main");
   },
 
+  async differs(ctx, job) {
+    await ctx.send("hidden", "item", 10 + (Date.now() % 1_000_000));
+    await ctx.receive("hidden");
+    await ctx.step("effect", () => job.record("sent"));
+    job.crashPoint("main");
+  },
+
   blocks(ctx) {
     const block = (): string => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);
     return ctx.step("block", block, { timeout: 50 }).catch((error: { code: string }) => error.code);

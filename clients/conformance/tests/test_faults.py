@@ -1,5 +1,7 @@
 """No effect happens twice, and no replay differs silently. ../README.md describes the scenarios."""
 
+import re
+
 import pytest
 from conftest import LANGUAGES, TIMEOUT, Session, reaches, result, until
 
@@ -29,6 +31,11 @@ def test_a_step_runs_again_if_its_lookup_finds_nothing(session):
     (session.directory / "reachable").touch()
     assert result(session.start("lookup", "kill", "absent")) == "charged"
     assert session.effects() == ["charge", "lookup", "charge"]
+
+
+def test_a_replay_that_sends_another_payload_names_the_line(session):
+    reason = reaches(session.start("differs", "exception"), "paused").reason
+    assert re.search(r"replay differs at \S*faults\.\w+:\d+\S*: `item` to `hidden` has another payload", reason)
 
 
 def test_a_checkpoint_without_a_state_counts_as_restored(session):

@@ -134,10 +134,27 @@ impl Context {
     ///
     /// # Errors
     /// [`ErrorKind::Payload`] if the payload cannot be encoded, and [`ErrorKind::Limit`] above 256 MiB.
-    pub async fn send<T: Encode + ?Sized>(&self, to: &str, label: &str, payload: &T) -> Result<(), Error> {
+    #[track_caller]
+    pub fn send<T: Encode + ?Sized>(
+        &self,
+        to: &str,
+        label: &str,
+        payload: &T,
+    ) -> impl Future<Output = Result<(), Error>> {
+        self.send_at(Location::caller(), to, label, payload)
+    }
+
+    async fn send_at<T: Encode + ?Sized>(
+        &self,
+        location: &'static Location<'static>,
+        to: &str,
+        label: &str,
+        payload: &T,
+    ) -> Result<(), Error> {
         let payload = payload.encode()?.within(VALUE_BYTES, "the message")?;
         self.instance.enter_protocol("send")?.requests.progress.note_call();
-        self.emit(ToAgent::Send { to: to.to_owned(), label: label.to_owned() }, payload).await
+        let place = (self.instance.start.replay > 0).then(|| format!("{}:{}", location.file(), location.line()));
+        self.emit(ToAgent::Send { to: to.to_owned(), label: label.to_owned(), place }, payload).await
     }
 
     /// Returns the next message from a role, or from any member of `trainer[*]`. Dropping the future loses no message.

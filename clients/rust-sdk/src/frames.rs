@@ -41,6 +41,9 @@ pub(crate) struct Start {
     #[serde(default)]
     pub(crate) joined: bool,
     pub(crate) recovery: Option<Restart>,
+    /// The number of recorded events that the instance repeats.
+    #[serde(default)]
+    pub(crate) replay: usize,
     pub(crate) replica: Option<usize>,
     #[serde(default)]
     pub(crate) workflow: String,
@@ -216,6 +219,8 @@ pub(crate) enum ToAgent {
     Send {
         to: String,
         label: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        place: Option<String>,
     },
     Receive {
         request: u64,

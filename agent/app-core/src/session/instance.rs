@@ -83,6 +83,8 @@ pub(super) enum Action {
         digest: u64,
         /// The number of receivers. A multicast is queued as one action per member.
         copies: usize,
+        /// The line of the app that sends, if the worker has named it.
+        place: Option<String>,
     },
     Output(Payload),
     Stream(Payload),

@@ -72,6 +72,7 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, context: &Context,
                 .restart
                 .take_if(|_| compensation.is_none())
                 .map(|restart| Box::new(Restart { replay: track.remaining(), ..restart })),
+            replay: track.remaining(),
             replica: None,
             stable_keys: identity.stable_keys,
             undo: context.has_extensions.then_some(if only_compensates {

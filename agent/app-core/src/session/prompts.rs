@@ -29,6 +29,6 @@ pub(super) fn queue(track: &Track, instance: &mut Instance, context: &Context) {
             && request_for(instance, network, action.peer).is_some()
     });
     if let Some(to) = prompt.map(|action| network.role_name(action.peer).to_owned()) {
-        requests::send((track.role, instance), context, to, PROMPT.to_owned(), Payload::default());
+        requests::send((track.role, instance), context, (to, PROMPT.to_owned(), None), Payload::default());
     }
 }

@@ -38,13 +38,12 @@ fn members_named<'a>(network: &'a Network, name: &str) -> Option<&'a [RoleId]> {
 pub(super) fn send(
     (from, instance): (RoleId, &mut Instance),
     context: &Context,
-    to: String,
-    label: String,
+    (to, label, place): (String, String, Option<String>),
     payload: Payload,
 ) {
     let (network, digest) = (&*context.network, digest(&payload, context.has_extensions));
     let Some(members) = members_named(network, &to) else {
-        return instance.actions.push_back(Action::Send { to, label, payload, digest, copies: 1 });
+        return instance.actions.push_back(Action::Send { to, label, payload, digest, copies: 1, place });
     };
     let copies = members.len() - usize::from(members.contains(&from));
     instance.actions.extend(members.iter().filter(|member| **member != from).map(|member| Action::Send {
@@ -53,6 +52,7 @@ pub(super) fn send(
         payload: payload.clone(),
         digest,
         copies,
+        place: place.clone(),
     }));
 }
 

@@ -236,8 +236,8 @@ impl Role {
             FromWorker::Send { .. } | FromWorker::Checkpoint { .. } if instance.cancel == Cancel::Confirmed => {
                 return Ok(());
             }
-            FromWorker::Send { to, label, content_type } => {
-                requests::send((track.role, instance), context, to, label, payload(content_type));
+            FromWorker::Send { to, label, content_type, place } => {
+                requests::send((track.role, instance), context, (to, label, place), payload(content_type));
                 return Ok(());
             }
             FromWorker::Output { content_type } => Action::Output(logged(payload(content_type), "an output")?),

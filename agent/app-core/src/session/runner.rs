@@ -182,7 +182,7 @@ impl Runner<'_> {
             marks.note_checkpoint(self.track, self.context);
         }
         match action {
-            Some(Action::Send { to, label, payload, digest, copies }) => {
+            Some(Action::Send { to, label, payload, digest, copies, .. }) => {
                 let (edge, transition) = self.transition(network, &to, &label)?;
                 if self.context.spec.durable_messages {
                     payload.check("a durable message").map_err(|refusal| refusal.to_string())?;
@@ -290,15 +290,17 @@ impl Runner<'_> {
         let repeated = match (event, self.instance.actions.front()) {
             (
                 Event::Sent { to: peer, edge, digest: recorded },
-                Some(Action::Send { to, label, payload, digest, copies }),
+                Some(Action::Send { to, label, payload, digest, copies, place }),
             ) => {
                 let (number, transition) = self.transition(network, to, label)?;
                 if (transition.edge.action.peer, number) != (peer, edge) {
                     return Err(self.divergence(network));
                 }
                 if !digests::is_same(payload, *digest, recorded) {
+                    let at = place.as_ref().map(|it| format!(" at {}", excerpt(it, limits::NAME_BYTES)));
                     return Err(format!(
-                        "its replay differs: `{label}` to `{to}` has another payload than before; {NONDETERMINISM_HINT}"
+                        "its replay differs{}: `{label}` to `{to}` has another payload than before; {NONDETERMINISM_HINT}",
+                        at.unwrap_or_default()
                     ));
                 }
                 self.context.send(self.track, network, transition, payload.clone(), *copies);

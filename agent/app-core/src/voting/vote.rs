@@ -103,7 +103,7 @@ impl Content {
 fn compared(header: &FromWorker) -> FromWorker {
     let mut header = header.clone();
     match &mut header {
-        FromWorker::Step { preview, .. } => *preview = None,
+        FromWorker::Step { preview: text, .. } | FromWorker::Send { place: text, .. } => *text = None,
         FromWorker::Call { trace, .. } => *trace = None,
         _ => {}
     }

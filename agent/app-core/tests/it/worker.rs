@@ -168,7 +168,7 @@ impl Instance {
 
     /// Breaks the protocol once, ahead of what it was about to send.
     pub(crate) fn glitch(&mut self) {
-        let send = FromWorker::Send { to: "bank".into(), label: GLITCH.into(), content_type: None };
+        let send = FromWorker::Send { to: "bank".into(), label: GLITCH.into(), content_type: None, place: None };
         self.out.push_front((send, Bytes::new()));
     }
 
@@ -200,7 +200,10 @@ impl Instance {
     }
 
     fn send(&mut self, to: &str, label: &str) {
-        self.emit(FromWorker::Send { to: to.into(), label: label.into(), content_type: None }, self.state.amount);
+        self.emit(
+            FromWorker::Send { to: to.into(), label: label.into(), content_type: None, place: None },
+            self.state.amount,
+        );
     }
 
     fn receive(&mut self, kind: Request) {

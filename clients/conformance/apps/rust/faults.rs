@@ -23,6 +23,12 @@ async fn lead(ctx: Context, job: Job) -> Result<Value> {
         "late" => late(&ctx, &job).await?.into(),
         "prologue" => prologue(&ctx, &job).await.map(|()| Value::Null)?,
         "overtaken" => overtaken(&ctx, &job).await.map(|()| Value::Null)?,
+        "differs" => {
+            ctx.send("hidden", "item", &(10 + SystemTime::UNIX_EPOCH.elapsed()?.subsec_nanos())).await?;
+            ctx.receive("hidden").await?;
+            job.effect(&ctx, "effect", "sent").await?;
+            job.crash_point("main").map(|()| Value::Null)?
+        }
         "unnamed" => {
             ctx.send("hidden", "item", &UNNAMED).await?;
             ctx.receive("hidden").await?.label.into()

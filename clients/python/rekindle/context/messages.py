@@ -13,6 +13,7 @@ from ..allowed import AllowedMessages, describe
 from ..durations import Duration
 from ..errors import Timeout, UsageError
 from ..message import Message
+from ..worker import places
 from ..worker.introspection import Answer
 from .base import Base
 
@@ -47,6 +48,10 @@ class Messages(Base):
                 "the receiver and the label must be strings, as in `ctx.send(to, label, payload)`, "
                 f"but have the types `{type(to).__name__}` and `{type(label).__name__}`"
             ) from None
+        if instance.replayed_sends:
+            instance.replayed_sends -= 1
+            if place := places.caller():
+                fields += f',"place":{quote(place)}'
         instance.progress.note_call()
         instance.position.note_send(to, label)
         return instance.emit(fields, encoded)

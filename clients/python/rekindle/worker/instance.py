@@ -66,6 +66,8 @@ class Instance:
         self.seen = (1 if checkpoint is None else 2) + len(adopted)
         self._adopted = adopted
         self.recovery = hooks.Recovery.of(start, checkpoint is not None)
+        self.replayed_sends: int = start.get("replay", 0)
+        """At most so many of the next sends are compared with recorded ones, and therefore name their lines."""
         self.loaded: Any = None
         self.span: RoleSpan | None = None
         self.progress = Progress(start)

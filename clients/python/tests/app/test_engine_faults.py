@@ -123,7 +123,7 @@ def test_a_replay_differs_in_the_middle_of_a_large_message(client, tmp_path):
     session = Session(client, "large_message", tmp_path)
     session.reaches("waiting")
     session.handle.signal("user", "go")
-    with pytest.raises(rekindle.SessionPaused, match="another payload than before"):
+    with pytest.raises(rekindle.SessionPaused, match=r"differs at faults\.py:\d+: `item` .* another payload"):
         session.result()
 
 

@@ -1,6 +1,7 @@
 //! Calls that involve all members of a family.
 
 use std::num::NonZeroUsize;
+use std::panic::Location;
 
 use futures::{Stream, stream};
 
@@ -47,8 +48,10 @@ impl<'a> Family<'a> {
     }
 
     /// Sends one message to every member. The payload is stored once.
-    pub async fn send<T: Encode + ?Sized>(self, label: &str, payload: &T) -> Result<(), Error> {
-        self.context.send(&format!("{}[*]", self.name), label, payload).await
+    #[track_caller]
+    pub fn send<T: Encode + ?Sized>(self, label: &str, payload: &T) -> impl Future<Output = Result<(), Error>> {
+        let location = Location::caller();
+        async move { self.context.send_at(location, &format!("{}[*]", self.name), label, payload).await }
     }
 
     /// Returns one message from each member, in the order of their indices, so that sums are reproducible.

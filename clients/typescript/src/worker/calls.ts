@@ -23,6 +23,7 @@ import { type Dispatching, type Feeder, dispatch } from "./pools.js";
 import type { Position } from "./progress.js";
 import { scope } from "./scope.js";
 import { RoleSignals } from "./signals.js";
+import { lineOf } from "./sites.js";
 
 /** A nondeterministic role saves a larger state only when the agent asks. */
 const SMALL_CHECKPOINT_BYTES = 64 << 10;
@@ -48,6 +49,7 @@ export class RoleContext extends RoleSignals implements Context {
   #savesEveryRound: boolean;
   readonly #restored: unknown;
   #readsRestored = false;
+  #sends = 0;
 
   constructor(instance: Instance, role: Role, checkpoint: Payload | undefined) {
     super();
@@ -305,7 +307,9 @@ export class RoleContext extends RoleSignals implements Context {
 
   #sendEncoded(to: string, label: string, payload: Payload): Promise<void> {
     this.#instance.progress.noteCall();
-    return this.#instance.emit({ type: "send", to, label }, payload);
+    // A stack is slow to get, and only a send that is compared with a recorded one needs its line.
+    const place = this.#sends++ < (this.#instance.start.replay ?? 0) ? { place: lineOf(new Error()) } : {};
+    return this.#instance.emit({ type: "send", to, label, ...place }, payload);
   }
 
   #startTimer(ms: number): Answer<void> {

@@ -24,6 +24,8 @@ export interface Start {
   stopping?: boolean;
   joined?: boolean;
   recovery?: Pick<Restart, "reason" | "cause" | "replay">;
+  /** The number of recorded events that the instance repeats. */
+  replay?: number;
   replica?: number;
   stable_keys?: boolean;
   undo?: "describe" | "try" | "only";
@@ -115,7 +117,7 @@ export type Request =
 export type FromWorker =
   | (Request & { request: number })
   | { type: "hello"; protocol: 2 }
-  | { type: "send"; to: string; label: string }
+  | { type: "send"; to: string; label: string; place?: string }
   | {
       type: "call";
       started?: number;

@@ -75,7 +75,10 @@ impl Ctx {
     }
 
     pub(super) fn send(&self, to: &str, label: &str, value: impl Into<Value>) {
-        self.emit(FromWorker::Send { to: to.into(), label: label.into(), content_type: content_type() }, &value.into());
+        self.emit(
+            FromWorker::Send { to: to.into(), label: label.into(), content_type: content_type(), place: None },
+            &value.into(),
+        );
     }
 
     pub(super) fn output(&self, value: impl Into<Value>) {
