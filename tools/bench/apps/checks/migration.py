@@ -45,7 +45,7 @@ async def verify(cluster: Cluster, client: rekindle.AsyncClient, node: int, sess
     wrong = 0
     for number in random.sample(range(sessions), min(SAMPLE, sessions)):
         handle = await client.start("receipt", receipt_input(number), id=f"receipt-{number}")
-        wrong += handle.created or await handle.result(timeout=30) != {"number": number, "issued": True}
+        wrong += handle.created or await handle.result(timeout=30) != {"number": number, "note": "", "issued": True}
     counted = int(cluster.metrics(node)["history_sessions"])
     print(f"node {node}: {counted:,} counted, {len(listed):,} listed, {len(missing):,} missing, {wrong} wrong or repeated")
     return counted == len(listed) == sessions and not missing and not wrong
