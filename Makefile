@@ -125,7 +125,7 @@ bench-apps: setup
 	tools/bench/apps/install.sh "$(BENCH_VENV)"
 	"$(BENCH_VENV)/bin/python" tools/bench/apps/compare.py --rekindle $(TARGET)/release/rekindle $(ARGS)
 
-# Regenerates the results and charts in docs/reference/benchmarks/. Takes 25 minutes on an idle machine.
+# Regenerates the results and charts in docs/reference/benchmarks/. Takes up to an hour.
 # Includes Erlang if `erl` is installed.
 evaluation: setup
 	$(CARGO) build --locked --release --bin rekindle
