@@ -163,7 +163,7 @@ def test_a_stale_lock_file_is_named_as_the_cause_of_a_missing_module(host, tmp_p
     uv(tmp_path, "lock")
     write(tmp_path, {"pyproject.toml": f"{project}dependencies = ['greeting']"})
     write_flow(tmp_path, "stale", "import greeting", "None")
-    assert "uv.lock is out of date" in host.cli("deploy", f"{tmp_path}/flow.py:app", status=1).stderr
+    assert "uv.lock is out of date" in host.cli("deploy", f"{tmp_path}/flow.py:app", status=1, UV_OFFLINE="1").stderr
 
 
 def test_the_dependencies_of_poetry_are_installed(host, tmp_path):
