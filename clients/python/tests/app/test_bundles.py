@@ -14,6 +14,8 @@ from cluster import free_endpoints
 from dev_cluster import DEADLINE, binary, cli, eventually
 
 NOBODY = 65534
+# An installer that reached an index could download and build a public package with the name of one in these tests.
+OFFLINE = {"UV_OFFLINE": "1", "PIP_NO_INDEX": "1"}
 APP = """
 import os, sys
 import rekindle
@@ -56,7 +58,7 @@ def write_app(directory, name, requirements="--no-index\n--find-links wheels\ngr
 
 
 class Host:
-    """A node, and an agent that has the system's Python and uv."""
+    """A node, and an agent that has the system's Python and uv. Neither it nor the deployer uses a package index."""
 
     def __init__(self, directory):
         self.directory = directory
@@ -72,7 +74,7 @@ class Host:
     def start(self, name, *arguments):
         other = {"user": NOBODY, "group": NOBODY, "extra_groups": []} if self.user == NOBODY else {}
         command = [self.directory / "bin/rekindle", name, "start", "--data-dir", name, *arguments]
-        env = {"PATH": f"{self.directory}/uv:/usr/bin:/bin", "REKINDLE_ENDPOINTS": self.endpoint}
+        env = {"PATH": f"{self.directory}/uv:/usr/bin:/bin", "REKINDLE_ENDPOINTS": self.endpoint, **OFFLINE}
         with open(self.directory / f"{name}.log", "a") as log:
             self.processes[name] = subprocess.Popen(command, cwd=self.directory, env=env, stderr=log, **other)
 
@@ -86,7 +88,7 @@ class Host:
 
     def cli(self, *arguments, **options):
         cache = str(self.directory / "deployer-cache")
-        return cli(*arguments, REKINDLE_ENDPOINTS=self.endpoint, XDG_CACHE_HOME=cache, **options)
+        return cli(*arguments, REKINDLE_ENDPOINTS=self.endpoint, XDG_CACHE_HOME=cache, **OFFLINE | options)
 
     def result(self, app):
         return json.loads(self.cli("session", "start", "--app", app, "--wait").stdout)

@@ -69,9 +69,8 @@ def shared_wheels(host):
     return wheels
 
 
-def deploy_offline(host, directory, **variables):
-    """Sets the variables for the deployer and for the agent. Neither may find a public package of the same name."""
-    variables["UV_OFFLINE"] = "1"
+def deploy_with(host, directory, **variables):
+    """Sets the variables for the deployer and for the agent."""
     flags = [f"--env={name}={value}" for name, value in variables.items()]
     host.cli("deploy", f"{directory}/flow.py:app", *flags, **variables)
 
@@ -153,7 +152,7 @@ def test_a_wildcard_in_gitignore_uploads_no_credentials(host, tmp_path):
 def test_uv_installs_requirements_from_the_index_of_pip(host, tmp_path):
     write_flow(tmp_path, "index", "import greeting", 'version("greeting")')
     write(tmp_path, {"requirements.txt": "greeting"})
-    deploy_offline(host, tmp_path, PIP_NO_INDEX="1", PIP_FIND_LINKS=str(shared_wheels(host)))
+    deploy_with(host, tmp_path, PIP_FIND_LINKS=str(shared_wheels(host)))
     assert host.result("index") == "1.1"
 
 
@@ -163,13 +162,13 @@ def test_a_stale_lock_file_is_named_as_the_cause_of_a_missing_module(host, tmp_p
     uv(tmp_path, "lock")
     write(tmp_path, {"pyproject.toml": f"{project}dependencies = ['greeting']"})
     write_flow(tmp_path, "stale", "import greeting", "None")
-    assert "uv.lock is out of date" in host.cli("deploy", f"{tmp_path}/flow.py:app", status=1, UV_OFFLINE="1").stderr
+    assert "uv.lock is out of date" in host.cli("deploy", f"{tmp_path}/flow.py:app", status=1).stderr
 
 
 def test_the_dependencies_of_poetry_are_installed(host, tmp_path):
     write_flow(tmp_path, "flat", "import greeting", 'version("greeting")')
     write(tmp_path, {"pyproject.toml": "[tool.poetry]\nname = 'flat'\n[tool.poetry.dependencies]\ngreeting = '~1.0'"})
-    deploy_offline(host, tmp_path, UV_FIND_LINKS=str(shared_wheels(host)))
+    deploy_with(host, tmp_path, UV_FIND_LINKS=str(shared_wheels(host)))
     assert host.result("flat") == "1.0"
 
 
