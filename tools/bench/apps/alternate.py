@@ -6,6 +6,7 @@ A shared machine changes its speed within seconds, so only neighbouring slices a
 import argparse
 import json
 import multiprocessing
+import multiprocessing.connection
 import os
 import statistics
 import sys
@@ -21,6 +22,20 @@ WORKLOADS = {"W1.single": "p50 ms", "W1.concurrent": "orders/s", "W2.plain": "ro
 def measure(options: argparse.Namespace) -> None:
     timeout = 120 + 2 * len(options.workloads) * options.slices * (options.seconds + 0.5)
     sys.exit(0 if sandbox.run("systems.slices", options, timeout) else 1)
+
+
+def run_together(sides: list[multiprocessing.Process]) -> bool:
+    """Returns whether all succeeded. A failure stops the others, which would otherwise wait for their turn."""
+    for process in sides:
+        process.start()
+    running = list(sides)
+    while running and not any(process.exitcode for process in sides):
+        multiprocessing.connection.wait([process.sentinel for process in running])
+        running = [process for process in running if process.is_alive()]
+    for process in running:
+        process.terminate()
+        process.join()
+    return not any(process.exitcode for process in sides)
 
 
 def main() -> int:
@@ -46,12 +61,8 @@ def main() -> int:
             sides.append(multiprocessing.Process(target=measure, args=[own]))
         with open(f"{scratch}/0", "r+b", buffering=0) as first, open(f"{scratch}/1", "r+b", buffering=0):
             first.write(b".")
-            for process in sides:
-                process.start()
-            for process in sides:
-                process.join()
-        if any(process.exitcode for process in sides):
-            return 1
+            if not run_together(sides):
+                return 1
         ours, theirs = (json.loads(Path(scratch, f"{side}.json").read_text()) for side in (0, 1))
     for name, values in ours.items():
         ratio = "{:.2f} ({:.2f} to {:.2f})".format(*median_with_interval([a / b for a, b in zip(values, theirs[name])]))
