@@ -59,6 +59,8 @@ pub struct NodeConfig {
     /// Bytes of finished sessions on disk above which this node, as the leader, rejects new sessions. `None` derives it from the
     /// size of the disk.
     pub history_budget: Option<u64>,
+    /// How long after its end this node, as the leader, moves an app session to the blob store. `None` leaves it on the nodes.
+    pub archive_after: Option<Duration>,
     /// Where callbacks reach the HTTP API, such as `https://rekindle.example.org`; empty if it is not known.
     pub public_url: String,
     /// Limits on incoming connections.
@@ -145,6 +147,7 @@ impl NodeConfig {
             highest_level: Level::HIGHEST,
             token_rate: Self::TOKEN_RATE,
             history_budget: None,
+            archive_after: None,
             public_url: String::new(),
             connections: ConnectionLimits::default(),
             timings: Timings::default(),

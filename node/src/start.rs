@@ -381,6 +381,7 @@ fn services(
         admission: admission.clone(),
         observer: Observer::of(observed),
         history_budget: observed.history_budget,
+        archive_after: config.archive_after,
         public_url: config.public_url.clone(),
         stop: stop.clone(),
     };

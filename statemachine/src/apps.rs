@@ -238,6 +238,10 @@ impl ApplyContext<'_> {
             AppCommand::Place(place) => spread::place(self, place),
             AppCommand::Delegation(id, stage) => spread::advance(self, id, *stage),
             AppCommand::Vacated(session, host) => flow::remnants::clear(self, *session, host),
+            AppCommand::Archive(archive) => {
+                self.state.history.archive(archive, self.effects);
+                Ok(AppReply::Done)
+            }
             AppCommand::Expire => {
                 self.state.history.expire(self.now, self.effects);
                 Ok(AppReply::Done)

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use rekindle_blobs::Blobs;
@@ -94,7 +94,9 @@ impl Store {
 
     async fn sweep(&self, outgoing: &Outgoing) {
         loop {
-            let directories = warn(self.blobs.value_directories().await);
+            let mut directories = warn(self.blobs.value_directories().await);
+            let second = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
+            directories.retain(|directory| Name::may_be_garbage_in(directory, second));
             let extra = SWEEP_INTERVAL_PER_DIRECTORY.saturating_mul(directories.len().try_into().unwrap_or(u32::MAX));
             report(outgoing, &self.list(directories).await).await;
             sleep((SWEEP_INTERVAL + extra).min(MAX_SWEEP_INTERVAL)).await;

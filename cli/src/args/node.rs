@@ -105,6 +105,9 @@ pub(crate) struct NodeStart {
     /// Reject new sessions while the history of finished ones takes more than this on each node's disk; by default up to half of the disk, and at least 16GiB
     #[arg(long, value_name = "SIZE", value_parser = rekindle_files::parse_size)]
     pub(crate) history_budget: Option<u64>,
+    /// Move the details of app sessions to the agents' blob store this long after they finish; by default they stay on the nodes
+    #[arg(long, value_name = "DURATION", value_parser = rekindle_files::parse_duration)]
+    pub(crate) archive_after: Option<Duration>,
     /// Address for the web UI, which shows the cluster and its sessions in a browser
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) web: Option<SocketAddr>,

@@ -73,6 +73,7 @@ const LOOPS: &[(&str, &str, &[Waits])] = &[
     ("node/src/services/apps/follow.rs", "stream", &[For("changes of a session")]),
     ("node/src/services/apps/follow.rs", "wait", &[For("the end of a session")]),
     ("node/src/services/apps/hosts.rs", "serve", &[For("reports, their answers, and changes")]),
+    ("node/src/services/apps/archive.rs", "run", &[Retries("backoff.next_wait()")]),
     ("node/src/services/apps/scheduler.rs", "lead", &[Retries("backoff.next_wait()")]),
     ("node/src/services/apps/scheduler.rs", "run", &[For("leadership")]),
     ("crates/telemetry/src/agent_metrics.rs", "follow", &[For("the next look at the sessions")]),

@@ -14,7 +14,7 @@ use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::access::{Access, Permission, TokenDigest};
-use rekindle_statemachine::apps::history::{self, Kind};
+use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::summary::Summary;
 use rekindle_statemachine::apps::workflows::qualified;
 use rekindle_statemachine::ids::{SessionId, TokenName};
@@ -214,7 +214,7 @@ impl Admission {
                 return !access.covers_app_session(&state.apps().spec_of(session).name(), &id.0);
             }
             match self.consensus.history().find(state.apps(), id) {
-                Ok(Some(finished)) if matches!(finished.kind, Kind::App { .. }) => finished.generation,
+                Ok(Some(finished)) if finished.kind.is_of_app() => finished.generation,
                 Ok(finished) => return (finished.is_some() || state.session(id).is_some()) && !access.covers(&id.0),
                 Err(_) => return true,
             }

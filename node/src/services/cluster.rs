@@ -65,6 +65,8 @@ pub(crate) struct ClusterService {
     pub(crate) observer: Observer,
     /// New sessions are rejected while the history is larger.
     pub(crate) history_budget: HistoryBudget,
+    /// The age at which finished sessions move to the blob store.
+    pub(crate) archive_after: Option<Duration>,
     /// The base of callback URLs; empty if it is not known.
     pub(crate) public_url: String,
     pub(crate) stop: CancellationToken,

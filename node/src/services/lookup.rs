@@ -5,7 +5,6 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_proto::v1::found_session::Kind;
 use rekindle_statemachine::access::Access;
-use rekindle_statemachine::apps::history;
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::session::Session;
 
@@ -18,12 +17,12 @@ pub(super) fn is_of_app(cluster: &ClusterService, id: &SessionId) -> bool {
     let apps = state.apps();
     // After a read error, the lookup of either kind reports it.
     let finished = || cluster.consensus.history().find(apps, id).ok().flatten();
-    apps.find(id).is_some() || finished().is_some_and(|it| matches!(it.kind, history::Kind::App { .. }))
+    apps.find(id).is_some() || finished().is_some_and(|it| it.kind.is_of_app())
 }
 
 pub(super) fn find(cluster: &ClusterService, id: &SessionId) -> Result<v1::FoundSession, RequestError> {
     if is_of_app(cluster, id) {
-        let summary = lookup::find(cluster, id, None)?.summary();
+        let summary = lookup::summary(cluster, id)?;
         return Ok(v1::FoundSession {
             generation: summary.generation.0,
             kind: Some(Kind::App(Box::new(convert::summary(summary)))),

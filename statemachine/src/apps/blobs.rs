@@ -32,6 +32,9 @@ pub const REFERENCE: &str = "application/vnd.rekindle.blob";
 const UNDO: &str = ";undo=";
 /// The directory of the values that clients have sent.
 const UPLOADS: &str = "uploads";
+/// The prefix of the directories of archived history. It is followed by the number of the period in which the segments expire.
+const ARCHIVE: &str = "archive-";
+pub const ARCHIVE_PERIOD_SECONDS: u64 = 3_600;
 const VERSION: u8 = 1;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -74,6 +77,8 @@ pub enum Name {
     Reported { session: Generation, epoch: Epoch, sequence: u64, lifetime: Lifetime, nonce: u64 },
     /// An input or signal for the session whose id has this hash, or a code bundle.
     Uploaded { id: [u8; 16], nonce: u64 },
+    /// A [segment](super::history::Segment) whose sessions all expire by this second.
+    Archived { expires_second: u64, nonce: u64 },
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -98,6 +103,12 @@ impl Name {
     pub fn upload(id: &SessionId, nonce: u64) -> Self {
         Name::Uploaded { id: id_hash(id), nonce }
     }
+
+    /// Whether this directory is worth listing in that second. Segments are many, and none is garbage before its period.
+    pub fn may_be_garbage_in(directory: &str, second: u64) -> bool {
+        let period = directory.strip_prefix(ARCHIVE).and_then(|period| period.parse::<u64>().ok());
+        period.is_none_or(|period| period <= second / ARCHIVE_PERIOD_SECONDS)
+    }
 }
 
 impl fmt::Display for Name {
@@ -108,6 +119,9 @@ impl fmt::Display for Name {
                 write!(f, "{}/{lifetime}-{}-{sequence}-{nonce:016x}", session.0, epoch.0)
             }
             Name::Uploaded { id, nonce } => write!(f, "{UPLOADS}/{:032x}-{nonce:016x}", u128::from_be_bytes(id)),
+            Name::Archived { expires_second, nonce } => {
+                write!(f, "{ARCHIVE}{}/{expires_second}-{nonce:016x}", expires_second / ARCHIVE_PERIOD_SECONDS)
+            }
         }
     }
 }
@@ -122,6 +136,9 @@ impl FromStr for Name {
             let nonce = u64::from_str_radix(nonce, 16).ok()?;
             if directory == UPLOADS {
                 return Some(Name::Uploaded { id: u128::from_str_radix(file, 16).ok()?.to_be_bytes(), nonce });
+            }
+            if directory.starts_with(ARCHIVE) {
+                return Some(Name::Archived { expires_second: file.parse().ok()?, nonce });
             }
             let (lifetime, report) = file.split_once('-')?;
             let (epoch, sequence) = report.split_once('-')?;
@@ -228,6 +245,7 @@ impl Apps {
         found.sort_unstable();
         found.retain(|name| match *name {
             Name::Uploaded { id, .. } => !self.history.has_hash(&id, &is_stored) && !is_code(name) && !is_used(name),
+            Name::Archived { expires_second, .. } => !self.history.may_have_until(expires_second),
             Name::Reported { session, lifetime: Lifetime::History, .. } => {
                 self.session(session).is_none() && !is_stored(&summary_key(session)) && !is_used(name)
             }
@@ -258,6 +276,16 @@ mod tests {
         for other in ["7/notes-2-30-00000000000000ff", "07/journal-2-30-00000000000000ff", "uploads/a-1", "store"] {
             assert_eq!(other.parse::<Name>(), Err(()));
         }
+    }
+
+    #[test]
+    fn a_segment_is_listed_from_the_hour_of_its_expiry_on() {
+        let name = Name::Archived { expires_second: 7_300, nonce: 255 };
+        assert_eq!(name.to_string(), "archive-2/7300-00000000000000ff");
+        assert_eq!(name.to_string().parse(), Ok(name));
+        assert_eq!("archive-1/7300-00000000000000ff".parse::<Name>(), Err(()));
+        assert_eq!([7_199, 7_200].map(|second| Name::may_be_garbage_in("archive-2", second)), [false, true]);
+        assert!(Name::may_be_garbage_in("uploads", 0) && Name::may_be_garbage_in("7", 0));
     }
 
     #[test]

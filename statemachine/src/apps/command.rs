@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::events::AppEvent;
 use super::extensions::{RevisionExtension, SavedExtension, StartExtension};
+use super::history::Archive;
 use super::inbox::Delivery;
 use super::journal::{Record, Report};
 use super::measurements::Measurement;
@@ -80,6 +81,8 @@ pub enum AppCommand {
     Vacated(Generation, Host),
     /// From clients, once the leader has chosen the agent of a move.
     Relocate(#[serde(with = "crate::tagged::whole")] Box<RelocationRequest>),
+    /// From the leader, once it has uploaded a segment of the history.
+    Archive(Box<Archive>),
 }
 
 impl AppCommand {
@@ -98,6 +101,7 @@ impl AppCommand {
             | AppCommand::Vacated(..)
             | AppCommand::Rewind(_)
             | AppCommand::Relocate(_)
+            | AppCommand::Archive(_)
             | AppCommand::Control { action: Action::ResumeWithRollback, .. } => true,
             AppCommand::Report(report) => report.records.iter().any(Record::is_extended),
             _ => false,

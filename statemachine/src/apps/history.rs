@@ -3,6 +3,7 @@
 //! An index refuses the ids that have run, and orders the sessions by expiry. At feature level 5 it is in the state. From level 6 on it
 //! is in the store, and each entry carries the [`Lookups`] that it needs, so the state does not grow with the history.
 
+mod archive;
 mod audit;
 mod lookups;
 mod memory_index;
@@ -13,12 +14,13 @@ use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
+pub use self::archive::{Archive, Draft, Page, Segment};
 pub use self::audit::Audit;
 pub use self::lookups::{Lookups, Query, Store};
 use self::memory_index::MemoryIndex;
 pub use self::records::{
-    Finished, Kind, SUMMARIES_END, decode, details_key, finished_key, journals_key, outputs_key, snapshot_key,
-    summary_generation, summary_key, values,
+    Finished, Kind, SUMMARIES_END, decode, details_key, finished_key, journals_key, outputs_key, segment_of,
+    snapshot_key, summary_generation, summary_key, values,
 };
 use self::records::{IdHash, encode, expiry_key, id_key};
 pub(super) use self::records::{app_hash, delete_details, id_hash, spill};

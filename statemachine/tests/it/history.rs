@@ -1,6 +1,8 @@
 //! The index of finished sessions in the store. A machine whose entries carry lookups, some of them late, must answer exactly like one
 //! that keeps the whole index in its state.
 
+mod archive;
+
 use std::collections::{BTreeMap, VecDeque};
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -122,7 +122,7 @@ impl Stores {
             StoredBlob::Checkpoint { session: (id, _), .. } => {
                 format!("cannot copy a checkpoint of session `{id}`: {reasons}")
             }
-            StoredBlob::Value(_) => format!("cannot copy a large value of an app: {reasons}"),
+            StoredBlob::Value(_) => format!("cannot copy a large value of an app, or archived sessions: {reasons}"),
         };
         Err(Missing { message, is_gone })
     }

@@ -12,7 +12,7 @@ use rekindle_client::terminal::output::{Output, shell_word};
 use rekindle_client::terminal::stderr_log;
 use rekindle_files::AtomicFile;
 use rekindle_net::backoff::Backoff;
-use rekindle_node::backup::{self, Contents, Restoration, Restored};
+use rekindle_node::backup::{self, Contents, Restoration, Restored, StoredBlob};
 use rekindle_proto::v1;
 use rekindle_rpc::{Client, normalise};
 use serde::Serialize;
@@ -168,7 +168,20 @@ pub(super) fn about_checkpoints(restored: &Restored, stores: &[String], missing:
             shell_word(Path::new(url))
         );
     }
-    if missing > 0 {
+    let value_directories: BTreeSet<_> = (restored.from.blobs.iter())
+        .filter_map(|blob| match blob {
+            StoredBlob::Value(reference) => Some(format!("{}-apps/", reference.cluster)),
+            StoredBlob::Checkpoint { .. } => None,
+        })
+        .collect();
+    if missing > 0 && !value_directories.is_empty() {
+        let _ = writeln!(
+            text,
+            "Large values or archived sessions of apps may be only in the old blob store: first copy {} to the new one, under the same name",
+            Vec::from_iter(value_directories).join(" and ")
+        );
+    }
+    if missing > 0 && restored.from.blobs.iter().any(|blob| matches!(blob, StoredBlob::Checkpoint { .. })) {
         let old = if restored.from.identity.is_empty() { "unnamed" } else { &restored.from.identity };
         let _ = writeln!(
             text,

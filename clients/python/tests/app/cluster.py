@@ -47,7 +47,7 @@ def free_endpoints(count):
 class Cluster:
     """With `secure`, it requires TLS and its secret or a token. With a `snapshot`, its single node is restored."""
 
-    def __init__(self, directory, nodes=3, secure=False, snapshot=None, blobs=None):
+    def __init__(self, directory, nodes=3, secure=False, snapshot=None, blobs=None, node_flags=()):
         self.directory = directory
         self.binary = os.environ.get("REKINDLE") or shutil.which("rekindle")
         assert self.binary, "set REKINDLE to the path of the binary"
@@ -55,6 +55,7 @@ class Cluster:
         self.secure = secure
         self.snapshot = snapshot
         self.blobs = blobs
+        self.node_flags = node_flags
         self.processes = {}
         self.environment = {name: value for name, value in os.environ.items() if not name.startswith("REKINDLE_")} | {
             "PATH": f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}",
@@ -90,9 +91,9 @@ class Cluster:
             self.start_node(number)
         self.start_agent()
 
-    def start_agent(self):
-        flags = ["--name", "agent", "--listen", "127.0.0.1:0", "--data-dir", "agent", *self._blobs()]
-        self._spawn("agent", "agent", "start", *flags)
+    def start_agent(self, name="agent"):
+        flags = ["--name", name, "--listen", "127.0.0.1:0", "--data-dir", name, *self._blobs()]
+        self._spawn(name, "agent", "start", *flags)
 
     def _blobs(self):
         return ["--blobs", f"file://{self.blobs}"] if self.blobs else []
@@ -106,7 +107,8 @@ class Cluster:
         peers = ",".join(f"{id}={endpoint}" for id, endpoint in enumerate(self.endpoints, 1))
         # A slow machine must not look like a failure.
         timing = ["--lease-ttl", "60s", "--heartbeat", "200ms", "--election-timeout", "1s"]
-        self._spawn(number, "node", "start", "--id", str(number), "--peers", peers, "--data-dir", f"n{number}", *timing)
+        identity = ["--id", str(number), "--peers", peers, "--data-dir", f"n{number}"]
+        self._spawn(number, "node", "start", *identity, *timing, *self.node_flags)
 
     def _spawn(self, name, *arguments):
         if self.secure:

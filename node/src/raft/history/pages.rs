@@ -1,11 +1,12 @@
 //! Pages of history records, as backups hold them and as a leader at feature level 5 sends them.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use rekindle_proto::payload::Format;
-use rekindle_statemachine::apps::blobs::Reference;
+use rekindle_statemachine::apps::blobs::{Name, Reference};
 use rekindle_statemachine::apps::{Apps, history};
 use rekindle_statemachine::ids::Generation;
 
@@ -49,7 +50,11 @@ impl HistoryStore {
 
 /// The blobs that records refer to, by session.
 #[derive(Default)]
-pub(crate) struct References(Vec<(Generation, Reference)>);
+pub(crate) struct References {
+    found: Vec<(Generation, Reference)>,
+    /// Hundreds of sessions refer to each segment, which is listed with the first of them.
+    segments: BTreeSet<Name>,
+}
 
 impl References {
     pub(crate) fn note(&mut self, writes: &[Op]) {
@@ -58,17 +63,18 @@ impl References {
             Op::Delete { .. } | Op::DeleteRange { .. } => None,
         });
         for (session, values) in records {
-            self.0.extend(values.iter().filter_map(Reference::of).map(|reference| (session, reference)));
+            let is_new = |it: &Reference| !matches!(it.name, Name::Archived { .. }) || self.segments.insert(it.name);
+            self.found.extend(values.iter().filter_map(Reference::of).filter(is_new).map(|it| (session, it)));
         }
     }
 
     /// Returns the references of the sessions that `apps` still has, finished or not.
     pub(crate) fn kept_by(mut self, apps: &Apps) -> Vec<Reference> {
         if !apps.history().is_indexed_in_store() {
-            let kept = apps.history().among(&self.0.iter().map(|(session, _)| *session).collect());
-            self.0.retain(|(session, _)| kept.contains(session) || apps.session(*session).is_some());
+            let kept = apps.history().among(&self.found.iter().map(|(session, _)| *session).collect());
+            self.found.retain(|(session, _)| kept.contains(session) || apps.session(*session).is_some());
         }
-        self.0.into_iter().map(|(_, reference)| reference).collect()
+        self.found.into_iter().map(|(_, reference)| reference).collect()
     }
 }
 

@@ -28,7 +28,7 @@ pub(super) struct Follower {
     cluster: Arc<ClusterService>,
     caller: Caller,
     id: SessionId,
-    generation: Generation,
+    pub(super) generation: Generation,
     changes: Subscription,
     leadership: watch::Receiver<Leadership>,
 }
@@ -48,15 +48,22 @@ impl Follower {
             generation
         } else {
             cluster.consensus.read_barrier().await?;
-            lookup::find(&cluster, &id, None)?.generation()
+            lookup::generation(&cluster, &id, None)?
         };
         let changes = cluster.replica.apps().subscribe(generation);
         Ok(Follower { cluster, caller, id, generation, changes, leadership })
     }
 
-    pub(super) fn look(&self) -> Result<Found, RequestError> {
+    pub(super) async fn look(&self) -> Result<Found, RequestError> {
         self.caller.check_session_access(&self.id.0)?;
-        lookup::find(&self.cluster, &self.id, Some(self.generation))
+        lookup::find(&self.cluster, &self.id, Some(self.generation)).await
+    }
+
+    /// Like [`Follower::look`], but reuses an earlier result for a finished session, which may have come from the blob store.
+    async fn look_again(&self, finished: Option<Found>) -> Result<Found, RequestError> {
+        let Some(finished) = finished else { return self.look().await };
+        self.caller.check_session_access(&self.id.0)?;
+        lookup::generation(&self.cluster, &self.id, Some(self.generation)).map(|_| finished)
     }
 
     /// Waits for the session to change. Fails if this node loses leadership: it may be partitioned, so the client must find the new leader.
@@ -76,21 +83,21 @@ impl Follower {
         follow: bool,
         read: impl FnMut(&ClusterService, &Found) -> Result<Vec<T>, RequestError> + Send + 'static,
     ) -> BoxStream<'static, Result<T, Status>> {
-        let batches = stream::try_unfold((self, read), move |(mut follower, mut read)| async move {
-            loop {
-                let (items, is_unfinished) = {
-                    let found = follower.look()?;
-                    (read(&follower.cluster, &found)?, found.unfinished().is_some())
-                };
-                if !items.is_empty() {
-                    return Ok(Some((stream::iter(items.into_iter().map(Ok)), (follower, read))));
+        let batches =
+            stream::try_unfold((self, read, None), move |(mut follower, mut read, mut finished)| async move {
+                loop {
+                    let found = follower.look_again(finished).await?;
+                    let items = read(&follower.cluster, &found)?;
+                    finished = Some(found).filter(|found| found.unfinished().is_none());
+                    if !items.is_empty() {
+                        return Ok(Some((stream::iter(items.into_iter().map(Ok)), (follower, read, finished))));
+                    }
+                    if !follow || finished.is_some() {
+                        return Ok::<_, Status>(None);
+                    }
+                    follower.changed().await?;
                 }
-                if !(follow && is_unfinished) {
-                    return Ok::<_, Status>(None);
-                }
-                follower.changed().await?;
-            }
-        });
+            });
         batches.try_flatten().boxed()
     }
 }
@@ -102,7 +109,7 @@ pub(super) async fn wait(
 ) -> Result<v1::AppSession, RequestError> {
     let mut follower = Follower::new(cluster, caller, request.id, false).await?;
     loop {
-        let found = follower.look()?;
+        let found = follower.look().await?;
         if found.unfinished().is_none_or(|session| request.or_paused && session.phase == Phase::Paused) {
             let (summary, details) = (found.summary(), found.into_details());
             return Ok(if request.details {
@@ -137,7 +144,7 @@ pub(super) async fn outputs(
     request: v1::AppOutputsRequest,
 ) -> Result<BoxStream<'static, Result<v1::AppOutput, Status>>, RequestError> {
     let follower = Follower::new(cluster, caller, request.id, true).await?;
-    let (role, mut after) = (follower.look()?.role(&request.role)?, request.after);
+    let (role, mut after) = (follower.look().await?.role(&request.role)?, request.after);
     Ok(follower.stream(request.follow, move |cluster, found| {
         let recent = found.outputs(role);
         let older =
@@ -165,7 +172,7 @@ pub(super) async fn provisional(
 ) -> Result<BoxStream<'static, Result<v1::AppStreamEvent, Status>>, RequestError> {
     let v1::AppStreamRequest { id, role, mut after } = request;
     let follower = Follower::new(cluster, caller, id, false).await?;
-    follower.look()?.role(&role)?;
+    follower.look().await?.role(&role)?;
     Ok(follower.stream(true, move |cluster, found| {
         let events = cluster.replica.apps().streams.after(found.generation(), after);
         after = events.last().map_or(after, |(cursor, _)| *cursor);
@@ -188,7 +195,7 @@ pub(super) async fn logs(
     request: v1::AppLogsRequest,
 ) -> Result<BoxStream<'static, Result<v1::AppLogLine, Status>>, RequestError> {
     let follower = Follower::new(cluster, caller, request.id, true).await?;
-    let (names, mut after) = (follower.look()?.role_names(), request.after);
+    let (names, mut after) = (follower.look().await?.role_names(), request.after);
     Ok(follower.stream(request.follow, move |_, found| {
         let lines = found.log().after(after).map(|(number, line)| v1::AppLogLine {
             number,

@@ -1,11 +1,12 @@
 //! Finds an application session by its id, in the state or in the history.
 
+use bytes::Bytes;
 use rekindle_proto::convert::{apps as convert, timeline};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::command::Refusal;
-use rekindle_statemachine::apps::history::{self, Kind};
+use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::revision::{Revision, unknown_role};
 use rekindle_statemachine::apps::saved::Saved;
 use rekindle_statemachine::apps::session::{AppSession, Log, Outputs};
@@ -15,41 +16,89 @@ use rekindle_statemachine::ids::{Generation, SessionId};
 use rekindle_statemachine::printable::excerpt;
 use serde::de::DeserializeOwned;
 
-use super::graph;
+use super::{archive, graph};
 use crate::services::archived::unreadable;
 use crate::services::cluster::ClusterService;
 
-pub(in crate::services) enum Found {
+pub(super) enum Found {
     Unfinished(SessionRef, Revision),
     Finished(Box<(Summary, Details)>),
 }
 
+enum Located {
+    Unfinished(SessionRef, Revision),
+    Finished(Generation),
+}
+
+fn unknown(id: &SessionId) -> RequestError {
+    Refusal::UnknownSession(SessionId(excerpt(&id.0, limits::ID_BYTES))).into()
+}
+
+/// The records of a finished session may expire before they are read.
+fn locate(cluster: &ClusterService, id: &SessionId, only: Option<Generation>) -> Result<Located, RequestError> {
+    let is_meant = |generation: Generation| only.is_none_or(|only| only == generation);
+    let state = cluster.replica.state();
+    if let Some((session, revision)) = state.apps().share(id).filter(|(session, _)| is_meant(session.generation)) {
+        return Ok(Located::Unfinished(session, revision));
+    }
+    let finished = cluster.consensus.history().find(state.apps(), id).map_err(unreadable)?;
+    let finished = finished.filter(|finished| finished.kind.is_of_app() && is_meant(finished.generation));
+    finished.map(|finished| Located::Finished(finished.generation)).ok_or_else(|| unknown(id))
+}
+
+/// The generation of the session that [`find`] would return.
+pub(super) fn generation(
+    cluster: &ClusterService,
+    id: &SessionId,
+    only: Option<Generation>,
+) -> Result<Generation, RequestError> {
+    match locate(cluster, id, only)? {
+        Located::Unfinished(session, _) => Ok(session.generation),
+        Located::Finished(generation) => Ok(generation),
+    }
+}
+
+/// Unlike [`find`], this never needs the blob store.
+pub(in crate::services) fn summary(cluster: &ClusterService, id: &SessionId) -> Result<Summary, RequestError> {
+    match locate(cluster, id, None)? {
+        Located::Unfinished(session, revision) => Ok(Summary::of(&session, &revision)),
+        Located::Finished(generation) => read(cluster, &history::summary_key(generation))?.ok_or_else(|| unknown(id)),
+    }
+}
+
 /// Finds a session by id. If `only` is given, a session with the same id but another generation does not match.
-pub(in crate::services) fn find(
+pub(super) async fn find(
     cluster: &ClusterService,
     id: &SessionId,
     only: Option<Generation>,
 ) -> Result<Found, RequestError> {
-    let unknown = || RequestError::from(Refusal::UnknownSession(SessionId(excerpt(&id.0, limits::ID_BYTES))));
-    let is_meant = |generation: Generation| only.is_none_or(|only| only == generation);
-    let generation = {
-        let state = cluster.replica.state();
-        if let Some((session, revision)) = state.apps().share(id).filter(|(session, _)| is_meant(session.generation)) {
-            return Ok(Found::Unfinished(session, revision));
-        }
-        let finished = cluster.consensus.history().find(state.apps(), id).map_err(unreadable)?;
-        let finished = finished.filter(|finished| matches!(finished.kind, Kind::App { .. }));
-        finished.map(|finished| finished.generation).filter(|it| is_meant(*it)).ok_or_else(unknown)?
+    let generation = match locate(cluster, id, only)? {
+        Located::Unfinished(session, revision) => return Ok(Found::Unfinished(session, revision)),
+        Located::Finished(generation) => generation,
     };
-    // The records may have expired since the state was read.
-    let summary = read(cluster, &history::summary_key(generation))?.ok_or_else(unknown)?;
-    let details = read(cluster, &history::details_key(generation))?.ok_or_else(unknown)?;
+    let summary = read(cluster, &history::summary_key(generation))?.ok_or_else(|| unknown(id))?;
+    let stored = stored_details(cluster, generation)?.ok_or_else(|| unknown(id))?;
+    let details = match history::segment_of(&stored) {
+        Some(segment) => archive::load(cluster, &segment).await?.details(generation),
+        None => history::decode(&stored).map(Some),
+    };
+    let details = details.map_err(unreadable)?.ok_or_else(|| unreadable("the session is missing from its segment"))?;
     Ok(Found::Finished(Box::new((summary, details))))
 }
 
 /// The journals of a finished session; `None` if the history has none.
-pub(super) fn journals(cluster: &ClusterService, session: Generation) -> Result<Option<Saved>, RequestError> {
-    read(cluster, &history::journals_key(session))
+pub(super) async fn journals(cluster: &ClusterService, session: Generation) -> Result<Option<Saved>, RequestError> {
+    if let Some(saved) = read(cluster, &history::journals_key(session))? {
+        return Ok(Some(saved));
+    }
+    match stored_details(cluster, session)?.and_then(|stored| history::segment_of(&stored)) {
+        Some(segment) => archive::load(cluster, &segment).await?.journals(session).map_err(unreadable),
+        None => Ok(None),
+    }
+}
+
+fn stored_details(cluster: &ClusterService, session: Generation) -> Result<Option<Bytes>, RequestError> {
+    cluster.consensus.history().get(&history::details_key(session)).map_err(unreadable)
 }
 
 fn read<T: DeserializeOwned>(cluster: &ClusterService, key: &[u8]) -> Result<Option<T>, RequestError> {
@@ -78,7 +127,7 @@ impl Found {
         }
     }
 
-    pub(in crate::services) fn summary(&self) -> Summary {
+    pub(super) fn summary(&self) -> Summary {
         match self {
             Found::Unfinished(session, revision) => Summary::of(session, revision),
             Found::Finished(record) => record.0.clone(),

@@ -1,5 +1,6 @@
 //! Applications: the service for clients, the streams to agents, and the leader's scheduler.
 
+mod archive;
 pub(crate) mod children;
 mod compatibility;
 pub(crate) mod directives;
@@ -147,7 +148,7 @@ impl v1::applications_server::Applications for AppsService {
     async fn allowed(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppAllowed> {
         let (_, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
-        let found = lookup::find(&self.cluster, &SessionId(request.id), None)?;
+        let found = lookup::find(&self.cluster, &SessionId(request.id), None).await?;
         Ok(Response::new(crate::runtime::threads::run_blocking(|| interface::allowed(&self.cluster, &found))))
     }
 
@@ -196,9 +197,9 @@ impl v1::applications_server::Applications for AppsService {
     async fn get(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppSession> {
         let (_, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
-        let found = lookup::find(&self.cluster, &SessionId(request.id), None)?;
+        let found = lookup::find(&self.cluster, &SessionId(request.id), None).await?;
         let mut session = convert::session(found.summary(), found.into_details());
-        // Ignore errors, so that the status is available even if the blob store is down.
+        // Ignore errors, so that a large value does not make the status depend on the blob store.
         drop(values::resolve(&self.cluster, session.result.as_mut()).await);
         drop(values::resolve(&self.cluster, session.input.as_mut()).await);
         Ok(Response::new(session))
@@ -220,7 +221,7 @@ impl v1::applications_server::Applications for AppsService {
     async fn timeline(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppTimeline> {
         let (_, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
-        let found = lookup::find(&self.cluster, &SessionId(request.id), None)?;
+        let found = lookup::find(&self.cluster, &SessionId(request.id), None).await?;
         Ok(Response::new(run_blocking(|| found.timeline())))
     }
 

@@ -37,13 +37,13 @@ pub(super) async fn rewind(
 ) -> Result<v1::AppRewindReply, RequestError> {
     let (cluster, id, is_fork) = (&*service.cluster, SessionId(request.id.clone()), !request.fork_as.is_empty());
     cluster.consensus.read_barrier().await?;
-    let found = lookup::find(cluster, &id, None)?;
+    let found = lookup::find(cluster, &id, None).await?;
     if found.unfinished().is_none() && !is_fork {
         return Err(RequestError::invalid(format!(
             "session `{id}` has finished, so it cannot be rewound\nhint: `rekindle session fork` continues it under a new id"
         )));
     }
-    let (summary, saved) = (found.summary(), journals(cluster, &found)?);
+    let (summary, saved) = (found.summary(), journals(cluster, &found).await?);
     let given = |text: &'_ String| Some(text.clone()).filter(|text| !text.is_empty());
     let target = saved.target(given(&request.role).as_deref(), given(&request.step).as_deref())?;
     if target.is_none() && !is_fork {
@@ -80,11 +80,11 @@ pub(super) async fn rewind(
     Ok(reply)
 }
 
-fn journals(cluster: &ClusterService, found: &Found) -> Result<Saved, RequestError> {
+async fn journals(cluster: &ClusterService, found: &Found) -> Result<Saved, RequestError> {
     if let Found::Unfinished(session, revision) = found {
         return Ok(run_blocking(|| Saved::copy(session, &revision.spec)));
     }
-    lookup::journals(cluster, found.generation())?.ok_or_else(|| {
+    lookup::journals(cluster, found.generation()).await?.ok_or_else(|| {
         RequestError::invalid(format!(
             "the history has no journals of session `{}`: it finished before feature level 6, or had more than {} MiB since its \
              last checkpoints",

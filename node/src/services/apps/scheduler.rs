@@ -1,5 +1,6 @@
 //! The leader's scheduler for applications. It proposes the commands for timers, timeouts, admission from queues,
 //! assignment to agents, schedules and history expiry, and sleeps until the next one is due or the state changes.
+//! It also runs the [`archive`].
 //!
 //! All work is derived from the state, so the next leader finishes anything that this one leaves undone.
 
@@ -18,6 +19,7 @@ use rekindle_statemachine::ids::{EntryTime, Generation};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use super::archive;
 use super::children::SizedChild;
 use super::placement::Placement;
 use super::schedules::{Times, session_id};
@@ -48,13 +50,14 @@ impl Scheduler {
     }
 
     pub(crate) async fn run(mut self) {
-        let mut leadership = self.cluster.consensus.leadership();
+        let (cluster, mut leadership) = (self.cluster.clone(), self.cluster.consensus.leadership());
         let leads = |now: &Leadership| matches!(now, Leadership::Leading { .. });
         while leadership.wait_for(leads).await.is_ok() {
             tokio::select! {
                 biased;
                 _ = leadership.wait_for(|now| !leads(now)) => {}
                 () = self.lead() => {}
+                () = archive::run(&cluster) => {}
             }
         }
     }

@@ -12,7 +12,7 @@ use rekindle_statemachine::apps::extensions::StartExtension;
 use rekindle_statemachine::apps::inbox::{Delivery, RequestKey, callback_name};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::session::Phase;
-use rekindle_statemachine::ids::{RequestId, SessionId};
+use rekindle_statemachine::ids::{Generation, RequestId, SessionId};
 use tokio::time::{Instant, timeout_at};
 
 use super::follow::Follower;
@@ -45,8 +45,8 @@ pub(super) fn for_start(start: &v1::AppStartRequest) -> Result<(Option<RequestId
 }
 
 /// The deduplication key of a request: the same for each retry, and different for a later session with the same id.
-fn key_of(session: &Found, request: &v1::AppSendRequest) -> RequestKey {
-    let identity = format!("{} {:?} {:?}", session.generation().0, request.name, request.idempotency_key);
+fn key_of(session: Generation, request: &v1::AppSendRequest) -> RequestKey {
+    let identity = format!("{} {:?} {:?}", session.0, request.name, request.idempotency_key);
     blake3::hash(identity.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default()
 }
 
@@ -72,8 +72,8 @@ pub(super) async fn send(
 ) -> Result<v1::AppSignalReply, RequestError> {
     if !request.idempotency_key.is_empty() {
         service.cluster.consensus.read_barrier().await?;
-        let session = lookup::find(&service.cluster, &SessionId(request.id.clone()), None)?;
-        request.request_id = key_of(&session, &request).to_vec();
+        let session = lookup::generation(&service.cluster, &SessionId(request.id.clone()), None)?;
+        request.request_id = key_of(session, &request).to_vec();
     }
     let request_id = request::request_id(&request.request_id)?;
     let reply = commit(service, caller, (Some(request_id), None), request).await?;
@@ -90,9 +90,9 @@ pub(super) async fn ask(
     }
     let id = SessionId(request.id.clone());
     let mut follower = Follower::new(Arc::clone(&service.cluster), caller.clone(), id.0.clone(), true).await?;
-    let (key, mut unsent) = (key_of(&follower.look()?, &request), Some(request));
+    let (key, mut unsent) = (key_of(follower.generation, &request), Some(request));
     loop {
-        let (exchange, is_finished) = match follower.look()? {
+        let (exchange, is_finished) = match follower.look().await? {
             Found::Unfinished(session, _) => (session.exchange(&key).cloned(), false),
             Found::Finished(record) => (record.1.exchange(&key).cloned(), true),
         };
@@ -116,7 +116,7 @@ pub(super) async fn query(
     let deadline = Instant::now() + Duration::from_millis(request.wait_ms).min(MAX_QUERY_WAIT);
     let mut follower = Follower::new(Arc::clone(&service.cluster), caller, request.id, true).await?;
     loop {
-        let (reply, is_busy) = published(follower.look()?, &request.role)?;
+        let (reply, is_busy) = published(follower.look().await?, &request.role)?;
         if reply.value.is_some() || !is_busy {
             return Ok(reply);
         }

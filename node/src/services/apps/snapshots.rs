@@ -41,7 +41,7 @@ async fn read(cluster: &ClusterService, id: &SessionId) -> Result<Saved, Request
     cluster.consensus.read_barrier().await?;
     let shared = cluster.replica.state().apps().share(id);
     let Some((session, revision)) = shared else {
-        lookup::find(cluster, id, None)?;
+        lookup::generation(cluster, id, None)?;
         return Err(Refusal::Finished(id.clone()).into());
     };
     Ok(run_blocking(|| Saved::of(&session, &revision.spec))?)

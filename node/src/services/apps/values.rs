@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rand::seq::SliceRandom;
 use rekindle_proto::status::{NO_BLOB_STORE, RequestError, VALUE_UNAVAILABLE};
 use rekindle_proto::v1;
 use rekindle_proto::values::ToStore;
@@ -114,6 +115,27 @@ pub(super) async fn resolve(cluster: &ClusterService, payload: Option<&mut v1::P
     Ok(())
 }
 
+/// Stores a blob that needs no protection from garbage collection. If there are several agents, another one must be able to read it:
+/// equal URLs do not prove that they share a store.
+pub(super) async fn save_shared(
+    cluster: &ClusterService,
+    name: Name,
+    value: &Payload,
+) -> Result<Reference, RequestError> {
+    let mut links = links(cluster).await?;
+    links.shuffle(&mut rand::rng());
+    let (writers, readers) = links.split_at(links.len().div_ceil(2));
+    let save = |request| ToStore::Save { request, name, content_type: value.content_type.clone() };
+    let reference = Reference::of(&transfer(cluster, writers, save, &value.data).await?).ok_or_else(|| {
+        RequestError::Unfit { reason: VALUE_UNAVAILABLE, message: "an agent returned no reference".to_owned() }
+    })?;
+    if !readers.is_empty() {
+        let load = |request| ToStore::Load { request, reference: reference.clone() };
+        transfer(cluster, readers, load, &Bytes::new()).await?;
+    }
+    Ok(reference)
+}
+
 pub(super) async fn load(cluster: &ClusterService, reference: &Reference) -> Result<Payload, RequestError> {
     let load = |request| ToStore::Load { request, reference: reference.clone() };
     transfer(cluster, &links(cluster).await?, load, &Bytes::new()).await
@@ -123,8 +145,7 @@ async fn links(cluster: &ClusterService) -> Result<Vec<Arc<StoreLink>>, RequestE
     let mut links = cluster.replica.apps().stores.links.subscribe();
     let connected = async { links.wait_for(|links| !links.is_empty()).await.map(|links| links.clone()).ok() };
     timeout(CONNECT_TIMEOUT, connected).await.ok().flatten().ok_or_else(|| RequestError::Overloaded {
-        what: "a large value needs an agent with a blob store (`agent start --blobs URL`), and none is connected"
-            .into(),
+        what: "no agent with a blob store (`agent start --blobs URL`) is connected".into(),
     })
 }
 

@@ -96,9 +96,10 @@ impl Apps {
             _ => None,
         };
         let child_ids = child.iter().flat_map(|(parent, id)| parent.possible_child_ids(id)).map(|it| id_hash(&it));
+        let archived = if let Some(AppCommand::Archive(archive)) = command { Some(archive.ids()) } else { None };
         let query = Query {
             sequence: index.sequence(),
-            ids: id.map(id_hash).into_iter().chain(child_ids).collect(),
+            ids: id.map(id_hash).into_iter().chain(child_ids).chain(archived.into_iter().flatten()).collect(),
             expiries_from_second: index.first_expiry_second().filter(|_| matches!(command, Some(AppCommand::Expire))),
         };
         (query.reads() > 0 || index.has_changes()).then_some(query)
@@ -126,6 +127,7 @@ impl AppCommand {
             | AppCommand::Deploy(_)
             | AppCommand::DeleteApp { .. }
             | AppCommand::Expire
+            | AppCommand::Archive(_)
             | AppCommand::Report(_)
             | AppCommand::Place(_)
             | AppCommand::Delegation(..)

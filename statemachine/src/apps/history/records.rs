@@ -6,6 +6,7 @@
 //! * `2, hash of the id`: a session of a deployment file, as a snapshot that holds only that session.
 //!
 //! From level 6 on:
+//! * `1, generation`: for an [archived](super::archive) session, 255 and the [`Reference`] of its segment in place of the details;
 //! * `1, generation, 255`: the journals since the last checkpoints;
 //! * `3, hash of the id`: the [`Finished`] record;
 //! * `4, second, hash of the id`: empty, and lists the sessions in the order in which they expire.
@@ -14,6 +15,7 @@ use rekindle_protocol::image::RoleId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
+use crate::apps::blobs::Reference;
 use crate::apps::command::{AppEffect, HistoryWrite};
 use crate::apps::payload::Payload;
 use crate::apps::session::Outputs;
@@ -23,12 +25,15 @@ use crate::ids::{Generation, SessionId};
 
 /// The format version of the values in the store, other than snapshots.
 const VERSION: u8 = 1;
+/// In place of the version: the value refers to a segment.
+const ARCHIVED: u8 = u8::MAX;
 const SUMMARIES: u8 = 0;
 const DETAILS: u8 = 1;
 const SNAPSHOTS: u8 = 2;
 const IDS: u8 = 3;
 const EXPIRIES: u8 = 4;
 const JOURNALS: [u8; 1] = [u8::MAX];
+pub(super) const DETAILS_END: [u8; 1] = [DETAILS + 1];
 pub(super) const EXPIRIES_END: [u8; 1] = [EXPIRIES + 1];
 
 pub(super) type IdHash = [u8; 16];
@@ -49,6 +54,14 @@ pub enum Kind {
     App { app: [u8; 4], spilled: bool },
     /// A session of a deployment file. `outcome` is its `Outcome` as a number.
     Deployment { outcome: u8 },
+    /// Like `App`, with its details and journals in the blob store.
+    Archived { app: [u8; 4], spilled: bool },
+}
+
+impl Kind {
+    pub fn is_of_app(self) -> bool {
+        matches!(self, Kind::App { .. } | Kind::Archived { .. })
+    }
 }
 
 pub(in crate::apps) fn app_hash(name: &str) -> [u8; 4] {
@@ -71,8 +84,10 @@ impl Finished {
         match self.kind {
             Kind::Deployment { .. } => vec![HistoryWrite::Delete { key: [&[SNAPSHOTS], &self.hash[..]].concat() }],
             // Range tombstones slow every read, so they are used only where the keys are not known.
-            Kind::App { spilled: true, .. } => vec![summary(), delete_details(self.generation)],
-            Kind::App { .. } => {
+            Kind::App { spilled: true, .. } | Kind::Archived { spilled: true, .. } => {
+                vec![summary(), delete_details(self.generation)]
+            }
+            Kind::App { .. } | Kind::Archived { .. } => {
                 let others = [details_key, journals_key].map(|key| HistoryWrite::Delete { key: key(self.generation) });
                 [summary()].into_iter().chain(others).collect()
             }
@@ -193,11 +208,23 @@ pub(in crate::apps) fn spill(
     bytes
 }
 
-/// The session that a stored record belongs to, and the inputs, results and outputs in the record.
+/// The value that replaces the details of a session in this segment.
+pub(super) fn archived_details(segment: &Reference) -> Vec<u8> {
+    bytes::versioned(ARCHIVED, segment)
+}
+
+/// The segment that has the session, if the value at its [`details_key`] refers to one.
+pub fn segment_of(details: &[u8]) -> Option<Reference> {
+    bytes::decode(details.strip_prefix(&[ARCHIVED])?).ok()
+}
+
+/// The session that a stored record belongs to, and the inputs, results and outputs in the record, or the reference to its segment.
 pub fn values(key: &[u8], value: &[u8]) -> Option<(Generation, Vec<Payload>)> {
     let (generation, chunk) =
         key.strip_prefix(&[DETAILS])?.split_first_chunk().filter(|(_, chunk)| *chunk != JOURNALS)?;
-    let values = if chunk.is_empty() {
+    let values = if let Some(segment) = segment_of(value) {
+        vec![segment.payload()]
+    } else if chunk.is_empty() {
         let details: Details = decode(value).ok()?;
         let outputs = details.roles.into_iter().flat_map(|role| role.outputs.recent);
         outputs.chain([details.input]).chain(details.result).collect()

@@ -1,0 +1,20 @@
+"""Workflows whose sessions leave every kind of history."""
+
+import logging
+
+import rekindle
+
+app = rekindle.App("notes")
+
+
+@app.workflow
+async def note(ctx, text: str):
+    first = await ctx.step("first", str.upper, text)
+    await ctx.output(first)
+    logging.getLogger("notes").warning("noted %s", text)
+    return [first, await ctx.step("second", str, ctx.session)]
+
+
+@app.workflow(keep="5s")
+async def brief(ctx, text: str):
+    return text

@@ -1,0 +1,172 @@
+//! Moves the details and journals of old sessions from the history store to the blob store, many sessions to a [`Segment`].
+//!
+//! The leader reads the records with [`Page::read`], uploads each [`Draft`], and proposes an [`Archive`]. That replaces each session's
+//! details by the segment's reference. Summaries, the index and chunks of outputs stay in the history store.
+//!
+//! Invariants
+//! * a session is archived at most once, so a command that was made from outdated records has no effect;
+//! * a segment's name holds the second by which all of its sessions expire, so it is garbage once the history has none that early.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use super::History;
+use super::records::{
+    DETAILS_END, Finished, IdHash, Key, Kind, archived_details, decode, details_key, encode, finished_key,
+    journals_key, segment_of, summary_key, values,
+};
+use crate::apps::blobs::{ARCHIVE_PERIOD_SECONDS, Name, Reference};
+use crate::apps::command::{AppEffect, HistoryWrite};
+use crate::apps::saved::Saved;
+use crate::apps::summary::{Details, Summary};
+use crate::bytes::DecodeError;
+use crate::ids::{EntryTime, Generation};
+
+/// The stored records of some sessions.
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct Segment(BTreeMap<Generation, Records>);
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Records {
+    details: Vec<u8>,
+    journals: Option<Vec<u8>>,
+}
+
+impl Segment {
+    pub fn encode(&self) -> Vec<u8> {
+        encode(self)
+    }
+
+    pub fn details(&self, session: Generation) -> Result<Option<Details>, DecodeError> {
+        self.0.get(&session).map(|records| decode(&records.details)).transpose()
+    }
+
+    pub fn journals(&self, session: Generation) -> Result<Option<Saved>, DecodeError> {
+        self.0.get(&session).and_then(|records| records.journals.as_deref()).map(decode).transpose()
+    }
+}
+
+/// Records that these sessions are in a segment, which is complete and synced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Archive {
+    segment: Reference,
+    sessions: Vec<Moved>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Moved {
+    hash: IdHash,
+    generation: Generation,
+    /// The size by which the session's records shrink, apart from the reference.
+    bytes: u64,
+}
+
+impl Archive {
+    pub(super) fn ids(&self) -> impl Iterator<Item = IdHash> {
+        self.sessions.iter().map(|moved| moved.hash)
+    }
+}
+
+/// A segment that has yet to be uploaded.
+#[derive(Debug, Default)]
+pub struct Draft {
+    pub segment: Segment,
+    sessions: Vec<Moved>,
+    expires_second: u64,
+}
+
+impl Draft {
+    fn add(&mut self, finished: &Finished, records: Records) {
+        let Finished { hash, generation, expires_second, .. } = *finished;
+        let journals = records.journals.as_ref().map_or(0, |it| journals_key(generation).len() + it.len());
+        self.sessions.push(Moved { hash, generation, bytes: (records.details.len() + journals) as u64 });
+        self.segment.0.insert(generation, records);
+        self.expires_second = self.expires_second.max(expires_second);
+    }
+
+    /// The name under which the segment must be uploaded.
+    pub fn name(&self, nonce: u64) -> Name {
+        Name::Archived { expires_second: self.expires_second, nonce }
+    }
+
+    pub fn into_command(self, segment: Reference) -> Archive {
+        Archive { segment, sessions: self.sessions }
+    }
+}
+
+/// What one read of the history store has found to archive.
+#[derive(Debug)]
+pub struct Page {
+    /// Sessions share a segment only if they expire at about the same time.
+    pub drafts: Vec<Draft>,
+    /// Where the next page begins; `None` if no later session is old enough.
+    pub next: Option<Generation>,
+}
+
+impl Page {
+    /// The range of keys whose first records make up the page that begins at `first`.
+    pub fn keys(first: Generation) -> (Vec<u8>, Vec<u8>) {
+        (details_key(first), DETAILS_END.to_vec())
+    }
+
+    /// Selects the sessions among `records` that had finished by `cutoff`. `get` reads another key.
+    ///
+    /// A session stays if it has a record that cannot be decoded, or one that refers to a blob: a backup must find those references
+    /// without reading segments.
+    pub fn read<V: AsRef<[u8]>, E>(
+        records: &[(Vec<u8>, V)],
+        cutoff: EntryTime,
+        get: impl Fn(&[u8]) -> Result<Option<V>, E>,
+    ) -> Result<Page, E> {
+        let (mut drafts, mut next) = (BTreeMap::<u64, Draft>::new(), None);
+        for (key, value) in records {
+            let Some(Key::Session(session) | Key::Outputs { session, .. }) = Key::parse(key) else { continue };
+            next = session.0.checked_add(1).map(Generation);
+            let details = value.as_ref();
+            if *key != details_key(session) || segment_of(details).is_some() {
+                continue;
+            }
+            let summary = get(&summary_key(session))?;
+            let Some(summary) = summary.and_then(|it| decode::<Summary>(it.as_ref()).ok()) else { continue };
+            if summary.started > cutoff {
+                next = None;
+                break;
+            }
+            let is_inline =
+                || values(key, details).is_some_and(|(_, it)| it.iter().all(|it| Reference::of(it).is_none()));
+            if summary.finished.is_none_or(|at| at > cutoff) || !is_inline() {
+                continue;
+            }
+            let finished = get(&finished_key(&summary.id))?.and_then(|it| decode::<Finished>(it.as_ref()).ok());
+            let Some(finished) = finished.filter(|it| it.generation == session) else { continue };
+            let journals = get(&journals_key(session))?.map(|it| it.as_ref().to_vec());
+            let draft = drafts.entry(finished.expires_second / ARCHIVE_PERIOD_SECONDS).or_default();
+            draft.add(&finished, Records { details: details.to_vec(), journals });
+        }
+        Ok(Page { drafts: drafts.into_values().collect(), next })
+    }
+}
+
+impl History {
+    /// Skips the sessions that have gone or moved since their records were read, and all of them if the lookups are outdated.
+    pub(in crate::apps) fn archive(&mut self, archive: &Archive, effects: &mut Vec<AppEffect>) {
+        let stub = archived_details(&archive.segment);
+        for moved in &archive.sessions {
+            let finished = self.stored.as_ref().and_then(|index| index.get(&moved.hash));
+            let Some(finished) = finished.filter(|it| it.generation == moved.generation) else { continue };
+            let Kind::App { app, spilled } = finished.kind else { continue };
+            let bytes = finished.bytes.saturating_sub(moved.bytes) + stub.len() as u64;
+            self.bytes = self.bytes.saturating_sub(finished.bytes) + bytes;
+            // A reader that misses the journals must find the reference, so it is written first.
+            let put = HistoryWrite::Put { key: details_key(moved.generation), value: stub.clone() };
+            effects.extend([put, HistoryWrite::Delete { key: journals_key(moved.generation) }].map(AppEffect::History));
+            self.index(Finished { bytes, kind: Kind::Archived { app, spilled }, ..finished }, effects);
+        }
+    }
+
+    /// Whether a session that expires by this second may be left.
+    pub(in crate::apps) fn may_have_until(&self, second: u64) -> bool {
+        self.next_expiry().is_some_and(|first| first.0 / 1_000 <= second)
+    }
+}

@@ -1,0 +1,159 @@
+//! Moving history to the blob store, mixed with starts, deletions, expiry and commands that are late, repeated or lost.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+
+use rekindle_statemachine::apps::blobs::{Name, Reference};
+use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply};
+use rekindle_statemachine::apps::history::{self, Page, Segment};
+use rekindle_statemachine::apps::saved::Saved;
+use rekindle_statemachine::apps::summary::Details;
+use rekindle_statemachine::command::{Command, Reply};
+use rekindle_statemachine::features::Level;
+use rekindle_statemachine::ids::{EntryTime, Generation};
+
+use super::{KEEP_MS, Node, control, random_command, start_command};
+use crate::flow::cluster::{Random, seeds};
+
+/// The encoded segments.
+type BlobStore = BTreeMap<Name, Vec<u8>>;
+
+impl Node {
+    /// One pass of the leader over the history, in pages of three records.
+    fn upload(&self, cutoff: EntryTime, blobs: &mut BlobStore) -> Vec<AppCommand> {
+        let (mut commands, mut first) = (Vec::new(), Some(Generation(0)));
+        while let Some((from, to)) = first.map(Page::keys) {
+            let records: Vec<_> = self.records.0.range(from..to).take(3).map(|(key, it)| (key.clone(), it)).collect();
+            let Ok(page) = Page::read(&records, cutoff, |key| Ok::<_, Infallible>(self.records.0.get(key)));
+            for draft in page.drafts {
+                let name = (0..=u64::MAX).map(|nonce| draft.name(nonce)).find(|it| !blobs.contains_key(it));
+                let name = name.expect("an unused name");
+                blobs.insert(name, draft.segment.encode());
+                let (cluster, content_type) = ("c".to_owned(), String::new());
+                let segment = Reference { cluster, name, content_type, bytes: 0, hash: [0; 32] };
+                commands.push(AppCommand::Archive(Box::new(draft.into_command(segment))));
+            }
+            first = page.next;
+        }
+        commands
+    }
+
+    fn archive(&mut self, cutoff: EntryTime, blobs: &mut BlobStore) {
+        for command in self.upload(cutoff, blobs) {
+            assert_eq!(self.commit(command), Reply::App(AppReply::Done));
+        }
+    }
+
+    fn collect_garbage(&self, blobs: &mut BlobStore) {
+        let is_stored = |key: &[u8]| self.records.0.contains_key(key);
+        for name in self.machine.apps().garbage(blobs.keys().copied().collect(), is_stored) {
+            blobs.remove(&name);
+        }
+    }
+
+    /// Every finished session as a client reads it.
+    fn sessions(&self, blobs: &BlobStore) -> BTreeMap<Generation, (Details, Option<Saved>)> {
+        let read = |session| {
+            let details = &self.records.0[&history::details_key(session)];
+            let journals = self.records.0.get(&history::journals_key(session));
+            let Some(reference) = history::segment_of(details) else {
+                let journals = journals.map(|it| history::decode(it).expect("journals"));
+                return (history::decode(details).expect("details"), journals);
+            };
+            assert_eq!(journals, None);
+            let segment: Segment = history::decode(&blobs[&reference.name]).expect("a segment");
+            let details = segment.details(session).expect("details").expect("the session is in its segment");
+            (details, segment.journals(session).expect("journals"))
+        };
+        self.records.0.keys().filter_map(|key| history::summary_generation(key)).map(|it| (it, read(it))).collect()
+    }
+
+    fn archived(&self) -> usize {
+        self.records.0.values().filter(|value| history::segment_of(value).is_some()).count()
+    }
+
+    /// The size of the records that the budget counts.
+    fn stored_bytes(&self) -> u64 {
+        self.records.0.range(..vec![2]).map(|(key, value)| (key.len() + value.len()) as u64).sum()
+    }
+}
+
+#[test]
+fn sessions_read_the_same_whenever_they_are_archived() {
+    let mut archived = 0;
+    for seed in seeds() {
+        let (mut node, mut plain, mut random) = (Node::new(Level::HIGHEST), Node::new(Level::HIGHEST), Random(seed));
+        let (mut blobs, mut uploaded) = (BlobStore::new(), VecDeque::new());
+        for _ in 0..100 {
+            node.now.0 += random.below(1_000);
+            plain.now = node.now;
+            match random.below(6) {
+                0 => uploaded.extend(node.upload(EntryTime(node.now.0.saturating_sub(2_000)), &mut blobs)),
+                1 => {
+                    let Some(command) = uploaded.pop_front() else { continue };
+                    if random.below(3) == 0 {
+                        uploaded.push_back(command.clone());
+                    }
+                    node.commit(command);
+                    plain.index += 1;
+                }
+                _ => {
+                    let command = random_command(&mut random);
+                    assert_eq!(node.commit(command.clone()), plain.commit(command), "seed {seed}");
+                }
+            }
+            node.collect_garbage(&mut blobs);
+            assert_eq!(node.sessions(&blobs), plain.sessions(&blobs), "seed {seed}");
+            assert_eq!(node.totals(), (plain.totals().0, node.stored_bytes()), "seed {seed}");
+            archived += node.archived();
+        }
+        node.now.0 += 2 * KEEP_MS;
+        node.expire();
+        node.collect_garbage(&mut blobs);
+        assert_eq!((node.totals(), node.records.0.len(), blobs.len()), ((0, 0), 0, 0), "seed {seed}");
+    }
+    assert!(archived > 0);
+}
+
+#[test]
+fn a_session_is_archived_by_the_time_at_which_it_finished() {
+    let (mut node, mut blobs) = (Node::new(Level::HIGHEST), BlobStore::new());
+    node.commit(start_command("slow"));
+    node.run("early");
+    let cutoff = node.now;
+    node.now.0 += 1;
+    node.commit(control("slow", Action::Terminate));
+    node.run("late");
+    node.archive(cutoff, &mut blobs);
+    assert_eq!(node.archived(), 1);
+    node.archive(node.now, &mut blobs);
+    assert_eq!(node.archived(), 3);
+    assert_eq!(node.upload(node.now, &mut blobs), []);
+    assert_eq!(node.commit(start_command("early")), Reply::App(AppReply::Started { created: false }));
+}
+
+#[test]
+fn a_command_with_outdated_lookups_leaves_its_sessions_to_the_next_pass() {
+    let (mut node, mut blobs) = (Node::new(Level::HIGHEST), BlobStore::new());
+    node.run("a");
+    let command = node.upload(node.now, &mut blobs).remove(0);
+    let (early, _) = node.propose(Command::App(command), None);
+    node.run("b");
+    node.run("c");
+    node.apply(&early);
+    assert_eq!(node.archived(), 0);
+    node.archive(node.now, &mut blobs);
+    assert_eq!((node.archived(), node.totals().1), (3, node.stored_bytes()));
+}
+
+#[test]
+fn sessions_of_level_5_are_archived_once_their_index_has_moved() {
+    let (mut node, mut blobs) = (Node::new(Level(5)), BlobStore::new());
+    node.run("old");
+    let before = node.sessions(&blobs);
+    node.apply(&node.entry(Command::RaiseLevel { to: Level::HIGHEST }));
+    assert_eq!(node.upload(node.now, &mut blobs), []);
+    node.expire();
+    node.archive(node.now, &mut blobs);
+    assert_eq!((node.archived(), node.sessions(&blobs)), (1, before));
+}
