@@ -35,9 +35,13 @@ def main() -> int:
 
     history = add_check("history", "a node with many finished sessions, beside an empty one")
     history.add_argument("--sessions", type=size, default=20_000_000, help="finished sessions, which are generated")
-    history.add_argument("--seconds", type=float, default=10, help="length of each of three measurements of the rate")
+    history.add_argument("--seconds", type=float, default=3, help="length of one measurement of the rate")
+    history.add_argument("--slices", type=size, default=15, help="measurements of the rate on each node, in turns")
     for check in (capacity, history):
         check.add_argument("--rest", type=float, default=10, help="seconds over which CPU use at rest is measured")
+
+    archive = add_check("archive", "finished sessions move to the blob store while the leader is killed")
+    archive.add_argument("--sessions", type=size, default=100_000, help="finished sessions")
 
     migration = add_check("migration", "the history of an earlier release is migrated while nodes are killed")
     previous = "that release and its `clients/python`"
@@ -112,7 +116,7 @@ def main() -> int:
     for check in (faults, races):
         check.add_argument("--clients", type=int, default=2, help="client processes")
         check.add_argument("--concurrency", type=int, default=256, help="calls in flight, over all clients")
-    for check in (faults, capacity, races):
+    for check in (faults, capacity, races, archive):
         check.add_argument("--seconds", type=float, default=3000, help="end each load early after this time")
 
     options = parser.parse_args()

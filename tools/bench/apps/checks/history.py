@@ -6,7 +6,6 @@ import random
 import statistics
 import time
 from collections.abc import Awaitable, Callable
-from dataclasses import dataclass
 from pathlib import Path
 
 import rekindle
@@ -14,18 +13,14 @@ import rekindle
 from checks.capacity import Capacity, receipt_input
 from harness import processes
 from harness.cluster import NODES, Cluster, endpoint
+from harness.load import STALL_TIMEOUT
+from harness.medians import median_with_interval
 from harness.starts import start_many
 
 LOOKUPS = 1000
 CUSTOMERS = 100_000
 """`rekindle bench history` gives each session one of this many values of the label `customer`."""
 RESTORED_NODE = len(NODES) + 1
-
-
-@dataclass
-class Figures:
-    rate: float
-    resident_mib: float
 
 
 async def milliseconds(call: Callable[[int], Awaitable[object]], numbers: list[int]) -> str:
@@ -38,56 +33,67 @@ async def milliseconds(call: Callable[[int], Awaitable[object]], numbers: list[i
 
 
 class FilledNode:
-    """The only node of a cluster that is restored with `sessions` more finished sessions. It takes the place of node 1."""
+    """The only node of a cluster that is restored with `sessions` more finished sessions. It has the ports of `slot`."""
 
-    def __init__(self, options: argparse.Namespace, sessions: int) -> None:
-        self.cluster, self.sessions = Cluster(options), sessions
+    def __init__(self, options: argparse.Namespace, sessions: int, slot: int) -> None:
+        self.cluster, self.options, self.sessions, self.slot = Cluster(options), options, sessions, slot
         self.name = f"history-{sessions}"
+        self.client = rekindle.AsyncClient(endpoint(slot), timeout=120)
+        self.started = 0
+
+    def report(self, text: str) -> None:
+        print(f"{self.sessions:,} sessions: {text}")
+
+    def resident_mib(self) -> float:
+        return self.cluster.resident_mib()[self.slot]
 
     async def fill(self) -> None:
         begun = time.monotonic()
-        flags = f"--app receipt --sessions {self.sessions} --data-dir {self.name} --advertise {endpoint(1)}"
+        flags = f"--app receipt --sessions {self.sessions} --data-dir {self.name} --advertise {endpoint(self.slot)}"
         await self.cluster.cli("bench", "history", "backup", *flags.split())
-        print(f"{self.sessions:,} sessions: written in {time.monotonic() - begun:.0f} s")
+        self.report(f"written in {time.monotonic() - begun:.0f} s")
 
     async def start(self) -> float:
         """Returns the time until the node leads and answers."""
         begun = time.monotonic()
-        flags = f"--id {RESTORED_NODE} --peers {RESTORED_NODE}={endpoint(1)} --data-dir {self.name}"
-        command = [self.cluster.options.rekindle, "node", "start", *flags.split(), "--metrics", "127.0.0.1:7301"]
-        self.cluster.nodes[1] = processes.spawn("nodes", self.name, *command, *self.cluster.options.node_options)
+        flags = f"--id {RESTORED_NODE} --peers {RESTORED_NODE}={endpoint(self.slot)} --data-dir {self.name}"
+        flags += f" --metrics 127.0.0.1:{7300 + self.slot}"
+        command = [self.options.rekindle, "node", "start", *flags.split(), *self.options.node_options]
+        self.cluster.nodes[self.slot] = processes.spawn("nodes", self.name, *command)
         await self.cluster.leader()
         await self.cluster.unfinished("receipt")
         return time.monotonic() - begun
 
-    async def measure(self, agent: int) -> Figures:
-        cluster, options = self.cluster, self.cluster.options
+    async def warm_up(self) -> None:
         await self.start()
-        settled = await Capacity(cluster, options).settle(options.timeout)
-        print(f"{self.sessions:,} sessions: indexing and compaction ended after {settled:.0f} s")
-        cluster.start_agent(agent)
-        async with rekindle.AsyncClient(endpoint(1), timeout=120) as client:
-            await (await client.start("receipt", receipt_input(0), id="warm-up")).result(timeout=120)
-            rates, started = [], 0
-            for _ in range(3):
-                begun, numbers = time.monotonic(), range(started, 10**9)
-                count = await start_many(cluster, client, "receipt", receipt_input, numbers, options.seconds)
-                rates.append(count / (time.monotonic() - begun))
-                started += count
-            if self.sessions:
-                await self.read(client)
-        figures = Figures(statistics.median(rates), cluster.resident_mib()[1])
-        print(f"{self.sessions:,} sessions: {figures.rate:,.0f} sessions/s, {figures.resident_mib:,.0f} MiB resident")
-        cluster.kill_agent(agent)
-        cluster.kill_node(1)
-        size = sum(file.stat().st_size for file in Path(self.name).rglob("*.sst"))
-        seconds, counted = await self.start(), cluster.metrics(1)["history_bytes"]
-        print(f"{self.sessions:,} sessions: restart after kill -9 in {seconds:.2f} s")
-        print(f"{self.sessions:,} sessions: {size >> 20:,} MiB of tables for {counted / 2**20:,.0f} MiB of records")
-        cluster.kill_node(1)
-        return figures
+        settled = await Capacity(self.cluster, self.options).settle(self.options.timeout)
+        self.report(f"indexing and compaction ended after {settled:.0f} s")
+        self.cluster.start_agent(self.slot, "--endpoints", endpoint(self.slot))
+        await (await self.client.start("receipt", receipt_input(0), id="warm-up")).result(timeout=120)
 
-    async def read(self, client: rekindle.AsyncClient) -> None:
+    async def rate(self) -> float:
+        """Runs sessions for one slice, and waits for the last of them."""
+        begun, numbers = time.monotonic(), range(self.started, 10**9)
+        count = await start_many(self.cluster, self.client, "receipt", receipt_input, numbers, self.options.seconds)
+        self.started += count
+        await asyncio.wait_for(self.drain(), STALL_TIMEOUT)
+        return count / (time.monotonic() - begun)
+
+    async def drain(self) -> None:
+        while await self.cluster.unfinished("receipt"):
+            await asyncio.sleep(0.05)
+
+    async def restart(self) -> None:
+        self.cluster.kill_agent(self.slot)
+        self.cluster.kill_node(self.slot)
+        size = sum(file.stat().st_size for file in Path(self.name).rglob("*.sst"))
+        seconds, counted = await self.start(), self.cluster.metrics(self.slot)["history_bytes"]
+        self.report(f"restart after kill -9 in {seconds:.2f} s")
+        self.report(f"{size >> 20:,} MiB of tables for {counted / 2**20:,.0f} MiB of records")
+
+    async def read(self) -> None:
+        client = self.client
+
         async def look_up(number: int) -> None:
             if (await client.session(f"filled-{number}").status()).input["order"] != number:
                 raise ValueError(f"filled-{number} has another session's input")
@@ -104,7 +110,7 @@ class FilledNode:
 
         for name, call, count in ("lookup by id", look_up, LOOKUPS), ("start", start_again, 5), ("search", search, 50):
             numbers = [random.randrange(self.sessions) for _ in range(count)]
-            print(f"{self.sessions:,} sessions: {name}: {await milliseconds(call, numbers)}")
+            self.report(f"{name}: {await milliseconds(call, numbers)}")
 
 
 async def main(options: argparse.Namespace) -> bool:
@@ -114,9 +120,26 @@ async def main(options: argparse.Namespace) -> bool:
     await cluster.cli("cluster", "snapshot", "save", "backup")
     for node in NODES:
         cluster.kill_node(node)
-    empty, full = FilledNode(options, 0), FilledNode(options, options.sessions)
+    full, empty = nodes = FilledNode(options, options.sessions, slot=1), FilledNode(options, 0, slot=2)
+
+    def report_memory(when: str) -> None:
+        large, small = full.resident_mib(), empty.resident_mib()
+        print(f"{when}: the history adds {large - small:,.0f} MiB ({large:,.0f} against {small:,.0f} resident)")
+
     await asyncio.gather(empty.fill(), full.fill())
-    after, before = await full.measure(agent=1), await empty.measure(agent=2)
-    growth, ratio = after.resident_mib - before.resident_mib, after.rate / before.rate
-    print(f"the history adds {growth:,.0f} MiB, and sessions run at {ratio:.2f} times the rate without it")
+    for filled in nodes:
+        await filled.warm_up()
+    report_memory("after indexing")
+    # The nodes take turns, so that a change in the machine's speed affects both.
+    rates = [(await full.rate(), await empty.rate()) for _ in range(options.slices)]
+    for filled, values in zip(nodes, zip(*rates)):
+        filled.report(f"{statistics.median(values):,.0f} sessions/s")
+    ratio = "{:.2f} ({:.2f} to {:.2f})".format(*median_with_interval([large / small for large, small in rates]))
+    print(f"sessions run at {ratio} times the rate without the history")
+    report_memory("after the load")
+    await full.read()
+    report_memory("after lookups and searches")
+    for filled in nodes:
+        await filled.restart()
+    report_memory("after a restart")
     return True

@@ -1,6 +1,7 @@
 """Full load with a short `keep`: the nodes' memory and disk use and the sessions' latency must stay level."""
 
 import argparse
+import asyncio
 import contextlib
 import statistics
 import time
@@ -13,6 +14,8 @@ from harness.load import Clients
 
 PERIODS = 20
 MAX_GROWTH = 1.25
+SAMPLE_INTERVAL = 1
+"""Memory and disk use rise and fall with every flush and compaction, so a period reports the mean of many samples."""
 
 
 async def order(client: rekindle.AsyncClient, number: int) -> float:
@@ -33,6 +36,13 @@ def disk_mib(node: int) -> float:
     return size / 2**20
 
 
+async def sample_sizes(cluster: Cluster, sizes: list[tuple[float, float]]) -> None:
+    """Appends the largest node's resident memory and disk use, until it is cancelled."""
+    while True:
+        sizes.append((max(cluster.resident_mib().values()), max(map(disk_mib, NODES))))
+        await asyncio.sleep(SAMPLE_INTERVAL)
+
+
 async def main(options: argparse.Namespace) -> bool:
     cluster = Cluster(options)
     await cluster.start()
@@ -40,11 +50,19 @@ async def main(options: argparse.Namespace) -> bool:
     clients, seconds, samples = Clients(cluster, 1), options.seconds / PERIODS, []
     for period in range(1, PERIODS + 1):
         numbers = range(clients.next_number, 10**12)
+        sizes: list[tuple[float, float]] = []
+        sampler = asyncio.create_task(sample_sizes(cluster, sizes))
         latencies = sorted((await clients.run("soak", order, numbers, options.concurrency, seconds)).values())
-        sample = max(cluster.resident_mib().values()), max(map(disk_mib, NODES)), latencies[len(latencies) * 99 // 100]
-        samples.append(sample)
-        figures = "{:,.0f} MiB resident, {:,.0f} MiB on disk, p99 {:.0f} ms".format(*sample)
-        print(f"after {period * seconds:.0f} s: {len(latencies) / seconds:,.0f} sessions/s, {figures}")
+        sampler.cancel()
+        (memory, disk), p99 = zip(*sizes), latencies[len(latencies) * 99 // 100]
+        samples.append((statistics.mean(memory), statistics.mean(disk), p99))
+        figures = (
+            f"{len(latencies) / seconds:,.0f} sessions/s",
+            f"{statistics.mean(memory):,.0f} MiB resident (at most {max(memory):,.0f})",
+            f"{statistics.mean(disk):,.0f} MiB on disk (at most {max(disk):,.0f})",
+            f"p99 {p99:.0f} ms",
+        )
+        print(f"after {period * seconds:.0f} s: {', '.join(figures)}")
     clients.close()
     quarter, is_level = PERIODS // 4, True
     for name, values in zip(("memory", "disk", "p99"), zip(*samples)):

@@ -48,12 +48,12 @@ class Cluster:
         command = [self.options.rekindle, "node", "start", *flags, *self.options.node_options, *more]
         self.nodes[node] = processes.spawn("nodes", name, *command)
 
-    def start_agent(self, agent: int) -> None:
+    def start_agent(self, agent: int, *more: str) -> None:
         name = f"agent-{agent}"
         flags = f"--name {name} --listen 127.0.0.1:{7200 + agent} --data-dir {name}".split()
         if self.blobs:
             flags += ["--blobs", f"file://{os.path.abspath('blobs')}"]
-        self.agents[agent] = processes.spawn("agents", name, self.options.rekindle, "agent", "start", *flags)
+        self.agents[agent] = processes.spawn("agents", name, self.options.rekindle, "agent", "start", *flags, *more)
 
     def kill_node(self, node: int) -> None:
         processes.kill(self.nodes[node].pid)
