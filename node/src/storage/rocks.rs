@@ -25,6 +25,8 @@ use super::{Disk, Durability, FrozenTable, Op, Table, Visit};
 /// The number of `RocksDB` info log files that are kept.
 const INFO_LOGS: usize = 4;
 const INFO_LOG_SIZE: usize = 1 << 20;
+/// The manifest grows with every flush, and is rewritten at this size, or at six times that of its live part. The default is 1 GiB.
+const MANIFEST_BYTES: usize = 1 << 20;
 /// Bytes written to a table file between syncs, which bounds how long a sync of the log waits behind one.
 const BYTES_PER_SYNC: u64 = 1 << 20;
 /// The minimum interval between forced flushes of the write buffers, each of which costs a few syncs.
@@ -106,6 +108,7 @@ impl RocksDisk {
         options.set_bytes_per_sync(BYTES_PER_SYNC);
         options.set_keep_log_file_num(INFO_LOGS);
         options.set_max_log_file_size(INFO_LOG_SIZE);
+        options.set_max_manifest_file_size(MANIFEST_BYTES);
         let cache = Cache::new_lru_cache(CACHE_BYTES);
         let family = |table: Table| {
             let is_compressed = compression_mark(folder, table).exists();
