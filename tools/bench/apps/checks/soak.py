@@ -55,7 +55,7 @@ async def main(options: argparse.Namespace) -> bool:
         latencies = sorted((await clients.run("soak", order, numbers, options.concurrency, seconds)).values())
         sampler.cancel()
         (memory, disk), p99 = zip(*sizes), latencies[len(latencies) * 99 // 100]
-        samples.append((statistics.mean(memory), statistics.mean(disk), p99))
+        samples.append((len(latencies) / seconds, statistics.mean(memory), statistics.mean(disk), p99))
         figures = (
             f"{len(latencies) / seconds:,.0f} sessions/s",
             f"{statistics.mean(memory):,.0f} MiB resident (at most {max(memory):,.0f})",
@@ -65,8 +65,9 @@ async def main(options: argparse.Namespace) -> bool:
         print(f"after {period * seconds:.0f} s: {', '.join(figures)}")
     clients.close()
     quarter, is_level = PERIODS // 4, True
-    for name, values in zip(("memory", "disk", "p99"), zip(*samples)):
+    for name, values in zip(("rate", "memory", "disk", "p99"), zip(*samples)):
         growth = statistics.mean(values[-quarter:]) / statistics.mean(values[quarter : 2 * quarter])
         print(f"{name}: the last quarter has {growth:.2f} times the mean of the second")
-        is_level &= growth <= MAX_GROWTH
+        # A node stores the sessions of the last `keep`, so the rate helps to interpret the disk use.
+        is_level &= name == "rate" or growth <= MAX_GROWTH
     return is_level
