@@ -17,13 +17,15 @@ RUNS ?= 1000000
 
 # The demo: an app whose nondeterministic role is killed together with the leader of the cluster.
 # `--workspace` and an example select the same features as `make test`, which can then reuse the compiled dependencies.
+# A first build gains nothing from line tables or incremental compilation. Neither setting affects the dependencies.
+FIRST_BUILD := CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
 run: setup
-	$(CARGO) build --locked --workspace --bin rekindle --example checkout
+	$(FIRST_BUILD) $(CARGO) build --locked --workspace --bin rekindle --example checkout
 	$(REKINDLE) demo
 
 # A deployment file: a crawl whose worker F1 is killed together with the leader.
 crawler: setup
-	$(CARGO) build --locked --workspace --bin rekindle --bin rekindle-crawler --example checkout
+	$(FIRST_BUILD) $(CARGO) build --locked --workspace --bin rekindle --bin rekindle-crawler --example checkout
 	$(REKINDLE) run examples/crawler/crawler.toml --crash F1@20 --kill-leader
 
 # `--examples` selects the features of the tests, so that `make test` compiles the workspace once instead of twice.
