@@ -56,4 +56,15 @@ async def main(options: argparse.Namespace) -> bool:
                 raise ValueError(f"receipt-{number} has the result {result!r}")
 
         print(f"lookup by id: {await milliseconds(look_up, [random.randrange(count) for _ in range(LOOKUPS)])}")
+        for segment in segments:
+            segment.unlink()
+        # A pass that has stalled would otherwise count as complete. The newest session is archived last.
+        for number in (count - 1, *(random.randrange(count) for _ in range(LOOKUPS))):
+            try:
+                await look_up(number)
+            except rekindle.ClientError as error:
+                if error.code != "VALUE_UNAVAILABLE":
+                    raise
+            else:
+                raise ValueError(f"receipt-{number} was not archived")
     return True
