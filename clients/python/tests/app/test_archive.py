@@ -147,3 +147,13 @@ def test_history_stays_on_the_nodes_while_agents_have_different_stores(tmp_path)
         for agent in ("agent", "other"):
             cluster.processes[agent].kill()
         assert handle.result(TIMEOUT) == ["<KEPT>", handle.id]
+
+
+def test_a_long_stream_of_outputs_is_whole_after_its_session_is_archived(tmp_path):
+    with Cluster(tmp_path, nodes=1, blobs=tmp_path / "blobs", node_flags=AT_ONCE) as cluster, cluster.client() as client:
+        cluster.deploy(APP)
+        handle = client.start("notes.count", "<long>")
+        handle.result(TIMEOUT)
+        require_archived(cluster, handle, "<long>")
+        assert list(handle.outputs()) == list(range(600))
+        assert list(handle.outputs(after=300)) == list(range(300, 600))

@@ -18,3 +18,11 @@ async def note(ctx, text: str):
 @app.workflow(keep="5s")
 async def brief(ctx, text: str):
     return text
+
+
+@app.workflow
+async def count(ctx, text: str):
+    """Has more outputs than the details of a session hold."""
+    for number in range(600):
+        await ctx.output(number)
+    return text
