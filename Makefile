@@ -15,10 +15,11 @@ RUNS ?= 1000000
 .PHONY: bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image dist check-dist setup venv
 .PHONY: test-typescript test-conformance lint-javascript setup-node site docs
 
-# The demo: an app whose nondeterministic role is killed together with the leader of the cluster.
-# `--workspace` and an example select the same features as `make test`, which can then reuse the compiled dependencies.
 # A first build gains nothing from line tables or incremental compilation. Neither setting affects the dependencies.
 FIRST_BUILD := CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
+
+# The demo: an app whose nondeterministic role is killed together with the leader of the cluster.
+# `--workspace` and an example select the same features as `make test`, which can then reuse the compiled dependencies.
 run: setup
 	$(FIRST_BUILD) $(CARGO) build --locked --workspace --bin rekindle --example checkout
 	$(REKINDLE) demo

@@ -23,7 +23,7 @@ use crate::runtime::threads::{offload, run_blocking};
 use crate::services::archived::unreadable;
 use crate::services::cluster::ClusterService;
 
-/// Most sessions have two. Each session of an entry costs a lookup while other proposals wait.
+/// Limits the sessions in one entry, since other proposals wait while each is looked up. Most sessions have two records.
 const RECORDS_PER_PAGE: usize = 512;
 /// A pass begins this many times per `--archive-after`, within the following bounds.
 const PASSES_PER_AGE: u32 = 8;
