@@ -322,6 +322,10 @@ impl Members {
         let members = self.consensus.progress().members;
         let ids: Vec<String> = members.iter().map(|member| member.id.to_string()).collect();
         members.into_iter().find(|member| member.id == node).ok_or_else(|| {
+            // The entry that removes it is not applied yet, and may still be overwritten.
+            if self.replica.nodes().is_some_and(|nodes| nodes.endpoints.contains_key(&node)) {
+                return change_in_progress();
+            }
             let gone = if self.was_removed(node) { "was removed" } else { "is not known" };
             unfit("UNKNOWN_NODE", format!("node {node} {gone}: the cluster has the nodes {}", ids.join(", ")))
         })
@@ -333,13 +337,17 @@ impl Members {
     }
 
     /// Probes a node now. A recent heartbeat does not rule out that it has just died, and a change that needs its vote
-    /// would then never finish.
+    /// would then never finish. A heartbeat that is sent and answered during the probe does, so it makes up for a lost probe.
     async fn is_reachable(&self, member: &Member) -> bool {
         if member.id == self.config.id {
             return true;
         }
-        let said = self.peer_client.ask(&member.endpoint).await;
-        said.is_some_and(|said| said.node == member.id && said.history)
+        let asked = Instant::now();
+        if let Some(said) = self.peer_client.ask(&member.endpoint).await {
+            return said.node == member.id && said.history;
+        }
+        let waited = asked.elapsed();
+        self.member(member.id).is_ok_and(|member| member.heard.is_some_and(|heard| heard < waited))
     }
 
     /// Rejects the removal of a node if the remaining ones would have no quorum.

@@ -35,6 +35,8 @@ struct State {
     streams: BTreeMap<Pair, Vec<CancellationToken>>,
     /// Connection attempts over a cut link, by (from, to).
     vain: BTreeMap<(u64, u64), u64>,
+    /// Links, by (from, to), on which the next connection attempt gets no response.
+    dropping: BTreeSet<(u64, u64)>,
     /// All connection attempts, by node and endpoint.
     tries: BTreeMap<(u64, String), u64>,
 }
@@ -61,6 +63,11 @@ impl Cuts {
         broken.iter().for_each(CancellationToken::cancel);
     }
 
+    /// Drops the next attempt of a node to connect to another one. Their open connections are not affected.
+    pub(crate) fn drop_next_attempt(&self, from: u64, to: u64) {
+        self.state().dropping.insert((from, to));
+    }
+
     /// How often a node has failed to connect to another one.
     pub(crate) fn vain_tries(&self, from: u64, to: u64) -> u64 {
         self.state().vain.get(&(from, to)).copied().unwrap_or(0)
@@ -78,7 +85,7 @@ impl Cuts {
         *state.tries.entry((from, endpoint.to_owned())).or_default() += 1;
         // A node that has just been added is not part of the simulated network yet.
         let Some(to) = state.addresses.get(endpoint).copied() else { return Some(token) };
-        if state.cut.contains(&pair(from, to)) {
+        if state.cut.contains(&pair(from, to)) || state.dropping.remove(&(from, to)) {
             *state.vain.entry((from, to)).or_default() += 1;
             return None;
         }

@@ -171,6 +171,34 @@ async fn a_node_that_lost_its_disk_is_replaced_under_a_new_id() {
 }
 
 #[tokio::test]
+async fn a_node_that_answers_heartbeats_counts_for_the_quorum_although_a_probe_is_lost() {
+    let (mut cluster, cuts) = cuttable(3);
+    let client = cluster.client();
+    client.register_protocol(ping("Kept")).await.expect("registered");
+    let (leader, lost) = (cluster.leader().await, cluster.follower().await);
+    let healthy = (1..=3).find(|id| ![leader, lost].contains(id)).expect("a third node");
+    cluster.kill(lost);
+    cuts.drop_next_attempt(leader, healthy);
+    assert_eq!(client.replace_node(lost, &cluster.endpoint(lost)).await.expect("replaced"), 4);
+}
+
+#[tokio::test]
+async fn a_removal_can_be_retried_before_it_is_committed() {
+    let (cluster, cuts) = cuttable(3);
+    let client = cluster.client();
+    let learner = client.add_node("127.0.0.1:1").await.expect("there is a place");
+    let impatient = cluster.client_of(cluster.leader().await).with_timeout(Duration::from_millis(200));
+    cuts.leave(&[]);
+    for _ in 0..3 {
+        let error = impatient.remove_node(learner).await.expect_err("there is no quorum");
+        assert!(!matches!(&error, ClientError::Refused { reason, .. } if reason == "UNKNOWN_NODE"), "{error}");
+    }
+    cuts.leave(&[(1, 2), (1, 3), (2, 3)]);
+    client.remove_node(learner).await.expect("removed");
+    all_vote(&cluster, &[1, 2, 3]).await;
+}
+
+#[tokio::test]
 async fn a_node_moves_and_the_others_find_it() {
     let mut cluster = Cluster::start(3, quick);
     let client = cluster.client();
