@@ -3,33 +3,41 @@
 set -euo pipefail
 cd "$(dirname "$0")"
 compose() { ${COMPOSE:-docker-compose} -p rekindle-experiments -f compose.yaml "$@"; }
-# A container that was run beside the services keeps the network.
-cleanup() { docker rm -f "$replacement" > /dev/null 2>&1 || true; compose down --volumes --timeout 1 > /dev/null 2>&1; }
+# Prints a command's output only if it fails.
+quietly() { local output; output=$("$@" 2>&1) || { local status=$?; printf '%s\n' "failed with status $status: $*" "$output" >&2; return $status; }; }
+# For idempotent commands. Every failed attempt is printed.
+retried() { quietly "$@" || { sleep 3; quietly "$@"; } || { sleep 10; quietly "$@"; }; }
 replacement=rekindle-experiments-replacement
+cleanup() {
+    [ $? = 0 ] || { compose logs --no-color --tail 10; docker logs --tail 10 "$replacement"; } >&2 || true
+    # A container that was run beside the services keeps the network.
+    docker rm -f "$replacement" > /dev/null 2>&1 || true
+    quietly compose down --volumes --timeout 1
+}
 trap cleanup EXIT
 say() { echo "== $*"; }
 # `rekindle` inside the container of `east`, which reaches all nodes.
 rekindle() { compose exec -T east rekindle "$@"; }
-within() { local end=$((SECONDS + $1)); shift; until "$@" > /dev/null 2>&1; do [ $SECONDS -lt $end ] || { echo "timed out waiting for: $*"; exit 1; }; sleep 0.5; done; }
+within() { local output end=$((SECONDS + $1)); shift; until output=$("$@" 2>&1); do [ $SECONDS -lt $end ] || { echo "timed out waiting for: $*"; echo "$output"; exit 1; }; sleep 0.5; done; }
 field() { python3 -c 'import json,sys; print(json.load(sys.stdin)[sys.argv[1]])' "$1"; }
 leader() { rekindle cluster status -o json | field leader_id; }
 phase() { rekindle session show "$1" -o json | field phase; }
 completed() { [ "$(phase "$1")" = completed ]; }
 runs() { [ "$(phase "$1")" = running ]; }
 # Slow enough for a fault to meet it: `lasted` sees to that.
-crawl() { rekindle session start /examples/crawler/crawler.toml --session "$1" --env DELAY_MS=400 > /dev/null 2>&1; within 60 runs "$1"; }
+crawl() { quietly rekindle session start /examples/crawler/crawler.toml --session "$1" --env DELAY_MS=400; within 60 runs "$1"; }
 lasted() { ! completed "$1" || { echo "the crawl completed before the fault was injected"; exit 1; }; }
 recovered() { rekindle recovery list "$1" -o json | grep -Eq "\"kind\":\"($2)\"" || { echo "no recovery of kind $2 was recorded for session $1"; exit 1; }; }
 ended_with() { [ "$(docker inspect -f '{{.State.Status}} {{.State.ExitCode}}' "$1")" = "exited $2" ]; }
 everybody_votes() { [ "$(rekindle cluster members -o json | grep -o '"votes":true' | wc -l)" = 3 ]; }
 
 say "starting the cluster"
-compose up -d > /dev/null 2>&1
+quietly compose up -d
 within 120 rekindle health --agent east
 within 60 rekindle health --agent west
 
 say "the cluster is validated"
-compose run --rm -T validate > /dev/null 2>&1
+quietly compose run --rm -T validate
 echo "completed"
 
 say "a Python app is deployed"
@@ -39,7 +47,7 @@ rekindle session start --app hello --wait 2> /dev/null | grep "paid 42"
 
 say "the leader's incoming traffic is dropped"
 lead=$(leader)
-faults() { VICTIM="node$lead" compose run --rm -T --no-deps faults "$@" > /dev/null 2>&1; }
+faults() { VICTIM="node$lead" quietly compose run --rm -T --no-deps faults "$@"; }
 replaced() { local now; now=$(leader) && [ "$now" != "$lead" ]; }
 faults 'add table inet deaf; add chain inet deaf in { type filter hook input priority 0; policy drop; }'
 within 60 replaced
@@ -50,10 +58,10 @@ echo "a new leader was elected; node $lead is back"
 say "a crawl while the leader is killed"
 crawl one
 lead=$(leader)
-compose kill -s SIGKILL "node$lead" > /dev/null 2>&1
+quietly compose kill -s SIGKILL "node$lead"
 lasted one
 within 120 completed one
-compose start "node$lead" > /dev/null 2>&1
+quietly compose start "node$lead"
 within 60 compose exec -T "node$lead" rekindle health
 echo "completed; node $lead is back"
 
@@ -61,8 +69,8 @@ say "a crawl while one node is disconnected and another is killed"
 crawl two
 lead=$(leader); other=$((lead % 3 + 1))
 docker network disconnect rekindle-experiments_default "$(compose ps -q "node$other")"
-compose kill -s SIGKILL "node$lead" > /dev/null 2>&1
-compose start "node$lead" > /dev/null 2>&1
+quietly compose kill -s SIGKILL "node$lead"
+quietly compose start "node$lead"
 lasted two
 within 120 completed two
 docker network connect --alias "node$other" rekindle-experiments_default "$(compose ps -q "node$other")"
@@ -71,15 +79,15 @@ echo "completed; node $other is back"
 
 say "all containers are paused for five seconds"
 crawl three
-compose pause > /dev/null 2>&1; sleep 5; compose unpause > /dev/null 2>&1
+quietly compose pause; sleep 5; quietly compose unpause
 lasted three
 within 120 completed three
 echo "completed"
 
 say "an agent is killed"
 crawl four
-compose kill -s SIGKILL west > /dev/null 2>&1
-compose start west > /dev/null 2>&1
+quietly compose kill -s SIGKILL west
+quietly compose start west
 within 120 completed four
 recovered four 'supervisor|host'
 echo "completed after a recovery"
@@ -102,16 +110,21 @@ echo "completed; west is back"
 
 say "a node loses its disk"
 lead=$(leader); other=$((lead % 3 + 1))
-compose rm -fsv "node$other" > /dev/null 2>&1
+retried compose rm -fsv "node$other"
 docker volume rm "rekindle-experiments_node$other" > /dev/null
-compose up -d --no-deps "node$other" > /dev/null 2>&1
+quietly compose up -d --no-deps "node$other"
 within 60 ended_with "$(compose ps -q "node$other")" 10
 echo "node $other refuses to rejoin with an empty directory"
-rekindle cluster replace "$other" --no-wait > /dev/null 2>&1
-compose rm -fsv "node$other" > /dev/null 2>&1
+# The cluster rejects this while another node is unresponsive, as it can be when the host's disk stalls.
+retried rekindle cluster replace "$other" --no-wait
+retried compose rm -fsv "node$other"
 docker volume rm "rekindle-experiments_node$other" > /dev/null
-compose run -d --no-deps --use-aliases --name "$replacement" "node$other" node start --join "node$lead:710$lead" \
-    --listen "0.0.0.0:710$other" --advertise "node$other:710$other" --data-dir /data/node --insecure > /dev/null 2>&1
+start_replacement() {
+    docker rm -f "$replacement" > /dev/null 2>&1 || true
+    compose run -d --no-deps --use-aliases --name "$replacement" "node$other" node start --join "node$lead:710$lead" \
+        --listen "0.0.0.0:710$other" --advertise "node$other:710$other" --data-dir /data/node --insecure
+}
+retried start_replacement
 within 60 everybody_votes
 echo "a new node replaced it as a voter"
 
