@@ -14,8 +14,8 @@ use bytes::Bytes;
 use rekindle_files::open_despite_torn_log;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB, DBCompressionType,
-    DBRecoveryMode, ErrorKind, IngestExternalFileOptions, IteratorMode, Options, ReadOptions, Snapshot, SstFileWriter,
-    WriteBatch, WriteOptions,
+    DBRecoveryMode, ErrorKind, IngestExternalFileOptions, IteratorMode, LogLevel, Options, ReadOptions, Snapshot,
+    SstFileWriter, WriteBatch, WriteOptions,
 };
 
 use super::free_space::Limits;
@@ -106,6 +106,8 @@ impl RocksDisk {
         options.set_paranoid_checks(true);
         options.set_max_total_wal_size(limits.write_ahead_log);
         options.set_bytes_per_sync(BYTES_PER_SYNC);
+        // Under load, routine flushes and compactions would rotate the warnings about stalls and errors out within an hour.
+        options.set_log_level(LogLevel::Warn);
         options.set_keep_log_file_num(INFO_LOGS);
         options.set_max_log_file_size(INFO_LOG_SIZE);
         options.set_max_manifest_file_size(MANIFEST_BYTES);

@@ -24,6 +24,8 @@ const MAX_WAL_BYTES: u64 = 128 << 20;
 /// Number of diagnostic log files that the database keeps.
 const MAX_INFO_LOGS: usize = 4;
 const MAX_INFO_LOG_BYTES: usize = 1 << 20;
+/// The manifest grows with every flush, and is rewritten at this size. The default is 1 GiB.
+const MAX_MANIFEST_BYTES: usize = 1 << 20;
 /// Every read sorts the range tombstones in the write buffer. Each recovery and each finished session adds some.
 const FLUSH_AT_TOMBSTONES: &str = "memtable_max_range_deletions=512";
 /// Longer runs of records are deleted with one range tombstone.
@@ -59,6 +61,7 @@ impl Disk {
         options.set_write_buffer_size(WRITE_BUFFER_BYTES);
         options.set_keep_log_file_num(MAX_INFO_LOGS);
         options.set_max_log_file_size(MAX_INFO_LOG_BYTES);
+        options.set_max_manifest_file_size(MAX_MANIFEST_BYTES);
         let is_corruption = |error: &rocksdb::Error| error.kind() == ErrorKind::Corruption;
         let db = open_despite_torn_log(folder, || DB::open(&options, folder), is_corruption)
             .map_err(|error| error.to_string())?;
