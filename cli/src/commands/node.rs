@@ -107,13 +107,15 @@ fn run_node(start: &NodeStart, global: &Global) -> Result<ExitCode> {
         config.public_url = start.public_url.clone().or(own_url).unwrap_or_default();
         let page = page.map(|page| shown(page, &config, guarded)).transpose()?;
         let (cluster, transport) = (config.cluster.clone(), config.transport.clone());
+        // Loading the CAs takes time, and recoveries that complete before the export begins have no trace.
+        let exporter = traces::Exporter::from_environment(start.otlp.as_deref());
         let mut node = rekindle_node::start(config, listener).await?;
         tracing::info!(id = %node.id(), address = %node.local_addr(), "node is up");
         monitoring::serve(monitor, node.observer(), transport)?;
         if let Some((page, site)) = page {
             rekindle_web::serve(page, site)?;
         }
-        if let Some(exporter) = traces::Exporter::from_environment(start.otlp.as_deref()) {
+        if let Some(exporter) = exporter {
             // The task ends with the node.
             tokio::spawn(traces::export(exporter, (cluster, node.id()), node.observer().recoveries()));
         }
