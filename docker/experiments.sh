@@ -5,7 +5,7 @@ cd "$(dirname "$0")"
 compose() { ${COMPOSE:-docker-compose} -p rekindle-experiments -f compose.yaml "$@"; }
 # Prints a command's output only if it fails.
 quietly() { local output; output=$("$@" 2>&1) || { local status=$?; printf '%s\n' "failed with status $status: $*" "$output" >&2; return $status; }; }
-# For idempotent commands. Every failed attempt is printed.
+# Only for idempotent operations of the container engine, which is not under test. Every failed attempt is printed.
 retried() { quietly "$@" || { sleep 3; quietly "$@"; } || { sleep 10; quietly "$@"; }; }
 replacement=rekindle-experiments-replacement
 cleanup() {
@@ -115,8 +115,7 @@ docker volume rm "rekindle-experiments_node$other" > /dev/null
 quietly compose up -d --no-deps "node$other"
 within 60 ended_with "$(compose ps -q "node$other")" 10
 echo "node $other refuses to rejoin with an empty directory"
-# The cluster rejects this while another node is unresponsive, as it can be when the host's disk stalls.
-retried rekindle cluster replace "$other" --no-wait
+quietly rekindle cluster replace "$other" --no-wait
 retried compose rm -fsv "node$other"
 docker volume rm "rekindle-experiments_node$other" > /dev/null
 start_replacement() {
