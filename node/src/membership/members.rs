@@ -336,8 +336,8 @@ impl Members {
         node != NodeId::default() && self.replica.nodes().is_some_and(removed)
     }
 
-    /// Probes a node now. A recent heartbeat does not rule out that it has just died, and a change that needs its vote
-    /// would then never finish. A heartbeat that is sent and answered during the probe does, so it makes up for a lost probe.
+    /// Whether a node answers a probe, or a heartbeat that is sent during the probe. An earlier heartbeat does not count: the
+    /// node may have died since, and a change that needs its vote would then never finish.
     async fn is_reachable(&self, member: &Member) -> bool {
         if member.id == self.config.id {
             return true;
