@@ -33,9 +33,9 @@ crawler: setup
 build: setup
 	$(CARGO) build --locked --profile test --workspace --bins --examples
 
-# The inner loop: lints and tests the pure crates, which need no RocksDB. `make quick CRATES=session` narrows it.
+# The inner loop: lints and tests the pure crates, which need no RocksDB. `make quick CRATES=app-core` narrows it.
 # Randomized tests use fewer seeds than in `make test`, and a test binary that passed is skipped until its inputs change.
-CRATES ?= protocol statemachine session
+CRATES ?= protocol statemachine app-core deployment-core
 quick:
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --locked $(CRATES:%=-p rekindle-%) --all-targets -- -D warnings

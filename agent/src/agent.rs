@@ -14,6 +14,7 @@ use std::time::{Duration, Instant};
 
 use futures::Stream;
 use rekindle_blobs::{Blobs, Janitor};
+use rekindle_deployment_core::{CrashAt, Limits, Setup};
 use rekindle_files::Links;
 use rekindle_net::secret::{ClusterSecret, Credential, Guard, SecretError};
 use rekindle_net::server::incoming::{Connection, ConnectionLimits, incoming};
@@ -23,7 +24,6 @@ use rekindle_net::transport::{AcceptedStream, Dialer, Transport};
 use rekindle_proto::v1::channels_server::ChannelsServer;
 use rekindle_proto::v1::remote_workers_server::RemoteWorkersServer;
 use rekindle_rpc::Client;
-use rekindle_session::{CrashAt, Limits, Setup};
 use rekindle_statemachine::agents::check_agent;
 use rekindle_statemachine::apps::resources::Resources;
 use rekindle_statemachine::ids::{AgentId, NodeId};

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use rekindle_bench::Bench;
-use rekindle_client::terminal::format::{Colour, Format, LogFormat};
+use rekindle_console::terminal::format::{Colour, Format, LogFormat};
 use rekindle_net::secret::variables;
 use rekindle_proto::convert::request::session_id;
 
@@ -254,7 +254,7 @@ fn variable(text: &str) -> Result<(String, String), String> {
 /// Checks `--session` for a deployment file. The ids of app sessions allow more.
 pub(crate) fn check_session_name(name: Option<&str>) -> anyhow::Result<()> {
     let checked = name.map(session_id).transpose();
-    checked.map(drop).map_err(|error| rekindle_client::exit::usage(format!("invalid value for --session: {error}")))
+    checked.map(drop).map_err(|error| rekindle_console::exit::usage(format!("invalid value for --session: {error}")))
 }
 
 #[cfg(test)]

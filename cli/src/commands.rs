@@ -19,7 +19,7 @@ pub(crate) mod test;
 pub(crate) mod tls;
 
 use anyhow::Result;
-use rekindle_client::runtime::{Interrupts, block_on, block_on_agent};
+use rekindle_console::runtime::{Interrupts, block_on, block_on_agent};
 use rekindle_rpc::Client;
 
 use crate::args::Global;

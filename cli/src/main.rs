@@ -9,10 +9,10 @@ use std::process::ExitCode;
 
 use anyhow::Context;
 use clap::CommandFactory;
-use rekindle_client::exit;
-use rekindle_client::terminal::format::{Format, LogFormat};
-use rekindle_client::terminal::output::{self, Output};
-use rekindle_client::terminal::stderr_log;
+use rekindle_console::exit;
+use rekindle_console::terminal::format::{Format, LogFormat};
+use rekindle_console::terminal::output::{self, Output};
+use rekindle_console::terminal::stderr_log;
 use rekindle_local::workers;
 use rekindle_node::{ExitKind, StartError};
 use tracing_subscriber::EnvFilter;
@@ -77,8 +77,8 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
         Command::App(app) => commands::apps::manage(&app, &global, output),
         Command::Test(test) => commands::test::run(&test, &global, output),
         Command::Mcp(mcp) => commands::mcp::run(&mcp, &global),
-        Command::Outside { part } => rekindle_client::external_role::worker::run(&part),
-        Command::JsonLines { spec } => rekindle_client::runtime::block_on_one_thread(async {
+        Command::Outside { part } => rekindle_console::external_role::worker::run(&part),
+        Command::JsonLines { spec } => rekindle_console::runtime::block_on_one_thread(async {
             let serve = async { rekindle_agent::json_lines::serve(serde_json::from_str(&spec)?).await };
             serve.await.context("only an agent starts `rekindle json-lines`").and(Ok(ExitCode::SUCCESS))
         }),

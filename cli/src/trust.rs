@@ -4,7 +4,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::path::PathBuf;
 
 use anyhow::Result;
-use rekindle_client::exit;
+use rekindle_console::exit;
 use rekindle_net::secret::{ClusterSecret, Credential, SecretError, Token, check_exposure};
 use rekindle_net::transport::{Dialer, TlsFiles, Transport};
 

@@ -50,7 +50,7 @@ pub use coverage::Coverage;
 pub use deadlocks::{SessionOutcome, without_protocol};
 pub use invariants::Violation;
 
-use rekindle_session::RoleStatus;
+use rekindle_deployment_core::RoleStatus;
 
 use crate::schedule::SeededRng;
 use faults::Fault;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
-use rekindle_apps::frames::{Frame, FromWorker, ToWorker};
-use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_app_core::frames::{Frame, FromWorker, ToWorker};
+use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_proto::v1::WorkerLaunch;
 use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};

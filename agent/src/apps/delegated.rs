@@ -14,7 +14,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream, FuturesUnordered};
-use rekindle_apps::ProcessId;
+use rekindle_app_core::ProcessId;
 use rekindle_net::secret::same;
 use rekindle_proto::v1::remote_workers_server::RemoteWorkers;
 use rekindle_proto::v1::{WorkerInput, WorkerLaunch, WorkerOutput, worker_input, worker_output};

@@ -6,7 +6,7 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
-use rekindle_apps::frames::{Frame, FromWorker};
+use rekindle_app_core::frames::{Frame, FromWorker};
 use rekindle_launch::python::Variables;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::payload::JSON;
@@ -193,7 +193,7 @@ impl JsonScanner {
 
 #[cfg(test)]
 mod tests {
-    use rekindle_apps::frames::InstanceId;
+    use rekindle_app_core::frames::InstanceId;
     use serde_json::json;
 
     use super::*;

@@ -1,4 +1,4 @@
-//! Application sessions on this agent: connects the engine of `rekindle-apps` to worker processes and to the leader.
+//! Application sessions on this agent: connects the engine of `rekindle-app-core` to worker processes and to the leader.
 //!
 //! Invariant: an engine belongs to one lease. When the lease ends, its workers are killed and it is dropped with all its state.
 
@@ -23,9 +23,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rekindle_blobs::Blobs;
+use rekindle_deployment_core::Limits;
 use rekindle_net::secret::Credential;
 use rekindle_net::transport::Dialer;
-use rekindle_session::Limits;
 use rekindle_statemachine::apps::command::Host;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

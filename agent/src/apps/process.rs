@@ -6,8 +6,8 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 use std::time::Duration;
 
-use rekindle_apps::ProcessId;
-use rekindle_apps::frames::{Frame, FromWorker, InstanceId, STALL_LEVEL};
+use rekindle_app_core::ProcessId;
+use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, STALL_LEVEL};
 use rekindle_keeper::messages::End;
 use rekindle_statemachine::command::signal_name;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};

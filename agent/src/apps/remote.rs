@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, stream};
-use rekindle_apps::frames::{Frame, InstanceId, ToWorker};
-use rekindle_apps::handover::{Item, Mark};
-use rekindle_apps::{ProcessId, Remote};
+use rekindle_app_core::frames::{Frame, InstanceId, ToWorker};
+use rekindle_app_core::handover::{Item, Mark};
+use rekindle_app_core::{ProcessId, Remote};
 use rekindle_net::secret::Credential;
 use rekindle_net::transport::Dialer;
 use rekindle_proto::v1::remote_workers_client::RemoteWorkersClient;

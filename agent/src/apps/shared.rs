@@ -9,7 +9,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use rekindle_apps::ProcessId;
+use rekindle_app_core::ProcessId;
 use rekindle_os::Mapping;
 use tokio::sync::mpsc;
 

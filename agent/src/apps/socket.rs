@@ -7,8 +7,8 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use rekindle_apps::ProcessId;
-use rekindle_apps::frames::{self, Frame, FromWorker, InstanceId, ToWorker};
+use rekindle_app_core::ProcessId;
+use rekindle_app_core::frames::{self, Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_statemachine::apps::limits::MESSAGE_BYTES;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 use serde::{Deserialize, Serialize};

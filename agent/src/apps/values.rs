@@ -5,8 +5,8 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use futures::future::try_join_all;
-use rekindle_apps::ProcessId;
-use rekindle_apps::frames::{Frame, InstanceId, ToWorker};
+use rekindle_app_core::ProcessId;
+use rekindle_app_core::frames::{Frame, InstanceId, ToWorker};
 use rekindle_statemachine::apps::blobs::{Lifetime, Name, Reference};
 use rekindle_statemachine::apps::directive::ToAgent;
 use rekindle_statemachine::apps::journal::{Record, Release, Report};

@@ -1,11 +1,11 @@
 //! What comes to a session's actor.
 
+use rekindle_deployment_core::store::StoredRole;
+use rekindle_deployment_core::worker_api::WorkerLine;
+use rekindle_deployment_core::{Exit, Launch, SaveError};
 use rekindle_keeper::messages::SpawnError;
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
-use rekindle_session::store::StoredRole;
-use rekindle_session::worker_api::WorkerLine;
-use rekindle_session::{Exit, Launch, SaveError};
 use rekindle_statemachine::command::{Rejection, Reply, Version};
 use rekindle_statemachine::effect::Order;
 use rekindle_statemachine::ids::Incarnation;

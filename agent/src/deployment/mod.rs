@@ -1,4 +1,4 @@
-//! The engine for deployment files, around its pure core (`rekindle-session`). It is frozen, and gets only fixes.
+//! The engine for deployment files, around its pure core (`rekindle-deployment-core`). It is frozen, and gets only fixes.
 //!
 //! * `session`: one actor per session; `inbox`: its inputs.
 //! * `worker`: the tasks around a JSON-lines worker, and the signals of external roles.

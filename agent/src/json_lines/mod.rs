@@ -12,7 +12,7 @@ use std::io;
 use std::os::fd::AsFd;
 
 use bytes::{Bytes, BytesMut};
-use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
+use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 use rekindle_launch::json_lines::Spec;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;

@@ -20,6 +20,7 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use rekindle_blobs::Blobs;
+use rekindle_deployment_core::{ReplyHandling, Report};
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Dialer;
 use rekindle_os::load::Load;
@@ -28,7 +29,6 @@ use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind as AgentMessageKind;
 use rekindle_proto::v1::node_message::Kind as NodeMessageKind;
 use rekindle_rpc::Client;
-use rekindle_session::{ReplyHandling, Report};
 use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::command::{Rejection, Reply};
 use rekindle_statemachine::effect::Order;

@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 use std::time::Instant;
 
+use rekindle_deployment_core::Report;
 use rekindle_proto::payload::encode_report;
 use rekindle_proto::v1;
-use rekindle_session::Report;
 use rekindle_statemachine::command::AgentReport;
 
 /// Unanswered reports, oldest first. Each stream sends them in that order.
@@ -66,11 +66,11 @@ impl Pending {
 mod tests {
     use std::time::Duration;
 
+    use rekindle_deployment_core::ReplyHandling;
     use rekindle_proto::payload::decode_command;
     use rekindle_protocol::history::History;
     use rekindle_protocol::image::RoleId;
     use rekindle_protocol::recovery::policy::FailureKind;
-    use rekindle_session::ReplyHandling;
     use rekindle_statemachine::command::Command;
     use rekindle_statemachine::command::FailureCause;
     use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};

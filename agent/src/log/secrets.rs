@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use rekindle_session::worker_api::JSON_VALUE_STARTS;
+use rekindle_deployment_core::worker_api::JSON_VALUE_STARTS;
 use rekindle_statemachine::printable::printable;
 
 /// Replaces a secret.

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use clap::{Arg, Args, Subcommand};
-use rekindle_client::apps::millis;
-use rekindle_client::apps::views::parse_status;
+use rekindle_console::apps::millis;
+use rekindle_console::apps::views::parse_status;
 use rekindle_files::{parse_duration, parse_duration_or_seconds};
 use rekindle_proto::v1::AppStatus;
 

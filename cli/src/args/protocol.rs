@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
-use rekindle_client::parse::{from_name, retention};
+use rekindle_console::parse::{from_name, retention};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 
 use super::Sizes;

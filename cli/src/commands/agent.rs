@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use rekindle_agent::{Agent as Supervisor, AgentConfig};
-use rekindle_client::terminal::output::{Output, columns, shown};
-use rekindle_client::terminal::stderr_log::say;
-use rekindle_client::views::agent::Row;
+use rekindle_console::terminal::output::{Output, columns, shown};
+use rekindle_console::terminal::stderr_log::say;
+use rekindle_console::views::agent::Row;
 use rekindle_local::workers;
 use rekindle_net::server::descriptors;
 use rekindle_proto::convert::closed::WireEnum;

@@ -27,9 +27,9 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use rekindle_client::apps::{payload, views};
-use rekindle_client::exit;
-use rekindle_client::terminal::output::{Output, columns, shown};
+use rekindle_console::apps::{payload, views};
+use rekindle_console::exit;
+use rekindle_console::terminal::output::{Output, columns, shown};
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::limits::BLOB_BYTES;
 use serde_json::json;

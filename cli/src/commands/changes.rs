@@ -4,10 +4,10 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use futures::StreamExt;
-use rekindle_client::runtime::signalled;
-use rekindle_client::terminal::output::Output;
-use rekindle_client::terminal::stderr_log::say;
-use rekindle_client::watch::change_line;
+use rekindle_console::runtime::signalled;
+use rekindle_console::terminal::output::Output;
+use rekindle_console::terminal::stderr_log::say;
+use rekindle_console::watch::change_line;
 use rekindle_proto::v1::session_event::Kind;
 use rekindle_proto::v1::{self, AppEventKind};
 

@@ -14,8 +14,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::Result;
-use rekindle_client::terminal::output::{Output, columns};
-use rekindle_client::views::cluster::{Node, Status};
+use rekindle_console::terminal::output::{Output, columns};
+use rekindle_console::views::cluster::{Node, Status};
 use rekindle_net::secret::ClusterSecret;
 use serde::Serialize;
 

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
-use rekindle_client::terminal::output::{Output, columns};
+use rekindle_console::terminal::output::{Output, columns};
 use serde::Serialize;
 
 use crate::args::settings::Setting;

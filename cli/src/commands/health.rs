@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
-use rekindle_client::terminal::output::Output;
+use rekindle_console::terminal::output::Output;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use serde::Serialize;

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, bail};
-use rekindle_client::terminal::output::{Output, shell_word, shown};
+use rekindle_console::terminal::output::{Output, shell_word, shown};
 use rekindle_statemachine::apps::limits::NAME_BYTES;
 use serde_json::json;
 

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use rekindle_client::apps::python::Python;
+use rekindle_console::apps::python::Python;
 use rekindle_net::secret::variables;
 
 use crate::args::Global;

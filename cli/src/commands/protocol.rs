@@ -13,10 +13,10 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::Result;
-use rekindle_client::protocols;
-use rekindle_client::start::registration;
-use rekindle_client::terminal::output::{Output, columns};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::protocols;
+use rekindle_console::start::registration;
+use rekindle_console::terminal::output::{Output, columns};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1;
 use rekindle_protocol::Program;
 use rekindle_protocol::check::sizes_text;

@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use rekindle_client::recovery_cost::{self, Cost};
-use rekindle_client::terminal::output::{Output, columns};
-use rekindle_client::watch::{self, RecoverySummary};
+use rekindle_console::recovery_cost::{self, Cost};
+use rekindle_console::terminal::output::{Output, columns};
+use rekindle_console::watch::{self, RecoverySummary};
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
 use rekindle_statemachine::recovery::Stage;

@@ -17,17 +17,17 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use rekindle_agent::CrashAt;
-use rekindle_client::apps::app_file::is_app_file;
-use rekindle_client::deployment::as_app;
-use rekindle_client::exit;
-use rekindle_client::runtime::signalled;
-use rekindle_client::snapshot::Snapshot;
-use rekindle_client::start::{Prepared, REDEPLOY_HINT, is_name_in_use, is_name_taken, prepare_sized, report_existing};
-use rekindle_client::terminal::live::{self, Live};
-use rekindle_client::terminal::output::{Output, Tone, shown, write_error};
-use rekindle_client::terminal::queue::Queue;
-use rekindle_client::terminal::stderr_log::say;
-use rekindle_client::watch::{self, NO_TIME, Summary, Watcher};
+use rekindle_console::apps::app_file::is_app_file;
+use rekindle_console::deployment::as_app;
+use rekindle_console::exit;
+use rekindle_console::runtime::signalled;
+use rekindle_console::snapshot::Snapshot;
+use rekindle_console::start::{Prepared, REDEPLOY_HINT, is_name_in_use, is_name_taken, prepare_sized, report_existing};
+use rekindle_console::terminal::live::{self, Live};
+use rekindle_console::terminal::output::{Output, Tone, shown, write_error};
+use rekindle_console::terminal::queue::Queue;
+use rekindle_console::terminal::stderr_log::say;
+use rekindle_console::watch::{self, NO_TIME, Summary, Watcher};
 use rekindle_files::Links;
 use rekindle_local::{Fault, LocalSite, SiteConfig};
 use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
@@ -66,8 +66,8 @@ pub(crate) fn run(args: Run, global: &Global, output: &Output) -> Result<ExitCod
     }
     args.crash
         .iter()
-        .try_for_each(|crash| rekindle_client::start::known_role(&prepared.image, "--crash", &crash.role))?;
-    rekindle_client::preflight::check_scripts(&prepared)?;
+        .try_for_each(|crash| rekindle_console::start::known_role(&prepared.image, "--crash", &crash.role))?;
+    rekindle_console::preflight::check_scripts(&prepared)?;
     prepared.warnings().iter().for_each(|warning| say(&warning.text(output)));
     block_on_agent(supervise(args, global, prepared, output))
 }
@@ -97,7 +97,7 @@ async fn supervise(args: Run, global: &Global, mut prepared: Prepared, output: &
         limits: args.limits.resolve(),
         ..SiteConfig::new(folder.path().to_owned(), &global.log)
     };
-    let session = args.session.clone().unwrap_or_else(rekindle_client::start::random_session);
+    let session = args.session.clone().unwrap_or_else(rekindle_console::start::random_session);
     let mut watcher = Watcher::embedded(&session);
     let (told, mut faults) = mpsc::unbounded_channel();
     let site = LocalSite::start(config, told).await?;

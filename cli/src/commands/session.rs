@@ -12,19 +12,19 @@ use std::process::ExitCode;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, bail};
-use rekindle_client::apps::app_file::is_app_file;
-use rekindle_client::deployment::as_app;
-use rekindle_client::exit;
-use rekindle_client::logs::{LogQuery, Reader, Until};
-use rekindle_client::runtime::signalled;
-use rekindle_client::snapshot::Snapshot;
-use rekindle_client::start::{
+use rekindle_console::apps::app_file::is_app_file;
+use rekindle_console::deployment::as_app;
+use rekindle_console::exit;
+use rekindle_console::logs::{LogQuery, Reader, Until};
+use rekindle_console::runtime::signalled;
+use rekindle_console::snapshot::Snapshot;
+use rekindle_console::start::{
     Prepared, REDEPLOY_HINT, Warning, is_name_in_use, is_name_taken, prepare_sized, random_session, report_existing,
 };
-use rekindle_client::terminal::output::{Output, Tone, columns, shown};
-use rekindle_client::terminal::stderr_log::say;
-use rekindle_client::views::session::{LiveStatus, SessionView};
-use rekindle_client::watch::{self, WatchOutcome};
+use rekindle_console::terminal::output::{Output, Tone, columns, shown};
+use rekindle_console::terminal::stderr_log::say;
+use rekindle_console::views::session::{LiveStatus, SessionView};
+use rekindle_console::watch::{self, WatchOutcome};
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use rekindle_statemachine::spec::DEADLINE_VARIABLE;

@@ -4,11 +4,11 @@ use std::ops::ControlFlow;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use rekindle_client::apps::describe::Language;
-use rekindle_client::deployment::as_app;
-use rekindle_client::exit;
-use rekindle_client::runtime::signalled;
-use rekindle_client::terminal::output::Output;
+use rekindle_console::apps::describe::Language;
+use rekindle_console::deployment::as_app;
+use rekindle_console::exit;
+use rekindle_console::runtime::signalled;
+use rekindle_console::terminal::output::Output;
 use rekindle_local::crash_test::{self, Options};
 
 use super::{Interrupts, apps, block_on};

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use rekindle_client::terminal::output::{Output, shell_word};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::terminal::output::{Output, shell_word};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_files::Links;
 use rekindle_net::pki::join_token::{JoinToken, TrustPaths};
 use rekindle_net::pki::{CA_KEY, CertificateAuthority, existing};

@@ -40,13 +40,13 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("rekindle-launch", &["rekindle-files", "rekindle-keeper", "rekindle-protocol"]),
-    ("rekindle-apps", &["rekindle-protocol", "rekindle-statemachine"]),
-    ("rekindle-session", &["rekindle-protocol", "rekindle-statemachine"]),
+    ("rekindle-app-core", &["rekindle-protocol", "rekindle-statemachine"]),
+    ("rekindle-deployment-core", &["rekindle-protocol", "rekindle-statemachine"]),
     (
         "rekindle-agent",
         &[
             "rekindle-os",
-            "rekindle-apps",
+            "rekindle-app-core",
             "rekindle-blobs",
             "rekindle-launch",
             "rekindle-files",
@@ -55,12 +55,12 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-proto",
             "rekindle-rpc",
             "rekindle-protocol",
-            "rekindle-session",
+            "rekindle-deployment-core",
             "rekindle-statemachine",
         ],
     ),
     (
-        "rekindle-client",
+        "rekindle-console",
         &[
             "rekindle-os",
             "rekindle-files",
@@ -77,7 +77,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "rekindle-local",
         &[
-            "rekindle-apps",
+            "rekindle-app-core",
             "rekindle-files",
             "rekindle-keeper",
             "rekindle-protocol",
@@ -87,10 +87,10 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-node",
             "rekindle-agent",
             "rekindle-net",
-            "rekindle-client",
+            "rekindle-console",
         ],
     ),
-    ("rekindle-web", &["rekindle-statemachine", "rekindle-proto", "rekindle-rpc", "rekindle-net", "rekindle-client"]),
+    ("rekindle-web", &["rekindle-statemachine", "rekindle-proto", "rekindle-rpc", "rekindle-net", "rekindle-console"]),
     (
         "rekindle-telemetry",
         &[
@@ -100,7 +100,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-node",
             "rekindle-agent",
             "rekindle-net",
-            "rekindle-client",
+            "rekindle-console",
             "rekindle-web",
         ],
     ),
@@ -114,7 +114,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-proto",
             "rekindle-rpc",
             "rekindle-net",
-            "rekindle-client",
+            "rekindle-console",
             "rekindle-node",
             "rekindle-local",
             "rekindle-sdk",
@@ -132,7 +132,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
             "rekindle-node",
             "rekindle-agent",
             "rekindle-net",
-            "rekindle-client",
+            "rekindle-console",
             "rekindle-local",
             "rekindle-web",
             "rekindle-telemetry",
@@ -146,14 +146,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     (
         "rekindle-jepsen",
         &[
-            "rekindle-apps",
+            "rekindle-app-core",
             "rekindle-sdk",
             "rekindle-net",
             "rekindle-node",
             "rekindle-proto",
             "rekindle-rpc",
             "rekindle-protocol",
-            "rekindle-session",
+            "rekindle-deployment-core",
             "rekindle-statemachine",
             "rekindle-virtual",
             "rekindle-worker",
@@ -163,7 +163,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that must not depend on anything in `IMPURE`.
-const PURE: [&str; 3] = ["rekindle-protocol", "rekindle-statemachine", "rekindle-session"];
+const PURE: [&str; 3] = ["rekindle-protocol", "rekindle-statemachine", "rekindle-deployment-core"];
 const IMPURE: [&str; 5] = ["tokio", "openraft", "tonic", "rocksdb", "tracing"];
 
 /// The direct dependencies of every workspace crate, excluding dev-dependencies.
@@ -274,7 +274,7 @@ fn the_agent_uses_only_the_types_of_the_state_machine() {
         "waiting",
     ];
     let built = |path: &Path| {
-        ["agent/deployment-core/src", "agent/src", "crates/blobs/src"].iter().any(|root| path.starts_with(root))
+        ["agent/deployment-core/src", "agent/src", "foundation/blobs/src"].iter().any(|root| path.starts_with(root))
     };
     for (path, code) in sources().into_iter().filter(|(path, _)| built(path)) {
         for (at, name) in code.match_indices("rekindle_statemachine::") {

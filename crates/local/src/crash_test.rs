@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
 use rekindle_agent::CrashAt;
-use rekindle_client::runtime::Interrupts;
-use rekindle_client::start::known_role;
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::runtime::Interrupts;
+use rekindle_console::start::known_role;
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_rpc::Client;
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::printable;

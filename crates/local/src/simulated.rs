@@ -14,8 +14,8 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
 use bytes::{Bytes, BytesMut};
-use rekindle_apps::frames::{Frame, InstanceId};
-use rekindle_client::protocols;
+use rekindle_app_core::frames::{Frame, InstanceId};
+use rekindle_console::protocols;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use serde_json::value::RawValue;

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use rekindle_agent::{LogSink, WorkerLog};
-use rekindle_client::terminal::stderr_log::{quote, say};
+use rekindle_console::terminal::stderr_log::{quote, say};
 
 /// A sink that writes worker logs to standard error, each line prefixed with its role.
 pub fn log() -> LogSink {

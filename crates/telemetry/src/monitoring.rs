@@ -11,7 +11,7 @@ use axum::extract::State;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use axum::routing::get;
-use rekindle_client::terminal::stderr_log;
+use rekindle_console::terminal::stderr_log;
 use rekindle_net::pki::der;
 use rekindle_net::transport::Transport;
 use rekindle_node::Observer;

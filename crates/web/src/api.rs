@@ -14,7 +14,7 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
-use rekindle_client::apps::views;
+use rekindle_console::apps::views;
 use serde_json::json;
 
 use self::error::{ApiError, Reply};

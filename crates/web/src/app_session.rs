@@ -3,7 +3,7 @@
 
 use axum::extract::Query;
 use futures::TryStreamExt;
-use rekindle_client::apps::views;
+use rekindle_console::apps::views;
 use rekindle_proto::v1;
 use rekindle_rpc::{Client, ClientError};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use rekindle_client::exit::Failure;
+use rekindle_console::exit::Failure;
 use rekindle_proto::convert::closed::EnumError;
 use rekindle_rpc::ClientError;
 use serde::Serialize;

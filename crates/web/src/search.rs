@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 
 use axum::extract::Query;
-use rekindle_client::apps::views::Summary;
-use rekindle_client::views::session::Row;
+use rekindle_console::apps::views::Summary;
+use rekindle_console::views::session::Row;
 use rekindle_proto::v1::found_session::Kind;
 use rekindle_rpc::ClientError;
 use serde::Deserialize;

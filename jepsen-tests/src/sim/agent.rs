@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
+use rekindle_deployment_core::store::PendingSync;
+use rekindle_deployment_core::{Acknowledgement, ArrivingRole, Exit, Launch, Report, Route, Session};
 use rekindle_protocol::image::RoleId;
-use rekindle_session::store::PendingSync;
-use rekindle_session::{Acknowledgement, ArrivingRole, Exit, Launch, Report, Route, Session};
 use rekindle_statemachine::command::Reply;
 use rekindle_statemachine::effect::Order;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, RequestId};

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use rekindle_deployment_core::{BlobCleanup, SaveError, Source};
 use rekindle_protocol::image::RoleId;
-use rekindle_session::{BlobCleanup, SaveError, Source};
 use rekindle_statemachine::ids::StoreId;
 use rekindle_statemachine::saved::{Blob, BlobName, Content};
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use rekindle_deployment_core::Exit;
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::FailureKind;
-use rekindle_session::Exit;
 use rekindle_statemachine::command::{AgentReport, Command, Duty, FailureCause, Reply};
 use rekindle_statemachine::ids::Generation;
 

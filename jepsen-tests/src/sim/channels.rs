@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rekindle_session::{Acknowledgement, ArrivingRole, Session};
+use rekindle_deployment_core::{Acknowledgement, ArrivingRole, Session};
 use rekindle_statemachine::ids::Incarnation;
 
 use super::agent::Answer;
@@ -130,7 +130,7 @@ impl World {
         self.brought(at, role_data)
     }
 
-    fn brought(&mut self, at: usize, role_data: Option<rekindle_session::store::StoredRole>) -> bool {
+    fn brought(&mut self, at: usize, role_data: Option<rekindle_deployment_core::store::StoredRole>) -> bool {
         let Some((_, arriving, _)) = &mut self.agents[at].awaiting else { return false };
         let missing = arriving.remove(0);
         let complete = arriving.is_empty();

@@ -6,13 +6,13 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use rekindle_deployment_core::Exit;
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Edge, Image, RoleId};
 use rekindle_protocol::recovery::analysis::{Deployment, RoleDeployment};
 use rekindle_protocol::recovery::line::{Lost, RoleRun, Run};
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_protocol::recovery::stable::stable_line;
-use rekindle_session::Exit;
 use rekindle_statemachine::recovery::{Record, Stage};
 
 use super::agent::Agent;

@@ -2,9 +2,9 @@
 
 use std::collections::VecDeque;
 
+use rekindle_deployment_core::store::{Change, StoredRole, StoredSession};
+use rekindle_deployment_core::{ReplyHandling, Report};
 use rekindle_protocol::image::RoleId;
-use rekindle_session::store::{Change, StoredRole, StoredSession};
-use rekindle_session::{ReplyHandling, Report};
 use rekindle_statemachine::agents::{DiskProgress, RoleProgress};
 use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::{Goal, Order};

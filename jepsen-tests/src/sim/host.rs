@@ -2,9 +2,9 @@
 
 use std::time::{Duration, Instant};
 
+use rekindle_deployment_core::{Effect, Exit, Launch, Report, Session};
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_session::{Effect, Exit, Launch, Report, Session};
 use rekindle_statemachine::command::Version;
 use rekindle_statemachine::ids::Incarnation;
 

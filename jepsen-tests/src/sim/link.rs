@@ -1,7 +1,7 @@
 //! An agent's link to the cluster: a non-blocking model of `agent/src/link/mod.rs` and `node/src/services/agents.rs`.
 
+use rekindle_deployment_core::{Limits, ReplyHandling, Session, Setup};
 use rekindle_protocol::recovery::policy::Retention;
-use rekindle_session::{Limits, ReplyHandling, Session, Setup};
 use rekindle_statemachine::command::{AgentReport, Command, Duty, Reply};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::RequestId;

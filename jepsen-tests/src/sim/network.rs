@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use rekindle_session::{Acknowledgement, Route, RoutedMessage, Wire};
+use rekindle_deployment_core::{Acknowledgement, Route, RoutedMessage, Wire};
 
 /// Number of messages that a stream accepts before it reports that it is full.
 const STREAM_CAPACITY: usize = 8;

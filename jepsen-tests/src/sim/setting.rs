@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroU32;
 
+use rekindle_deployment_core::Limits;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
-use rekindle_session::Limits;
 use rekindle_statemachine::ids::AgentId;
 use rekindle_statemachine::spec::{
     Backoff, EXTERNAL_COMMAND, LabelConstraint, Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec,

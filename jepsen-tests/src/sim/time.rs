@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use rekindle_session::Session;
+use rekindle_deployment_core::Session;
 use rekindle_statemachine::command::{Command, Duty, ResumeFrom};
 use rekindle_statemachine::ids::Generation;
 

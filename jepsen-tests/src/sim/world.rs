@@ -316,7 +316,7 @@ impl World {
                 "\n  {} {state}, link {}, revision {:?}",
                 agent.name,
                 agent.link.up,
-                agent.session.as_ref().map(rekindle_session::Session::revision)
+                agent.session.as_ref().map(rekindle_deployment_core::Session::revision)
             );
             for role in agent.session.iter().flat_map(|session| session.describe(self.instant())) {
                 let (name, process) = (self.role_name(role.role), agent.programs.contains_key(&role.role));

@@ -21,8 +21,8 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::ValueEnum;
-use rekindle_client::runtime::block_on;
-use rekindle_client::terminal::output::Output;
+use rekindle_console::runtime::block_on;
+use rekindle_console::terminal::output::Output;
 
 pub use self::args::Bench;
 pub use self::options::Global;

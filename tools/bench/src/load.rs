@@ -14,8 +14,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use rekindle_client::runtime::block_on;
-use rekindle_client::terminal::output::{Output, columns};
+use rekindle_console::runtime::block_on;
+use rekindle_console::terminal::output::{Output, columns};
 use rekindle_keeper::process_tree::Process;
 use rekindle_local::LocalNodes;
 use rekindle_local::secret;

@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
 use hdrhistogram::Histogram;
-use rekindle_client::runtime::block_on_agent;
-use rekindle_client::start::{prepare, random_session};
-use rekindle_client::terminal::output::{Output, columns};
+use rekindle_console::runtime::block_on_agent;
+use rekindle_console::start::{prepare, random_session};
+use rekindle_console::terminal::output::{Output, columns};
 use rekindle_local::{LocalSite, SiteConfig};
 use rekindle_proto::v1::Recovery;
 use rekindle_rpc::Client;

@@ -7,8 +7,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
-use rekindle_client::runtime::Interrupts;
-use rekindle_client::runtime::signalled;
+use rekindle_console::runtime::Interrupts;
+use rekindle_console::runtime::signalled;
 use tempfile::TempDir;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::watch;

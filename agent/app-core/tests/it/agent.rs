@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
-use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
+use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader};
 use rekindle_statemachine::apps::journal::Report;

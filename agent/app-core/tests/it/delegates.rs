@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, IteratorRandom};
-use rekindle_apps::ProcessId;
+use rekindle_app_core::ProcessId;
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::apps::spread::{self, DelegationId, Place, Share, Stage};

@@ -11,7 +11,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use rand::Rng;
-use rekindle_apps::frames::Take;
+use rekindle_app_core::frames::Take;
 use rekindle_statemachine::apps::command::{Action, AppCommand, SignalRequest};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker};
-use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker};
+use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_statemachine::apps::command::Start;
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::apps::roles::Hosting;

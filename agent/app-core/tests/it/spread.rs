@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
-use rekindle_apps::handover::{Custody, WorkerId};
-use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
+use rekindle_app_core::handover::{Custody, WorkerId};
+use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, Host, Refusal, Start};
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::apps::revision::RevisionSpec;

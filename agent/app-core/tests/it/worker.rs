@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use rekindle_apps::frames::{FromWorker, ToWorker};
+use rekindle_app_core::frames::{FromWorker, ToWorker};
 use rekindle_statemachine::apps::flow::permits::StepLimit;
 use rekindle_statemachine::apps::journal::Verdict;
 use serde::{Deserialize, Serialize};

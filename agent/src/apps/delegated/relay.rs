@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rekindle_apps::frames::{Frame, InstanceId};
-use rekindle_apps::handover::{Custody, Item, WorkerId};
+use rekindle_app_core::frames::{Frame, InstanceId};
+use rekindle_app_core::handover::{Custody, Item, WorkerId};
 use rekindle_proto::v1::{WorkerInput, WorkerLaunch, worker_input, worker_output};
 use tokio::sync::mpsc;
 use tokio::time::sleep;

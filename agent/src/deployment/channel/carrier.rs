@@ -13,12 +13,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt;
+use rekindle_deployment_core::{LOCAL, Route};
 use rekindle_net::backoff::Backoff;
 use rekindle_net::log_throttle::LogThrottle;
 use rekindle_net::transport::Dialer;
 use rekindle_proto::v1;
 use rekindle_proto::v1::channels_client::ChannelsClient;
-use rekindle_session::{LOCAL, Route};
 use rekindle_statemachine::ids::{Generation, SessionId, SessionKey};
 use rekindle_statemachine::limits::LINE_BYTES;
 use tokio::sync::mpsc;

@@ -4,13 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use rekindle_deployment_core::store::StoredRole;
+use rekindle_deployment_core::{Acknowledgement, Message, RoutedMessage};
 use rekindle_net::backoff::Backoff;
 use rekindle_net::transport::Dialer;
 use rekindle_proto::v1;
 use rekindle_proto::v1::channels_client::ChannelsClient;
 use rekindle_protocol::image::{Direction, RoleId};
-use rekindle_session::store::StoredRole;
-use rekindle_session::{Acknowledgement, Message, RoutedMessage};
 use rekindle_statemachine::ids::{Incarnation, SessionId, SessionKey};
 use serde_json::value::RawValue;
 use tokio::time::{Instant, timeout};

@@ -13,10 +13,10 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use rekindle_deployment_core::store::{Change, PendingSync, StoredRole};
+use rekindle_deployment_core::{ArrivingRole, Launch, Report, Session};
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
-use rekindle_session::store::{Change, PendingSync, StoredRole};
-use rekindle_session::{ArrivingRole, Launch, Report, Session};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::{Incarnation, SessionKey};
 use rekindle_statemachine::spec::RoleSpec;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use rekindle_blobs::Blobs;
-use rekindle_session::{Report, Setup};
+use rekindle_deployment_core::{Report, Setup};
 use rekindle_statemachine::ids::NodeId;
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::TaskTracker;

@@ -1,4 +1,4 @@
-//! One session on this agent: the task around the core of `rekindle-session`, which decides everything.
+//! One session on this agent: the task around the core of `rekindle-deployment-core`, which decides everything.
 
 pub(crate) mod actor;
 pub(crate) mod channel_service;

@@ -12,9 +12,9 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::future::join_all;
+use rekindle_deployment_core::{ReplyHandling, Report, Session};
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
-use rekindle_session::{ReplyHandling, Report, Session};
 use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::{Generation, RecoveryNumber, SessionId, SessionKey};

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use rekindle_session::{Route, RoutedMessage, Wire};
+use rekindle_deployment_core::{Route, RoutedMessage, Wire};
 
 use crate::deployment::channel::carrier::CarrierHandle;
 use crate::deployment::channel::handover::envelope;

@@ -5,9 +5,9 @@
 use std::path::Path;
 
 use rand::random_range;
+use rekindle_deployment_core::store::{Change, StoredSession, events};
 use rekindle_files::open_despite_torn_log;
 use rekindle_protocol::image::{Direction, RoleId};
-use rekindle_session::store::{Change, StoredSession, events};
 use rekindle_statemachine::agents::{DiskProgress, RoleProgress};
 use rekindle_statemachine::ids::{SessionKey, StoreId};
 use rocksdb::{

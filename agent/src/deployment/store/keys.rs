@@ -3,10 +3,10 @@
 //! A key is: length of the session's name, name, generation, role, kind, peer, index; numbers big-endian. So all that is kept
 //! of a session, of a role, and of a channel lies together, in order. The one key without a name is the store's identity.
 
+use rekindle_deployment_core::Message;
+use rekindle_deployment_core::store::Event;
 use rekindle_protocol::history::Base;
 use rekindle_protocol::image::{Direction, RoleId};
-use rekindle_session::Message;
-use rekindle_session::store::Event;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId, SessionKey};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use proptest::prelude::*;
+use rekindle_deployment_core::Message;
+use rekindle_deployment_core::store::{Change, StoredSession};
 use rekindle_protocol::history::{Base, History};
 use rekindle_protocol::image::{Direction, RoleId};
-use rekindle_session::Message;
-use rekindle_session::store::{Change, StoredSession};
 use rekindle_statemachine::agents::{DiskProgress, RoleProgress};
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId, SessionKey, StoreId};
 use serde_json::value::RawValue;

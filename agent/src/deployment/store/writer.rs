@@ -18,7 +18,7 @@ use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender, channel};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use rekindle_session::store::{Change, StoredSession};
+use rekindle_deployment_core::store::{Change, StoredSession};
 use rekindle_statemachine::agents::DiskProgress;
 use rekindle_statemachine::ids::{Generation, SessionId, SessionKey, StoreId};
 use tokio::sync::oneshot;

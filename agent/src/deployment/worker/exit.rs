@@ -1,7 +1,7 @@
 //! How a worker exited, and the resources that it used.
 
+use rekindle_deployment_core::Exit;
 use rekindle_keeper::messages::{End, Usage};
-use rekindle_session::Exit;
 use rekindle_statemachine::command::truncate_front;
 
 /// The keeper's report of a process's exit. `None` if the keeper was killed first, and the process with it.

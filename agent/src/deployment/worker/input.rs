@@ -1,7 +1,7 @@
 //! A worker's standard input.
 
+use rekindle_deployment_core::worker_api::{self, END_OF_INPUT};
 use rekindle_protocol::image::RoleId;
-use rekindle_session::worker_api::{self, END_OF_INPUT};
 use rekindle_statemachine::ids::Incarnation;
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::pipe;

@@ -19,14 +19,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rekindle_blobs::{Blobs, FetchError, FetchedFile};
+use rekindle_deployment_core::worker_api::AgentLine;
+use rekindle_deployment_core::{Launch, Limits};
 use rekindle_files::blocking;
 use rekindle_keeper::messages::SpawnError;
 use rekindle_keeper::process_tree;
 use rekindle_launch::signals::SOCKET_VARIABLE;
 use rekindle_net::backoff::Backoff;
 use rekindle_protocol::recovery::policy::Mode;
-use rekindle_session::worker_api::AgentLine;
-use rekindle_session::{Launch, Limits};
 use rekindle_statemachine::command::Version;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::saved::Content;

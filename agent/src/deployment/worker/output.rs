@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rekindle_session::Limits;
-use rekindle_session::worker_api::{LineSplitter, WorkerLine};
+use rekindle_deployment_core::Limits;
+use rekindle_deployment_core::worker_api::{LineSplitter, WorkerLine};
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::time::timeout;

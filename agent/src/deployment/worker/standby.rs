@@ -7,10 +7,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use rekindle_deployment_core::Launch;
 use rekindle_files::blocking;
 use rekindle_net::backoff::Backoff;
 use rekindle_protocol::image::RoleId;
-use rekindle_session::Launch;
 use rekindle_statemachine::ids::Incarnation;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;

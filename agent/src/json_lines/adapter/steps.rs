@@ -7,8 +7,8 @@
 
 use std::collections::BTreeMap;
 
-use rekindle_apps::frames::{CallInfo, FromWorker};
-use rekindle_session::worker_api::{AgentLine, StepState};
+use rekindle_app_core::frames::{CallInfo, FromWorker};
+use rekindle_deployment_core::worker_api::{AgentLine, StepState};
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::JSON;

@@ -4,9 +4,9 @@ use std::convert::Infallible;
 use std::io::{BufRead, IsTerminal};
 
 use anyhow::{Result, anyhow};
-use rekindle_client::exit;
-use rekindle_client::terminal::output::shown;
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::exit;
+use rekindle_console::terminal::output::shown;
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use serde_json::json;

@@ -7,11 +7,11 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use futures::{StreamExt, stream};
-use rekindle_client::apps::views::status_name;
-use rekindle_client::exit;
-use rekindle_client::runtime::signalled;
-use rekindle_client::terminal::output::{Output, columns, shown};
-use rekindle_client::terminal::progress_bar::ProgressBar;
+use rekindle_console::apps::views::status_name;
+use rekindle_console::exit;
+use rekindle_console::runtime::signalled;
+use rekindle_console::terminal::output::{Output, columns, shown};
+use rekindle_console::terminal::progress_bar::ProgressBar;
 use rekindle_proto::v1::{self, AppAction, AppStatus};
 use rekindle_rpc::{Client, ClientError};
 use serde::Serialize;

@@ -5,10 +5,10 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, anyhow};
-use rekindle_client::apps::app_file::{self, AppFile};
-use rekindle_client::apps::target::Target;
-use rekindle_client::terminal::output::{Output, shown};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::apps::app_file::{self, AppFile};
+use rekindle_console::apps::target::Target;
+use rekindle_console::terminal::output::{Output, shown};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::status::NO_BLOB_STORE;
 use rekindle_proto::v1;
 use rekindle_rpc::{Client, ClientError};

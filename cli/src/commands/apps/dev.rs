@@ -8,11 +8,11 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::Result;
 use rekindle_agent::python::INSTALL_VARIABLE;
-use rekindle_client::apps::app_file::AppFile;
-use rekindle_client::apps::bundle::{self, NotPortable};
-use rekindle_client::exit;
-use rekindle_client::terminal::output::{Output, Tone, shown};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::apps::app_file::AppFile;
+use rekindle_console::apps::bundle::{self, NotPortable};
+use rekindle_console::exit;
+use rekindle_console::terminal::output::{Output, Tone, shown};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_local::{LocalSite, SiteConfig};
 use rekindle_net::secret::ClusterSecret;
 use rekindle_proto::v1;

@@ -5,7 +5,7 @@ use std::net::TcpListener;
 use std::path::Path;
 
 use anyhow::{Context, Result};
-use rekindle_client::apps::app_file::{self, AppFile};
+use rekindle_console::apps::app_file::{self, AppFile};
 use rekindle_local::{LocalSite, SiteConfig};
 use rekindle_proto::v1;
 use rekindle_rpc::Client;

@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 use anyhow::{Result, ensure};
 use futures::stream::{SelectAll, StreamExt, TryStreamExt};
-use rekindle_client::apps::views;
-use rekindle_client::terminal::output::{Output, shown};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::apps::views;
+use rekindle_console::terminal::output::{Output, shown};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 

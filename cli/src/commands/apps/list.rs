@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
-use rekindle_client::apps::views::{Summary, status_name};
-use rekindle_client::terminal::output::{Output, columns, shown};
-use rekindle_client::terminal::stderr_log::say;
-use rekindle_client::views::session::Row;
+use rekindle_console::apps::views::{Summary, status_name};
+use rekindle_console::terminal::output::{Output, columns, shown};
+use rekindle_console::terminal::stderr_log::say;
+use rekindle_console::views::session::Row;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use serde::Serialize;

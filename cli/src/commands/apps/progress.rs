@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use rekindle_client::terminal::stderr_log::{has_status_line, say, set_status_line};
+use rekindle_console::terminal::stderr_log::{has_status_line, say, set_status_line};
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use serde::Deserialize;

@@ -4,10 +4,10 @@ use std::ffi::OsStr;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use rekindle_client::apps::python::Python;
-use rekindle_client::apps::target::Target;
-use rekindle_client::terminal::output::Output;
-use rekindle_client::{exit, protocols};
+use rekindle_console::apps::python::Python;
+use rekindle_console::apps::target::Target;
+use rekindle_console::terminal::output::Output;
+use rekindle_console::{exit, protocols};
 use serde::Serialize;
 use serde_json::json;
 use serde_json::value::{RawValue, to_raw_value};

@@ -1,8 +1,8 @@
 //! `rekindle recovery …` for app sessions.
 
 use anyhow::{Context, Result};
-use rekindle_client::apps::rollbacks;
-use rekindle_client::terminal::output::{Output, shown};
+use rekindle_console::apps::rollbacks;
+use rekindle_console::terminal::output::{Output, shown};
 use rekindle_proto::v1;
 use serde_json::{Value, json};
 

@@ -1,9 +1,9 @@
 //! `rekindle session rewind` and `rekindle session fork`.
 
 use anyhow::Result;
-use rekindle_client::apps::rollbacks;
-use rekindle_client::terminal::output::{Output, shown};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::apps::rollbacks;
+use rekindle_console::terminal::output::{Output, shown};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use serde_json::json;

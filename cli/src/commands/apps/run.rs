@@ -7,11 +7,11 @@ use std::net::TcpListener;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use rekindle_client::apps::app_file::AppFile;
-use rekindle_client::exit;
-use rekindle_client::runtime::signalled;
-use rekindle_client::terminal::output::{Output, shell_word, shown};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::apps::app_file::AppFile;
+use rekindle_console::exit;
+use rekindle_console::runtime::signalled;
+use rekindle_console::terminal::output::{Output, shell_word, shown};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_local::{LocalSite, SiteConfig};
 use rekindle_proto::v1::{self, AppAction};
 use rekindle_rpc::{Client, ClientError};

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use rekindle_client::terminal::output::{Output, columns, shown};
+use rekindle_console::terminal::output::{Output, columns, shown};
 use rekindle_proto::v1::{self, ScheduleAction};
 use rekindle_rpc::Client;
 use rekindle_statemachine::apps::revision::unknown_app;

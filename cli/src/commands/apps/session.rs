@@ -3,11 +3,11 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
-use rekindle_client::apps::snapshot;
-use rekindle_client::apps::views::{self, status_name};
-use rekindle_client::runtime::signalled;
-use rekindle_client::terminal::output::{Output, Tone, shell_word, shown};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::apps::snapshot;
+use rekindle_console::apps::views::{self, status_name};
+use rekindle_console::runtime::signalled;
+use rekindle_console::terminal::output::{Output, Tone, shell_word, shown};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1::{self, AppAction};
 use rekindle_rpc::Client;
 use serde::Serialize;

@@ -1,8 +1,8 @@
 //! `session signal`, `request` and `query` for app sessions.
 
 use anyhow::{Result, ensure};
-use rekindle_client::apps::views;
-use rekindle_client::terminal::output::{Output, shown};
+use rekindle_console::apps::views;
+use rekindle_console::terminal::output::{Output, shown};
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 

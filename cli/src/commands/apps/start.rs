@@ -5,11 +5,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Result;
-use rekindle_client::apps::app_file::{self, AppFile};
-use rekindle_client::apps::{millis, random_id, snapshot};
-use rekindle_client::exit;
-use rekindle_client::terminal::output::{Output, shown};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::apps::app_file::{self, AppFile};
+use rekindle_console::apps::{millis, random_id, snapshot};
+use rekindle_console::exit;
+use rekindle_console::terminal::output::{Output, shown};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use rekindle_statemachine::apps::workflows::qualified;

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, UNIX_EPOCH};
 
-use rekindle_client::apps::payload::Value;
-use rekindle_client::apps::views::status_name;
-use rekindle_client::families::{fold_names, fold_rows};
-use rekindle_client::terminal::output::{Output, Tone, columns, shell_word, shown};
+use rekindle_console::apps::payload::Value;
+use rekindle_console::apps::views::status_name;
+use rekindle_console::families::{fold_names, fold_rows};
+use rekindle_console::terminal::output::{Output, Tone, columns, shell_word, shown};
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::limits::SUMMARY_ENTRIES;
 use rekindle_statemachine::printable::{excerpt, printable};

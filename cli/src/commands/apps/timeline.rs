@@ -1,10 +1,10 @@
 //! `rekindle session show --steps`.
 
 use anyhow::Result;
-use rekindle_client::apps::timeline::{kind_name, outcome_name, view};
-use rekindle_client::apps::views;
-use rekindle_client::families::fold_names;
-use rekindle_client::terminal::output::{Output, columns, shown};
+use rekindle_console::apps::timeline::{kind_name, outcome_name, view};
+use rekindle_console::apps::views;
+use rekindle_console::families::fold_names;
+use rekindle_console::terminal::output::{Output, columns, shown};
 use rekindle_proto::v1::{self, AppTimelineKind as Kind};
 use rekindle_rpc::Client;
 use rekindle_statemachine::printable::printable;

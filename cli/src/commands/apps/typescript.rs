@@ -1,8 +1,8 @@
 //! `protocol codegen --lang typescript`.
 
 use anyhow::{Context, Result};
-use rekindle_client::terminal::output::Output;
-use rekindle_client::{exit, protocols};
+use rekindle_console::terminal::output::Output;
+use rekindle_console::{exit, protocols};
 use rekindle_protocol::codegen::typescript;
 use serde_json::json;
 

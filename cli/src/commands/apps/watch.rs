@@ -5,8 +5,8 @@ use std::pin::pin;
 
 use anyhow::Result;
 use futures::stream::{SelectAll, StreamExt, TryStreamExt};
-use rekindle_client::apps::views::{self, status_name};
-use rekindle_client::terminal::output::shown;
+use rekindle_console::apps::views::{self, status_name};
+use rekindle_console::terminal::output::shown;
 use rekindle_proto::v1;
 use rekindle_rpc::{Client, Feed};
 use serde::Serialize;

@@ -14,7 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use blake3::Hasher;
 use futures::future::join_all;
 use rekindle_agent::{BlobError, BlobOwner, BlobStore};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_files::Links;
 use rekindle_node::backup::{CHECKPOINTS, Contents, StoredBlob};
 use rekindle_statemachine::ids::{Generation, SessionId};

@@ -3,8 +3,8 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
-use rekindle_client::terminal::output::Output;
-use rekindle_client::views::cluster::known_level;
+use rekindle_console::terminal::output::Output;
+use rekindle_console::views::cluster::known_level;
 use rekindle_proto::v1;
 use serde::Serialize;
 

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rekindle_client::terminal::output::{Output, columns};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::terminal::output::{Output, columns};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::convert::closed::{EnumError, NodeRole, WireEnum};
 use rekindle_proto::v1;
 use rekindle_rpc::{Client, ClientError, normalise};

@@ -4,7 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use crate::args::Global;
-use rekindle_client::terminal::output::shell_word;
+use rekindle_console::terminal::output::shell_word;
 
 /// The command of a node at `endpoint` that joins the cluster of the nodes `through`.
 pub(super) fn joining(node: u64, endpoint: &str, through: &[String], global: &Global) -> String {

@@ -5,9 +5,9 @@ use std::process::ExitCode;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context, Result, bail, ensure};
-use rekindle_client::exit;
-use rekindle_client::terminal::output::{Output, shown};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::exit;
+use rekindle_console::terminal::output::{Output, shown};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_node::backup::{Contents, Survivor};
 use rekindle_rpc::{Client, normalise};
 use tokio::net::TcpStream;

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail, ensure};
 use futures::future::join_all;
-use rekindle_client::exit;
-use rekindle_client::terminal::output::{Output, shown};
+use rekindle_console::exit;
+use rekindle_console::terminal::output::{Output, shown};
 use rekindle_net::secret::{ClusterSecret, read_all, replace_all};
 use rekindle_proto::v1;
 use serde::Serialize;

@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
-use rekindle_client::terminal::output::{Output, shell_word};
-use rekindle_client::terminal::stderr_log;
+use rekindle_console::terminal::output::{Output, shell_word};
+use rekindle_console::terminal::stderr_log;
 use rekindle_files::AtomicFile;
 use rekindle_net::backoff::Backoff;
 use rekindle_node::backup::{self, Contents, Restoration, Restored, StoredBlob};

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use rekindle_client::terminal::output::{Output, columns};
+use rekindle_console::terminal::output::{Output, columns};
 use rekindle_net::secret::Token;
 use rekindle_proto::convert::closed::{EnumError, WireEnum};
 use rekindle_proto::v1;

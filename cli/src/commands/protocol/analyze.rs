@@ -4,9 +4,9 @@ mod app;
 mod weights;
 
 use anyhow::Result;
-use rekindle_client::start::{Warning, warnings};
-use rekindle_client::terminal::format::Format;
-use rekindle_client::terminal::output::Output;
+use rekindle_console::start::{Warning, warnings};
+use rekindle_console::terminal::format::Format;
+use rekindle_console::terminal::output::Output;
 use rekindle_protocol::recovery::analysis::{NamedAnalysis, advise, analyse, analysis_text, heat_map, named_analysis};
 use serde::Serialize;
 

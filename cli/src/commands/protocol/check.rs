@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use rekindle_client::deployment::as_app;
-use rekindle_client::preflight;
-use rekindle_client::start::{Warning, prepare_sized};
-use rekindle_client::terminal::output::{Output, Tone};
-use rekindle_client::{exit, protocols};
+use rekindle_console::deployment::as_app;
+use rekindle_console::preflight;
+use rekindle_console::start::{Warning, prepare_sized};
+use rekindle_console::terminal::output::{Output, Tone};
+use rekindle_console::{exit, protocols};
 use rekindle_protocol::check::{Accepted, CheckOptions, Method, Verdict, sizes_text};
 use rekindle_protocol::code::Code;
 use rekindle_protocol::corpus::{self, CorpusReport};

@@ -4,10 +4,10 @@ use std::fs;
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, Result, bail};
-use rekindle_client::deployment::DeploymentFile;
-use rekindle_client::exit;
-use rekindle_client::protocols;
-use rekindle_client::terminal::output::{Output, shown};
+use rekindle_console::deployment::DeploymentFile;
+use rekindle_console::exit;
+use rekindle_console::protocols;
+use rekindle_console::terminal::output::{Output, shown};
 use rekindle_protocol::codegen::{self, Language, Request, Types};
 use rekindle_protocol::image::Image;
 use rekindle_protocol::network::folded;

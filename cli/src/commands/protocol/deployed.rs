@@ -3,9 +3,9 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use rekindle_client::deployment::{DeploymentFile, as_app};
-use rekindle_client::exit;
-use rekindle_client::protocols;
+use rekindle_console::deployment::{DeploymentFile, as_app};
+use rekindle_console::exit;
+use rekindle_console::protocols;
 use rekindle_protocol::image::Image;
 use rekindle_protocol::network::{Network, declared_name, folded};
 use rekindle_protocol::program::Program;

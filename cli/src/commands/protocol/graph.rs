@@ -1,10 +1,10 @@
 //! `rekindle protocol graph`: a global protocol as a picture.
 
 use anyhow::Result;
-use rekindle_client::protocols;
-use rekindle_client::terminal::format::Format;
-use rekindle_client::terminal::output::{Output, Tone};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::protocols;
+use rekindle_console::terminal::format::Format;
+use rekindle_console::terminal::output::{Output, Tone};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_protocol::check::CheckOptions;
 use rekindle_protocol::graph::Graph;
 

@@ -3,8 +3,8 @@
 use std::path::Path;
 
 use anyhow::{Context, Result, anyhow};
-use rekindle_client::protocols;
-use rekindle_client::terminal::output::{Output, columns};
+use rekindle_console::protocols;
+use rekindle_console::terminal::output::{Output, columns};
 use rekindle_files::{json_error, parse_path};
 use rekindle_protocol::recovery::plan::{Plan, PlanInput, plan};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Result, bail};
-use rekindle_client::protocols;
-use rekindle_client::terminal::format::Format;
-use rekindle_client::terminal::output::Output;
+use rekindle_console::protocols;
+use rekindle_console::terminal::format::Format;
+use rekindle_console::terminal::output::Output;
 use rekindle_protocol::network::Network;
 use rekindle_protocol::program::Program;
 use rekindle_protocol::projection::Projection;

@@ -1,7 +1,7 @@
 //! `rekindle protocol table`: what a crash can cost, for each role and state.
 
 use anyhow::Result;
-use rekindle_client::terminal::output::Output;
+use rekindle_console::terminal::output::Output;
 use rekindle_protocol::image::Machine;
 use rekindle_protocol::recovery::analysis::{analyse, named_analysis};
 use rekindle_protocol::recovery::table::render::{named_table, table_text};

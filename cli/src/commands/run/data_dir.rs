@@ -10,9 +10,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use rekindle_client::terminal::output::shell_word;
-use rekindle_client::terminal::stderr_log::say;
-use rekindle_client::watch::Summary;
+use rekindle_console::terminal::output::shell_word;
+use rekindle_console::terminal::stderr_log::say;
+use rekindle_console::watch::Summary;
 use rekindle_files::Links;
 use rekindle_local::LOCK_FILE;
 use tempfile::TempDir;

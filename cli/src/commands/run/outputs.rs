@@ -3,9 +3,9 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use anyhow::Result;
-use rekindle_client::outputs::{POLL_INTERVAL, Reader, RoleOutput};
-use rekindle_client::terminal::output::shown;
-use rekindle_client::terminal::queue::Queue;
+use rekindle_console::outputs::{POLL_INTERVAL, Reader, RoleOutput};
+use rekindle_console::terminal::output::shown;
+use rekindle_console::terminal::queue::Queue;
 use rekindle_rpc::Client;
 
 use super::NO_TIME;

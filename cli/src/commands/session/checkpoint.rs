@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
-use rekindle_client::terminal::output::{Output, shown};
+use rekindle_console::terminal::output::{Output, shown};
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use serde::Serialize;

@@ -3,10 +3,10 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use rekindle_client::logs::{LogContent, LogEntry, LogQuery, Reader, Until};
-use rekindle_client::terminal::output::{Output, Tone, shown};
-use rekindle_client::terminal::stderr_log::say;
-use rekindle_client::views::log::LogRow;
+use rekindle_console::logs::{LogContent, LogEntry, LogQuery, Reader, Until};
+use rekindle_console::terminal::output::{Output, Tone, shown};
+use rekindle_console::terminal::stderr_log::say;
+use rekindle_console::views::log::LogRow;
 use rekindle_statemachine::printable::printable;
 
 use crate::args::{Global, SessionLogs};

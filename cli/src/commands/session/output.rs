@@ -3,9 +3,9 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
-use rekindle_client::outputs::{POLL_INTERVAL, Reader};
-use rekindle_client::terminal::output::{Output, Tone, shown};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::outputs::{POLL_INTERVAL, Reader};
+use rekindle_console::terminal::output::{Output, Tone, shown};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_rpc::Client;
 

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use rekindle_client::terminal::output::{Output, shown};
+use rekindle_console::terminal::output::{Output, shown};
 use rekindle_proto::v1;
 use serde::Serialize;
 use serde_json::value::RawValue;

@@ -4,8 +4,8 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
-use rekindle_client::apps::views::status_name;
-use rekindle_client::terminal::output::{Output, shown};
+use rekindle_console::apps::views::status_name;
+use rekindle_console::terminal::output::{Output, shown};
 use rekindle_net::backoff::Backoff;
 use rekindle_proto::status::RECOVERING;
 use rekindle_proto::v1;

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use rekindle_client::terminal::output::{Output, shown};
+use rekindle_console::terminal::output::{Output, shown};
 use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
 use rekindle_statemachine::spec::EXTERNAL_COMMAND;

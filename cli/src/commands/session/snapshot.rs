@@ -1,4 +1,4 @@
-//! `rekindle session snapshot`: saves a session's state at its stable line to a [file](rekindle_client::snapshot).
+//! `rekindle session snapshot`: saves a session's state at its stable line to a [file](rekindle_console::snapshot).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -6,9 +6,9 @@ use std::process::ExitCode;
 
 use anyhow::{Result, bail};
 use rekindle_agent::BlobError;
-use rekindle_client::snapshot;
-use rekindle_client::terminal::output::{Output, shown};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::snapshot;
+use rekindle_console::terminal::output::{Output, shown};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use serde::Serialize;

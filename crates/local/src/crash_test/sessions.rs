@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use rekindle_client::outputs::Reader;
-use rekindle_client::start::{Prepared, prepare_sized};
-use rekindle_client::terminal::stderr_log::say;
+use rekindle_console::outputs::Reader;
+use rekindle_console::start::{Prepared, prepare_sized};
+use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::convert::closed::{SessionPhase, WireEnum};
 use rekindle_proto::v1;
 use rekindle_protocol::image::Image;
@@ -82,7 +82,7 @@ pub(super) struct ReplayResult {
 impl Harness {
     pub(super) fn new(args: &Options, folder: &Path) -> Result<Self> {
         let mut own = prepare_sized(&args.file, &args.env, &args.sizes)?;
-        rekindle_client::preflight::check_scripts(&own)?;
+        rekindle_console::preflight::check_scripts(&own)?;
         let external = own.roles().filter(|(_, role)| role.is_external());
         let external: Vec<String> = external.map(|(name, _)| name.to_owned()).collect();
         if external.contains(&args.role) {

@@ -1,7 +1,7 @@
 //! The frames of instance 0, with which a test controls and observes the simulated cluster.
 
 use bytes::{Bytes, BytesMut};
-use rekindle_apps::frames::{Frame, InstanceId};
+use rekindle_app_core::frames::{Frame, InstanceId};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::ids::EntryTime;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use bytes::Bytes;
-use rekindle_apps::frames::{self, Frame, FromWorker, InstanceId, ToWorker};
-use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_app_core::frames::{self, Frame, FromWorker, InstanceId, ToWorker};
+use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_node::apps::{Directives, child_starts, wakes};
 use rekindle_protocol::network::PROMPT;
 use rekindle_statemachine::StateMachine;

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use rekindle_client::exit::bounded;
+use rekindle_console::exit::bounded;
 use rekindle_proto::status::{
     DISK_FULL, HISTORY_FULL, NO_BLOB_STORE, OUTCOME_UNKNOWN, OVERLOADED, RATE_LIMITED, VALUE_UNAVAILABLE,
 };

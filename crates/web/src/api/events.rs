@@ -5,7 +5,7 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{IntoResponse, Response};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
-use rekindle_client::apps::views;
+use rekindle_console::apps::views;
 use rekindle_proto::v1;
 use rekindle_rpc::{Client, ClientError, Feed};
 use serde::{Deserialize, Serialize};

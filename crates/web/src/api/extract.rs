@@ -7,7 +7,7 @@ use axum::extract::{FromRequest, FromRequestParts, Path, Query, Request};
 use axum::http::StatusCode;
 use axum::http::request::Parts;
 use futures::StreamExt;
-use rekindle_client::apps::payload::syntax_error;
+use rekindle_console::apps::payload::syntax_error;
 use rekindle_proto::status::{FORBIDDEN, UNAUTHENTICATED};
 use rekindle_rpc::Client;
 use serde::de::DeserializeOwned;

@@ -3,7 +3,7 @@
 use axum::Json;
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::IntoResponse;
-use rekindle_client::apps::{random_id, rollbacks};
+use rekindle_console::apps::{random_id, rollbacks};
 use rekindle_proto::v1;
 use serde::Deserialize;
 use serde_json::json;

@@ -7,7 +7,7 @@ use axum::Json;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use futures::TryStreamExt;
-use rekindle_client::apps::{payload, random_id, timeline, views};
+use rekindle_console::apps::{payload, random_id, timeline, views};
 use rekindle_proto::v1::{self, AppAction};
 use rekindle_rpc::Client;
 use serde::{Deserialize, Serialize};

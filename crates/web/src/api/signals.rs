@@ -7,7 +7,7 @@ use axum::Json;
 use axum::extract::{Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse;
-use rekindle_client::apps::{random_id, views};
+use rekindle_console::apps::{random_id, views};
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::payload::JSON;
 use serde::Deserialize;

@@ -1,7 +1,7 @@
 //! Memory is bounded however long a session runs: an agent retains about one round of events and messages, and so does
 //! the replicated state. If all roles checkpoint at borders, the stable line is never reported as stalled.
 
-use rekindle_session::RoleStatus;
+use rekindle_deployment_core::RoleStatus;
 use rekindle_statemachine::events::SessionEventKind;
 use rekindle_statemachine::session::Session;
 

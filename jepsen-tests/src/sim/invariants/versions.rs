@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use rekindle_deployment_core::Launch;
 use rekindle_protocol::image::RoleId;
-use rekindle_session::Launch;
 
 use super::broken;
 

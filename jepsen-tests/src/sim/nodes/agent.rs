@@ -11,8 +11,8 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
-use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
-use rekindle_apps::{Effect, Engine, ProcessId};
+use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
+use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_net::secret::Credential;
 use rekindle_proto::batches::{self, Assembler};
 use rekindle_proto::v1::agents_client::AgentsClient;

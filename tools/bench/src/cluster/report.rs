@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
-use rekindle_client::terminal::output::columns;
+use rekindle_console::terminal::output::columns;
 use serde::Serialize;
 
 use super::{Case, CaseResult, LeaderLoss, Operation, SHARED_CONNECTIONS, System};

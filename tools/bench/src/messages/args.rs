@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use rekindle_client::parse::retention;
+use rekindle_console::parse::retention;
 use rekindle_protocol::recovery::policy::Retention;
 
 /// `bench messages`

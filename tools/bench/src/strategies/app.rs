@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, Result, ensure};
-use rekindle_client::apps::app_file;
-use rekindle_client::runtime::block_on_one_thread;
-use rekindle_client::start::random_session;
+use rekindle_console::apps::app_file;
+use rekindle_console::runtime::block_on_one_thread;
+use rekindle_console::start::random_session;
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
 use rekindle_sdk::{App, Context, RoleSettings};

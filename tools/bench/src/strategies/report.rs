@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use clap::ValueEnum;
-use rekindle_client::terminal::output::columns;
+use rekindle_console::terminal::output::columns;
 use serde::Serialize;
 
 use super::lines::Comparison;

@@ -1,6 +1,6 @@
 //! `crash` branches: a role stays down, and its peers continue without it.
 
-use rekindle_apps::frames::Take;
+use rekindle_app_core::frames::Take;
 use rekindle_statemachine::apps::summary::Status;
 use serde_json::{Value, json};
 

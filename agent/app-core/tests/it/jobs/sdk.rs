@@ -8,7 +8,7 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use rekindle_apps::frames::{FromWorker, Take, ToWorker};
+use rekindle_app_core::frames::{FromWorker, Take, ToWorker};
 use rekindle_protocol::network::split_member;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::payload::JSON;

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use rand::Rng;
 use rand::rngs::StdRng;
-use rekindle_apps::frames::{CallInfo, FromWorker, Take, ToWorker, Undo};
+use rekindle_app_core::frames::{CallInfo, FromWorker, Take, ToWorker, Undo};
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::network::Cursor;
 use rekindle_statemachine::apps::journal::Verdict;

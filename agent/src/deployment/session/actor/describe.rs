@@ -2,10 +2,10 @@
 
 use std::time::{Duration, Instant};
 
+use rekindle_deployment_core::{Published, RoleEvent, RoleStatus};
 use rekindle_keeper::process_tree::Process;
 use rekindle_proto::v1;
 use rekindle_protocol::image::Direction;
-use rekindle_session::{Published, RoleEvent, RoleStatus};
 
 use super::Actor;
 use crate::deployment::store::writer::Store;

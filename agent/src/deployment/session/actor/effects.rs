@@ -3,8 +3,8 @@
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
+use rekindle_deployment_core::{Effect, Source};
 use rekindle_protocol::image::RoleId;
-use rekindle_session::{Effect, Source};
 use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::saved::BlobName;
 

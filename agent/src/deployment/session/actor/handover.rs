@@ -2,9 +2,9 @@
 
 use std::time::Instant;
 
+use rekindle_deployment_core::ArrivingRole;
+use rekindle_deployment_core::store::StoredRole;
 use rekindle_protocol::image::RoleId;
-use rekindle_session::ArrivingRole;
-use rekindle_session::store::StoredRole;
 use rekindle_statemachine::effect::Order;
 use rekindle_statemachine::ids::Incarnation;
 

@@ -1,7 +1,7 @@
 //! The demo's JSON: the view of an app session, plus the keys that `run` prints for a deployment file, because scripts read them.
 
 use anyhow::Result;
-use rekindle_client::apps::views::{self, status_name};
+use rekindle_console::apps::views::{self, status_name};
 use rekindle_proto::v1;
 use serde_json::{Map, Value, json};
 

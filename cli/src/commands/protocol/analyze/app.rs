@@ -1,7 +1,7 @@
 //! The analysis of a protocol that runs only as an app, where a crash rolls back no other role.
 
 use anyhow::Result;
-use rekindle_client::terminal::output::{Output, columns};
+use rekindle_console::terminal::output::{Output, columns};
 use rekindle_protocol::network::{Network, Participant, Trigger, folded};
 use serde::Serialize;
 

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use rekindle_client::terminal::output::shown;
-use rekindle_client::watch::Done;
+use rekindle_console::terminal::output::shown;
+use rekindle_console::watch::Done;
 use rekindle_protocol::image::Image;
 use serde::Deserialize;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rekindle_apps::frames::{Frame, FromWorker, InstanceId, ToWorker};
+use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::directive::Assignment;
