@@ -13,8 +13,10 @@ def test_links_resolve(page):
     assert broken_links(page) == []
 
 
-def test_every_page_of_the_manual_is_in_the_readme():
-    linked = {target for _, target, _ in local_links(ROOT / "README.md")}
+def test_every_page_of_the_manual_is_in_the_index():
+    index = ROOT / "docs/README.md"
+    assert index in {target for _, target, _ in local_links(ROOT / "README.md")}
+    linked = {index} | {target for _, target, _ in local_links(index)}
     manual = find_files(ROOT / "docs", ".md")
     assert manual
     assert [page for page in manual if page not in linked] == []

@@ -80,7 +80,8 @@ pub enum StartError {
     #[error(
         "--peers does not match the members in the log of node {id}: {}\n\
          nothing was changed. Start it with --peers {known}. Use `rekindle cluster add` or `replace` to change the \
-         members; to move a node, start it at its new address with --join instead of --peers (docs/guides/nodes.md)",
+         members; to move a node, start it at its new address with --join instead of --peers \
+         (docs/guides/operating/nodes.md)",
         differences.join("; ")
     )]
     PeersChanged {

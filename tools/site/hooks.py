@@ -19,6 +19,8 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 DOCS = ROOT / "docs"
 IMAGES = (".png", ".svg")
+# MkDocs would take either for the home page.
+READMES = {ROOT / "README.md": "index.md", DOCS / "README.md": "contents.md"}
 
 # Code comes first in the alternation, so that text in code is not taken for a link.
 CODE_OR_LINK = re.compile(r"^```.*?^```$|`[^`\n]*`|\]\((?![a-z]+:|#)([^)\s#]+)(#[^)\s]*)?\)", re.MULTILINE | re.DOTALL)
@@ -28,8 +30,8 @@ log = logging.getLogger("mkdocs.hooks")
 
 
 def on_files(files: Files, config: MkDocsConfig) -> Files:
-    """Adds the README, the API references, and every file of the repository that a page links to."""
-    pending = [ROOT / "README.md", *(DOCS / page.src_uri for page in files.documentation_pages())]
+    """Adds the READMEs, the API references, and every file of the repository that a page links to."""
+    pending = [*READMES, *(DOCS / page.src_uri for page in files.documentation_pages())]
     seen = set(pending)
     while pending:
         path = pending.pop()
@@ -60,8 +62,8 @@ def on_page_markdown(text: str, *, page: Page, config: MkDocsConfig, files: File
 
 
 def site_uri(path: Path) -> str:
-    if path == ROOT / "README.md":
-        return "index.md"
+    if path in READMES:
+        return READMES[path]
     if path.is_relative_to(DOCS):
         return str(path.relative_to(DOCS))
     suffix = "" if path.suffix in (".md", *IMAGES) else ".md"
@@ -102,5 +104,5 @@ def complete_navigation(files: Files, config: MkDocsConfig) -> None:
     entries = [entry for pages in sections.values() for entry in pages]
     listed = {uri for entry in entries for uri in (entry.values() if isinstance(entry, dict) else [entry])}
     for uri in sorted({page.src_uri for page in files.documentation_pages()} - listed):
-        if section := config.extra["sections"].get(uri.partition("/")[0]):
+        if section := config.extra["sections"].get(os.path.dirname(uri)):
             sections[section].append(uri)

@@ -6,6 +6,7 @@ strict: true
 use_directory_urls: false
 exclude_docs: |
   /tests/
+  /README.md
   !/repository/.*
 hooks: [hooks.py]
 
@@ -64,7 +65,9 @@ markdown_extensions:
       slugify: !!python/object/apply:pymdownx.slugs.slugify { kwds: { case: lower } }
 
 nav:
-  - Home: index.md
+  - Home:
+      - index.md
+      - contents.md
   - Tutorials:
       - guides/install.md
       - tutorials/quickstart.md
@@ -82,41 +85,44 @@ nav:
       - concepts/recovery-lines.md
       - concepts/failures.md
       - concepts/glossary.md
-  - Tasks:
-      - guides/errors.md
-      - guides/sagas.md
-      - guides/signals.md
-      - guides/outputs.md
-      - guides/child-sessions.md
-      - guides/flow-control.md
-      - guides/map.md
-      - guides/ai-agents.md
-      - guides/testing.md
-      - guides/existing-service.md
-      - guides/protocols.md
-      - guides/families.md
-      - guides/pools.md
-      - guides/deadlines.md
-      - guides/ai-agents-guardrail.md
-      - guides/replication.md
-      - guides/applications.md
-      - guides/projects.md
-      - guides/schedules.md
-      - guides/changing-code.md
-      - guides/rewind.md
-      - guides/bulk-operations.md
-      - guides/observability.md
-      - guides/web-ui.md
-      - guides/troubleshooting.md
+  - Writing apps:
+      - guides/writing/errors.md
+      - guides/writing/sagas.md
+      - guides/writing/signals.md
+      - guides/writing/outputs.md
+      - guides/writing/child-sessions.md
+      - guides/writing/flow-control.md
+      - guides/writing/map.md
+      - guides/writing/ai-agents.md
+      - guides/writing/testing.md
+      - guides/writing/existing-service.md
+      - guides/writing/from-dbos.md
+  - Several roles:
+      - guides/roles/protocols.md
+      - guides/roles/families.md
+      - guides/roles/pools.md
+      - guides/roles/deadlines.md
+      - guides/roles/ai-agents-guardrail.md
+      - guides/roles/replication.md
+  - Running apps:
+      - guides/running/applications.md
+      - guides/running/projects.md
+      - guides/running/schedules.md
+      - guides/running/changing-code.md
+      - guides/running/rewind.md
+      - guides/running/bulk-operations.md
+      - guides/running/observability.md
+      - guides/running/web-ui.md
+      - guides/running/troubleshooting.md
   - Operations:
-      - guides/production.md
-      - guides/nodes.md
-      - guides/security.md
-      - guides/monitoring.md
-      - guides/backup.md
-      - guides/upgrades.md
-      - guides/networks.md
-      - guides/kubernetes.md
+      - guides/operating/production.md
+      - guides/operating/nodes.md
+      - guides/operating/security.md
+      - guides/operating/monitoring.md
+      - guides/operating/backup.md
+      - guides/operating/upgrades.md
+      - guides/operating/networks.md
+      - guides/operating/kubernetes.md
       - repository/docker/README.md
   - Deployment files:
       - deployment-files/crawler.md
@@ -133,7 +139,6 @@ nav:
   - Reference:
       - reference/workflows.md
       - reference/python-sdk.md
-      - reference/workflows.md
       - api/python.md
       - reference/typescript-sdk.md
       - api/typescript.md
@@ -156,7 +161,10 @@ extra:
   sections:
     tutorials: Tutorials
     concepts: Concepts
-    guides: Tasks
+    guides/writing: Writing apps
+    guides/roles: Several roles
+    guides/running: Running apps
+    guides/operating: Operations
     deployment-files: Deployment files
     reference: Reference
     internals: Internals

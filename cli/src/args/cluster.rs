@@ -52,7 +52,7 @@ pub(crate) enum Cluster {
         #[arg(value_name = "NODE")]
         to: Option<u64>,
     },
-    /// Show the cluster's feature level and what blocks a higher one; see docs/guides/upgrades.md
+    /// Show the cluster's feature level and what blocks a higher one; see docs/guides/operating/upgrades.md
     Level {
         /// Raise the level now, without the waiting period. Releases that do not support the new level can no longer run
         #[arg(long)]

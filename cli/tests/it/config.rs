@@ -1,5 +1,5 @@
-//! `--config`: the files in `docs/guides/nodes.md` and the systemd units are valid, and the effective settings are
-//! reported.
+//! `--config`: the files in `docs/guides/operating/nodes.md` and the systemd units are valid, and the effective
+//! settings are reported.
 
 use std::fs;
 
@@ -7,7 +7,7 @@ use crate::support::{Running, finish, free_port, last_json, rekindle, root, wait
 
 /// The page's code blocks in this language.
 fn blocks(language: &str) -> Vec<String> {
-    let page = fs::read_to_string(root().join("docs/guides/nodes.md")).expect("the page");
+    let page = fs::read_to_string(root().join("docs/guides/operating/nodes.md")).expect("the page");
     let fence = format!("```{language}\n");
     page.split(&fence).skip(1).filter_map(|rest| Some(rest.split("```").next()?.to_owned())).collect()
 }

@@ -408,7 +408,7 @@ impl DeploymentFile {
             let key = error.message().strip_prefix("unknown field `").and_then(|rest| rest.split('`').next());
             match key {
                 Some(key @ ("replicas" | "restart_every" | "restart_above" | "relies_on")) => anyhow!(
-                    "{message}\nhint: only apps support `{key}`: write `@app.role({key}=…)`, see docs/guides/replication.md"
+                    "{message}\nhint: only apps support `{key}`: write `@app.role({key}=…)`, see docs/guides/roles/replication.md"
                 ),
                 Some(key) if is_key_of_the_file(key) => {
                     anyhow!("{message}\nhint: `{key}` is a key of the whole file: put it above the first `[…]`")
