@@ -1,9 +1,14 @@
 """A role in a container image. `make compose` runs this, with the image that it has built."""
 
 import json
-import os
+import shutil
 import subprocess
-import time
+
+import pytest
+
+from tools.cluster import Commands, until
+
+pytestmark = [pytest.mark.slow, pytest.mark.compose]
 
 APP = """
 import os, signal
@@ -39,23 +44,29 @@ global protocol Boxed(role outside, role inside) {
 """
 
 
+@pytest.fixture(autouse=True)
+def built_image(unavailable):
+    if not shutil.which("docker"):
+        unavailable("docker is not installed")
+    inspected = subprocess.run(["docker", "image", "inspect", "rekindle:local"], capture_output=True, text=True)
+    if inspected.returncode != 0:
+        unavailable(f"the image of docker/images.sh is not available: {inspected.stderr}")
+
+
 def run(directory, image):
     (directory / "boxed.py").write_text(APP)
     (directory / "boxed.scr").write_text(PROTOCOL)
     flags = f"--pull=never --label=test={directory}"
-    command = [os.environ["REKINDLE"], "run", directory / "boxed.py", "--env", f"IMAGE={image}"]
-    env = {**os.environ, "IMAGE": image, "REKINDLE_CONTAINER_FLAGS": flags}
-    return subprocess.run(command, env=env, capture_output=True, text=True, timeout=240)
+    arguments = ["run", directory / "boxed.py", "--env", f"IMAGE={image}"]
+    return Commands().run(*arguments, IMAGE=image, REKINDLE_CONTAINER_FLAGS=flags)
 
 
 def test_a_role_recovers_in_its_image_and_leaves_no_container(tmp_path):
     process = run(tmp_path, "rekindle:local")
     assert process.returncode == 0, process.stderr
     assert json.loads(process.stdout) == {"outside": False, "inside": True, "incarnation": 2, "bytes": 3 << 20}
-    deadline = time.monotonic() + 120
-    while subprocess.check_output(["docker", "ps", "--quiet", f"--filter=label=test={tmp_path}"]):
-        assert time.monotonic() < deadline, "a container has outlived its agent"
-        time.sleep(0.1)
+    containers = ["docker", "ps", "--quiet", f"--filter=label=test={tmp_path}"]
+    until(lambda: not subprocess.check_output(containers), "the containers to end with their agent")
 
 
 def test_a_missing_image_pauses_the_session_with_the_cause(tmp_path):

@@ -1,5 +1,5 @@
 """Runs the tutorials and task pages against the binary that $REKINDLE names. The example workers must be beside it, and the
-`rekindle` package must be installed in this Python, as `make test-docs` arranges.
+`rekindle` package must be installed in this Python, as `make test` arranges.
 """
 
 import shutil
@@ -19,6 +19,8 @@ EXPECTED = {
     "docs/tutorials/first-cluster.md": ["released 1.4.0"],
     "docs/deployment-files/typed-workers.md": [],
 }
+# The pages that every new user runs. The others are in the slow tier.
+FIRST_PAGES = ("README.md", "docs/tutorials/quickstart.md")
 # A page with an `output` block is run without being listed above.
 PAGES = sorted(
     set(EXPECTED)
@@ -41,7 +43,10 @@ def checkout(tmp_path):
     shutil.rmtree(directory, ignore_errors=True)
 
 
-@pytest.mark.parametrize("page", PAGES)
+@pytest.mark.independent
+@pytest.mark.parametrize(
+    "page", [page if page in FIRST_PAGES else pytest.param(page, marks=pytest.mark.slow) for page in PAGES]
+)
 def test_page_works_as_printed(page, checkout, rekindle):
     text = (ROOT / page).read_text(encoding="utf-8")
     assert tutorial.script(text) != tutorial.script("")

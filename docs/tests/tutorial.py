@@ -5,7 +5,7 @@
 * Each line of an `output` block must occur in what the page prints. `…` stands for any text within a line.
 * Other blocks only illustrate.
 
-The only change to the commands is that each loopback address with a port is replaced by a free one.
+The only change to the commands is that each loopback address with a port is replaced by a reserved one.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ import os
 import re
 import shlex
 import signal
-import socket
 import subprocess
-import sys
 import tempfile
 from pathlib import Path
 
 from pages import blocks
 
-TIMEOUT_SECONDS = 600
+from tools import cluster
+
+TIMEOUT_SECONDS = 2 * cluster.TIMEOUT
 ADDRESS = re.compile(r"127\.0\.0\.1:\d+")
 
 
@@ -57,35 +57,22 @@ def missing_lines(text: str, printed: str) -> list[str]:
     ]
 
 
-def with_free_addresses(commands: str) -> str:
-    # The host part is private to this process, so no other test can take a port between this probe and its use.
-    pid = os.getpid()
-    host = f"127.{64 + (pid >> 16)}.{pid >> 8 & 255}.{pid & 255}"
-    free = {}
-    with contextlib.ExitStack() as probes:
-        for address in set(ADDRESS.findall(commands)):
-            probe = probes.enter_context(socket.socket())
-            probe.bind((host, 0))
-            free[address] = f"{host}:{probe.getsockname()[1]}"
-    return ADDRESS.sub(lambda match: free[match[0]], commands)
+def with_reserved_addresses(commands: str, ports: cluster.Ports) -> str:
+    reserved = {address: ports.reserve() for address in set(ADDRESS.findall(commands))}
+    return ADDRESS.sub(lambda match: reserved[match[0]], commands)
 
 
 def run(text: str, directory: Path, rekindle: Path) -> str:
     """Runs the page in `directory` and returns its combined output."""
-    environment = {
-        name: value for name, value in os.environ.items() if not name.startswith(("REKINDLE_", "PYTHONPATH"))
-    }
-    programs = [rekindle.parent, rekindle.parent / "examples", Path(sys.executable).parent, os.environ["PATH"]]
+    environment = cluster.environment()
+    # A page must work with the installed package, or set the path itself.
+    del environment["PYTHONPATH"]
+    programs = [rekindle.parent, rekindle.parent / "examples", environment["PATH"]]
     environment["PATH"] = os.pathsep.join(map(str, programs))
-    environment["REKINDLE_PYTHON"] = sys.executable
-    # The plugins of installed frameworks take longer to import than a page's tests take to run.
-    environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
-    # A loaded machine may need longer than the default for an election.
-    environment["REKINDLE_TIMEOUT"] = "2m"
-    with tempfile.TemporaryDirectory() as scratch:
+    with tempfile.TemporaryDirectory() as scratch, contextlib.closing(cluster.Ports()) as ports:
         environment["TMPDIR"] = scratch
         commands, log = Path(scratch, "page.sh"), Path(scratch, "output")
-        commands.write_text(with_free_addresses(script(text)), encoding="utf-8")
+        commands.write_text(with_reserved_addresses(script(text), ports), encoding="utf-8")
         # A file, because background processes would keep a pipe open.
         with log.open("ab") as output:
             shell = subprocess.Popen(

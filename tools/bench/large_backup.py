@@ -1,6 +1,6 @@
 """Fills a node with history, backs it up, restores it, and checks the peak memory of each process.
 
-    PYTHONPATH=clients/python python tools/bench/large_backup.py target/release/rekindle --gib 5
+    PYTHONPATH=clients/python python -m tools.bench.large_backup target/release/rekindle --gib 5
 
 It needs free disk space of about four times the history, in `--directory`, and deletes everything afterwards.
 """
@@ -10,16 +10,15 @@ import json
 import os
 import random
 import re
-import socket
-import subprocess
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 
 import rekindle
+from tools.cluster import Cluster
 
 MIB = 1 << 20
 # A finished session stores its input twice: in its details, and with its journals.
@@ -42,32 +41,23 @@ def content(number: int) -> bytes:
     return random.Random(number).randbytes(INPUT_BYTES)
 
 
-def free_endpoint() -> str:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return f"127.0.0.1:{server.getsockname()[1]}"
-
-
 class Site:
-    """Runs the binary in one directory, against one endpoint."""
+    """Runs one node at a time, and records the peak memory of processes."""
 
-    def __init__(self, binary: Path, directory: Path) -> None:
-        self.binary, self.directory, self.endpoint = binary, directory, free_endpoint()
+    def __init__(self, cluster: Cluster) -> None:
+        self.cluster = cluster
+        self.directory = cluster.directory
+        (self.endpoint,) = cluster.endpoints
         # By what was measured.
         self.peaks_mib: dict[str, int] = {}
 
-    def spawn(self, *arguments: str) -> subprocess.Popen[bytes]:
-        environment = {**os.environ, "REKINDLE_ENDPOINTS": self.endpoint, "REKINDLE_TIMEOUT": "2m"}
-        return subprocess.Popen(
-            [self.binary, *arguments], cwd=self.directory, env=environment, stdout=subprocess.DEVNULL
-        )
-
     def run(self, *arguments: str) -> int:
         """Returns the peak memory of a command that has to succeed."""
-        process = self.spawn(*arguments)
+        process = self.cluster.spawn("command", *arguments)
         _, status, usage = os.wait4(process.pid, 0)
         process.returncode = os.waitstatus_to_exitcode(status)
         if process.returncode != 0:
-            sys.exit(f"error: `rekindle {' '.join(arguments)}` exited with {process.returncode}")
+            sys.exit(f"error: `rekindle {' '.join(arguments)}` failed:\n{self.cluster.log_tail('command')}")
         return usage.ru_maxrss // 1024
 
     def measure(self, verb: str, *arguments: str) -> None:
@@ -79,13 +69,12 @@ class Site:
     def node(self, number: int, data: str) -> Iterator[tuple[Path, rekindle.Client]]:
         """Yields the directory of its process in /proc, and a client."""
         peers = f"{number}={self.endpoint}"
-        process = self.spawn("node", "start", f"--id={number}", "--data-dir", data, "--peers", peers)
+        process = self.cluster.spawn(number, "node", "start", f"--id={number}", "--data-dir", data, "--peers", peers)
         try:
-            with rekindle.Client(self.endpoint, timeout=120) as client:
+            with self.cluster.client() as client:
                 yield Path(f"/proc/{process.pid}"), client
         finally:
-            process.kill()
-            process.wait()
+            self.cluster.kill(number)
 
 
 def peak_mib(process: Path) -> int:
@@ -127,8 +116,11 @@ def main() -> None:
     arguments = parser.parse_args()
     history_bytes = int(arguments.gib * 1024 * MIB)
     sessions = -(-history_bytes // RECORD_BYTES)
-    with TemporaryDirectory(prefix="large-backup-", dir=arguments.directory) as directory:
-        site = Site(arguments.binary.resolve(), Path(directory))
+    with (
+        TemporaryDirectory(prefix="large-backup-", dir=arguments.directory) as directory,
+        closing(Cluster(Path(directory), nodes=1, program=arguments.binary.resolve())) as cluster,
+    ):
+        site = Site(cluster)
         fill_and_save(site, sessions)
         file_bytes = (site.directory / "backup").stat().st_size
         if file_bytes < history_bytes:

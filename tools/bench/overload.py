@@ -1,11 +1,10 @@
-#!/usr/bin/env python3
 """Run concurrent six-role Python sessions on a host whose CPUs are saturated by other processes.
 
 Starts three nodes and two agents on loopback with default timings, and replaces each session when it ends. No fault is
 injected, so every worker that starts twice was killed by Rekindle. Exits with status 1 if a worker was killed, a
 session did not complete, or a full minute passed in which no session completed.
 
-    python3 tools/bench/overload.py --rekindle target/release/rekindle --seconds 600
+    python3 -m tools.bench.overload --rekindle target/release/rekindle --seconds 600
 """
 
 from __future__ import annotations
@@ -16,23 +15,21 @@ import itertools
 import json
 import os
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Iterator
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
+from tools.cluster import Cluster
+
 ROLES = "ABCDEF"
-NODES = 3
-AGENTS = 2
+AGENTS = ("agent-1", "agent-2")
+LOG = ("--log", "info")
 # Each client is a process too, so many at once would measure the clients.
 CONCURRENT_STARTS = 3
 ENDED = ("completed", "failed", "cancelled", "paused")
-LIBRARY = Path(__file__).resolve().parents[2] / "clients" / "python"
 
 WORKER = f"""
 import os
@@ -61,64 +58,25 @@ Relay.play()
 """
 
 
-@dataclass
-class Cluster:
-    """A cluster on loopback."""
+class Servers(Cluster):
+    """Each process has its own process session, and so its own share of the CPUs."""
 
-    binary: Path
-    directory: Path
-    environment: dict[str, str]
+    def launch(self, command: list[str], **options: Any) -> subprocess.Popen[bytes]:
+        return super().launch(command, start_new_session=True, **options)
 
-    def command(self, *arguments: str) -> list[str]:
-        """Return the command line of a client call."""
-        return [str(self.binary), "--timeout", "120s", "-o", "json", *arguments]
-
-    def call(self, *arguments: str, timeout: float = 60) -> Any:
-        """Run a client command and return its JSON output."""
-        command = self.command(*arguments)
+    def sessions(self, timeout: float) -> Any:
+        """Return the rows of `session list`."""
+        command = [str(self.binary), "session", "list", "-o", "json"]
         output = subprocess.check_output(command, env=self.environment, start_new_session=True, timeout=timeout)
-        return json.loads(output)
+        return json.loads(output)["sessions"]
 
 
-@contextlib.contextmanager
-def running(command: list[str], environment: dict[str, str], log: Path) -> Iterator[None]:
-    """Run a process in its own process session, and kill it on exit."""
-    with log.open("ab") as output:
-        process = subprocess.Popen(
-            command, env=environment, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True
-        )
-    try:
-        yield
-    finally:
-        process.kill()
-        process.wait()
-
-
-def free_addresses(count: int) -> list[str]:
-    """Return loopback addresses that are unused at this moment."""
-    with contextlib.ExitStack() as stack:
-        sockets = [stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)]
-        return [f"127.0.0.1:{listener.getsockname()[1]}" for listener in sockets]
-
-
-def start_cluster(binary: Path, directory: Path, stack: contextlib.ExitStack) -> Cluster:
+def start_cluster(binary: Path, directory: Path, stack: contextlib.ExitStack) -> Servers:
     """Start the nodes and agents, and wait until all agents are registered."""
-    addresses = free_addresses(NODES + AGENTS)
-    peers = ",".join(f"{number}={address}" for number, address in enumerate(addresses[:NODES], 1))
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("REKINDLE_")}
-    environment.update(REKINDLE_ENDPOINTS=",".join(addresses[:NODES]), PYTHONPATH=str(LIBRARY))
-    servers = {f"node-{n}": ["node", "start", "--id", str(n), "--peers", peers] for n in range(1, NODES + 1)}
-    for number, address in enumerate(addresses[NODES:], 1):
-        servers[f"agent-{number}"] = ["agent", "start", "--name", f"agent-{number}", "--listen", address]
-    for name, arguments in servers.items():
-        command = [str(binary), "--log", "info", *arguments, "--data-dir", str(directory / name)]
-        stack.enter_context(running(command, environment, directory / f"{name}.log"))
-    cluster = Cluster(binary, directory, environment)
-    deadline = time.monotonic() + 60
-    while len(cluster.call("cluster", "status")["agents"]) < AGENTS:
-        if time.monotonic() > deadline:
-            raise TimeoutError("the agents did not register within 60 s")
-        time.sleep(0.2)
+    cluster = stack.enter_context(Servers(directory, agents=(), node_flags=LOG, timing=(), program=binary))
+    for name in AGENTS:
+        cluster.start_agent(name, *LOG)
+        cluster.wait_for_agent(name)
     return cluster
 
 
@@ -139,7 +97,7 @@ def write_job(directory: Path, rounds: int) -> Path:
     return job
 
 
-def keep_running(cluster: Cluster, job: Path, sessions: int, seconds: float) -> list[tuple[float, str]]:
+def keep_running(cluster: Servers, job: Path, sessions: int, seconds: float) -> list[tuple[float, str]]:
     """Keep this many sessions running. Return the time and phase of each one that ended."""
     begin = time.monotonic()
     names = (f"s{number}" for number in itertools.count())
@@ -156,12 +114,10 @@ def keep_running(cluster: Cluster, job: Path, sessions: int, seconds: float) -> 
                     else:
                         ended.append((seconds - left, "not started"))
             for name in itertools.islice(names, min(CONCURRENT_STARTS, sessions - len(active)) - len(starting)):
-                command = cluster.command("session", "start", str(job), "--session", name)
-                starting[name] = subprocess.Popen(
-                    command, env=cluster.environment, stdout=subprocess.DEVNULL, start_new_session=True
-                )
+                command = [str(cluster.binary), "session", "start", str(job), "--session", name]
+                starting[name] = cluster.launch(command, env=cluster.environment, stdout=subprocess.DEVNULL)
             with contextlib.suppress(subprocess.TimeoutExpired):
-                for session in cluster.call("session", "list", timeout=left)["sessions"]:
+                for session in cluster.sessions(left):
                     if session["session"] in active and session["phase"] in ENDED:
                         active.remove(session["session"])
                         ended.append((time.monotonic() - begin, session["phase"]))
@@ -218,7 +174,8 @@ def main() -> int:
         job = write_job(directory, options.rounds)
         with contextlib.ExitStack() as busy:
             for _ in range(options.busy):
-                busy.enter_context(running(["sh", "-c", "while :; do :; done"], dict(os.environ), Path(os.devnull)))
+                spinner = busy.enter_context(cluster.launch(["sh", "-c", "while :; do :; done"]))
+                busy.callback(spinner.kill)
             ended = keep_running(cluster, job, options.sessions, options.seconds)
         return 0 if report(directory, ended, options.seconds) else 1
 

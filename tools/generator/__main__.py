@@ -17,7 +17,7 @@ from pathlib import Path
 
 import rekindle
 
-from . import cluster, programs
+from . import interpreters, programs
 from .driver import Run
 from .history import History
 from .kills import Killer
@@ -34,7 +34,7 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--seconds", type=float, default=math.inf, help="start no program after this time")
     parser.add_argument("--concurrency", type=int, default=400, help="programs that run at once")
     parser.add_argument("--timeout", type=float, default=300, help="seconds after which a program counts as hanging")
-    parser.add_argument("--language", choices=cluster.LANGUAGES, default="python")
+    parser.add_argument("--language", choices=interpreters.LANGUAGES, default="python")
     parser.add_argument("--app", type=Path, help="the interpreter, if it is not in its usual place")
     parser.add_argument("--basic", action="store_true", help="use only the features of release 0.2.0")
     own_sdk = Path(rekindle.__file__).parents[1]
@@ -101,8 +101,8 @@ def main(arguments: list[str] | None = None) -> int:
     """Returns 1 if a program fails, and then keeps the events and the cluster's log."""
     options = _parse(arguments)
     binary, directory = options.binary.absolute(), Path(tempfile.mkdtemp(prefix="rekindle-generator-"))
-    app = options.app or cluster.interpreter(options.language, binary)
-    with cluster.cluster(binary, app, directory, options.python_sdk.absolute()) as endpoints:
+    app = options.app or interpreters.app_file(options.language, binary)
+    with interpreters.serve(binary, app, directory, options.python_sdk.absolute()) as endpoints:
         has_passed = asyncio.run(_search(options, endpoints, directory))
     times = os.times()
     client, children = times.user + times.system, times.children_user + times.children_system

@@ -22,7 +22,9 @@ sources() {
 sources=$(sources)
 status=0
 for root in $(echo "$sources" | cut -d' ' -f1 | sort -u); do
+    # The packages in `tools` import each other as `tools.NAME`.
+    if [ "$root" = tools ]; then bases=--explicit-package-bases; else bases=; fi
     echo "$sources" | awk -v root="$root" '$1 == root { print $2 }' |
-        MYPYPATH=clients/python xargs mypy --strict --follow-imports=silent || status=1
+        MYPYPATH=clients/python xargs mypy --strict --follow-imports=silent $bases || status=1
 done
 exit $status

@@ -19,5 +19,16 @@ fi
 
 echo "creating the Python environment in $venv" >&2
 python3 -m venv --clear "$venv"
-"$venv/bin/python" -m pip install --quiet --disable-pip-version-check -r requirements-dev.txt -e 'clients/python[test]'
+"$venv/bin/python" -m pip install --quiet --disable-pip-version-check "$(grep '^uv[>=]' requirements-dev.txt)"
+
+# uv is several times faster than pip, but does not read pip's settings.
+index=${PIP_INDEX_URL:-$("$venv/bin/python" -m pip config get global.index-url 2>/dev/null || true)}
+certificates=${PIP_CERT:-$("$venv/bin/python" -m pip config get global.cert 2>/dev/null || true)}
+[ -z "$index" ] || export UV_DEFAULT_INDEX="${UV_DEFAULT_INDEX:-$index}"
+[ -z "$certificates" ] || export SSL_CERT_FILE="${SSL_CERT_FILE:-$certificates}"
+export UV_HTTP_TIMEOUT="${UV_HTTP_TIMEOUT:-180}"
+
+# The tests' processes write no bytecode, so each would compile all that it imports.
+"$venv/bin/uv" pip install --quiet --compile-bytecode --python "$venv/bin/python" \
+    -r requirements-dev.txt -e 'clients/python[test]'
 echo "$inputs" > "$venv/inputs"

@@ -1,7 +1,7 @@
 """Families, runtime-taken branches and child sessions. ../README.md describes the app."""
 
 import pytest
-from conftest import LANGUAGES, Session, result
+from suites import LANGUAGES, Session, result
 
 ITEMS = ["poison", "p", "q", "r", "s", "t"]
 
@@ -28,6 +28,6 @@ def test_a_pool_with_a_dead_letter_a_deadline_and_children(cluster, language, cr
 
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_a_pool_continues_without_its_crashed_members(cluster, language):
-    handle = cluster.client.start(cluster.deploy(LANGUAGES[language].format("crashes")), ITEMS)
+    handle = cluster.admin.start(cluster.deploy(LANGUAGES[language].format("crashes")), ITEMS)
     assert result(handle) == [None, *ITEMS[1:]]
     assert [recovery.restarted for recovery in handle.status().recoveries if recovery.restarted] == []

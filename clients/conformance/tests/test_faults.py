@@ -3,9 +3,10 @@
 import re
 
 import pytest
-from conftest import LANGUAGES, TIMEOUT, Session, reaches, result, until
+from suites import LANGUAGES, Session, reaches, result
 
 import rekindle
+from tools.cluster import TIMEOUT, until
 
 
 @pytest.fixture(params=["typescript", "rust"])

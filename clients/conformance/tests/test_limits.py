@@ -1,7 +1,9 @@
 """Flow control. ../README.md describes the app."""
 
 import pytest
-from conftest import LANGUAGES, Session, result, until
+from suites import LANGUAGES, Session, result
+
+from tools.cluster import until
 
 
 @pytest.mark.parametrize("language", LANGUAGES)
@@ -12,7 +14,7 @@ def test_children_wait_for_their_key_and_steps_for_their_limit(cluster, language
     parent = session.start("parent", "kill", ["a1", "a2", "a3!", "b1"])
 
     def children():
-        return sorted((it.key, it.status, it.reason) for it in cluster.client.list(labels={"parent": parent.id}))
+        return sorted((it.key, it.status, it.reason) for it in cluster.admin.list(labels={"parent": parent.id}))
 
     queued = ("a", "queued", "key `a` waits for its turn under `max_concurrent_per_key` or `max_concurrent`")
     until(lambda: children() == [queued] * 3 + [("b", "waiting", "a step waits for limit `provider`")])

@@ -5,7 +5,7 @@ import shutil
 
 import numpy
 import pytest
-from conftest import APPS, LANGUAGES, Session, result
+from suites import APPS, LANGUAGES, Session, result
 
 
 def deploy_mixed(cluster, tmp_path_factory, *languages):

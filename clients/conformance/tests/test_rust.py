@@ -4,9 +4,10 @@ import json
 import subprocess
 
 import pytest
-from conftest import BINARY, LANGUAGES, TIMEOUT, Session, result
+from suites import BINARY, LANGUAGES, Session, result
 
 import rekindle
+from tools.cluster import TIMEOUT
 
 SCENARIOS = LANGUAGES["rust"].format("scenarios")
 

@@ -4,9 +4,10 @@ import itertools
 import uuid
 
 import pytest
-from conftest import TIMEOUT, reaches, result, until
+from suites import reaches, result
 
 import rekindle
+from tools.cluster import TIMEOUT, until
 
 VALUES = [0, -1.5, 2**53 - 1, "", 'é\n"\U0001f525', True, None, [1, [None]], {"a": {"b": []}}]
 

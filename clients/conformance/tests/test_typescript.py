@@ -5,7 +5,9 @@ import shutil
 import subprocess
 
 import pytest
-from conftest import APPS, BINARY, TIMEOUT, result, until
+from suites import APPS, BINARY, result
+
+from tools.cluster import TIMEOUT, until
 
 SHOP = """
 global protocol Shop(role shop, role bank) {
@@ -86,7 +88,7 @@ def test_a_revision_carries_its_compiled_code_and_dependencies(cluster, project)
     write(project, files)
     app = cluster.deploy(str(project / "src/app.ts"))
     shutil.rmtree(project)
-    handle = cluster.client.start(app)
+    handle = cluster.admin.start(app)
     assert result(handle) == ["inner 2", "inner 1", ""]
     assert until(lambda: [(line.level, line.text) for line in handle.logs()]) == [("warning", "2 packages")]
 
@@ -134,7 +136,7 @@ def test_a_forgotten_rejection_restarts_only_its_role(cluster, project):
         });
     """
     write(project, {"app.js": source})
-    handle = cluster.client.start(cluster.deploy(str(project / "app.js")))
+    handle = cluster.admin.start(cluster.deploy(str(project / "app.js")))
     assert "Error: forgotten" in until(lambda: handle.status().recoveries)[0].cause
     handle.signal("bank", "declined")
     assert result(handle) == "survived"
@@ -167,7 +169,7 @@ def test_tsc_rejects_programs_that_break_the_protocol(cluster, project):
     write(project, {"tsconfig.json": {"compilerOptions": options | {"skipDefaultLibCheck": True}}})
     errors = run(cluster, "tsc", cwd=project, status=2).stdout
     assert {line.partition(".ts(")[0] for line in errors.splitlines() if ".ts(" in line} == set(mistakes)
-    assert result(cluster.client.start(cluster.deploy(str(project / "app.ts")), {"cents": 5})) == 6
+    assert result(cluster.admin.start(cluster.deploy(str(project / "app.ts")), {"cents": 5})) == 6
 
 
 def test_a_new_project_runs_and_its_states_are_current(cluster, tmp_path):
@@ -182,7 +184,7 @@ def test_a_new_project_runs_and_its_states_are_current(cluster, tmp_path):
 def test_a_map_writes_each_result_in_order_and_sets_bad_items_aside(cluster, tmp_path):
     app, path = cluster.deploy(str(APPS / "workflows.ts")), tmp_path / "out.csv"
     path.write_text("an older and much longer file\n" * 10)
-    handle = cluster.client.start(f"{app}.invert", {"numbers": [1, -1, 2, 0, 3], "path": str(path)})
+    handle = cluster.admin.start(f"{app}.invert", {"numbers": [1, -1, 2, 0, 3], "path": str(path)})
     dead_letters = [
         {"index": 1, "item": -1, "error": "its worker crashed 3 times"},
         {"index": 3, "item": 0, "error": "RangeError: zero"},
@@ -190,4 +192,4 @@ def test_a_map_writes_each_result_in_order_and_sets_bad_items_aside(cluster, tmp
     assert result(handle) == {"succeeded": 3, "results": [], "deadLetters": dead_letters}
     assert path.read_text().splitlines() == ["number,text", *(f'{n},"is {12 // n}, ""roughly"""' for n in (1, 2, 3))]
     assert handle.query() == {"done": 5, "total": 5, "dead_letters": 2}
-    assert result(cluster.client.start(f"{app}.square", [3, 4]))["results"] == [9, 16]
+    assert result(cluster.admin.start(f"{app}.square", [3, 4]))["results"] == [9, 16]

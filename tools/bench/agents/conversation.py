@@ -6,9 +6,10 @@ import time
 from pathlib import Path
 
 import psutil
-from dev_cluster import cpu_seconds, serve
+from cpu_time import cpu_seconds
 
 import rekindle
+from tools.cluster import Dev
 
 APP = Path(__file__).resolve().parents[3] / "examples/support-chat/app.py"
 PARTS = 10
@@ -36,7 +37,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--turns", type=int, default=5000)
     size = max(2 * WAKE_UPS, parser.parse_args().turns // PARTS)
-    with serve(APP) as client:
+    with Dev(APP, nodes=3) as cluster, cluster.client() as client:
         handle, cluster = client.start("support-chat"), psutil.Process().children()
         print("turns  median ms  CPU ms  wake-up ms")
         for first in range(1, size * PARTS, size):

@@ -10,10 +10,12 @@ from pathlib import Path
 
 import psutil
 import psycopg
+from cpu_time import cpu_seconds
 from dbos import DBOS
-from dev_cluster import cpu_seconds, serve
 from pydantic_ai.durable_exec.dbos import DBOSDurability
 from timed_agent import build, time_runs
+
+from tools.cluster import Dev
 
 
 def find_server(database: str) -> psutil.Process:
@@ -34,7 +36,7 @@ async def compare(database: str, rounds: int, calls: int) -> None:
     processes = psutil.Process(), find_server(database)
     wall: dict[str, list[float]] = defaultdict(list)
     cpu: dict[str, list[float]] = defaultdict(list)
-    with serve(Path(__file__).with_name("timed_agent.py")) as client:
+    with Dev(Path(__file__).with_name("timed_agent.py"), nodes=3) as cluster, cluster.client() as client:
         variants: dict[str, Callable[[], Awaitable[float]]] = {
             "plain": lambda: time_runs(plain, calls),
             "rekindle": lambda: asyncio.to_thread(client.start("timed", calls).result),

@@ -1,28 +1,25 @@
 """Times the web UI's searches among many sessions, before and after a restart.
 
-Usage: python tools/bench/search/measure.py REKINDLE_BINARY [SESSIONS [SCREENSHOT_DIRECTORY]]
+Usage: PYTHONPATH=. python tools/bench/search/measure.py REKINDLE_BINARY [SESSIONS [SCREENSHOT_DIRECTORY]]
 
 Each search is for the oldest session, which a scan finds last. It is timed through the HTTP API, and in headless `chromium`
 from the input event until the result is painted.
 """
 
 import asyncio
-import contextlib
 import json
-import os
-import subprocess
 import sys
 import tempfile
 import time
 import urllib.request
-from collections.abc import Iterator
 from pathlib import Path
-from typing import Any
 
 from browser import Browser, chromium
 
 import rekindle
+from tools.cluster import Dev
 
+APP = Path(__file__).with_name("orders.py")
 CLIENTS = 200
 SEARCHES = {
     "status": "v1/sessions?limit=50&status=failed,timed_out",
@@ -46,20 +43,6 @@ PAINTED = """(async () => {{
   await frame();
   return performance.now();
 }})()"""
-
-
-@contextlib.contextmanager
-def dev(binary: str, data: str) -> Iterator[dict[str, Any]]:
-    """Runs `rekindle dev`, and yields its addresses."""
-    app = str(Path(__file__).with_name("orders.py"))
-    flags = ["--endpoints", "127.0.0.1:0", "--web", "127.0.0.1:0", "--data-dir", data, "-o", "json"]
-    environment = {**os.environ, "REKINDLE_PYTHON": sys.executable}
-    with subprocess.Popen([binary, "dev", app, *flags], stdout=subprocess.PIPE, env=environment) as process:
-        try:
-            assert process.stdout
-            yield json.loads(process.stdout.readline())
-        finally:
-            process.terminate()
 
 
 async def fill(endpoints: list[str], sessions: int) -> None:
@@ -116,15 +99,15 @@ def measure_ui(browser: Browser, web: str, screenshots: Path | None) -> None:
 def main(binary: str, sessions: str = "100000", screenshots: str = "") -> None:
     """Fills a cluster and measures it. The first request after a restart also rebuilds the index."""
     with tempfile.TemporaryDirectory() as data, chromium() as browser:
-        with dev(binary, data) as ready:
-            asyncio.run(fill(ready["endpoints"], int(sessions)))
+        with Dev(APP, "--data-dir", data, program=Path(binary)) as dev:
+            asyncio.run(fill(dev.endpoints, int(sessions)))
             print(f"{sessions} sessions")
-            measure(ready["web"])
-            measure_ui(browser, ready["web"], Path(screenshots) if screenshots else None)
-        with dev(binary, data) as ready:
+            measure(dev.web)
+            measure_ui(browser, dev.web, Path(screenshots) if screenshots else None)
+        with Dev(APP, "--data-dir", data, program=Path(binary)) as dev:
             print("after a restart")
-            measure(ready["web"])
-            measure_ui(browser, ready["web"], None)
+            measure(dev.web)
+            measure_ui(browser, dev.web, None)
 
 
 if __name__ == "__main__":

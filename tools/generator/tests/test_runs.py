@@ -1,12 +1,11 @@
 """A short run for each SDK. REKINDLE names the binary, and the Rust examples are built beside it."""
 
-import os
-import shutil
 
 import pytest
 
+from tools.cluster import binary
 from tools.generator.__main__ import main
-from tools.generator.cluster import LANGUAGES
+from tools.generator.interpreters import LANGUAGES
 
 # A UUID of a hidden round, a draw in a task after a restore, and an output before a divergence were repeated.
 REGRESSIONS = (907, 3734, 3279, 101459)
@@ -14,6 +13,5 @@ REGRESSIONS = (907, 3734, 3279, 101459)
 
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_generated_programs_keep_the_guarantees(language):
-    binary = os.environ.get("REKINDLE") or shutil.which("rekindle") or "rekindle"
     seeds = list(map(str, [*range(1, 26), *REGRESSIONS]))
-    assert main([binary, "--language", language, "--programs", str(len(seeds)), "--seeds", *seeds]) == 0
+    assert main([str(binary()), "--language", language, "--programs", str(len(seeds)), "--seeds", *seeds]) == 0

@@ -1,6 +1,7 @@
 """The agents in real workers, which are killed.
 
-With KILL_EVERYWHERE=1, a worker also dies at each event of a run. Each death costs an import of the framework.
+Each death costs an import of the framework, so the frameworks take turns at the events of a run. With KILL_EVERYWHERE=1,
+the worker of each framework dies at every event.
 """
 
 import itertools
@@ -11,20 +12,28 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
-from dev_cluster import DEADLINE, dev, eventually
 from mock_model import API_KEY, assistant
 
-import rekindle
 from rekindle.ai.steps import INTERRUPTED
+from tools.cluster import TIMEOUT, Dev, until
 
 ANSWER = "Oslo has 12 degrees; Lisbon has 18 degrees; booked Lisbon"
 PREAMBLE = "Let me look. Booking now. "
+FRAMEWORKS = ["pydantic_ai", "openai_agents", "langgraph"]
+STRIDE = 1 if os.environ.get("KILL_EVERYWHERE") else len(FRAMEWORKS)
+
+pytestmark = pytest.mark.independent
 
 
-@pytest.fixture(params=["pydantic_ai", "openai_agents", "langgraph"])
-def cluster(request, model):
-    name = f"with_{request.param}"
-    with dev(Path(__file__).parent / f"apps/{name}.py") as running, rekindle.Client(running.endpoints) as client:
+@pytest.fixture(params=FRAMEWORKS)
+def framework(request):
+    return request.param
+
+
+@pytest.fixture
+def cluster(framework, model):
+    name = f"with_{framework}"
+    with Dev(Path(__file__).parent / f"apps/{name}.py") as running, running.client() as client:
         running.begin = lambda id: client.start(name, "plan a trip", id=id)
         yield running
 
@@ -42,7 +51,7 @@ def read(handle, events):
 
 
 def approve(handle):
-    question = eventually(lambda: handle.status().questions)[0]
+    question = until(lambda: handle.status().questions)[0]
     assert (question.payload["tool"], question.payload["arguments"]) == ("book", {"city": "Lisbon"})
     handle.send("approve", True, question=question)
 
@@ -60,12 +69,12 @@ def test_a_death_in_mid_stream_retracts_tokens_and_an_approval_waits_without_a_w
     with ThreadPoolExecutor(1) as reader:
         try:
             text = reader.submit(read, handle, events)
-            eventually(lambda: any(event.value == "Booking " for event in events))
+            until(lambda: any(event.value == "Booking " for event in events))
             os.kill(int((tmp_path / "effects.pid").read_text()), signal.SIGKILL)
             hold.set()
-            eventually(lambda: handle.status() == "waiting")
+            until(lambda: handle.status() == "waiting")
             approve(handle)
-            assert handle.result(DEADLINE) == ANSWER
+            assert handle.result(TIMEOUT) == ANSWER
         except BaseException:
             handle.terminate()
             raise
@@ -75,10 +84,11 @@ def test_a_death_in_mid_stream_retracts_tokens_and_an_approval_waits_without_a_w
     assert API_KEY not in cluster.cli("session", "show", "trip", "-o", "json").stdout + "".join(cluster.errors)
 
 
-@pytest.mark.skipif(not os.environ.get("KILL_EVERYWHERE"), reason="takes minutes; set KILL_EVERYWHERE=1")
-def test_a_worker_dies_at_every_event(cluster, model, tmp_path):
+@pytest.mark.slow
+@pytest.mark.timeout(1200 // STRIDE)
+def test_a_worker_dies_at_every_event(cluster, framework, model, tmp_path):
     marker = tmp_path / "effects.killed"
-    for number in itertools.count(1):
+    for number in itertools.count(1 + FRAMEWORKS.index(framework) % STRIDE, STRIDE):
         model.reset(tmp_path / "effects")
         for file in (marker, tmp_path / "effects"):
             file.unlink(missing_ok=True)
@@ -86,11 +96,11 @@ def test_a_worker_dies_at_every_event(cluster, model, tmp_path):
         with ThreadPoolExecutor(1) as reader:
             text = reader.submit(read, handle, [])
             if (
-                eventually(lambda it=handle: (info := it.status()).questions or info.finished)
+                until(lambda it=handle: (info := it.status()).questions or info.finished)
                 and not handle.status().finished
             ):
                 approve(handle)
-            answer = handle.result(DEADLINE)
+            answer = handle.result(TIMEOUT)
         if not marker.exists():
             assert number > 12
             return

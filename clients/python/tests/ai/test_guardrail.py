@@ -10,7 +10,6 @@ from pathlib import Path
 
 import pydantic_ai
 import pytest
-from dev_cluster import DEADLINE, dev
 from guarded import Order, refunds, with_framework
 from mock_model import Reply
 from support import calling
@@ -18,9 +17,13 @@ from support import calling
 import rekindle
 import rekindle.pydantic_ai
 from rekindle.testing import run, simulate
+from tools.cluster import TIMEOUT, Dev
 
 FRAMEWORKS = ["pydantic_ai", "openai_agents"]
-SEQUENCES = int(os.environ.get("GUARDRAIL_SEQUENCES", 0))
+# `GUARDRAIL_SEQUENCES=1000` makes a long run.
+SEQUENCES = int(os.environ.get("GUARDRAIL_SEQUENCES", 40))
+# One sequence in so many begins by killing a worker.
+KILL_EVERY = min(100, SEQUENCES)
 
 
 @pytest.fixture(params=FRAMEWORKS)
@@ -148,7 +151,9 @@ def test_no_random_sequence_of_calls_breaks_the_protocol(app, model):
         assert len(model.requests) == len(sequence.turns) + 1, sequence.seed
 
 
-@pytest.mark.skipif(not SEQUENCES, reason="takes minutes; set GUARDRAIL_SEQUENCES=1000")
+@pytest.mark.slow
+@pytest.mark.independent
+@pytest.mark.timeout(300 + SEQUENCES)
 @pytest.mark.parametrize("framework", FRAMEWORKS)
 def test_many_sequences_at_once_under_crashes(framework, model, tmp_path):
     """Each agent also crashes once, because a random one of its model calls is refused."""
@@ -164,20 +169,20 @@ def test_many_sequences_at_once_under_crashes(framework, model, tmp_path):
 
     def play(sequence):
         handle = client.start("refunds", str(sequence.seed))
-        if sequence.seed % 100 == 50:
+        if sequence.seed % KILL_EVERY == KILL_EVERY // 2:
             pid_file = tmp_path / f"effects.{'billing' if sequence.seed % 300 == 150 else 'agent'}"
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                 os.kill(int(pid_file.read_text()), signal.SIGKILL)
                 kills.append(sequence.seed)
-        assert handle.result(DEADLINE, or_paused=True) == "done"
+        assert handle.result(TIMEOUT, or_paused=True) == "done"
         sequence.verify(list(handle.outputs("billing")))
         return len(handle.status().recoveries)
 
     model.script = script
-    with dev(Path(__file__).parent / "apps/guarded.py", FRAMEWORK=framework) as cluster:
-        with rekindle.Client(cluster.endpoints, timeout=DEADLINE) as client, ThreadPoolExecutor(16) as pool:
+    with Dev(Path(__file__).parent / "apps/guarded.py", FRAMEWORK=framework) as cluster:
+        with cluster.client() as client, ThreadPoolExecutor(16) as pool:
             recoveries = list(pool.map(play, sequences))
-    assert min(recoveries) >= 1 and not crashes
+    assert min(recoveries) >= 1 and kills and not crashes
     calls = [takes_effect for sequence in sequences for takes_effect in sequence.expected]
     print(
         f"\n{framework}: {len(sequences)} sequences, {sum(calls)} calls sent, {calls.count(False)} refused, "

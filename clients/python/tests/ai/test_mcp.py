@@ -8,20 +8,17 @@ from pathlib import Path
 
 import httpx2
 import pytest
-from cluster import Cluster
-from dev_cluster import DEADLINE, PACKAGE, binary, eventually
 from mcp import Client, StdioServerParameters, types
 from mcp.client.streamable_http import streamable_http_client
 
 import rekindle
 from rekindle.mcp.role import RoleSubject
+from tools.cluster import TIMEOUT, Cluster, binary, until
 
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    running = Cluster(tmp_path_factory.mktemp("mcp"), nodes=1, secure=True)
-    running.environment["PYTHONPATH"] = str(PACKAGE)
-    with running:
+    with Cluster(tmp_path_factory.mktemp("mcp"), nodes=1, secure=True) as running:
         running.deploy(Path(__file__).parent / "apps/desk.py")
         files = {"secret_file": running.directory / "tls/secret", "tls_dir": running.directory / "tls/client"}
         with running.client(**files) as running.admin:
@@ -29,7 +26,8 @@ def cluster(tmp_path_factory):
 
 
 def stdio(cluster, *arguments, **options):
-    return Client(StdioServerParameters(command=binary(), args=["mcp", *arguments], env=cluster.environment), **options)
+    server = StdioServerParameters(command=str(binary()), args=["mcp", *arguments], env=cluster.environment)
+    return Client(server, **options)
 
 
 async def names(client):
@@ -69,8 +67,8 @@ def test_the_tools_of_a_role_change_with_the_state(cluster):
             await call(client, "close")
             assert await names(client) == set()
 
-    asyncio.run(asyncio.wait_for(play(), DEADLINE))
-    assert handle.result(DEADLINE) == [40]
+    asyncio.run(asyncio.wait_for(play(), TIMEOUT))
+    assert handle.result(TIMEOUT) == [40]
 
 
 def test_an_older_client_is_notified_and_cannot_answer_a_question_that_it_has_not_seen(cluster):
@@ -87,13 +85,13 @@ def test_an_older_client_is_notified_and_cannot_answer_a_question_that_it_has_no
             await client.list_tools()
             handle.signal("clerk", "check", {"id": 7})
             await changed.wait()
-            eventually(lambda: handle.status().questions)
+            until(lambda: handle.status().questions)
             assert "you have not seen" in (text := await refusal(client, "refund", {"payload": 1})) and "70" in text
             await call(client, "refund", {"payload": 70})
             await call(client, "close")
 
-    asyncio.run(asyncio.wait_for(play(), DEADLINE))
-    assert handle.result(DEADLINE) == [70]
+    asyncio.run(asyncio.wait_for(play(), TIMEOUT))
+    assert handle.result(TIMEOUT) == [70]
 
 
 def test_a_parallel_call_does_not_answer_the_question_that_the_first_one_causes(cluster):
@@ -101,18 +99,18 @@ def test_a_parallel_call_does_not_answer_the_question_that_the_first_one_causes(
 
     async def play():
         files = {"secret_file": cluster.directory / "tls/secret", "tls_dir": cluster.directory / "tls/client"}
-        async with rekindle.AsyncClient(cluster.endpoints, timeout=DEADLINE, **files) as client:
+        async with rekindle.AsyncClient(cluster.endpoints, timeout=TIMEOUT, **files) as client:
             clerk = RoleSubject(client, handle.id, "clerk")
             await clerk.tools()
             calls = clerk.call("check", {"id": 4}), clerk.call("refund", {"payload": 1})
             checked, refused = await asyncio.gather(*calls, return_exceptions=True)
             assert checked["sent"] == "check" and isinstance(refused, rekindle.StaleQuestion | rekindle.InvalidRequest)
-            await asyncio.to_thread(eventually, lambda: handle.status().questions)
+            await asyncio.to_thread(until, lambda: handle.status().questions)
             await clerk.tools()
             with pytest.raises(rekindle.InvalidRequest, match="there is no argument `amount`"):
                 await clerk.call("refund", {"payload": 1, "amount": 2})
 
-    asyncio.run(asyncio.wait_for(play(), DEADLINE))
+    asyncio.run(asyncio.wait_for(play(), TIMEOUT))
     handle.terminate()
 
 
@@ -128,7 +126,7 @@ def http_server(cluster, *arguments):
 
 @contextlib.asynccontextmanager
 async def over_http(url, token):
-    async with httpx2.AsyncClient(headers={"authorization": f"Bearer {token}"}, timeout=DEADLINE) as http:
+    async with httpx2.AsyncClient(headers={"authorization": f"Bearer {token}"}, timeout=TIMEOUT) as http:
         async with Client(streamable_http_client(url, http_client=http)) as client:
             yield client
 
@@ -159,7 +157,7 @@ def test_workflows_are_tools_over_http_and_each_request_acts_with_its_own_token(
         # The server's own environment has the cluster's secret.
         assert httpx2.post(url, json={}).status_code == 401
         assert httpx2.post(url, json={}, headers={"authorization": "Bearer wrong"}).status_code == 401
-        asyncio.run(asyncio.wait_for(play(url), DEADLINE))
+        asyncio.run(asyncio.wait_for(play(url), TIMEOUT))
 
 
 @pytest.mark.parametrize(

@@ -1,16 +1,32 @@
-import os
+import contextlib
 
 import pytest
 
 import rekindle
+from tools.cluster import Cluster
 
 
-@pytest.fixture(autouse=True)
-def no_ambient_cluster(monkeypatch):
-    """Keeps the tests away from a cluster that the developer's shell points to."""
-    for name in list(os.environ):
-        if name.startswith("REKINDLE_"):
-            monkeypatch.delenv(name)
+@pytest.fixture(scope="session")
+def shared_cluster(tmp_path_factory):
+    directory = tmp_path_factory.mktemp("shared")
+    with Cluster(directory, nodes=1, blobs=directory / "blobs") as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def cluster(shared_cluster):
+    """The cluster of the tests that neither kill nor configure one. A test's sessions end with it."""
+    yield shared_cluster
+    with shared_cluster.client() as client:
+        for session in [session for session in client.list() if not session.finished]:
+            with contextlib.suppress(rekindle.SessionEnded):
+                client.session(session.id).terminate()
+
+
+@pytest.fixture
+def client(cluster):
+    with cluster.client() as client:
+        yield client
 
 
 @pytest.fixture

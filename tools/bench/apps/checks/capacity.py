@@ -118,7 +118,7 @@ class Capacity:
         await processes.until(lambda: self.cluster.metrics(node).get("applied_index", 0) >= target, name, 600)
         seconds, size = (
             time.monotonic() - begun,
-            sum(file.stat().st_size for file in Path(f"node-{node}").rglob("*.sst")),
+            sum(file.stat().st_size for file in Path(f"n{node}").rglob("*.sst")),
         )
         print(
             f"{name}: {seconds:.2f} s, then {self.cluster.resident_mib()[node]:,.0f} MiB resident; {size >> 20:,} MiB of tables"
@@ -166,7 +166,7 @@ async def main(options: argparse.Namespace) -> bool:
     await check.rest(f"{check.finished:,} finished", memory)
 
     await check.purge_log(stopped_at)
-    log = Path(f"node-{follower}.log")
+    log = Path(f"{follower}.log")
     logged = log.stat().st_size
     await check.rejoin("catch-up of the follower", follower, "--log", "warn,openraft=info")
     used_snapshot = b"install full snapshot" in log.read_bytes()[logged:]

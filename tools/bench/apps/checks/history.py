@@ -11,7 +11,6 @@ from pathlib import Path
 import rekindle
 
 from checks.capacity import Capacity, receipt_input
-from harness import processes
 from harness.cluster import NODES, Cluster, endpoint
 from harness.load import STALL_TIMEOUT
 from harness.medians import median_with_interval
@@ -57,9 +56,9 @@ class FilledNode:
         """Returns the time until the node leads and answers."""
         begun = time.monotonic()
         flags = f"--id {RESTORED_NODE} --peers {RESTORED_NODE}={endpoint(self.slot)} --data-dir {self.name}"
-        flags += f" --metrics 127.0.0.1:{7300 + self.slot}"
-        command = [self.options.rekindle, "node", "start", *flags.split(), *self.options.node_options]
-        self.cluster.nodes[self.slot] = processes.spawn("nodes", self.name, *command)
+        flags += f" --metrics {self.cluster.servers.metrics_addresses[self.slot]}"
+        arguments = ["node", "start", *flags.split(), *self.options.node_options]
+        self.cluster.nodes[self.slot] = self.cluster.servers.spawn(self.name, *arguments)
         await self.cluster.leader()
         await self.cluster.unfinished("receipt")
         return time.monotonic() - begun

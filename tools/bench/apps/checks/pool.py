@@ -44,7 +44,7 @@ def rate(job: pool.Job) -> float:
 
 def disk_bytes() -> int:
     total = 0
-    for path in (*Path().glob("node-*/**/*"), *Path().glob("agent-*/**/*"), *Path().glob("blobs/**/*")):
+    for path in (*Path().glob("n[0-9]/**/*"), *Path().glob("agent-*/**/*"), *Path().glob("blobs/**/*")):
         with contextlib.suppress(OSError):
             total += path.stat().st_blocks * 512
     return total

@@ -29,7 +29,7 @@ async def order(client: rekindle.AsyncClient, number: int) -> float:
 
 def disk_mib(node: int) -> float:
     size = 0
-    for file in Path(f"node-{node}", "db").iterdir():
+    for file in Path(f"n{node}", "db").iterdir():
         # A compaction may have deleted it.
         with contextlib.suppress(FileNotFoundError):
             size += file.stat().st_size

@@ -1,4 +1,4 @@
-"""Three Rekindle nodes and their agents, as real processes with default settings."""
+"""The asynchronous view that benchmarks have of a `tools.cluster.Cluster` with default settings."""
 
 import argparse
 import asyncio
@@ -7,7 +7,7 @@ import os
 import subprocess
 import sys
 import time
-import urllib.request
+from pathlib import Path
 from typing import Any
 
 import grpc
@@ -15,19 +15,38 @@ import psutil
 from rekindle.client import apps_pb2
 
 from harness import processes, sandbox
+from tools import cluster
 
 NODES = (1, 2, 3)
 PROGRAMS = sandbox.ROOT / "programs"
 
 
 def endpoint(node: int) -> str:
+    """Fixed, because the sandbox has its own network, and some checks hand nodes from one cluster to the next."""
     return f"127.0.0.1:{7100 + node}"
+
+
+class _AccountedServers(cluster.Cluster):
+    """Its processes count towards the groups `nodes` and `agents`."""
+
+    def launch(self, command: list[str], **options: Any) -> subprocess.Popen[bytes]:
+        return processes.account(f"{command[1]}s", super().launch(command, **options))
 
 
 class Cluster:
     def __init__(self, options: argparse.Namespace, blobs: bool = False) -> None:
         self.options = options
-        self.blobs = blobs
+        self.servers = _AccountedServers(
+            Path.cwd(),
+            blobs=Path.cwd() / "blobs" if blobs else None,
+            node_flags=options.node_options,
+            timing=(),
+            program=Path(options.rekindle),
+        )
+        # Some commands write millions of sessions. The sandbox limits the whole run.
+        self.servers.command_timeout = None
+        self.servers.environment = dict(os.environ)
+        self.servers.endpoints = [endpoint(node) for node in NODES]
         self.nodes: dict[int, subprocess.Popen[bytes]] = {}
         self.agents: dict[int, subprocess.Popen[bytes]] = {}
 
@@ -42,18 +61,12 @@ class Cluster:
         )
 
     def start_node(self, node: int, *more: str) -> None:
-        peers = ",".join(f"{peer}={endpoint(peer)}" for peer in NODES)
-        name = f"node-{node}"
-        flags = f"--id {node} --peers {peers} --data-dir {name} --metrics 127.0.0.1:{7300 + node}".split()
-        command = [self.options.rekindle, "node", "start", *flags, *self.options.node_options, *more]
-        self.nodes[node] = processes.spawn("nodes", name, *command)
+        self.servers.start_node(node, *more)
+        self.nodes[node] = self.servers.processes[node]
 
     def start_agent(self, agent: int, *more: str) -> None:
-        name = f"agent-{agent}"
-        flags = f"--name {name} --listen 127.0.0.1:{7200 + agent} --data-dir {name}".split()
-        if self.blobs:
-            flags += ["--blobs", f"file://{os.path.abspath('blobs')}"]
-        self.agents[agent] = processes.spawn("agents", name, self.options.rekindle, "agent", "start", *flags, *more)
+        self.servers.start_agent(f"agent-{agent}", *more)
+        self.agents[agent] = self.servers.processes[f"agent-{agent}"]
 
     def kill_node(self, node: int) -> None:
         processes.kill(self.nodes[node].pid)
@@ -68,18 +81,13 @@ class Cluster:
         for kind, children in (("node", self.nodes), ("agent", self.agents)):
             for number, child in children.items():
                 if child.poll() is not None:
-                    raise RuntimeError(f"{kind} {number} exited with {child.returncode}: see {kind}-{number}.log")
+                    raise RuntimeError(f"{kind} {number} exited with {child.returncode}: see its log")
 
     def metrics(self, node: int) -> dict[str, float]:
         """Returns a node's metrics without their prefix, or none if the node does not answer."""
         self.require_running()
-        try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{7300 + node}/metrics", timeout=5) as reply:
-                lines = reply.read().decode().splitlines()
-        except OSError:
-            return {}
-        samples = (line.rsplit(" ", 1) for line in lines if line.startswith("rekindle_"))
-        return {name.removeprefix("rekindle_"): float(value) for name, value in samples}
+        samples = self.servers.scrape(node, timeout=5).items()
+        return {name.removeprefix("rekindle_"): value for name, value in samples if name.startswith("rekindle_")}
 
     async def leader(self) -> int:
         return await processes.until(
@@ -101,10 +109,7 @@ class Cluster:
 
     async def cli(self, *arguments: str, status: int = 0) -> str:
         """Runs a command of `rekindle`, checks its exit status and returns its output."""
-        command = [self.options.rekindle, *arguments]
-        done = await asyncio.to_thread(lambda: subprocess.run(command, capture_output=True, text=True))
-        if done.returncode != status:
-            raise RuntimeError(f"`{' '.join(arguments)}` exited with {done.returncode}: {done.stderr}")
+        done = await asyncio.to_thread(lambda: self.servers.cli(*arguments, status=status))
         return done.stdout
 
     async def transfer_leader(self, node: int) -> None:

@@ -28,7 +28,11 @@ def adopt_orphans() -> None:
 def spawn(group: str, log: str, *command: str, **options: Any) -> subprocess.Popen[bytes]:
     """Starts a process that is accounted to `group` together with its descendants."""
     with open(f"{log}.log", "ab") as output:
-        child = subprocess.Popen(command, stdout=output, stderr=output, **options)
+        return account(group, subprocess.Popen(command, stdout=output, stderr=output, **options))
+
+
+def account(group: str, child: subprocess.Popen[bytes]) -> subprocess.Popen[bytes]:
+    """Accounts a process and its descendants to `group`."""
     _groups[psutil.Process(child.pid)] = group
     return child
 

@@ -64,7 +64,7 @@ def run(module: str, options: argparse.Namespace, timeout: float) -> bool:
         "LANG": "C.UTF-8",
         "OMP_NUM_THREADS": "1",
         "PATH": os.environ["PATH"],
-        "PYTHONPATH": f"{ROOT}:{options.sdk}",
+        "PYTHONPATH": f"{ROOT}:{options.sdk}:{REPOSITORY}",
         "PYTHONUNBUFFERED": "1",
     }
     command = ["unshare", "--net", sys.executable, "-m", "harness.sandbox", module, json.dumps(vars(options))]

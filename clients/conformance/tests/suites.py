@@ -1,0 +1,44 @@
+"""The apps of each language, and the sessions that play their scenarios."""
+
+from pathlib import Path
+
+from tools.cluster import TIMEOUT, binary, until
+
+APPS = Path(__file__).resolve().parents[1] / "apps"
+BINARY = binary()
+
+# The file that `rekindle deploy` takes for the app SUITE-LANGUAGE. `{}` stands for the suite.
+LANGUAGES = {
+    "python": str(APPS / "{}.py"),
+    "typescript": str(APPS / "{}.ts"),
+    "rust": str(BINARY.parent / "examples" / "{}"),
+}
+
+
+def reaches(handle, status):
+    return until(lambda: (info := handle.status()).status == status and info)
+
+
+def result(handle):
+    return handle.result(TIMEOUT, or_paused=True)
+
+
+class Session:
+    """Starts a scenario of one app, and reads what it did."""
+
+    def __init__(self, cluster, file, directory):
+        self.client = cluster.admin
+        self.app = cluster.deploy(file)
+        self.directory = directory
+        (directory / "effects").touch()
+
+    def start(self, scenario, crash="none", value=None, **options):
+        job = {"scenario": scenario, "directory": str(self.directory), "crash": crash, "value": value}
+        return self.client.start(self.app, job, **options)
+
+    def effects(self):
+        return (self.directory / "effects").read_text().splitlines()
+
+    def crashes(self):
+        """The crash points that fired."""
+        return sorted(path.name.removeprefix("crash-") for path in self.directory.glob("crash-*"))

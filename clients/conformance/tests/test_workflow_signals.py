@@ -1,0 +1,45 @@
+"""Workflows without a protocol, and the ways to talk to them. ../README.md describes the app."""
+
+import urllib.error
+import urllib.request
+
+import pytest
+from suites import LANGUAGES, reaches, result
+
+import rekindle
+from tools.cluster import TIMEOUT, until
+
+
+@pytest.fixture
+def app(cluster, language):
+    return cluster.deploy(LANGUAGES[language].format("workflows"))
+
+
+def post(url, body):
+    urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, body).close()
+
+
+def test_a_callback_a_child_and_an_approval_survive_a_crash(cluster, app, tmp_path):
+    handle = cluster.admin.start(f"{app}.refund", str(tmp_path))
+    url = handle.query(wait=TIMEOUT)
+    assert reaches(handle, "waiting").labels == {"kind": "refund"}
+    post(url, b"21")
+    [question] = until(lambda: [it for it in handle.status().questions if it.label == "approve"])
+    assert question.payload == 42
+    with pytest.raises(urllib.error.HTTPError, match="404"):
+        post(url, b"22")
+    handle.send("approve", True, question=question)
+    assert result(handle) == [42, True, None]
+    assert (tmp_path / "crashed").exists() and handle.query() == url
+
+
+def test_an_entity_replies_once_across_an_eviction(cluster, app):
+    handle = cluster.admin.start(f"{app}.counter", signal=("add", 1))
+    assert handle.request("add", 2, idempotency_key="first", timeout=TIMEOUT) == 3
+    reaches(handle, "waiting")
+    assert handle.request("add", 2, idempotency_key="first", timeout=TIMEOUT) == 3
+    with pytest.raises(rekindle.InvalidRequest, match="wrong type"):
+        handle.request("add", "many", timeout=TIMEOUT)
+    assert handle.request("add", 4, timeout=TIMEOUT) == 7
+    handle.send("stop")
+    assert result(handle) == 7

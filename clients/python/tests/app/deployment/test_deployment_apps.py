@@ -1,0 +1,129 @@
+"""Deployment files whose protocols need an app."""
+
+import json
+import re
+import shutil
+import sys
+
+import pytest
+from helpers import APPS
+
+from tools.cluster import SDK, TIMEOUT, Commands, until
+
+JOBS = APPS / "jobs"
+
+
+def role(name, function=None, more=""):
+    return f"[roles.{name}]\ncommand = {json.dumps([sys.executable, 'lines.py', function or name])}\n{more}\n"
+
+
+def score(top="", reader=""):
+    return (
+        f'protocol = "jobs.scr"\nname = "Score"\n{top}\n'
+        + role("reader", more=f"env = {{ ITEMS = 1 }}\n{reader}")
+        + role("worker", "member", "count = 2\nfresh_at_borders = true")
+        + role("writer", more='mode = "replay"')
+    )
+
+
+PAY = (
+    'protocol = "jobs.scr"\nname = "Pay"\n'
+    + role("shop")
+    + role("bank")
+    + '[roles.manager]\ncommand = ["rekindle", "external"]'
+)
+
+
+@pytest.fixture
+def job(tmp_path):
+    return shutil.copytree(JOBS, tmp_path / "job")
+
+
+def rekindle(job, text, *arguments):
+    (job / "job.toml").write_text(text)
+    return Commands(job).run(*arguments, "job.toml")
+
+
+def test_a_pool_has_a_dead_letter_and_resumes_from_checkpoints(job):
+    run = rekindle(job, score('checkpoint_every = "1ms"'), "run", "--env", "ITEMS=200", "--size", "worker=3")
+    assert run.returncode == 0, run.stderr
+    items = [item for item in range(200) if item != 4]
+    assert json.loads(re.search(r"writer: output: (.*)", run.stderr)[1]) == [items, [[4, 3]]]
+    assert sorted(map(int, (job / "effects").read_text().split())) == items
+    assert "the worker of role `writer` was killed by signal 9" in run.stderr
+    assert "poison" in run.stderr
+
+
+def test_an_external_role_answers_or_misses_its_deadline(cluster, client, job):
+    (job / "pay.toml").write_text(f"env.PYTHONPATH = {json.dumps(str(SDK))}\n{PAY}")
+    cluster.cli("session", "start", job / "pay.toml", "--session", "answered")
+    handle = client.session("answered")
+    until(lambda: handle.status().status == "waiting")
+    handle.signal("manager", "approve")
+    assert list(handle.outputs("shop")) == ["approve"]
+
+    (job / "jobs.scr").write_text((JOBS / "jobs.scr").read_text().replace("24h", "10ms"))
+    cluster.deploy(job / "pay.toml")
+    handle = client.start("pay")
+    handle.result(timeout=TIMEOUT)
+    assert list(handle.outputs("shop")) == ["expired"]
+
+
+@pytest.mark.parametrize(
+    ("text", "message"),
+    [
+        (score("widen = true"), "`widen` does not apply to an app"),
+        (score("checkpoint_every = 5"), 'write checkpoint_every = "10s"'),
+        (score('checkpoint_every = "5"'), "or a duration"),
+        (score(reader="standby = 1"), "[roles.reader]: `standby` does not apply"),
+        (score(reader='mode = "stateless"'), 'write mode = "replay"'),
+        (score().replace("roles.writer", "roles.sink"), "has no role `sink`"),
+    ],
+)
+def test_a_key_without_effect_is_rejected(job, text, message):
+    assert rekindle(job, score(), "protocol", "check").returncode == 0
+    for command in (["protocol", "check"], ["run"]):
+        run = rekindle(job, text, *command)
+        assert run.returncode == 1
+        assert message in run.stdout + run.stderr
+
+
+def test_a_role_in_mode_checkpoint_resumes_at_its_checkpoint(job):
+    text = score('engine = "app"').replace('mode = "replay"', 'mode = "checkpoint"')
+    run = rekindle(job, text, "run", "--env", "ITEMS=200")
+    assert run.returncode == 0, run.stderr
+    assert json.loads(re.search(r"writer: output: (.*)", run.stderr)[1])[0] == [n for n in range(200) if n != 4]
+    assert "it is not deterministic" in run.stderr and "unaffected: reader, worker" in run.stderr
+
+
+def test_stateless_roles_file_checkpoints_stalls_limits_and_secrets(job):
+    (job / "token").write_text("sk-0123456789\n")
+    text = (
+        'protocol = "modes.scr"\nengine = "app"\ncheckpoint_every = "1ms"\n'
+        + role("asker", more='open_files = 77\nsecrets = { TOKEN = { file = "token" } }')
+        + role("echo", more='mode = "stateless"\nstall_timeout = "3s"')
+    ).replace("lines.py", "modes.py")
+    run = rekindle(job, text, "run")
+    assert run.returncode == 0, run.stderr
+    assert "(`stall_timeout`)" in run.stderr and "stateless at 2: asker!second" in run.stderr
+    assert json.loads(re.search(r"asker: output: (.*)", run.stderr)[1]) == [[1, 2], 77]
+    assert "secret ***" in run.stderr and "sk-0123456789" not in run.stderr
+
+
+def test_a_missing_program_pauses_the_session_with_its_name(job):
+    text = score("max_restarts = 0").replace(json.dumps([sys.executable, "lines.py", "reader"]), '"./absent"')
+    run = rekindle(job, text, "run")
+    assert run.returncode == 1
+    assert "`./absent` is not found" in run.stderr
+
+
+def test_a_snapshot_file_of_format_1_still_starts(cluster, client, job):
+    (job / "pay.toml").write_text(f"env.PYTHONPATH = {json.dumps(str(SDK))}\n{PAY}")
+    # The recorded session waits for the manager, with a deadline of a century.
+    (job / "jobs.scr").write_text((JOBS / "jobs.scr").read_text().replace("24h", "876000h"))
+    cluster.cli("session", "start", job / "pay.toml", "--session", "copy", "--from", JOBS / "pay-snapshot-1.json")
+    handle = client.session("copy")
+    (question,) = handle.status().questions
+    assert question.payload == 7
+    handle.signal("manager", "approve")
+    assert list(handle.outputs("shop")) == ["approve"]

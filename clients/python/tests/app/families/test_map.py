@@ -1,0 +1,121 @@
+"""`App.map`."""
+
+import json
+from dataclasses import dataclass
+
+import pytest
+
+import rekindle
+from rekindle import DeadLetter, MapResult, testing
+from tools.cluster import cli
+
+KILLER = """
+import os
+
+import rekindle
+
+app = rekindle.App("killer")
+
+@app.map(items=range, batch=2, workers=2, load=os.getpid)
+def double(numbers, pid):
+    assert pid == os.getpid()
+    if 3 in numbers:
+        os._exit(1)
+    return [2 * number for number in numbers]
+"""
+
+
+@dataclass
+class Row:
+    name: str
+    amount: int
+
+
+def test_a_bad_item_becomes_a_dead_letter_and_the_rest_of_its_batch_is_kept():
+    app, loads = rekindle.App("maps"), []
+
+    @app.map(items=lambda count: iter(range(count)), load=lambda: loads.append(1) or 60, batch=4, workers=2)
+    def divide(numbers, dividend):
+        return [dividend // (number - 5) for number in numbers]
+
+    result = testing.run(divide, 10)
+    assert result.results == [60 // (number - 5) for number in range(10) if number != 5]
+    assert [(it.index, it.item, it.error.partition(":")[0]) for it in result.dead_letters] == [
+        (5, 5, "ZeroDivisionError")
+    ]
+    assert (result.succeeded, loads) == (9, [1])
+
+
+def test_each_row_is_written_once_and_in_order_wherever_a_role_crashes(tmp_path):
+    app, path = rekindle.App("maps"), tmp_path / "out.csv"
+    path.write_text("an older and much longer file\n" * 10)
+
+    @app.map(batch=2, workers=2, output=path)
+    async def score(rows: list[Row]):
+        return [{"name": row.name, "score": 2 * row.amount} for row in rows]
+
+    rows = [{"name": name, "amount": amount} for amount, name in enumerate(["a", "b,c", "d"])]
+    assert testing.simulate(score, rows, crash="everywhere").result == MapResult(3)
+    assert path.read_text() == 'name,score\na,0\n"b,c",2\nd,4\n'
+
+
+def test_single_items_are_retried_and_written_as_json_lines(tmp_path):
+    app, path = rekindle.App("maps"), tmp_path / "out.jsonl"
+
+    @app.map(retry=2, output=path, workers=1)
+    def flaky(word):
+        if rekindle.step_attempt() == 1 or word == "bad":
+            raise ConnectionError("down")
+        return [word]
+
+    assert testing.run(flaky, ["é", "bad"]) == MapResult(1, [], [DeadLetter(1, "bad", "ConnectionError: down")])
+    assert path.read_text(encoding="utf-8") == '["é"]\n'
+    assert (testing.run(flaky, []), path.read_text()) == (MapResult(), "")
+
+
+def test_mistakes_fail_the_declaration_or_the_session():
+    app = rekindle.App("maps")
+    with pytest.raises(rekindle.AppError, match=r"def count\(items, model\)"):
+        app.map(name="count", batch=2, load=dict)(lambda items: items)
+
+    @app.map(batch=2, max_dead_letters=1)
+    def short(items):
+        return []
+
+    with pytest.raises(rekindle.SessionFailed, match=r"more than 1 dead letters.*returned 0 results for 1 items"):
+        testing.run(short, [1, 2, 3])
+    with pytest.raises(rekindle.SessionFailed, match="the input must be a list of items"):
+        testing.run(short, "rows.csv")
+
+
+def test_the_items_may_be_a_view_of_a_dict_but_not_a_set():
+    def total(items):
+        return rekindle.App("maps").map(name="total", items=items, workers=1)(lambda pair: pair[1])
+
+    assert testing.run(total(lambda input: input.items()), {"b": 1, "a": 2}).results == [1, 2]
+    with pytest.raises(rekindle.SessionFailed, match="must be a list of items, but is `set`"):
+        testing.run(total(lambda input: set(input)), {"b": 1, "a": 2})
+
+
+class Table:
+    """Like a data frame, it iterates over the names of its columns."""
+
+    columns = ("score",)
+
+    def __iter__(self):
+        return iter(self.columns)
+
+
+@pytest.mark.parametrize("returned", [Table(), {"score": [1]}, "1"])
+def test_a_batch_result_that_iterates_over_something_else_is_an_error(returned):
+    score = rekindle.App("maps").map(name="score", batch=2, workers=1)(lambda rows: returned)
+    result = testing.run(score, [7])
+    assert result.results == [] and "must return a list of results" in result.dead_letters[0].error
+
+
+def test_an_item_that_kills_its_process_becomes_a_dead_letter(tmp_path):
+    (tmp_path / "killer.py").write_text(KILLER)
+    process = cli("run", tmp_path / "killer.py", "--input", "6")
+    dead_letter = {"index": 3, "item": 3, "error": "its worker crashed 3 times"}
+    assert json.loads(process.stdout) == {"succeeded": 5, "results": [0, 2, 4, 8, 10], "dead_letters": [dead_letter]}
+    assert "6/6 (100%), dead letters: 1" in process.stderr

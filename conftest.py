@@ -1,0 +1,59 @@
+"""What all Python suites share: their environment, and their distribution over the workers of xdist."""
+
+import compileall
+import gc
+import os
+
+import pytest
+
+from tools.cluster import ROOT, SDK, binary
+
+CONFORMANCE = ROOT / "clients" / "conformance"
+ENVIRONMENT = {
+    # An installer that reached an index could download and run a public package with a name that a test invented.
+    "PIP_NO_INDEX": "1",
+    "UV_OFFLINE": "1",
+    "npm_config_offline": "true",
+    # The agent frameworks read these when they are imported.
+    "FASTMCP_CHECK_FOR_UPDATES": "off",
+    "LANGCHAIN_TRACING_V2": "false",
+    "LANGSMITH_TRACING": "false",
+    "OPENAI_AGENTS_DISABLE_TRACING": "1",
+    # The plugins of installed frameworks take longer to import than the tests of an example take to run.
+    "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+    # Cached bytecode would hide an edit that keeps a file's size and happens within the same second.
+    "PYTHONDONTWRITEBYTECODE": "1",
+    # Otherwise each import of NumPy starts a spinning thread per CPU.
+    "OPENBLAS_NUM_THREADS": "1",
+}
+
+
+def pytest_configure():
+    # The developer's shell may point to a real cluster.
+    for name in [name for name in os.environ if name.startswith("REKINDLE_")]:
+        del os.environ[name]
+    os.environ.update(ENVIRONMENT, REKINDLE=str(binary()), PYTHONPATH=str(SDK))
+    # Compiling the SDK would be most of the cost of each deployment and each worker.
+    for package in ("rekindle", "rekindle_worker"):
+        compileall.compile_dir(SDK / package, quiet=2)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items):
+    """Keeps tests that share a cluster on one worker: those of a file, and the whole conformance suite."""
+    for item in items:
+        if item.path.is_relative_to(CONFORMANCE):
+            item.add_marker(pytest.mark.xdist_group("conformance"))
+        elif not item.get_closest_marker("independent"):
+            item.add_marker(pytest.mark.xdist_group(item.path.stem))
+
+
+def pytest_collection_finish():
+    # Every full collection of garbage would otherwise visit all the imported frameworks.
+    gc.freeze()
+
+
+@pytest.fixture(scope="session")
+def unavailable():
+    """Returns a function that skips a test because the machine lacks something. In CI, the test fails instead."""
+    return pytest.fail if os.environ.get("CI") == "true" else pytest.skip
