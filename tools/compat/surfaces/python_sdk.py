@@ -9,6 +9,9 @@ from types import ModuleType
 
 MODULES = [
     "rekindle",
+    "rekindle.langgraph",
+    "rekindle.openai_agents",
+    "rekindle.pydantic_ai",
     "rekindle.testing",
     "rekindle.typed",
     "rekindle_worker",
@@ -19,7 +22,13 @@ MODULES = [
 _INTERNAL = {
     *(f"{kind}.__init__" for kind in ("AsyncHandle", "Child", "Context", "FailedMessage", "Handle", "Message")),
     *("App.first_role", "FailedMessage.encoded", "Recovery.of", "Retry.allows", "Retry.delay"),
+    *("App.has_protocol", "App.may_roll_back", "Callback.__init__", "Protocol.positioned_text", "Request.__init__"),
+    *("Retry.delay_after", "openai_agents.ProtocolTools.expand"),
 }
+# Programs only construct these. Their other members and their bases follow the framework's version.
+_PLUGINS = {"rekindle.pydantic_ai.Durability", "rekindle.pydantic_ai.ProtocolTools"}
+# The bases of these only divide the implementation.
+_COMPOSED = {"rekindle.Context"}
 # Generated code calls these.
 _PROTECTED = {"__init__", "_leave", "_receive", "_send"}
 
@@ -36,7 +45,9 @@ def facts(module: ModuleType) -> Iterator[str]:
     for name in getattr(module, "__all__", [name for name in defined if not name.startswith("_")]):
         item, path = getattr(module, name), f"{module.__name__}.{name}"
         yield f"{path}: exists"
-        if inspect.isclass(item):
+        if path in _PLUGINS:
+            yield from _function(f"{path}.__init__", item.__init__)
+        elif inspect.isclass(item):
             yield from _class(path, item)
         elif inspect.isfunction(item):
             yield from _function(path, item)
@@ -45,7 +56,7 @@ def facts(module: ModuleType) -> Iterator[str]:
 
 
 def _class(path: str, kind: type) -> Iterator[str]:
-    bases = [base.__name__ for base in kind.__mro__[1:-1]]
+    bases = [] if path in _COMPOSED else [base.__name__ for base in kind.__mro__[1:-1]]
     yield from (f"{path}: is a {base}" for base in bases if base != "ReprEnum" and not base.startswith("_"))
     if issubclass(kind, enum.Enum):
         yield from (f"{path}.{member.name}: = {member.value!r}" for member in kind)
@@ -74,6 +85,8 @@ def _function(path: str, function: Callable[..., object]) -> Iterator[str]:
             yield f"{path}: takes {parameter.name} by name"
         if parameter.default is parameter.empty:
             required += 1
+        elif " at 0x" in repr(parameter.default):
+            yield f"{path}: {parameter.name} has a default"
         else:
             yield f"{path}: {parameter.name} defaults to {parameter.default!r}"
     yield from (f"{path}: requires at most {count} argument(s)" for count in range(required, len(parameters) + 1))
