@@ -60,7 +60,7 @@ from .message import FailedMessage, Failure, Message
 from .retry import Retry
 from .signals import Callback, Request
 from .steps import step
-from .worker.progress import NO_STATE
+from .worker.replay.checkpoints.progress import NO_STATE
 from .worker.steps import idempotency_key, step_attempt
 from .workflows import Protocol
 

@@ -8,8 +8,8 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from .worker.instance import Instance
-    from .worker.position import Edge
+    from .roles import Role
+    from .worker.replay.position import Edge
 
 
 @dataclass(frozen=True)
@@ -43,9 +43,8 @@ class AllowedMessages(list[AllowedMessage]):
         return self
 
 
-def describe(instance: Instance, edge: Edge) -> AllowedMessage:
+def describe(role: Role, edge: Edge) -> AllowedMessage:
     """Resolves the payload type of one of the role's messages."""
     from .schemas import payload_type
 
-    role = instance.app.roles[instance.start["role"].partition("[")[0]]
     return AllowedMessage(edge.peer, edge.label, payload_type(edge.payload, role.scope))

@@ -2,99 +2,25 @@
 
 from __future__ import annotations
 
-import inspect
 import json
 import os
 import re
 import sys
-from collections import ChainMap
 from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
 from datetime import timedelta
-from functools import cached_property
-from types import SimpleNamespace
-from typing import Any, Literal, TypeVar, get_args, get_origin, get_type_hints, overload
+from typing import Any, Literal, TypeVar, overload
 
 from . import codecs, confinement, flow, replication, workflows
 from .durations import Duration, milliseconds
 from .errors import AppError
 from .hooks import Hook, Hooks
 from .retry import Retry
-from .typed import Done
+from .roles import Role
 from .workflows import Protocol, Workflow
 
 RoleFunction = TypeVar("RoleFunction", bound=Callable[..., Awaitable[Any]])
 HookFunction = TypeVar("HookFunction", bound=Hook)
 Hosting = Literal["shared", "process"]
-
-
-class Role:
-    """A role that has code."""
-
-    saves_every_round = False
-    """It cannot replay, so it saves at each `ctx.checkpoint` unless that takes much of its time."""
-    saves_locally = False
-    """It can replay and leaves the timing of checkpoints to the runtime, which then keeps replays short."""
-
-    def __init__(
-        self, name: str, function: Callable[..., Awaitable[Any]], checkpoint_every: int | None, names: dict[str, Any]
-    ):
-        if not inspect.iscoroutinefunction(function):
-            raise AppError(f"role `{name}` must be a coroutine function: declare it with `async def`")
-        parameters = list(inspect.signature(function).parameters.values())
-        positional = [p for p in parameters if p.kind in (p.POSITIONAL_ONLY, p.POSITIONAL_OR_KEYWORD)]
-        required = [p for p in parameters if p.default is p.empty and p.kind not in (p.VAR_POSITIONAL, p.VAR_KEYWORD)]
-        if not positional or any(p not in positional[:2] for p in required):
-            raise AppError(
-                f"role `{name}` must take the context and optionally the input: `async def {name}(ctx, input)`"
-            )
-        self.name = name
-        self.function: Callable[..., Awaitable[Any]] = function
-        self.checkpoint_every = checkpoint_every
-        self._input = positional[1] if len(positional) > 1 else None
-        self._names = names
-
-    @cached_property
-    def source(self) -> str:
-        """The file of the role's function, or an empty string."""
-        return getattr(getattr(inspect.unwrap(self.function), "__code__", None), "co_filename", "")
-
-    @cached_property
-    def input_type(self) -> Any:
-        """The annotation of the input; None without one."""
-        return self._resolve(self._input.annotation) if self._input else None
-
-    @cached_property
-    def result_type(self) -> Any:
-        """The return annotation; None without one."""
-        annotation = self._resolve(inspect.signature(self.function).return_annotation)
-        return get_args(annotation)[0] if get_origin(annotation) is Done else annotation
-
-    @property
-    def input_parameter(self) -> inspect.Parameter | None:
-        """The parameter that receives the session's input, if there is one."""
-        return self._input
-
-    @property
-    def scope(self) -> Mapping[str, Any]:
-        """The names that the role's function can see, among which the protocol's payload types are looked up."""
-        return ChainMap(self._names, inspect.unwrap(self.function).__globals__)
-
-    def arguments(self, content_type: str, body: codecs.Body) -> tuple[Any, ...]:
-        """Decodes the session's input to the arguments that follow the context."""
-        if self._input is None or (not content_type and self._input.default is not self._input.empty):
-            return ()
-        return (codecs.decode(content_type, body, self.input_type),)
-
-    def _resolve(self, annotation: Any) -> Any:
-        if annotation is inspect.Parameter.empty or annotation is None:
-            return None
-        holder = SimpleNamespace(__annotations__={"value": annotation})
-        try:
-            return get_type_hints(holder, inspect.unwrap(self.function).__globals__, self._names, include_extras=True)[
-                "value"
-            ]
-        except (NameError, AttributeError) as error:
-            raise AppError(f"role `{self.name}`: cannot resolve the annotation {annotation!r}: {error}") from None
 
 
 class App:

@@ -10,11 +10,11 @@ from typing import TYPE_CHECKING, Any
 from . import codecs, flow
 from .errors import SessionCancelled, SessionError, SessionFailed, SessionTerminated, SessionTimedOut, UsageError
 from .errors import printable
-from .worker.introspection import Answer
+from .worker.transport.introspection import Answer
 
 if TYPE_CHECKING:
-    from .worker.instance import Instance
-    from .worker.mailbox import Delivery
+    from .worker.replay.mailbox import Delivery
+    from .worker.replay.run import RoleRun
 
 _ERRORS: dict[str, tuple[type[SessionError], str]] = {
     "cancelled": (SessionCancelled, "was cancelled"),
@@ -30,9 +30,9 @@ class Child:
         id: Its id, which begins with the parent's.
     """
 
-    def __init__(self, id: str, instance: Instance, end: Answer | None, type: Any) -> None:
+    def __init__(self, id: str, run: RoleRun, end: Answer | None, type: Any) -> None:
         self.id = id
-        self._instance, self._end, self._type = instance, end, type
+        self._run, self._end, self._type = run, end, type
 
     async def result(self) -> Any:
         """Waits for the session and returns its result.
@@ -43,13 +43,13 @@ class Child:
         if self._end is None:
             raise UsageError(f"session `{self.id}` was started with `detach=True`; read its result with a client")
         # Cancelling one caller must not cancel the answer, so each waits on a future of its own.
-        end, waiter = self._end, Answer(loop=self._instance.loop)
+        end, waiter = self._end, Answer(loop=self._run.loop)
         if not end.done():
             end.add_done_callback(lambda _: None if waiter.done() else waiter.set_result(None))
             try:
                 await waiter
             except asyncio.CancelledError:
-                self._instance.note_cancelled_call()
+                self._run.tasks.note_cancelled_call()
                 raise
         return decode(end.result(), self._type)
 
@@ -61,7 +61,7 @@ class Child:
 
 
 def request(
-    instance: Instance,
+    run: RoleRun,
     app: str,
     input: Any,
     key: object,
@@ -79,7 +79,7 @@ def request(
             raise UsageError(f"the size of `{family}` must be a positive integer, but is {size!r}")
     flow_fields = flow.child_flow(key, priority)
     content_type, parts = codecs.check_size(codecs.encode(input), "the input of a child session")
-    progress = instance.progress
+    progress = run.progress
     name = printable(str(app if key is None else key)[:200])
     progress.note_call()
     unique = progress.key(f"call/{name}")
@@ -92,31 +92,32 @@ def request(
     header: dict[str, Any] = {"type": "call", "key": unique, "name": name, "app": app, "timeout_ms": timeout_ms}
     if sizes:
         header["sizes"] = {str(family): size for family, size in sizes.items()}
-    if instance.span is not None and (trace := instance.span.for_child()):
+    if run.span is not None and (trace := run.span.for_child()):
         header["trace"] = trace
     answers: list[Answer | None] = []
     for field, wanted in (("started", started), ("request", finished)):
-        answers.append(Answer(loop=instance.loop) if wanted else None)
+        answers.append(Answer(loop=run.loop) if wanted else None)
         if (answer := answers[-1]) is not None:
-            header[field] = number = instance.next_request()
-            instance.timers[number] = answer
-    instance.expect_races()
-    instance.write(json.dumps({**header, **flow_fields, "content_type": content_type}), parts)
+            progress.note_call()
+            header[field] = number = run.link.next_request()
+            run.timers[number] = answer
+    run.tasks.is_concurrent = True
+    run.link.write(json.dumps({**header, **flow_fields, "content_type": content_type}), parts)
     return answers[0], answers[1]
 
 
-async def start(instance: Instance, started: Answer, end: Answer | None, type: Any) -> Child:
+async def start(run: RoleRun, started: Answer, end: Answer | None, type: Any) -> Child:
     """Waits until the child has started."""
     try:
         delivery: Delivery = await started
         decode(delivery, None)
     except (asyncio.CancelledError, SessionError) as error:
         if isinstance(error, asyncio.CancelledError):
-            instance.note_cancelled_call()
+            run.tasks.note_cancelled_call()
         if end is not None:
             end.cancel()
         raise
-    return Child(delivery[0]["id"], instance, end, type)
+    return Child(delivery[0]["id"], run, end, type)
 
 
 def decode(delivery: Delivery, type: Any) -> Any:

@@ -17,7 +17,7 @@ from . import codecs, flow
 from .durations import Duration
 from .errors import AppError, OutcomeUnknown, TerminalError, summary
 from .retry import Retry
-from .worker.scope import current_instance
+from .worker.replay.scope import current_run
 
 if TYPE_CHECKING:
     from .context import Context
@@ -222,8 +222,8 @@ class Map:
             else:
                 results.append(value)
         state.result.succeeded += len(results)
-        if len(results) < len(outcomes) and (instance := current_instance.get()) is not None:
-            instance.write(json.dumps({"type": "dead_letters", "total": len(dead_letters)}))
+        if len(results) < len(outcomes) and (run := current_run.get()) is not None:
+            run.link.write(json.dumps({"type": "dead_letters", "total": len(dead_letters)}))
         if len(dead_letters) > self.max_dead_letters:
             raise TerminalError(
                 f"map `{self.name}` has more than {self.max_dead_letters} dead letters (`max_dead_letters`); "

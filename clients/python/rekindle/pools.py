@@ -9,14 +9,13 @@ from typing import TYPE_CHECKING, Any
 
 from .errors import UsageError
 from .message import Message, member_index
-from .worker import batches
-from .worker.progress import NO_STATE
-from .worker.sources import Source
+from .worker.replay.checkpoints.progress import NO_STATE
+from .worker.replay.checkpoints.sources import Source
 
 if TYPE_CHECKING:
-    from .context import Context
-    from .worker.connection import Header
-    from .worker.instance import Instance
+    from .context.families import Families
+    from .worker.replay.run import RoleRun
+    from .worker.transport import Header
 
 
 @dataclass
@@ -56,8 +55,8 @@ class _Position:
 
 
 async def dispatch(
-    ctx: Context,
-    instance: Instance,
+    ctx: Families,
+    run: RoleRun,
     family: str,
     items: Iterable[Any] | AsyncIterable[Any],
     *,
@@ -66,8 +65,8 @@ async def dispatch(
     label: str | None,
 ) -> list[Message[Any]]:
     """See `Context.dispatch`. `state` is `...` if the caller gave none."""
-    size, progress = ctx.size(family), instance.progress
-    pool = _select(instance.start, family, label)
+    size, progress = ctx.size(family), run.progress
+    pool = _select(run.start, family, label)
     # A role resumes from its first line, so it may save here only if it knows how to come back.
     is_first = not progress.calls and (progress.dispatching is not None or not progress.checkpoint_calls)
     may_save = state is not ... or is_first
@@ -108,15 +107,15 @@ async def dispatch(
         progress.crashed.add(member)
         if (number := position.holding.pop(member, None)) is not None and number not in answered:
             position.dead_letters[number] = member
-            instance.log("error", f"item {number} of `ctx.dispatch` is a dead letter, because `{member}` has crashed")
+            run.link.log("error", f"item {number} of `ctx.dispatch` is a dead letter, because `{member}` has crashed")
 
     await feed_free_members()
     while position.active:
         if source.reads_ahead:
             # This runs after the frames have been written, and before any answer is read.
-            instance.loop.call_soon(source.read_ahead)
+            run.loop.call_soon(source.read_ahead)
         own_calls += 1
-        for header, body in await batches.receive(instance, family, "available"):
+        for header, body in await run.receive_batch(family, "available"):
             sender = header["from"]
             if header.get("content_type") and sender in position.holding:
                 replies.append(Message(sender, header["label"], header["content_type"], body, type))

@@ -15,7 +15,7 @@ from .durations import Duration, seconds
 from .errors import PayloadError, PayloadTooLarge, UsageError, printable
 
 if TYPE_CHECKING:
-    from .worker.instance import Instance
+    from .worker.replay.run import RoleRun
 
 T = TypeVar("T")
 D = TypeVar("D")
@@ -27,7 +27,7 @@ _MAX_TIMEOUT_MS = 1 << 50
 _URL_VARIABLE = "REKINDLE_PUBLIC_URL"
 _UNSET: Any = object()
 
-_awaiting_checkpoint: WeakSet[Instance] = WeakSet()
+_awaiting_checkpoint: WeakSet[RoleRun] = WeakSet()
 """Nondeterministic roles that have replied since their last wait for a signal."""
 
 
@@ -56,16 +56,16 @@ class Request(Generic[T]):
         self._answer(("", ()), printable(str(reason)))
 
     def _answer(self, value: codecs.Encoded, error: str | None) -> None:
-        instance = self._context._enter_signals("request(...).reply")
+        run = self._context._enter_signals("request(...).reply")
         if self._is_answered:
             raise UsageError(f"the request `{self.name}` is already answered")
         self._is_answered = True
-        _reply(instance, self._number, value, error)
-        if instance.start.get("exposed"):
+        _reply(run, self._number, value, error)
+        if run.start.get("exposed"):
             # The reply waits for the stable line, so the next checkpoint must not be skipped.
-            instance.checkpoint_due = True
+            run.checkpoint.is_due = True
         if self._context._saves_every_round:
-            _awaiting_checkpoint.add(instance)
+            _awaiting_checkpoint.add(run)
 
     def __repr__(self) -> str:
         return f"Request({self.name!r}, {self.payload!r})"
@@ -83,17 +83,17 @@ class Callback(Generic[T]):
     def __init__(self, context: Signals, type: Any) -> None:
         from urllib.parse import quote
 
-        instance = context._enter_signals("callback")
-        progress = instance.progress
+        run = context._enter_signals("callback")
+        progress = run.progress
         progress.note_call()
-        self._context, self._instance, self._type = context, instance, type
+        self._context, self._run, self._type = context, run, type
         self._token = progress.derive_uuid(progress.key("callback")).hex
-        self._base = (os.environ.get(_URL_VARIABLE) or instance.start.get("public_url", "")).rstrip("/")
+        self._base = (os.environ.get(_URL_VARIABLE) or run.start.get("public_url", "")).rstrip("/")
         self._value: Any = _UNSET
         self._is_open = True
-        self.path = f"/api/v1/callbacks/{quote(instance.start['session'], safe='')}/{self._token}"
-        instance.checkpoint_holds += 1
-        instance.write(json.dumps({"type": "callback", "token": self._token, "public_url": self._base}))
+        self.path = f"/api/v1/callbacks/{quote(run.start['session'], safe='')}/{self._token}"
+        run.checkpoint.holds += 1
+        run.link.write(json.dumps({"type": "callback", "token": self._token, "public_url": self._base}))
 
     @property
     def url(self) -> str:
@@ -131,10 +131,10 @@ class Callback(Generic[T]):
         """Makes the URL invalid."""
         if self._is_open:
             self._is_open = False
-            self._instance.checkpoint_holds -= 1
-            self._instance.inbox.take(self._token)
-            if self._value is _UNSET and not self._instance.closed:
-                self._instance.write(json.dumps({"type": "callback", "token": self._token, "closed": True}))
+            self._run.checkpoint.holds -= 1
+            self._run.inbox.take(self._token)
+            if self._value is _UNSET and not self._run.link.is_closed:
+                self._run.link.write(json.dumps({"type": "callback", "token": self._token, "closed": True}))
 
     def __await__(self) -> Generator[Any, None, T]:
         return self.wait().__await__()
@@ -156,7 +156,7 @@ class Signals:
     __slots__ = ()
 
     if TYPE_CHECKING:
-        _enter: Callable[..., Instance]
+        _enter: Callable[..., RoleRun]
         _saves_every_round: bool
 
     @overload
@@ -236,32 +236,33 @@ class Signals:
         Raises:
             PayloadError: The value cannot be encoded or exceeds 512 KiB.
         """
-        await self._enter_signals("publish").emit('"type":"publish"', _encode(value, "the published value"))
+        run = self._enter_signals("publish")
+        await run.credit.emit('"type":"publish"', _encode(value, "the published value"), run.tasks.is_concurrent)
 
     def label(self, key: str, value: object) -> Awaitable[None]:
         """Sets a label by which `client.list` and `session list` find the session. Awaiting the call is optional."""
-        instance, text = self._enter_signals("label"), printable(str(value))
+        run, text = self._enter_signals("label"), printable(str(value))
         if not isinstance(key, str) or max(len(printable(key).encode()), len(text.encode())) > _LABEL_BYTES:
             raise UsageError(f"a label's key must be a string, and it and the value at most {_LABEL_BYTES} bytes each")
-        instance.write(json.dumps({"type": "label", "key": printable(key), "value": text}))
+        run.link.write(json.dumps({"type": "label", "key": printable(key), "value": text}))
         return _Done()
 
-    def _enter_signals(self, call: str) -> Instance:
-        instance = self._enter(call)
-        if not instance.start.get("signals"):
+    def _enter_signals(self, call: str) -> RoleRun:
+        run = self._enter(call)
+        if not run.start.get("signals"):
             raise UsageError(f"`ctx.{call}` needs feature level 6\nhint: upgrade all nodes and agents")
-        return instance
+        return run
 
     async def _next_signal(
         self, call: str, name: str, type: Any, timeout: Duration | datetime | None, about: Any
     ) -> tuple[int, Any] | None:
         """The number and payload of the next signal that has the type."""
-        instance = self._enter_signals(call)
+        run = self._enter_signals(call)
         label = call if call == "callback" else name
-        if instance in _awaiting_checkpoint:
-            _awaiting_checkpoint.remove(instance)
-            if instance.checkpoint_due:
-                instance.warn_once(
+        if run in _awaiting_checkpoint:
+            _awaiting_checkpoint.remove(run)
+            if run.checkpoint.is_due:
+                run.link.warn_once(
                     f"the role waits for `{label}`, but its client has not got the last reply: with "
                     "`deterministic=False`, a reply is sent at the next `ctx.checkpoint`"
                 )
@@ -269,21 +270,21 @@ class Signals:
         if isinstance(timeout, datetime):
             if timeout.utcoffset() is None:
                 raise UsageError(f"`ctx.{call}` needs a time zone for {timeout}: set `tzinfo`, or add to `ctx.now()`")
-            timeout = timeout.timestamp() - instance.now_ms / 1000
+            timeout = timeout.timestamp() - run.now_ms / 1000
         limit_ms = None if timeout is None else min(math.ceil(round(seconds(timeout) * 1000, 3)), _MAX_TIMEOUT_MS)
-        began_ms = instance.now_ms
+        began_ms = run.now_ms
         while True:
-            left_ms = None if limit_ms is None else max(0, limit_ms - (instance.now_ms - began_ms))
+            left_ms = None if limit_ms is None else max(0, limit_ms - (run.now_ms - began_ms))
             fields = {"callback": call == "callback", "timeout_ms": left_ms, "type_name": _type_name(type)}
-            if (delivery := await instance.inbox.wait(name, label, fields, subject)) is None:
+            if (delivery := await run.inbox.wait(name, label, fields, subject)) is None:
                 return None
             header, body = delivery
             try:
                 return header["number"], codecs.decode(header["content_type"], body, type)
             except PayloadError as error:
                 problem = printable(f"`{label}` has the wrong type, and is ignored: {error}")
-                instance.log("warning", f"signal {problem}")
-                _reply(instance, header["number"], ("", ()), f"request {problem}", mistyped=True)
+                run.link.log("warning", f"signal {problem}")
+                _reply(run, header["number"], ("", ()), f"request {problem}", mistyped=True)
 
 
 def _checked(name: object) -> str:
@@ -307,6 +308,6 @@ def _encode(value: Any, what: str) -> codecs.Encoded:
     return encoded
 
 
-def _reply(instance: Instance, number: int, value: codecs.Encoded, error: str | None, mistyped: bool = False) -> None:
+def _reply(run: RoleRun, number: int, value: codecs.Encoded, error: str | None, mistyped: bool = False) -> None:
     header = {"type": "reply", "signal": number, "error": error and error[:4000], "content_type": value[0]}
-    instance.write(json.dumps(header | {"mistyped": mistyped}), value[1])
+    run.link.write(json.dumps(header | {"mistyped": mistyped}), value[1])

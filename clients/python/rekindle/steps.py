@@ -11,7 +11,7 @@ from . import flow
 from .durations import Duration
 from .errors import UsageError
 from .retry import Retry
-from .worker.scope import current_instance
+from .worker.scope import role_context
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -73,13 +73,12 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
         key = name or getattr(function, "__name__", type(function).__name__)
 
         def call(*args: Any, **kwargs: Any) -> Any:
-            instance = current_instance.get()
-            if instance is None or instance.context is None:
+            if (ctx := role_context()) is None:
                 return function(*args, **kwargs)
             # The function's own `timeout` is not that of the step.
             bound = {keyword: kwargs.pop(keyword) for keyword in known if keyword in kwargs}
             target = functools.partial(function, **bound) if bound else function
-            return instance.context.step(key, target, *args, **options, **kwargs)
+            return ctx.step(key, target, *args, **options, **kwargs)
 
         async def call_async(*args: Any, **kwargs: Any) -> Any:
             return await call(*args, **kwargs)

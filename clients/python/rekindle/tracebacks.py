@@ -7,7 +7,8 @@ from traceback import TracebackException, format_tb
 
 from .errors import summary
 
-_HIDDEN_PREFIXES = (os.path.dirname(__file__) + os.sep, "<frozen importlib.")
+PACKAGE_DIRECTORY = os.path.dirname(__file__) + os.sep
+_HIDDEN_PREFIXES = (PACKAGE_DIRECTORY, "<frozen importlib.")
 
 
 def user_traceback(error: BaseException) -> str:

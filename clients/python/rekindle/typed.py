@@ -4,24 +4,19 @@ from __future__ import annotations
 
 import functools
 from collections.abc import Awaitable, Callable, Sequence
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from .errors import UsageError
+from .roles import Done
 
 if TYPE_CHECKING:
     from .context import Context
     from .message import Message
 
-T = TypeVar("T", covariant=True)
+__all__ = ["Done", "End", "State", "adapt"]
+
 V = TypeVar("V")
 S = TypeVar("S", bound="State")
-
-
-class Done(Generic[T]):
-    """The return value of a typed role. Only a final state creates it, so a role cannot return early."""
-
-    def __init__(self, result: T) -> None:
-        self.result = result
 
 
 class State:

@@ -12,8 +12,9 @@ from typing import Any
 from .. import allowed, codecs, schemas
 from ..allowed import AllowedMessage
 from ..errors import PayloadError, UsageError
-from ..worker.instance import Instance
-from ..worker.scope import current_instance
+from ..worker.replay.run import RoleRun
+from ..worker.replay.scope import current_run
+from ..worker.scope import role_context
 from . import questions, steps
 
 
@@ -41,14 +42,14 @@ class MessageTools:
 
     def tools(self) -> dict[str, Tool]:
         """By name. Where one label has several payload types, the tool has the type that is allowed now."""
-        instance = _instance()
-        position = instance.position
+        run = _run()
+        position = run.position
         edges = [*(edge for edge in position.edges if edge.sends), *position.sends()]
         if self._to is not None and (unknown := self._to - {edge.peer for edge in edges}):
-            raise UsageError(f"`ProtocolTools`: role `{instance.start['role']}` never sends to `{min(unknown)}`")
+            raise UsageError(f"`ProtocolTools`: role `{run.start['role']}` never sends to `{min(unknown)}`")
         if unknown := self._exclude - {edge.label for edge in edges}:
             raise UsageError(
-                f"`ProtocolTools`: role `{instance.start['role']}` has no message `{min(unknown)}` to exclude"
+                f"`ProtocolTools`: role `{run.start['role']}` has no message `{min(unknown)}` to exclude"
             )
         own = {(it.peer, it.label): it for it in edges if self._covers(it.peer) and it.label not in self._exclude}
         receivers = Counter(label for _, label in own)
@@ -56,7 +57,7 @@ class MessageTools:
         for (peer, label), edge in own.items():
             name = label if label and receivers[label] == 1 else f"{label or 'send'}_to_{peer}"
             name = re.sub(r"[^A-Za-z0-9_-]+", "_", name).rstrip("_")
-            message = allowed.describe(instance, edge)
+            message = allowed.describe(run.role, edge)
             default = (message.schema or {}).get("description") or f"Sends `{label}` to `{peer}`."
             tools[name] = Tool(
                 name, self._descriptions.get(label, default), schemas.tool_schema(message.schema), message
@@ -65,7 +66,7 @@ class MessageTools:
 
     def forbidden(self) -> set[str]:
         """The names of the tools that the protocol does not allow now."""
-        now = {(edge.peer, edge.label) for edge in _instance().position.sends()}
+        now = {(edge.peer, edge.label) for edge in _run().position.sends()}
         return {name for name, tool in self.tools().items() if (tool.message.to, tool.message.label) not in now}
 
     async def call(self, name: str, arguments: Any) -> str:
@@ -74,8 +75,8 @@ class MessageTools:
         Raises:
             Refused: The protocol does not allow the message now, or the arguments do not match its type.
         """
-        instance = _instance()
-        assert instance.context is not None
+        run, ctx = _run(), role_context()
+        assert ctx is not None
         async with questions.conversation():
             tools, forbidden = self.tools(), self.forbidden()
             if name in forbidden:
@@ -84,11 +85,11 @@ class MessageTools:
             message, replies = tools[name].message, []
             payload = _payload(name, message, arguments)
             with steps.waiting():
-                await instance.context.send(message.to, message.label, payload)
-                while (senders := instance.position.senders(instance.position.state)) and all(
+                await ctx.send(message.to, message.label, payload)
+                while (senders := run.position.senders(run.position.state)) and all(
                     map(self._covers, senders)
                 ):
-                    reply = await instance.context.receive()
+                    reply = await ctx.receive()
                     replies.append({"from": reply.sender, "label": reply.label, "payload": reply.payload})
         return json.dumps({"sent": message.label, "replies": replies}, default=str, ensure_ascii=False)
 
@@ -96,11 +97,11 @@ class MessageTools:
         return self._to is None or peer in self._to
 
 
-def _instance() -> Instance:
-    instance = current_instance.get()
-    if instance is None:
+def _run() -> RoleRun:
+    run = current_run.get()
+    if run is None:
         raise UsageError("`ProtocolTools` needs an agent that runs in a role, and not inside a step")
-    return instance
+    return run
 
 
 def _payload(name: str, message: AllowedMessage, arguments: Any) -> Any:

@@ -8,11 +8,12 @@ from weakref import WeakKeyDictionary
 
 from ..context import Context
 from ..errors import PayloadError, UsageError
-from ..worker.instance import Instance
-from ..worker.scope import current_instance
+from ..worker.replay.run import RoleRun
+from ..worker.replay.scope import current_run
+from ..worker.scope import role_context
 from . import steps
 
-_locks: WeakKeyDictionary[Instance, asyncio.Lock] = WeakKeyDictionary()
+_locks: WeakKeyDictionary[RoleRun, asyncio.Lock] = WeakKeyDictionary()
 
 
 class Answer(NamedTuple):
@@ -24,9 +25,9 @@ class Answer(NamedTuple):
 
 def conversation() -> asyncio.Lock:
     """Keeps the role's parallel tools and nodes from interleaving their messages."""
-    instance = current_instance.get()
-    assert instance is not None
-    return _locks.setdefault(instance, asyncio.Lock())
+    run = current_run.get()
+    assert run is not None
+    return _locks.setdefault(run, asyncio.Lock())
 
 
 async def ask(name: str, about: Any) -> Answer:
@@ -39,14 +40,13 @@ async def ask(name: str, about: Any) -> Answer:
     Raises:
         UsageError: The protocol does not let the role ask now.
     """
-    instance = current_instance.get()
-    assert instance is not None and instance.context is not None
-    ctx = instance.context
+    run, ctx = current_run.get(), role_context()
+    assert run is not None and ctx is not None
     async with conversation():
         with steps.waiting():
-            if name not in instance.position.peers():
+            if name not in run.position.peers():
                 return Answer(name, await ctx.signal(name, about=about))
-            await ctx.send(name, _question_label(ctx, instance, name), about)
+            await ctx.send(name, _question_label(ctx, run, name), about)
             reply = await ctx.receive(name)
             return Answer(reply.label, reply.payload)
 
@@ -56,17 +56,17 @@ async def approve(approver: str, tool: str, arguments: Any, call_id: str | None)
 
     Only the payload `true`, or a role's message with the label `approve` or `approved`, is an approval.
     """
-    instance = current_instance.get()
-    assert instance is not None
+    run = current_run.get()
+    assert run is not None
     try:
         label, payload = await ask(approver, {"tool": tool, "arguments": arguments, "call_id": call_id})
     except PayloadError as error:
         return f"The call was not approved: {error}"
-    is_role = approver in instance.position.peers()
+    is_role = approver in run.position.peers()
     if label in ("approve", "approved") and is_role:
         is_approved = payload is not False
     else:
-        is_approved = payload is True and (not is_role or len(instance.position.labels_from(approver)) == 1)
+        is_approved = payload is True and (not is_role or len(run.position.labels_from(approver)) == 1)
     if is_approved:
         return None
     return (
@@ -76,8 +76,8 @@ async def approve(approver: str, tool: str, arguments: Any, call_id: str | None)
     )
 
 
-def _question_label(ctx: Context, instance: Instance, role: str) -> str:
-    position = instance.position
+def _question_label(ctx: Context, run: RoleRun, role: str) -> str:
+    position = run.position
     labels = [edge.label for edge in position.sends() if edge.peer == role and role in position.senders(edge.target)]
     if len(labels) != 1:
         found = f"allows {', '.join(f'`{label}`' for label in labels)}" if labels else "allows none"

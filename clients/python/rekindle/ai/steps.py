@@ -5,17 +5,15 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from hashlib import blake2b
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
 from ..errors import UsageError
 from ..retry import Retry
-from ..worker.scope import current_instance, current_step
-from ..worker.steps import step_attempt
+from ..worker.replay.scope import current_run
+from ..worker.scope import current_instance, role_context
+from ..worker.steps import current_attempt, step_attempt
 from . import state as states
 from .failures import AttemptFailed, RecordedRetry, is_transient
-
-if TYPE_CHECKING:
-    from ..context import Context
 
 Options = Mapping[str, Any]
 """Keyword arguments of `Context.step`."""
@@ -55,28 +53,22 @@ def check_options(options: object, owner: str) -> Options:
     return dict(options)
 
 
-def role_context() -> Context | None:
-    """The context of the running role. None outside a session and inside a step."""
-    instance = current_instance.get()
-    return None if instance is None else instance.context
-
-
 @contextlib.contextmanager
 def waiting() -> Iterator[None]:
     """Lets the session be evicted while the block waits, although the framework's tasks wait on its own queues."""
-    instance = current_instance.get()
-    assert instance is not None
-    instance.framework_waits += 1
+    run = current_run.get()
+    assert run is not None
+    run.tasks.framework_waits += 1
     try:
         yield
     finally:
-        instance.framework_waits -= 1
+        run.tasks.framework_waits -= 1
 
 
 async def stream(text: str) -> None:
     """Emits text from the running step. Readers get a retraction if the attempt does not finish."""
-    scope = current_step.get()
-    if text and scope is not None and (ctx := scope[0].instance.context) is not None:
+    instance = current_instance.get()
+    if text and current_attempt.get() is not None and instance is not None and (ctx := instance.context) is not None:
         await ctx.stream(text)
 
 
@@ -103,10 +95,10 @@ async def run(
         argument: Describes the call in the timeline. It must not hold credentials.
         state: An object whose changes by `body` a replay repeats.
     """
-    instance, ctx = current_instance.get(), role_context()
-    assert instance is not None and ctx is not None
+    run, ctx = current_run.get(), role_context()
+    assert run is not None and ctx is not None
     # `Context.step` would take an unknown limit for an argument of the function.
-    if "limit" in options and options["limit"] not in instance.host.app.settings.get("limits", {}):
+    if "limit" in options and options["limit"] not in run.resources.settings.get("limits", {}):
         raise UsageError(f"step `{name}` has the limit {options['limit']!r}, which no `app.limit` declares")
     policy = options.get("retry") or None
     if isinstance(policy, int):
@@ -162,8 +154,8 @@ class _Call:
 
 
 def _report_loss(field: object) -> None:
-    if (scope := current_step.get()) is not None:
-        scope[0].instance.warn_once(
+    if (attempt := current_attempt.get()) is not None:
+        attempt.call.run.link.warn_once(
             f"a tool changed the field `{field}` of `deps` or `context` to a value that cannot be saved, so a replay "
             "does not repeat that change"
         )

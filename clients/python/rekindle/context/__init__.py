@@ -15,12 +15,12 @@ from .outputs import Outputs
 from .steps import Steps
 
 if TYPE_CHECKING:
-    from ..app import Role
     from ..hooks import Recovery
-    from ..worker.instance import Instance
+    from ..worker.replay.run import RoleRun
+    from ..worker.steps.step import StepTable
 
 
-class Context(Messages, Families, Children, Steps, Clock, Outputs, Checkpoints, Signals):
+class Context(Families, Messages, Children, Steps, Clock, Outputs, Checkpoints, Signals):
     """A role's connection to its session.
 
     After a crash the role's function runs again and gets the recorded answers to these calls. Everything else in it
@@ -34,14 +34,16 @@ class Context(Messages, Families, Children, Steps, Clock, Outputs, Checkpoints, 
             directory. If None would hide that earlier calls are done, `NO_STATE`, which is false.
     """
 
-    __slots__ = ("incarnation", "restored", "session")
+    __slots__ = ("_recovery", "incarnation", "restored", "session")
 
-    def __init__(self, instance: Instance, role: Role, restored: Any) -> None:
-        self._instance = instance
-        self._schedule_checkpoints(role)
-        self.session: str = instance.start["session"]
-        self.role = instance.start["role"]
-        self.incarnation: int = instance.start["incarnation"]
+    def __init__(self, run: RoleRun, steps: StepTable, recovery: Recovery | None, restored: Any) -> None:
+        self._run = run
+        self._steps = steps
+        self._recovery = recovery
+        self._schedule_checkpoints(run.role)
+        self.session: str = run.start["session"]
+        self.role = run.start["role"]
+        self.incarnation: int = run.start["incarnation"]
         self.restored = restored
 
     @property
@@ -52,17 +54,17 @@ class Context(Messages, Families, Children, Steps, Clock, Outputs, Checkpoints, 
     @property
     def loaded(self) -> Any:
         """What the role's `app.on_load` function returned in this process."""
-        return self._instance.loaded
+        return self._run.loaded
 
     @property
     def recovery(self) -> Recovery | None:
         """Why this incarnation was started; None unless it is a restart. For diagnostics: it differs on replay."""
-        return self._instance.recovery
+        return self._recovery
 
     @property
     def replica(self) -> int | None:
         """Which copy of a role with `replicas` this is, from 0. For diagnostics: copies must behave alike."""
-        return self._instance.start.get("replica")
+        return self._run.start.get("replica")
 
     def __repr__(self) -> str:
         return f"Context(session={self.session!r}, role={self.role!r}, incarnation={self.incarnation})"

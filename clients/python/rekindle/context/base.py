@@ -9,43 +9,45 @@ from typing import TYPE_CHECKING
 
 from ..durations import Duration, seconds
 from ..errors import Aborted, UsageError
-from ..worker.introspection import Answer
-from ..worker.scope import current_step
+from ..worker.steps import current_attempt
+from ..worker.transport.introspection import Answer
 
 if TYPE_CHECKING:
-    from ..worker.instance import Instance
+    from ..worker.replay.run import RoleRun
+    from ..worker.steps.step import StepTable
 
 EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
 _MAX_SLEEP_MS = 1 << 50
 
 
 class Base:
-    """The role's instance, and the checks with which each call begins."""
+    """The role's run and steps, and the checks with which each call begins."""
 
-    __slots__ = ("_instance", "role")
+    __slots__ = ("_run", "_steps", "role")
 
-    _instance: Instance
+    _run: RoleRun
+    _steps: StepTable
     role: str
 
-    def _enter(self, call: str, while_cancelled: bool = True) -> Instance:
-        instance = self._instance
-        if current_step.get() is not None:
+    def _enter(self, call: str, while_cancelled: bool = True) -> RoleRun:
+        run = self._run
+        if current_attempt.get() is not None:
             raise UsageError(
                 f"`ctx.{call}` cannot be used inside a step, because a replay skips the step; call it in the role"
             )
-        if instance.closed or (instance.cancelled and not while_cancelled):
-            if instance.aborted:
+        if run.link.is_closed or (run.link.is_cancelled and not while_cancelled):
+            if run.link.is_aborted:
                 raise Aborted
             raise asyncio.CancelledError(f"`ctx.{call}` is not possible because the role is stopping")
-        return instance
+        return run
 
     def _start_timer(self, call: str, duration: Duration | datetime) -> Answer:
         if isinstance(duration, datetime):
             if duration.utcoffset() is None:
                 raise UsageError(f"`ctx.{call}` needs a time zone for {duration}: set `tzinfo`, or add to `ctx.now()`")
-            duration = duration - EPOCH - timedelta(milliseconds=self._instance.now_ms)
-        instance = self._instance
+            duration = duration - EPOCH - timedelta(milliseconds=self._run.now_ms)
+        run = self._run
         ms = min(max(0, math.ceil(round(seconds(duration) * 1000, 6))), _MAX_SLEEP_MS)
-        timer = Answer(loop=instance.loop)
-        instance.timers[instance.request("sleep", f',"key":"{instance.progress.key("sleep")}","ms":{ms}')] = timer
+        timer = Answer(loop=run.loop)
+        run.timers[run.request("sleep", f',"key":"{run.progress.key("sleep")}","ms":{ms}')] = timer
         return timer

@@ -5,16 +5,14 @@ from __future__ import annotations
 import math
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from .. import codecs
+from .. import codecs, hooks
 from ..errors import PayloadError
-from ..worker.introspection import Answer
-from ..worker.progress import NO_STATE
+from ..roles import Role
+from ..worker.replay.checkpoints.progress import NO_STATE
+from ..worker.transport.introspection import Answer
 from .base import Base
-
-if TYPE_CHECKING:
-    from ..app import Role
 
 # A nondeterministic role saves a larger state only within this share of its time, or when the agent asks.
 _SMALL_CHECKPOINT_BYTES = 64 << 10
@@ -56,57 +54,56 @@ class Checkpoints(Base):
         Raises:
             PayloadError: The state or a registered compensation cannot be saved.
         """
-        instance = self._enter("checkpoint")
-        if instance.inbox.listens:
-            await instance.inbox.settle()
-        progress = instance.progress
+        run = self._enter("checkpoint")
+        if run.inbox.listens:
+            await run.inbox.settle()
+        progress = run.progress
         if load is None and type(state) in (tuple, list) and len(state) == 2 and all(map(callable, state)):
             state, load = state
         is_new = progress.pass_checkpoint(state)
         if load is not None and (restored := progress.take_unloaded_directory()) and not is_new:
-            from ..worker import directories
-
-            await directories.call(load, restored.path)
+            await hooks.call(load, restored.path)
         if is_new and self._checkpoint_every and progress.checkpoint_calls % self._checkpoint_every == 0:
-            instance.checkpoint_due = True
+            run.checkpoint.is_due = True
         began = time.monotonic()
         if is_new and self._saves_every_round and began >= self._save_again_at:
-            instance.checkpoint_due = True
+            run.checkpoint.is_due = True
         if state is None and not progress.can_restore(state):
             state = NO_STATE
-        if is_new and not instance.checkpoint_due and load is None:
+        if is_new and not run.checkpoint.is_due and load is None:
             is_stateless = state is None or state is NO_STATE
             if progress.calls >= self._local_calls or (is_stateless and began >= self._local_at):
                 self._save_locally(state)
-        if not (is_new and instance.checkpoint_due and instance.can_checkpoint()):
+        if not (is_new and run.checkpoint.is_due and run.can_checkpoint()):
             return
         directory = None
         if load is not None:
-            from ..worker import directories
+            from ..worker.replay.checkpoints import directories
 
             state, directory = None, await directories.pack(state)
-            if not instance.can_checkpoint():
+            if not run.can_checkpoint():
                 return
-        content_type, parts = progress.save(state, directory, instance.compensations, instance.now_ms)
+        compensations = [compensation.for_checkpoint() for compensation in self._steps.compensations]
+        content_type, parts = progress.save(state, directory, compensations, run.now_ms)
         size = codecs.size((content_type, parts))
         self._postpone_local_save(size)
         if size > _SMALL_CHECKPOINT_BYTES:
             self._save_again_at = began + (time.monotonic() - began) / _MAX_SAVING_SHARE
-        instance.checkpoint_due = False
-        instance.timers.clear()
-        stopped = ',"stopped":true' if instance.stops_at_checkpoint else ""
-        instance.write(f'{{"type":"checkpoint","content_type":"{content_type}"{stopped}}}', parts)
+        run.checkpoint.is_due = False
+        run.timers.clear()
+        stopped = ',"stopped":true' if run.checkpoint.is_last else ""
+        run.link.write(f'{{"type":"checkpoint","content_type":"{content_type}"{stopped}}}', parts)
         if stopped:
-            await Answer(loop=instance.loop)
+            await Answer(loop=run.loop)
 
     def _save_locally(self, state: Any) -> None:
-        instance = self._instance
+        run = self._run
         # The copies of a voting role would each choose their own moments.
-        if instance.compensations or instance.timers or "replica" in instance.start or not instance.can_checkpoint():
+        if self._steps.compensations or run.timers or "replica" in run.start or not run.can_checkpoint():
             return
         self._local_at = time.monotonic() + _LOCAL_INTERVAL
         try:
-            content_type, parts = instance.progress.save(state, None, [], instance.now_ms)
+            content_type, parts = run.progress.save(state, None, [], run.now_ms)
         except PayloadError:
             # The role gets this error when a checkpoint is due.
             self._local_calls = math.inf
@@ -114,8 +111,8 @@ class Checkpoints(Base):
         size = codecs.size((content_type, parts))
         self._postpone_local_save(size)
         if size <= _SMALL_CHECKPOINT_BYTES or state is None or state is NO_STATE:
-            instance.write(f'{{"type":"checkpoint","content_type":"{content_type}","local":true}}', parts)
+            run.link.write(f'{{"type":"checkpoint","content_type":"{content_type}","local":true}}', parts)
 
     def _postpone_local_save(self, size: int) -> None:
-        calls = self._instance.progress.calls + max(_LOCAL_CALLS, size // _LOCAL_BYTES_PER_CALL)
+        calls = self._run.progress.calls + max(_LOCAL_CALLS, size // _LOCAL_BYTES_PER_CALL)
         self._local_calls = max(self._local_calls, calls)

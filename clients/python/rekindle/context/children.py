@@ -10,7 +10,7 @@ from .. import children, workflows
 from ..app import App
 from ..durations import Duration, milliseconds
 from ..errors import UsageError
-from ..worker.introspection import Answer
+from ..worker.transport.introspection import Answer
 from .base import Base
 
 
@@ -51,7 +51,7 @@ class Children(Base):
         try:
             return children.decode(await end, type)
         except asyncio.CancelledError:
-            self._instance.note_cancelled_call()
+            self._run.tasks.note_cancelled_call()
             raise
 
     async def start(
@@ -72,7 +72,7 @@ class Children(Base):
         """
         started, end, type = self._request_child("start", app, input, key, type, timeout, sizes, priority, (True, not detach))
         assert started is not None
-        return await children.start(self._instance, started, end, type)
+        return await children.start(self._run, started, end, type)
 
     def _request_child(
         self,
@@ -86,7 +86,7 @@ class Children(Base):
         priority: int,
         waits: tuple[bool, bool],
     ) -> tuple[Answer | None, Answer | None, Any]:
-        instance = self._enter(call)
+        run = self._enter(call)
         if not isinstance(app, str):
             if (target := workflows.definition(app)) is None:
                 raise UsageError(
@@ -96,4 +96,4 @@ class Children(Base):
             type = workflows.result_type(target) if type is None else type
             app = target.name
         timeout_ms = None if timeout is None else max(1, milliseconds(timeout, "timeout"))
-        return *children.request(instance, app, input, key, timeout_ms, sizes, *waits, priority=priority), type
+        return *children.request(run, app, input, key, timeout_ms, sizes, *waits, priority=priority), type

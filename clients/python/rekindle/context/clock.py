@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 from typing import TYPE_CHECKING
 
 from ..durations import Duration
-from ..worker.scope import current_step
+from ..worker.steps import current_attempt
 from .base import EPOCH, Base
 
 if TYPE_CHECKING:
@@ -22,18 +22,18 @@ class Clock(Base):
 
     async def sleep(self, duration: Duration | datetime) -> None:
         """Waits for a duration, or until an aware `datetime`. The cluster holds the timer, so it survives crashes."""
-        instance = self._enter("sleep")
+        run = self._enter("sleep")
         try:
             await self._start_timer("sleep", duration)
         except asyncio.CancelledError:
-            instance.note_cancelled_call()
+            run.tasks.note_cancelled_call()
             raise
 
     def now(self) -> datetime:
         """The role's logical time in UTC. It advances with steps, timers and signals, and is the same on replay."""
-        now_ms = self._instance.now_ms
-        if current_step.get() is None:
-            now_ms = self._instance.progress.read_clock(now_ms)
+        now_ms = self._run.now_ms
+        if current_attempt.get() is None:
+            now_ms = self._run.progress.read_clock(now_ms)
         return EPOCH + timedelta(milliseconds=now_ms)
 
     @property

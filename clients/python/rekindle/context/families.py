@@ -3,22 +3,18 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterable, AsyncIterator, Iterable
-from typing import TYPE_CHECKING, Any, TypeVar, cast, overload
+from typing import Any, TypeVar, overload
 
 from .. import pools
 from ..errors import UsageError
 from ..message import Message, member_index
-from ..worker import batches
-from .base import Base
-from .messages import to_message
-
-if TYPE_CHECKING:
-    from . import Context
+from .checkpoints import Checkpoints
+from .messages import Messages, to_message
 
 T = TypeVar("T")
 
 
-class Families(Base):
+class Families(Messages, Checkpoints):
     """The part of `Context` for members of a family, and for the roles that talk to one."""
 
     __slots__ = ()
@@ -38,11 +34,11 @@ class Families(Base):
     @property
     def joined(self) -> bool:
         """Whether a resize or upgrade added the role. It then starts at the head of the loop, without state."""
-        return bool(self._instance.start.get("joined"))
+        return bool(self._run.start.get("joined"))
 
     def size(self, family: str | None = None) -> int:
         """The number of members of a family, by default of the role's own. After a resize the roles restart with it."""
-        families = self._instance.start.get("families", {})
+        families = self._run.start.get("families", {})
         name = (self.role if family is None else family).partition("[")[0]
         if name not in families:
             known = ", ".join(f"`{name}`" for name in families) or "none"
@@ -59,9 +55,9 @@ class Families(Base):
 
         Where the protocol has a quorum, returns the first messages that make it up; the others are discarded.
         """
-        instance = self._enter("gather", while_cancelled=False)
+        run = self._enter("gather", while_cancelled=False)
         self.size(family)
-        messages = [to_message(it, type) for it in await batches.receive(instance, family.partition("[")[0], "each")]
+        messages = [to_message(it, type) for it in await run.receive_batch(family.partition("[")[0], "each")]
         return sorted(messages, key=lambda message: message.index or 0)
 
     async def dispatch(
@@ -92,28 +88,26 @@ class Families(Base):
         Raises:
             UsageError: The items differ from those before a restart, or every member has ended and items remain.
         """
-        instance = self._enter("dispatch", while_cancelled=False)
-        return await pools.dispatch(
-            cast("Context", self), instance, family.partition("[")[0], items, type=type, state=state, label=label
-        )
+        run = self._enter("dispatch", while_cancelled=False)
+        return await pools.dispatch(self, run, family.partition("[")[0], items, type=type, state=state, label=label)
 
     async def collect(self, family: str, type: Any = None) -> AsyncIterator[Message[Any]]:
         """Yields the messages of a family's members as they arrive, up to and including the last one of each lane."""
         self.size(family)
-        name, mailbox = family.partition("[")[0], self._instance.mailbox
+        name, mailbox = family.partition("[")[0], self._run.mailbox
         while True:
-            instance = self._enter("collect", while_cancelled=False)
+            run = self._enter("collect", while_cancelled=False)
             # Waiting messages are kept where they prevent a checkpoint, because the agent counts them as received.
             if (delivery := mailbox.take(name)) is None:
-                mailbox.unclaimed += await batches.receive(instance, name, "available")
+                mailbox.unclaimed += await run.receive_batch(name, "available")
                 continue
             if not delivery[0].get("last"):
                 yield to_message(delivery, type)
                 continue
             # A role that resumed from a checkpoint in this round would come back here and wait for another message.
-            instance.checkpoint_holds += 1
+            run.checkpoint.holds += 1
             try:
                 yield to_message(delivery, type)
             finally:
-                instance.checkpoint_holds -= 1
+                run.checkpoint.holds -= 1
             return

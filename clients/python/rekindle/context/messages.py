@@ -13,12 +13,12 @@ from ..allowed import AllowedMessages, describe
 from ..durations import Duration
 from ..errors import Timeout, UsageError
 from ..message import Message
-from ..worker import places
-from ..worker.introspection import Answer
+from ..worker.replay import places
+from ..worker.transport.introspection import Answer
 from .base import Base
 
 if TYPE_CHECKING:
-    from ..worker.mailbox import Delivery
+    from ..worker.replay.mailbox import Delivery
 
 T = TypeVar("T")
 
@@ -40,7 +40,7 @@ class Messages(Base):
         await self._send_encoded(to, label, encoded)
 
     def _send_encoded(self, to: str, label: str, encoded: codecs.Encoded) -> Awaitable[None]:
-        instance = self._enter("send", while_cancelled=False)
+        run = self._enter("send", while_cancelled=False)
         try:
             fields = f'"type":"send","to":{quote(to)},"label":{quote(label)}'
         except TypeError:
@@ -48,13 +48,13 @@ class Messages(Base):
                 "the receiver and the label must be strings, as in `ctx.send(to, label, payload)`, "
                 f"but have the types `{type(to).__name__}` and `{type(label).__name__}`"
             ) from None
-        if instance.replayed_sends:
-            instance.replayed_sends -= 1
+        if run.progress.replayed_sends:
+            run.progress.replayed_sends -= 1
             if place := places.caller():
                 fields += f',"place":{quote(place)}'
-        instance.progress.note_call()
-        instance.position.note_send(to, label)
-        return instance.emit(fields, encoded)
+        run.progress.note_call()
+        run.position.note_send(to, label)
+        return run.credit.emit(fields, encoded, run.tasks.is_concurrent)
 
     def allowed(self) -> AllowedMessages:
         """Returns the messages that the protocol lets the role send now, with the JSON schemas of their payloads.
@@ -62,8 +62,8 @@ class Messages(Base):
         Raises:
             UsageError: The role is in the lanes of a `par` or of a family.
         """
-        instance = self._enter("allowed")
-        return AllowedMessages(describe(instance, edge) for edge in instance.position.sends())
+        run = self._enter("allowed")
+        return AllowedMessages(describe(run.role, edge) for edge in run.position.sends())
 
     @overload
     async def receive(
@@ -88,7 +88,7 @@ class Messages(Base):
         Raises:
             Timeout: No message arrived within `timeout`.
         """
-        instance = self._enter("receive", while_cancelled=False)
+        run = self._enter("receive", while_cancelled=False)
         if from_ is not None and not isinstance(from_, str):
             raise UsageError(
                 f"the first argument of `ctx.receive` is the sender's name, not {from_!r}; pass a type as `type=`"
@@ -100,7 +100,7 @@ class Messages(Base):
             )
         timer = None if timeout is None else self._start_timer("receive", timeout)
         try:
-            delivery = instance.mailbox.take(from_) if instance.mailbox.unclaimed else None
+            delivery = run.mailbox.take(from_) if run.mailbox.unclaimed else None
             header, body = delivery or await self._next_message(from_, timer)
         finally:
             if timer is not None:
@@ -110,11 +110,11 @@ class Messages(Base):
         return to_message((header, body), type)
 
     async def _next_message(self, sender: str | None, timer: Answer | None) -> Delivery:
-        instance = self._instance
-        mailbox = instance.mailbox
-        answer = Answer(loop=instance.loop)
+        run = self._run
+        mailbox = run.mailbox
+        answer = Answer(loop=run.loop)
         if not (mailbox.requests and mailbox.reuse_request(sender, answer)):
-            request = instance.request("receive", "" if sender is None else f',"from":{quote(sender)}')
+            request = run.request("receive", "" if sender is None else f',"from":{quote(sender)}')
             mailbox.requests[request] = (sender, answer)
         if timer is not None:
 
@@ -124,12 +124,12 @@ class Messages(Base):
                         Timeout(f"no message from {f'`{sender}`' if sender else 'any role'} arrived in time")
                     )
 
-            instance.expect_races()
+            run.tasks.is_concurrent = True
             timer.add_done_callback(expire)
         try:
             delivery: Delivery = await answer
         except asyncio.CancelledError:
-            instance.note_cancelled_call()
+            run.tasks.note_cancelled_call()
             if answer.done() and not answer.cancelled() and answer.exception() is None:
                 mailbox.put_back(answer.result())
             raise

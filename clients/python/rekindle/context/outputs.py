@@ -7,7 +7,7 @@ from typing import Any
 
 from .. import codecs
 from ..errors import UsageError
-from ..worker.scope import current_step
+from ..worker.steps import current_attempt
 from .base import Base
 
 
@@ -18,33 +18,33 @@ class Outputs(Base):
 
     async def output(self, value: Any) -> None:
         """Emits a value exactly once. Clients see it when no failure can undo it."""
-        instance = self._enter("output")
+        run = self._enter("output")
         encoded = codecs.check_size(codecs.encode(value), "the output")
-        instance.progress.note_call()
-        await instance.emit('"type":"output"', encoded)
+        run.progress.note_call()
+        await run.credit.emit('"type":"output"', encoded, run.tasks.is_concurrent)
 
     async def stream(self, value: Any) -> None:
         """Emits a provisional value at once, also from inside a step.
 
         Readers are told if a recovery or retry retracts it.
         """
-        instance = self._instance
+        run = self._run
         encoded = codecs.check_size(codecs.encode(value), "the streamed value", codecs.LOGGED_BYTES)
         fields = '"type":"stream"'
-        if (scope := current_step.get()) is None:
+        if (attempt := current_attempt.get()) is None:
             # The agent does not record it, so it does not show that a restored role has passed its checkpoint.
             self._enter("stream").progress.calls += 1
-        elif scope[0].is_running(scope[1]):
-            fields += f',"step":{scope[1]}'
+        elif attempt in self._steps.attempts.open:
+            fields += f',"step":{attempt.request}'
         else:
             return
-        await instance.emit(fields, encoded)
+        await run.credit.emit(fields, encoded, run.tasks.is_concurrent)
 
     def stream_sync(self, value: Any) -> None:
         """`stream` for a synchronous step, which runs in a thread."""
         try:
             asyncio.get_running_loop()
         except RuntimeError:
-            asyncio.run_coroutine_threadsafe(self.stream(value), self._instance.loop).result()
+            asyncio.run_coroutine_threadsafe(self.stream(value), self._run.loop).result()
         else:
             raise UsageError("`ctx.stream_sync` is for synchronous steps; in a coroutine use `await ctx.stream(value)`")

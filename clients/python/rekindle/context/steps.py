@@ -10,9 +10,10 @@ from .. import flow
 from ..durations import Duration, seconds
 from ..errors import UsageError, printable
 from ..retry import Retry
-from ..worker import places
-from ..worker.compensations import Compensation, needed_keywords
-from ..worker.steps import Step
+from ..worker.replay import places
+from ..worker.steps.call import Call
+from ..worker.steps.compensations import Compensation, needed_keywords
+from ..worker.steps.step import Step
 from .base import Base
 
 T = TypeVar("T")
@@ -90,7 +91,7 @@ class Steps(Base):
             PayloadError: The result cannot be saved.
             UsageError: `compensate` does not accept those arguments. The step has not run.
         """
-        instance = self._enter("step")
+        run = self._enter("step")
         if not callable(fn):
             raise UsageError(f'step {key!r} needs a function, not {fn!r}: write `ctx.step("name", function, argument)`')
         if not (unknown is None or callable(unknown)) or not (compensate is None or callable(compensate)):
@@ -100,28 +101,22 @@ class Steps(Base):
         name = printable(str(key)[:200])
         limit_field = ""
         if kwargs:
-            limit_field = flow.take_limit(instance.host.app.settings.get("limits", {}), name, fn, args, kwargs)
+            limit_field = flow.take_limit(run.resources.settings.get("limits", {}), name, fn, args, kwargs)
         undo_keywords = {} if compensate is None else needed_keywords(name, compensate, args, kwargs)
-        step = Step(instance, instance.progress.key(f"step/{key}"), name, fn, args)
-        step.keywords, step.idempotent, step.unknown = kwargs, idempotent, unknown
-        step.limit_field = limit_field
-        step.place = places.caller() or places.definition(fn) or f"role `{self.role}`"
+        call = Call(run, run.progress.key(f"step/{key}"), name, fn, *args)
+        call.keywords, call.idempotent, call.unknown = kwargs, idempotent, unknown
+        call.limit_field = limit_field
+        call.place = places.caller() or places.definition(fn) or f"role `{self.role}`"
         if retry:
-            step.retry = retry if isinstance(retry, Retry) else Retry() if retry is True else Retry(attempts=retry)
+            call.retry = retry if isinstance(retry, Retry) else Retry() if retry is True else Retry(attempts=retry)
         if timeout is not None:
-            step.timeout = seconds(timeout)
+            call.timeout = seconds(timeout)
         if compensate is not None:
-            undo = (step.key, name, compensate, args)
-            unbound = Compensation(*undo, 0, "", b"", undo_keywords)
-            step.undo = unbound.bind
-            step.describe_undo = unbound.describe if "undo" in instance.start else None
-            step.on_success = lambda order, content_type, body: instance.compensations.append(
-                Compensation(*undo, order, content_type, bytes(body), undo_keywords)
-            )
-        step.begin_attempt()
+            call.compensation = Compensation(call.key, name, compensate, args, 0, "", b"", undo_keywords)
+        step = Step(self._steps, call)
         try:
-            return await step.answer
+            return await call.answer
         except asyncio.CancelledError:
-            instance.note_cancelled_call()
+            run.tasks.note_cancelled_call()
             step.abandon()
             raise

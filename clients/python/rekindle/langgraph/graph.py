@@ -23,6 +23,7 @@ from langgraph.pregel._write import ChannelWrite
 from ..ai import steps
 from ..ai.steps import Options
 from ..errors import OutcomeUnknown, UsageError
+from ..worker.scope import role_context
 from . import tasks, threads, values
 from .tasks import Settings
 from .values import Writes
@@ -84,7 +85,7 @@ class _DurableGraph(CompiledStateGraph[Any, Any, Any, Any]):
         vars(self)["checkpointer"] = saver
 
     def stream(self, *args: Any, **kwargs: Any) -> Iterator[Any]:
-        if steps.role_context() is not None:
+        if role_context() is not None:
             raise UsageError("a role is a coroutine: use the graph's `ainvoke` or `astream`")
         return super().stream(*args, **kwargs)
 
@@ -141,7 +142,7 @@ class _InRole(Runnable[Any, Any]):
         return self._original.invoke(input, config, **kwargs)
 
     async def ainvoke(self, input: Any, config: RunnableConfig | None = None, **kwargs: Any) -> Any:
-        if steps.role_context() is None or config is None:
+        if role_context() is None or config is None:
             return await self._original.ainvoke(input, config, **kwargs)
         return await self._durable(input, config)
 
@@ -210,7 +211,7 @@ class _Node:
         try:
             return await tasks.run(f"tool.{name}:{call['id']}", invoke, runtime.config, settings, options, call["args"])
         except OutcomeUnknown:
-            ctx = steps.role_context()
+            ctx = role_context()
             assert ctx is not None
             return ToolMessage(
                 steps.INTERRUPTED, id=str(ctx.uuid()), name=name, tool_call_id=call["id"], status="error"

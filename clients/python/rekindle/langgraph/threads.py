@@ -19,28 +19,28 @@ from langgraph.checkpoint.memory import InMemorySaver
 
 from ..ai import steps
 from ..errors import UsageError
-from ..worker.instance import Instance
-from ..worker.scope import current_instance
+from ..worker.replay.run import RoleRun
+from ..worker.replay.scope import current_run
 from . import values
 
-_savers: WeakKeyDictionary[Instance, dict[int, tuple[object, InMemorySaver]]] = WeakKeyDictionary()
+_savers: WeakKeyDictionary[RoleRun, dict[int, tuple[object, InMemorySaver]]] = WeakKeyDictionary()
 _in_use: WeakKeyDictionary[InMemorySaver, set[Any]] = WeakKeyDictionary()
 """The threads that a run has loaded and not yet saved."""
 
 
 def in_session(saver: Any) -> Any:
     """The checkpointer that stands for `saver` in the running role."""
-    instance = current_instance.get()
-    if instance is None or not isinstance(saver, BaseCheckpointSaver):
+    run = current_run.get()
+    if run is None or not isinstance(saver, BaseCheckpointSaver):
         return saver
-    own = _savers.setdefault(instance, {})
+    own = _savers.setdefault(run, {})
     if id(saver) not in own:
         private = InMemorySaver(serde=saver.serde)
         vars(private)["get_next_version"] = saver.get_next_version
         own[id(saver)] = saver, private
         if isinstance(saver, InMemorySaver):
             # Only a replay from the start rebuilds its threads.
-            instance.checkpoint_holds += 1
+            run.checkpoint.holds += 1
     return own[id(saver)][1]
 
 

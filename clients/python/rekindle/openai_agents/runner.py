@@ -13,14 +13,15 @@ from agents import Agent, MultiProvider, RunConfig, RunResult, RunResultStreamin
 from ..ai import questions, steps
 from ..ai.steps import Options
 from ..errors import UsageError
-from ..worker.host import Host
-from ..worker.scope import current_instance
+from ..worker.replay.resources import Resources
+from ..worker.replay.scope import current_run
+from ..worker.scope import role_context
 from . import instrumentation, settings
 from .settings import Settings
 
 Input = str | list[Any] | RunState[Any]
 
-_providers: WeakKeyDictionary[Host, MultiProvider] = WeakKeyDictionary()
+_providers: WeakKeyDictionary[Resources, MultiProvider] = WeakKeyDictionary()
 
 
 class Runner:
@@ -89,7 +90,7 @@ class Runner:
     @classmethod
     def run_sync(cls, starting_agent: Agent[Any], input: Input, **options: Any) -> RunResult:
         """As `agents.Runner.run_sync`, outside a session."""
-        if steps.role_context() is not None:
+        if role_context() is not None:
             raise UsageError("a role is a coroutine: use `await Runner.run(...)` instead of `run_sync`")
         return agents.Runner.run_sync(starting_agent, input, **options)
 
@@ -112,17 +113,17 @@ class _Run:
         self.agent = agent
         self.options = options
         self._settings = own
-        instance = current_instance.get()
-        self._approver = None if instance is None else approver
-        if instance is None:
+        run = current_run.get()
+        self._approver = None if run is None else approver
+        if run is None:
             return
         config = options.get("run_config")
         if not isinstance(config, RunConfig):
             # One provider for the process keeps its connections between runs.
-            if instance.host not in _providers:
-                _providers[instance.host] = MultiProvider()
+            if run.resources not in _providers:
+                _providers[run.resources] = MultiProvider()
             config = options["run_config"] = RunConfig(
-                **{"model_provider": _providers[instance.host], **(config or {})}
+                **{"model_provider": _providers[run.resources], **(config or {})}
             )
         instrumentation.instrument_config(config)
         instrumentation.instrument_agent(agent)

@@ -6,8 +6,8 @@ from collections.abc import Mapping
 from contextvars import ContextVar
 from dataclasses import dataclass
 
-from ..ai import steps
 from ..ai.steps import Options
+from ..worker.scope import role_context
 
 
 @dataclass(frozen=True)
@@ -25,4 +25,4 @@ current: ContextVar[Settings | None] = ContextVar("rekindle_openai_agents", defa
 
 def active() -> Settings | None:
     """None outside a durable run and inside a step, where instrumented objects behave as they did before."""
-    return None if steps.role_context() is None else current.get()
+    return None if role_context() is None else current.get()

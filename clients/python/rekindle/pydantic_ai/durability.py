@@ -8,7 +8,6 @@ from concurrent.futures import Executor, Future
 from datetime import datetime
 from typing import Any
 
-from pydantic_ai import Agent, AgentRunResult, DeferredToolRequests, DeferredToolResults, RunContext, ToolDenied
 from pydantic_ai.agent import AbstractAgent, EventStreamHandler
 from pydantic_ai.capabilities import AbstractCapability, WrapRunHandler
 from pydantic_ai.durable_exec import (
@@ -23,10 +22,13 @@ from pydantic_ai.messages import AgentStreamEvent, PartDeltaEvent, PartStartEven
 from pydantic_ai.models import Model, ModelResolutionContext, infer_model
 from pydantic_ai.tools import AgentDepsT
 
+from pydantic_ai import Agent, AgentRunResult, DeferredToolRequests, DeferredToolResults, RunContext, ToolDenied
+
 from ..ai import questions, steps
 from ..ai.steps import Options
 from ..errors import Aborted, PayloadError
-from ..worker.scope import current_instance
+from ..worker.replay.scope import current_run
+from ..worker.scope import role_context
 from .backend import METADATA_KEY, Backend
 from .waiter import Waiter
 
@@ -87,7 +89,7 @@ class Durability(BaseDurabilityCapability[AgentDepsT]):
 
     @property
     def in_durable_context(self) -> bool:
-        return steps.role_context() is not None
+        return role_context() is not None
 
     def get_durable_operation_backend(self) -> Backend:
         return Backend(self.name, self.default_model_id, self._model_step, self._tool_step)
@@ -100,18 +102,18 @@ class Durability(BaseDurabilityCapability[AgentDepsT]):
         return model
 
     def get_default_run_id(self) -> str | None:
-        ctx = steps.role_context()
+        ctx = role_context()
         return None if ctx is None else str(ctx.uuid())
 
     def get_default_conversation_id(self, run_id: str) -> str | None:
         return conversation_id_from_run_id(run_id) if self.in_durable_context else None
 
     def get_run_clock(self) -> Callable[[], datetime] | None:
-        ctx = steps.role_context()
+        ctx = role_context()
         return None if ctx is None else ctx.now
 
     async def durable_sleep(self, seconds: float) -> None:
-        ctx = steps.role_context()
+        ctx = role_context()
         assert ctx is not None
         with steps.waiting():
             await ctx.sleep(max(seconds, 0))
@@ -120,10 +122,10 @@ class Durability(BaseDurabilityCapability[AgentDepsT]):
         return Waiter(self.name)
 
     async def wrap_run(self, ctx: RunContext[AgentDepsT], *, handler: WrapRunHandler) -> AgentRunResult[Any]:
-        instance = current_instance.get()
-        if instance is None:
+        run = current_run.get()
+        if run is None:
             return await super().wrap_run(ctx, handler=handler)
-        with replay_scope(), Agent.using_thread_executor(_StepThreads(instance.host.threads)):
+        with replay_scope(), Agent.using_thread_executor(_StepThreads(run.resources.threads)):
             return await super().wrap_run(ctx, handler=handler)
 
     async def handle_deferred_tool_calls(
@@ -157,7 +159,7 @@ class Durability(BaseDurabilityCapability[AgentDepsT]):
 
     def _run_scope(self, ctx: RunContext[AgentDepsT]) -> Hashable:
         # The instance that replays a run has the same run id, and may start before this one has ended.
-        return id(current_instance.get()), ctx.run_id
+        return id(current_run.get()), ctx.run_id
 
 
 async def _publish_text(events: AsyncIterable[AgentStreamEvent]) -> AsyncIterator[AgentStreamEvent]:
@@ -176,7 +178,7 @@ class _StepThreads(Executor):
         self._threads = threads
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        if current_instance.get() is None:
+        if current_run.get() is None:
             return self._threads.submit(fn, *args, **kwargs)
         future: Future[Any] = Future()
         try:

@@ -9,6 +9,7 @@ from pydantic import JsonValue
 from pydantic_ai.durable_exec import ExternalEventError, ExternalEventWaiter, durable_unit_scope
 
 from ..ai import steps
+from ..worker.scope import role_context
 
 
 class Waiter(ExternalEventWaiter):
@@ -20,7 +21,7 @@ class Waiter(ExternalEventWaiter):
     async def wait(
         self, name: str, *, ask: Callable[[str], Awaitable[JsonValue]], timeout: timedelta | None
     ) -> JsonValue:
-        ctx = steps.role_context()
+        ctx = role_context()
         assert ctx is not None
         signal = f"event_{ctx.uuid().hex}"
 

@@ -12,7 +12,8 @@ from typing import Any, NamedTuple
 
 from ..errors import AppError
 from ..machines import find_binary
-from ..worker.connection import PREFIX, Header
+from ..worker.transport import Header
+from ..worker.transport.connection import PREFIX
 
 
 class Frame(NamedTuple):

@@ -6,7 +6,7 @@ import re
 
 from ..app import App
 from ..errors import RekindleError, SessionCancelled, SessionError, SessionFailed, SessionPaused, SessionTimedOut
-from ..worker.connection import Header
+from ..worker.transport import Header
 from .plan import family_of
 
 _ADVICE = "move clocks, randomness and I/O into `ctx.step`, and keep everything that a loop needs in its checkpoint"

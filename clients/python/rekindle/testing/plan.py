@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from ..app import App
 from ..durations import Duration
 from ..errors import SessionError
-from ..worker.connection import Header
+from ..worker.transport import Header
 from .cluster import Cluster
 
 Payload = tuple[str, bytes]

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import deque
 
-from ..worker import introspection
-from ..worker.connection import Header
 from ..worker.host import Host
+from ..worker.replay.scope import current_run
+from ..worker.transport import Header, introspection
 from .cluster import Frame
 
 # Nothing is recorded for these frames, so a crash after one equals a crash before it.
@@ -85,7 +85,7 @@ class Player:
         instance = self.host.instances.get(self.instance)
         if instance is None:
             return True
-        return instance.is_blocked() and instance not in introspection.instances_with_timers(self.host.loop)
+        return instance.is_blocked() and instance.run not in introspection.with_timers(self.host.loop, current_run)
 
     def is_alive(self) -> bool:
         """Whether its current instance exists."""
@@ -95,7 +95,7 @@ class Player:
         """Completes "it waits for"."""
         waits = list(map(_describe_request, self.requests.values()))
         instance = self.host.instances.get(self.instance)
-        if instance is not None and instance in introspection.instances_with_timers(self.host.loop):
+        if instance is not None and instance.run in introspection.with_timers(self.host.loop, current_run):
             waits.append("a timer of asyncio, which is neither durable nor skipped (use `ctx.sleep`)")
         return " and ".join(waits) or "something outside the session"
 

@@ -15,10 +15,9 @@ from collections.abc import Sequence
 from ..app import App
 from ..codecs.envelope import Part
 from ..errors import SessionError, UsageError
-from ..worker import introspection
-from ..worker.connection import Header
 from ..worker.host import Host
 from ..worker.instance import Instance
+from ..worker.transport import Header, introspection
 from . import errors
 from .attempts import Attempts
 from .cluster import Cluster, Frame
@@ -90,7 +89,7 @@ class Session:
             for host in self._hosts.values():
                 for id in list(host.instances):
                     await self._abort(host, id)
-                host.close()
+                host.resources.close()
         outcome.steps, outcome.elapsed_ms = self._attempts.outcomes, self._now_ms - plan.start_ms
         return outcome
 
@@ -99,7 +98,7 @@ class Session:
     def _create_host(self, app: App) -> Host:
         host = Host(app, self._loop, self._on_write)
         host.on_exception = self._on_exception
-        host.replacements = self._plan.replacements
+        host.resources.replacements = self._plan.replacements
         return host
 
     def _on_write(self, id: int, header: str, parts: Sequence[Part]) -> None:
@@ -115,7 +114,7 @@ class Session:
         self._wake()
 
     def _on_exception(self, instance: Instance, error: BaseException) -> None:
-        if player := self._by_instance.get(instance.id):
+        if player := self._by_instance.get(instance.link.id):
             player.exception = error
 
     def _wake(self) -> None:

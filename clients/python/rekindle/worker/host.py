@@ -4,21 +4,22 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections.abc import Callable, Sequence
-from concurrent.futures import Executor
-from functools import cached_property
+from collections.abc import Callable
+from functools import partial
 
 from ..app import App
-from ..codecs.envelope import Body, Part
-from . import introspection, primitives, tasks, timers
-from .connection import Header
+from ..codecs.envelope import Body
 from .idle import IdleSweeper
 from .instance import Instance
 from .loading import Loader
+from .replay import primitives, tasks
+from .replay.resources import Resources
+from .replay.run import RoleRun
+from .replay.scope import current_run
+from .steps import timers
+from .transport import Header, introspection
+from .transport.link import Link, Write
 
-Write = Callable[[int, str, Sequence[Part]], None]
-
-_MAX_THREADS = 1024
 _REMEMBERED_FAILURES = 1024
 # A task that polls with `asyncio.sleep(0)` never blocks; it must not starve its instance.
 _MAX_SETTLE_ITERATIONS = 1000
@@ -33,11 +34,10 @@ class Host:
         self.write = write
         self.instances: dict[int, Instance] = {}
         self.context = contextvars.copy_context()
-        self.idle = IdleSweeper(loop, self.context)
+        self.idle = IdleSweeper(self.instances, loop, self.context)
         self.loader = Loader(app.load_hooks, loop, self.context)
         self.on_exception: Callable[[Instance, BaseException], None] | None = None
-        self.replacements: Sequence[tuple[object, Callable[..., object]]] = ()
-        """In a test: a step's name or function, and what runs in its place."""
+        self.resources = Resources(app.settings, app.source)
         self._checkpoints: dict[int, tuple[str, Body]] = {}
         self._adopted: dict[int, list[tuple[Header, Body]]] = {}
         self._failures: dict[int, str] = {}
@@ -47,18 +47,6 @@ class Host:
         primitives.track()
         timers.track(loop)
 
-    @cached_property
-    def threads(self) -> Executor:
-        """Runs synchronous steps. They mostly wait for I/O, so the pool is large; threads start on demand."""
-        from concurrent.futures import ThreadPoolExecutor
-
-        return ThreadPoolExecutor(_MAX_THREADS, "rekindle-step")
-
-    def close(self) -> None:
-        """Releases the threads once they are idle."""
-        if "threads" in vars(self):
-            self.threads.shutdown(wait=False)
-
     def receive(self, id: int, header: Header, body: Body) -> None:
         """Handles a frame from the agent."""
         instance = self.instances.get(id)
@@ -67,7 +55,9 @@ class Host:
             instance.receive(kind, header, body)
         elif kind == "start":
             checkpoint, adopted = self._checkpoints.pop(id, None), self._adopted.pop(id, ())
-            self.instances[id] = Instance(self, id, header, body, checkpoint, adopted)
+            link = Link(id, header, self.write, partial(self.idle.watch, id))
+            run = RoleRun(link, header, self.loop, self.resources)
+            self.instances[id] = Instance(self, run, body, checkpoint, adopted)
         elif kind == "restore":
             self._checkpoints[id] = (header.get("content_type", ""), body)
         elif kind == "adopt":
@@ -83,10 +73,9 @@ class Host:
 
     def remove(self, instance: Instance, failure: str | None = None) -> None:
         """Forgets an instance. `failure` is the `failed` header with which it ended."""
-        del self.instances[instance.id]
-        self.idle.forget(instance)
+        del self.instances[instance.link.id]
         if failure is not None:
-            self._failures[instance.id] = failure
+            self._failures[instance.link.id] = failure
             if len(self._failures) > _REMEMBERED_FAILURES:
                 del self._failures[next(iter(self._failures))]
 
@@ -97,10 +86,10 @@ class Host:
         self._settling.setdefault(instance, 0)
 
     def _deliver(self) -> None:
-        runnable = introspection.runnable_instances(self.loop)
+        runnable = introspection.runnable(self.loop, current_run)
         settling, self._settling = self._settling, {}
         for instance, iterations in settling.items():
-            if instance in runnable and iterations < _MAX_SETTLE_ITERATIONS:
+            if instance.run in runnable and iterations < _MAX_SETTLE_ITERATIONS:
                 self._settling[instance] = iterations + 1
             elif instance.deliver_next():
                 self._settling[instance] = 0

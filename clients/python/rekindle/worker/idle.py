@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
-from typing import TYPE_CHECKING
+from contextvars import Context
 
-from . import introspection
-
-if TYPE_CHECKING:
-    from .instance import Instance
+from .instance import Instance
+from .replay.scope import current_run
+from .transport import introspection
 
 _SWEEP_INTERVAL = 0.1
 _SWEEPS_AFTER_ACTIVITY = 100
@@ -18,21 +16,18 @@ _SWEEPS_AFTER_ACTIVITY = 100
 class IdleSweeper:
     """Examines recently active instances. No timer runs while there are none."""
 
-    def __init__(self, loop: asyncio.AbstractEventLoop, context: contextvars.Context) -> None:
+    def __init__(self, instances: dict[int, Instance], loop: asyncio.AbstractEventLoop, context: Context) -> None:
+        self._instances = instances
         self._loop = loop
         self._context = context
-        self._remaining_sweeps: dict[Instance, int] = {}
+        self._remaining_sweeps: dict[int, int] = {}
         self._scheduled = False
 
-    def watch(self, instance: Instance) -> None:
+    def watch(self, id: int) -> None:
         """Notes activity of an instance."""
-        self._remaining_sweeps[instance] = _SWEEPS_AFTER_ACTIVITY
+        self._remaining_sweeps[id] = _SWEEPS_AFTER_ACTIVITY
         if not self._scheduled:
             self._schedule()
-
-    def forget(self, instance: Instance) -> None:
-        """Stops examining an instance."""
-        self._remaining_sweeps.pop(instance, None)
 
     def _schedule(self) -> None:
         self._scheduled = True
@@ -40,17 +35,18 @@ class IdleSweeper:
 
     def _sweep(self) -> None:
         self._scheduled = False
-        busy = introspection.runnable_instances(self._loop) | introspection.instances_with_timers(self._loop)
+        busy = introspection.runnable(self._loop, current_run) | introspection.with_timers(self._loop, current_run)
         watched, self._remaining_sweeps = self._remaining_sweeps, {}
-        for instance, remaining in watched.items():
+        for id, remaining in watched.items():
+            instance = self._instances.get(id)
             # A later frame in either direction brings such an instance back.
-            if not instance.has_requests() or instance.running_steps:
+            if instance is None or not instance.run.has_requests() or instance.steps.attempts.open:
                 continue
-            if any(straggler.step.undo is not None for straggler in instance.stragglers):
+            if any(straggler.call.compensation is not None for straggler in instance.steps.attempts.stragglers):
                 continue
-            if instance not in busy and instance.is_blocked():
-                instance.write(f'{{"type":"idle","seen":{instance.seen}}}')
+            if instance.run not in busy and instance.is_blocked():
+                instance.link.write(f'{{"type":"idle","seen":{instance.seen}}}')
             elif remaining > 1:
-                self._remaining_sweeps[instance] = remaining - 1
+                self._remaining_sweeps[id] = remaining - 1
         if self._remaining_sweeps:
             self._schedule()

@@ -13,9 +13,11 @@ import threading
 
 from ..errors import UsageError
 from ..loader import load
-from . import buffers, debugger, logs, mistakes, tasks, watchdog
-from .connection import Connection
+from .diagnostics import debugger, logs, mistakes, watchdog
 from .host import Host
+from .replay import tasks
+from .transport import buffers
+from .transport.connection import Connection
 
 _EXIT_TIMEOUT = 0.5
 

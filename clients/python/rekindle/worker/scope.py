@@ -1,18 +1,21 @@
-"""Tells which instance, and which step attempt, the running code belongs to."""
+"""Finds the `Context` for code that is not given one."""
 
 from __future__ import annotations
 
 from contextvars import ContextVar
 from typing import TYPE_CHECKING
 
+from ..context import Context
+from .replay.scope import current_run
+
 if TYPE_CHECKING:
     from .instance import Instance
-    from .steps import Step
 
 current_instance: ContextVar[Instance | None] = ContextVar("rekindle_instance", default=None)
-"""Set in the code of a role, but not in its steps: a task that a step starts may serve a connection pool, and outlives
-the role.
-"""
+"""Unlike `current_run`, it is also set in steps."""
 
-current_step: ContextVar[tuple[Step, int] | None] = ContextVar("rekindle_step", default=None)
-"""The step and the request number of its attempt."""
+
+def role_context() -> Context | None:
+    """The context of the running role. None outside a session and inside a step."""
+    instance = current_instance.get()
+    return None if instance is None or current_run.get() is None else instance.context

@@ -1,6 +1,7 @@
 """Describes a compensation in the outcome of its step, for a role that may never replay that step.
 
-The content type gains `;undo=N`, and the last N bytes of the body are the description.
+The content type gains `;undo=N`, and the last N bytes of the body are the description. Stored descriptions name
+`LocalFunction` by this module's path, so the module cannot move.
 """
 
 from __future__ import annotations

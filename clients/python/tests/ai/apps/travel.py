@@ -25,13 +25,13 @@ def book(city: str) -> str:
 
 def _receive(instance, kind, header, body, original=Instance.receive):
     """The worker of the session `NAME@N` dies once, when the N-th answer of the agent arrives."""
-    session = instance.start["session"]
+    session = instance.run.start["session"]
     if "@" in session and kind not in ("due", "credit", "abort"):
         _events[session] += 1
         marker = Path(f"{os.environ['EFFECTS']}.killed")
         if _events[session] == int(session.partition("@")[2]) and not marker.exists():
-            step = instance.steps.get(header.get("request"))
-            marker.write_text(f"{kind} {step.name if step else ''}")
+            step = instance.steps.pending.get(header.get("request"))
+            marker.write_text(f"{kind} {step.call.name if step else ''}")
             os.kill(os.getpid(), signal.SIGKILL)
     original(instance, kind, header, body)
 

@@ -6,7 +6,7 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from rekindle import testing
-from rekindle.worker import spans
+from rekindle.worker.replay import spans
 
 
 def test_a_long_session_is_linked_traces(solo, monkeypatch):

@@ -105,9 +105,9 @@ def test_an_app_inside_a_package_is_told_how_to_load_it(tmp_path, statement):
 
 CARELESS = """
 import asyncio
-import rekindle.worker.mistakes
+import rekindle.worker.diagnostics.mistakes
 
-rekindle.worker.mistakes._LONG_TIMER_SECONDS = 0
+rekindle.worker.diagnostics.mistakes._LONG_TIMER_SECONDS = 0
 app = rekindle.App("careless")
 app.external("b")
 

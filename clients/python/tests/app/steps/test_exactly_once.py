@@ -7,14 +7,14 @@ import pytest
 
 import rekindle
 from rekindle.testing import run
-from rekindle.worker.instance import Instance
+from rekindle.worker.transport.link import Link
 
 
 @pytest.fixture
 def timed_out(monkeypatch):
     """Is set by the warning that a thread outlasts its step."""
     event = threading.Event()
-    monkeypatch.setattr(Instance, "log", lambda _self, _level, text: "still runs" in text and event.set())
+    monkeypatch.setattr(Link, "log", lambda _self, _level, text: "still runs" in text and event.set())
     return event
 
 

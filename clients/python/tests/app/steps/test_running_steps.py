@@ -7,7 +7,7 @@ import pytest
 
 import rekindle
 from rekindle.testing import run
-from rekindle.worker.instance import Instance
+from rekindle.worker.transport.link import Link
 
 
 async def hang():
@@ -57,7 +57,7 @@ def test_a_terminal_error_waits_for_a_step_with_a_compensation(solo):
 
 def test_the_log_shows_an_exception_that_waits_for_a_step(solo, monkeypatch):
     lines, logged = [], threading.Event()
-    monkeypatch.setattr(Instance, "log", lambda _self, _level, text: (lines.append(text), logged.set()))
+    monkeypatch.setattr(Link, "log", lambda _self, _level, text: (lines.append(text), logged.set()))
 
     async def crash(ctx):
         await ctx.step("check", int)

@@ -8,7 +8,7 @@ from functools import partial
 import numpy
 import pydantic
 
-from rekindle.worker import previews
+from rekindle.worker.steps import previews
 
 
 @dataclass

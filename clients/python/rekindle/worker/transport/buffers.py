@@ -12,7 +12,7 @@ import mmap
 import os
 from collections.abc import Sequence
 
-from ..codecs.envelope import Part
+from ...codecs.envelope import Part
 
 AVAILABLE = (
     hasattr(os, "memfd_create") and hasattr(fcntl, "F_ADD_SEALS") and os.environ.get("REKINDLE_SHARED_MEMORY") != "0"

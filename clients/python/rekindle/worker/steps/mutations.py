@@ -20,15 +20,16 @@ from types import BuiltinMethodType, CellType, FunctionType, MethodType, ModuleT
 from typing import Any, NamedTuple
 from zlib import crc32
 
-from .. import codecs
-from ..codecs import Body, Encoded, exact
-from ..codecs.plain import lineage
-from ..errors import PayloadError
+from ... import codecs
+from ...codecs import Body, Encoded, exact
+from ...codecs.plain import lineage
+from ...errors import PayloadError
+from ...tracebacks import PACKAGE_DIRECTORY
 
 CONTENT_TYPE = "application/vnd.rekindle.changes"
 
 _SCALARS = frozenset({type(None), bool, int, float, str, bytes})
-_LIBRARIES = (os.path.dirname(os.__file__) + os.sep, os.path.dirname(os.path.dirname(__file__)) + os.sep)
+_LIBRARIES = (os.path.dirname(os.__file__) + os.sep, PACKAGE_DIRECTORY)
 _MAX_PROCESS_OBJECTS = 5000
 _MAX_PROCESS_MEMBERS = 500
 _MIN_TABLE_ROWS = 32

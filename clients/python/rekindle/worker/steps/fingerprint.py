@@ -9,8 +9,8 @@ from hashlib import blake2b
 from types import FunctionType
 from typing import Any
 
-from ..codecs import exact
-from ..errors import PayloadError
+from ...codecs import exact
+from ...errors import PayloadError
 
 _SHOWN_CHARACTERS = 60
 _LITERALS = (bool, int, float, str, bytes, type(None))

@@ -5,15 +5,15 @@ from __future__ import annotations
 import asyncio
 import json
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from ..codecs.envelope import Body, Encoded
-from .connection import Header
-from .introspection import Answer
+from ...codecs.envelope import Body, Encoded
+from ..transport import Header
+from ..transport.introspection import Answer
+from ..transport.link import Link
+from .checkpoints.progress import Progress
 from .mailbox import Delivery
-
-if TYPE_CHECKING:
-    from .instance import Instance
+from .tasks import Tasks
 
 
 @dataclass
@@ -29,10 +29,12 @@ class _Listen:
 class Inbox:
     """A cancelled call withdraws its request. A signal that crosses the withdrawal is left to the next call."""
 
-    __slots__ = ("_instance", "_unclaimed", "listens")
+    __slots__ = ("_link", "_progress", "_tasks", "_unclaimed", "listens")
 
-    def __init__(self, instance: Instance) -> None:
-        self._instance = instance
+    def __init__(self, link: Link, progress: Progress, tasks: Tasks) -> None:
+        self._link = link
+        self._progress = progress
+        self._tasks = tasks
         self.listens: dict[int, _Listen] = {}
         self._unclaimed: list[tuple[str, Delivery]] = []
 
@@ -42,18 +44,18 @@ class Inbox:
 
     async def wait(self, name: str, label: str, fields: dict[str, Any], about: Encoded | None) -> Delivery | None:
         """Returns the next signal, or None at the timeout. `fields` are further keys of the `listen` frame."""
-        instance = self._instance
         if about is None and (delivery := self.take(name)):
             return delivery
         content_type, parts = about or ("", ())
-        key, request = instance.progress.key(f"signal/{label}"), instance.next_request()
-        listen = self.listens[request] = _Listen(key, name if about is None else None, Answer(loop=instance.loop))
+        key, request = self._progress.key(f"signal/{label}"), self._link.next_request()
+        self._progress.note_call()
+        listen = self.listens[request] = _Listen(key, name if about is None else None, Answer())
         header = {"type": "listen", "request": request, "key": key, "name": name, "content_type": content_type}
-        instance.write(json.dumps(header | fields | {"exclusive": about is not None}), parts)
+        self._link.write(json.dumps(header | fields | {"exclusive": about is not None}), parts)
         try:
             received: Delivery | None = await listen.answer
         except asyncio.CancelledError:
-            instance.note_cancelled_call()
+            self._tasks.note_cancelled_call()
             answer = listen.answer
             if answer.done() and not answer.cancelled() and answer.exception() is None and answer.result():
                 self._pass_on(listen, answer.result(), at=0)
@@ -84,7 +86,7 @@ class Inbox:
             self._withdraw(listen)
             assert listen.withdrawal is not None
             if listen.withdrawal.done():
-                listen.withdrawal = Answer(loop=self._instance.loop)
+                listen.withdrawal = Answer()
             await listen.withdrawal
 
     def clear(self) -> list[Answer]:
@@ -95,8 +97,8 @@ class Inbox:
 
     def _withdraw(self, listen: _Listen) -> None:
         if listen.withdrawal is None:
-            listen.withdrawal = Answer(loop=self._instance.loop)
-            self._instance.write(json.dumps({"type": "withdraw", "key": listen.key}))
+            listen.withdrawal = Answer()
+            self._link.write(json.dumps({"type": "withdraw", "key": listen.key}))
 
     def _pass_on(self, abandoned: _Listen, delivery: Delivery, at: int) -> None:
         if abandoned.name is None:

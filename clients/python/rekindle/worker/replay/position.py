@@ -5,8 +5,8 @@ from __future__ import annotations
 from functools import cached_property
 from typing import NamedTuple
 
-from ..errors import UsageError
-from .connection import Header
+from ...errors import UsageError
+from ..transport import Header
 
 _MAX_UNFOLLOWED_SENDS = 64
 

@@ -6,10 +6,10 @@ from collections.abc import AsyncIterable, AsyncIterator, Collection, Iterable, 
 from typing import Any
 from zlib import crc32
 
-from .. import codecs
-from ..codecs import Encoded
-from ..codecs.envelope import Part
-from ..errors import UsageError
+from .... import codecs
+from ....codecs import Encoded
+from ....codecs.envelope import Part
+from ....errors import UsageError
 
 _END = object()
 _SAMPLE_BYTES = 32 << 10

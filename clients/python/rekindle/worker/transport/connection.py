@@ -15,13 +15,12 @@ import struct
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
-from typing import Any
 
-from ..codecs.envelope import Body, Part, scan
+from ...codecs.envelope import Body, Part, scan
+from . import Header
 from .buffers import BufferPool
 from .introspection import has_ready_callbacks, run_ready_callbacks, time_until_work
 
-Header = dict[str, Any]
 WaitForInput = Callable[[int, float | None], bool]
 """Waits for the loop's I/O, at most so many seconds. Returns whether the only event is input on this descriptor."""
 

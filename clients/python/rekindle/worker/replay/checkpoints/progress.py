@@ -16,12 +16,12 @@ from functools import cached_property, partial
 from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
-from .. import codecs
-from ..codecs import Body, Encoded, exact
-from ..errors import PayloadError, printable
-from . import places, undo
-from .compensations import Compensation
-from .connection import Header
+from .... import codecs
+from ....codecs import Body, Encoded, exact
+from ....errors import PayloadError, printable
+from ... import undo
+from ...transport import Header
+from .. import places
 from .draws import Draws, Readings
 
 if TYPE_CHECKING:
@@ -55,6 +55,8 @@ class Progress:
     def __init__(self, start: Header) -> None:
         self.calls = 0
         """This incarnation's calls that the agent records."""
+        self.replayed_sends: int = start.get("replay", 0)
+        """At most so many of the next sends are compared with recorded ones, and therefore name their lines."""
         self.checkpoint_calls = 0
         self.taken = 0
         """Branches that the runtime has taken for the role. The rounds that they ended are hidden from it."""
@@ -202,7 +204,7 @@ class Progress:
         self._dispatch_draws = self._draws()
         return position
 
-    def save(self, state: Any, directory: bytes | None, compensations: list[Compensation], now_ms: int) -> Encoded:
+    def save(self, state: Any, directory: bytes | None, compensations: list[tuple[Any, ...]], now_ms: int) -> Encoded:
         """Encodes a checkpoint."""
         from . import loops
 
@@ -225,14 +227,14 @@ class Progress:
             "dispatch_draws": self.dispatching and self._dispatch_draws,
             "uuids": uuids,
             "random": random,
-            "compensations": [compensation.for_checkpoint() for compensation in compensations],
+            "compensations": compensations,
         }
         if self._start.get("stable_keys"):
             record["round"] = self._stable_round
         content_type, parts = codecs.check_size(exact.encode(record, set_order=True), "the checkpoint")
         return content_type + (f"{undo.MARK}0" if compensations and "undo" in self._start else ""), parts
 
-    def restore(self, content_type: str, body: Body) -> tuple[Any, list[Compensation], int]:
+    def restore(self, content_type: str, body: Body) -> tuple[Any, list[tuple[Any, ...]], int]:
         """Decodes a checkpoint. Returns the value of `ctx.restored`, the compensations and the role's time.
 
         The agent's time is later if an abandoned timer fired while the checkpoint was on its way.
@@ -266,7 +268,7 @@ class Progress:
             self._directory = SavedDirectory(record["directory"])
             state = self._directory.path
         now_ms = min(self._start["now"], record.get("now", self._start["now"]))
-        return state, [Compensation(*fields) for fields in record["compensations"]], now_ms
+        return state, record["compensations"], now_ms
 
     def take_unloaded_directory(self) -> SavedDirectory | None:
         """Returns the restored directory, once."""

@@ -11,12 +11,12 @@ from types import FrameType
 from typing import TYPE_CHECKING, Any
 from zlib import crc32
 
-from ..errors import printable
+from ...errors import printable
+from ...tracebacks import PACKAGE_DIRECTORY
 
 if TYPE_CHECKING:
-    from .loops import Site
+    from .checkpoints.loops import Site
 
-_PACKAGE = os.path.dirname(os.path.dirname(__file__)) + os.sep
 _ASYNCIO = os.path.dirname(asyncio.__file__) + os.sep
 _EVENTS = _ASYNCIO + "events.py"
 
@@ -25,7 +25,7 @@ def app_frames() -> Iterator[FrameType]:
     """The frames of the running task or callback outside this package and asyncio, innermost first."""
     frame: FrameType | None = sys._getframe(1)
     while frame is not None and (file := frame.f_code.co_filename) != _EVENTS:
-        if not file.startswith((_PACKAGE, _ASYNCIO)):
+        if not file.startswith((PACKAGE_DIRECTORY, _ASYNCIO)):
             yield frame
         frame = frame.f_back
 
@@ -35,7 +35,7 @@ def caller() -> str | None:
     # Every step comes here, and a loop is faster than `app_frames`.
     frame: FrameType | None = sys._getframe(1)
     while frame is not None and (file := frame.f_code.co_filename) != _EVENTS:
-        if not file.startswith((_PACKAGE, _ASYNCIO)):
+        if not file.startswith((PACKAGE_DIRECTORY, _ASYNCIO)):
             return name(file, frame.f_lineno)
         frame = frame.f_back
     return None

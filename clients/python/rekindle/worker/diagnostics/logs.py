@@ -8,8 +8,9 @@ import os
 import sys
 import threading
 
-from ..errors import printable
-from .scope import current_instance, current_step
+from ...errors import printable
+from ..replay.scope import current_run
+from ..steps import current_attempt
 
 
 class SessionLogHandler(logging.Handler):
@@ -25,16 +26,16 @@ class SessionLogHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         """Sends a record of an instance as a `log` frame."""
         try:
-            step = current_step.get()
-            instance = step[0].instance if step else current_instance.get()
+            attempt = current_attempt.get()
+            run = attempt.call.run if attempt else current_run.get()
             # A forked child inherits the context, but not the connection.
-            if instance is None or os.getpid() != self._process:
+            if run is None or os.getpid() != self._process:
                 if self._print_others:
                     print(f"{record.levelname} {record.name}: {self.format(record)}", file=sys.stderr)
             elif threading.get_ident() == self._loop_thread:
-                instance.log(record.levelname.lower(), printable(self.format(record)))
+                run.link.log(record.levelname.lower(), printable(self.format(record)))
             else:
-                self._loop.call_soon_threadsafe(instance.log, record.levelname.lower(), printable(self.format(record)))
+                self._loop.call_soon_threadsafe(run.link.log, record.levelname.lower(), printable(self.format(record)))
         except Exception:
             self.handleError(record)
 

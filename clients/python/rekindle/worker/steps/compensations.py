@@ -5,16 +5,13 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Iterable, Mapping
 from functools import partial
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import Any, NamedTuple
 
-from ..codecs import Body, Encoded, exact
-from ..errors import PayloadError, UsageError
-from . import mutations, undo
-from .connection import Header
-from .steps import Step
-
-if TYPE_CHECKING:
-    from .instance import Instance
+from ...codecs import Body, Encoded, exact
+from ...errors import PayloadError, UsageError
+from .. import undo
+from ..transport import Header
+from . import mutations
 
 
 class Compensation(NamedTuple):
@@ -47,15 +44,11 @@ class Compensation(NamedTuple):
         """
         return undo.attach(outcome, self.function, self._needed_arguments(), self.keywords)
 
-    async def run(self, instance: Instance) -> None:
-        """Runs the function as an idempotent step."""
+    def recorded_arguments(self) -> tuple[Any, ...]:
+        """Returns the positional arguments that undo the recorded result."""
         takes_result, takes_arguments = self._parameters()
         result = (exact.decode(self.content_type, self.body),) if takes_result else ()
-        arguments = result + (self.arguments if takes_arguments else ())
-        step = _CompensatingStep(instance, f"undo/{self.key}", f"compensate {self.name}", self.function, arguments)
-        step.keywords, step.compensates = self.keywords, self.order
-        step.begin_attempt()
-        await step.answer
+        return result + (self.arguments if takes_arguments else ())
 
     def bind(self, result: Any) -> Callable[[], Any]:
         """Returns the call that undoes the step, given its result."""
@@ -125,18 +118,3 @@ def _parameters(function: Callable[..., Any], count: int, keywords: Iterable[str
             continue
         return takes_result, takes_arguments
     return None
-
-
-class _CompensatingStep(Step):
-    """Makes one new attempt per incarnation, so the agent's restarts provide the backoff and the limit."""
-
-    idempotent = True
-
-    def failed(self, error: Exception, retry: bool) -> None:
-        if self.has_run:
-            super().failed(error, retry=False)
-        else:
-            self.begin_attempt()
-
-    def encode_result(self, value: Any) -> Encoded:
-        return super().encode_result(None)

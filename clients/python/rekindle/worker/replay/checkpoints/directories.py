@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import inspect
 import io
 import tempfile
 import zipfile
@@ -10,18 +9,13 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-
-async def call(function: Callable[[Path], Any], path: Path) -> None:
-    """Calls a save or load function, which may be sync or async."""
-    outcome = function(path)
-    if inspect.isawaitable(outcome):
-        await outcome
+from .... import hooks
 
 
 async def pack(save: Callable[[Path], Any]) -> bytes:
     """Returns an archive of what `save` writes to an empty directory."""
     with tempfile.TemporaryDirectory(prefix="rekindle-checkpoint-") as name:
-        await call(save, Path(name))
+        await hooks.call(save, Path(name))
         return _archive(Path(name))
 
 

@@ -14,15 +14,16 @@ import time
 import traceback
 from types import FrameType
 
-from . import introspection
-from .scope import current_instance, current_step
+from ...tracebacks import PACKAGE_DIRECTORY
+from ..replay.scope import current_run
+from ..steps import current_attempt
+from ..transport import introspection
 
 _PROBE_INTERVAL = 0.25
 _PROBES_PER_STALL = 4
 _LINE_BYTES = 3500
 _MAX_WAIT = 3600.0
 _READABLE = select.POLLIN
-_PACKAGE = os.path.dirname(os.path.dirname(__file__)) + os.sep
 
 
 class WatchedSelector(selectors.DefaultSelector):
@@ -98,11 +99,11 @@ def _report(innermost: FrameType) -> bytes:
             # An empty stack tells the agent that a debugger has stopped the loop.
             return b'rekindle-stall {"stack": ""}\n'
         if (context := introspection.callback_context(frame)) is not None:
-            step = context.get(current_step)
-            if (instance := step[0].instance if step else context.get(current_instance)) is not None:
-                report["instance"] = instance.id
+            attempt = context.get(current_attempt)
+            if (run := attempt.call.run if attempt else context.get(current_run)) is not None:
+                report["instance"] = run.link.id
             break
-        if frame is innermost or not frame.f_code.co_filename.startswith(_PACKAGE):
+        if frame is innermost or not frame.f_code.co_filename.startswith(PACKAGE_DIRECTORY):
             frames.append((frame, line))
     entries = traceback.StackSummary.extract(frames, limit=40).format()
     while True:

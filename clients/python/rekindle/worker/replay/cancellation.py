@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from . import introspection
-from .introspection import Answer
+from ..transport import introspection
+from ..transport.introspection import Answer
 from .tasks import RoleTask
 
 

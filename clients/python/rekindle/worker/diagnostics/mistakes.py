@@ -7,7 +7,7 @@ import inspect
 import os
 import re
 import warnings
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import Context
 from functools import partial
@@ -15,13 +15,13 @@ from selectors import BaseSelector
 from typing import TYPE_CHECKING, Any
 from weakref import WeakSet, ref
 
-from ..errors import printable, summary
-from .scope import current_instance
+from ...errors import printable, summary
+from ..replay.run import RoleRun
+from ..replay.scope import current_run
+from ..steps.attempt import Attempts
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVarTuple, Unpack
-
-    from .instance import Instance
 
     Ts = TypeVarTuple("Ts")
 
@@ -34,24 +34,24 @@ class WorkerLoop(asyncio.SelectorEventLoop):
 
     def __init__(self, selector: BaseSelector | None = None) -> None:
         super().__init__(selector)
-        self._warned: WeakSet[Instance] = WeakSet()
+        self._warned: WeakSet[RoleRun] = WeakSet()
 
     def call_at(
         self, when: float, callback: Callable[[Unpack[Ts]], object], *args: Unpack[Ts], context: Context | None = None
     ) -> asyncio.TimerHandle:
         """Every timer of asyncio is set here."""
         timer = super().call_at(when, callback, *args, context=context)
-        instance = current_instance.get() if context is None else context.get(current_instance)
-        if instance is not None and (delay := when - self.time()) > _LONG_TIMER_SECONDS:
-            check = partial(self._warn, ref(timer), ref(instance), delay)
+        run = current_run.get() if context is None else context.get(current_run)
+        if run is not None and (delay := when - self.time()) > _LONG_TIMER_SECONDS:
+            check = partial(self._warn, ref(timer), ref(run), delay)
             super().call_at(self.time() + _LONG_TIMER_SECONDS, check, context=Context())
         return timer
 
-    def _warn(self, timer_ref: ref[asyncio.TimerHandle], instance_ref: ref[Instance], delay: float) -> None:
-        timer, instance = timer_ref(), instance_ref()
-        if timer is not None and not timer.cancelled() and instance is not None and instance not in self._warned:
-            self._warned.add(instance)
-            instance.log(
+    def _warn(self, timer_ref: ref[asyncio.TimerHandle], run_ref: ref[RoleRun], delay: float) -> None:
+        timer, run = timer_ref(), run_ref()
+        if timer is not None and not timer.cancelled() and run is not None and run not in self._warned:
+            self._warned.add(run)
+            run.link.log(
                 "warning",
                 f"the role waits on a timer of asyncio ({delay:.0f} s), which starts again after each crash; "
                 "use `ctx.sleep`, or the `timeout=` of `ctx.receive` or `ctx.step`",
@@ -63,10 +63,10 @@ def report_missing_awaits() -> None:
     original = warnings.showwarning
 
     def show(message: Any, category: Any, filename: str, lineno: int, file: Any = None, line: Any = None) -> None:
-        instance = current_instance.get()
-        if instance is not None and (call := re.match(_NEVER_AWAITED, str(message))):
+        run = current_run.get()
+        if run is not None and (call := re.match(_NEVER_AWAITED, str(message))):
             place = printable(f"{os.path.basename(filename)}:{lineno}")
-            instance.log("warning", f"{place}: `ctx.{call[1]}` did nothing, because it lacks `await`")
+            run.link.log("warning", f"{place}: `ctx.{call[1]}` did nothing, because it lacks `await`")
         original(message, category, filename, lineno, file, line)
 
     warnings.showwarning = show
@@ -74,29 +74,29 @@ def report_missing_awaits() -> None:
     warnings.filterwarnings("always", _NEVER_AWAITED, RuntimeWarning, append=True)
 
 
-def report_unstarted_tasks(instance: Instance, tasks: Iterable[asyncio.Task[Any]]) -> None:
+def report_unstarted_tasks(run: RoleRun) -> None:
     """Warns of the tasks that a returning role has created, but has given no chance to start."""
-    for task in tasks:
+    for task in run.tasks.running:
         coroutine = task.get_coro()
         if inspect.iscoroutine(coroutine) and inspect.getcoroutinestate(coroutine) == inspect.CORO_CREATED:
-            instance.log(
+            run.link.log(
                 "warning", f"the task `{coroutine.__qualname__}` never ran, because the role returned; await it first"
             )
 
 
 @contextmanager
-def report_slow_steps(instance: Instance, failure: BaseException | None) -> Iterator[None]:
+def report_slow_steps(run: RoleRun, attempts: Attempts, failure: BaseException | None) -> Iterator[None]:
     """Warns if a role that has ended waits long for its steps. Until they end, nothing else shows its exception."""
 
     def warn() -> None:
         ending = "returned" if failure is None else f"raised {summary(failure)}"
-        if names := ", ".join(sorted({f"`{step.name}`" for step in instance.running_steps})):
-            instance.log(
+        if names := ", ".join(sorted({f"`{attempt.call.name}`" for attempt in attempts.open})):
+            run.link.log(
                 "warning", f"the role has {ending}, but waits for its running steps: {names}; limit them with `timeout=`"
             )
 
     # The extra second keeps the warning away from steps that are about to be interrupted.
-    timer = instance.loop.call_later(instance.app.cancel_grace_ms / 1000 + 1, warn, context=Context())
+    timer = run.loop.call_later(attempts.grace_ms / 1000 + 1, warn, context=Context())
     try:
         yield
     finally:

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 
-from ..codecs.envelope import Body
-from .connection import Header
-from .introspection import Answer
+from ...codecs.envelope import Body
+from ..transport import Header
+from ..transport.introspection import Answer
 
 Delivery = tuple[Header, Body]
 
@@ -40,11 +40,6 @@ class Mailbox:
         self.requests: dict[int, tuple[str | None, Answer]] = {}
         self.unclaimed: list[Delivery] = []
         self.batches: dict[int, Batch] = {}
-
-    def open_batch(self, request: int, family: str, take: str, answer: Answer) -> Batch:
-        """Registers a request that several messages answer."""
-        batch = self.batches[request] = Batch(request, family, take, answer)
-        return batch
 
     def take(self, sender: str | None) -> Delivery | None:
         """Removes the oldest unclaimed message from `sender`."""

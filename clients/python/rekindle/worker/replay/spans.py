@@ -8,17 +8,16 @@ from __future__ import annotations
 
 import contextvars
 import time
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from opentelemetry import context, trace
 from opentelemetry.trace import Link, NonRecordingSpan, Span, SpanContext, SpanKind, StatusCode, TraceFlags
 from opentelemetry.trace.propagation.tracecontext import TraceContextTextMapPropagator
 
-from .. import tracing
-from ..errors import summary
-
-if TYPE_CHECKING:
-    from .instance import Instance
+from ... import tracing
+from ...errors import summary
+from ..transport import Header
+from .resources import Resources
 
 # After so many seconds or answers, a role continues in a new trace that links to the earlier ones.
 _TRACE_SECONDS = 3600
@@ -29,12 +28,12 @@ _ANSWERS = ("message", "result", "fired", "child", "signal")
 class RoleSpan(NonRecordingSpan):
     """The current span of a role's code. It is not sampled during a replay, so neither are the spans of that code."""
 
-    def __init__(self, instance: Instance) -> None:
-        start, given = instance.start, instance.start.get("trace", {})
-        self._instance = instance
+    def __init__(self, app: str, start: Header, resources: Resources) -> None:
+        given = start.get("trace", {})
+        self._resources = resources
         self._tracer = trace.get_tracer("rekindle")
         self._attributes: dict[str, str | int] = {
-            "rekindle.app": instance.app.name,
+            "rekindle.app": app,
             "rekindle.session.id": start["session"],
             "rekindle.role": start["role"],
             "rekindle.incarnation": start["incarnation"],
@@ -89,7 +88,7 @@ class RoleSpan(NonRecordingSpan):
     def note_failure(self, error: BaseException) -> None:
         """Emits a span for an exception that has ended the role."""
         if not (self._is_replaying or self._is_further_copy):
-            name = f"fail {self._instance.start['role']}"
+            name = f"fail {self._attributes['rekindle.role']}"
             _end(self._tracer.start_span(name, self._parent(), attributes=self._attributes), error)
 
     def for_child(self) -> dict[str, str]:
@@ -97,7 +96,7 @@ class RoleSpan(NonRecordingSpan):
         # The child's spans outlive this process, so their parent should not wait in its memory for the next batch.
         if not self._is_flushing and (flush := getattr(trace.get_tracer_provider(), "force_flush", None)):
             self._is_flushing = True
-            self._instance.host.threads.submit(flush)
+            self._resources.threads.submit(flush)
         return tracing.carrier(self._parent())
 
     def _parent(self) -> context.Context:
@@ -114,7 +113,7 @@ class RoleSpan(NonRecordingSpan):
             earlier = {it.span_id: it for it in (self._origin, self._anchor) if it.is_valid}
             parent, links = context.Context(), [Link(it) for it in earlier.values()]
             self._since, self._answers = time.time(), 0
-        name = f"{verb} {self._instance.start['role']}"
+        name = f"{verb} {self._attributes['rekindle.role']}"
         span = self._tracer.start_span(name, parent, SpanKind.CONSUMER, self._attributes | attributes, links)
         span.end()
         self._anchor, self._is_flushing = span.get_span_context(), False

@@ -10,14 +10,14 @@ from __future__ import annotations
 import asyncio
 import contextvars
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from . import introspection, places
-from .scope import current_instance
-from .steps import Step
-
-if TYPE_CHECKING:
-    from .instance import Instance
+from ..replay import places
+from ..replay.run import RoleRun
+from ..replay.scope import current_run
+from ..transport import introspection
+from .call import Call
+from .step import Step, StepTable
 
 
 def track(loop: asyncio.AbstractEventLoop) -> None:
@@ -29,33 +29,32 @@ def track(loop: asyncio.AbstractEventLoop) -> None:
     def call_at(
         when: float, callback: Callable[..., Any], *args: Any, context: contextvars.Context | None = None
     ) -> asyncio.TimerHandle:
-        instance = current_instance.get() if context is None else context.get(current_instance)
-        if instance is None:
+        run = current_run.get() if context is None else context.get(current_run)
+        if run is None:
             return original(when, callback, *args, context=context)
-        return original(when, _fire, instance, places.caller(), callback, args, context=context)
+        return original(when, _fire, run, places.caller(), callback, args, context=context)
 
     vars(loop)["call_at"] = call_at
 
 
-def _fire(instance: Instance, place: str | None, callback: Callable[..., Any], args: tuple[Any, ...]) -> None:
+def _fire(run: RoleRun, place: str | None, callback: Callable[..., Any], args: tuple[Any, ...]) -> None:
     # While the role is still reacting to an answer, a cancellation is the answer's doing.
-    if instance.has_requests() and not introspection.is_woken(instance.loop, instance):
-        instance.expect_races()
-        instance.woken_by_timer = place or "a task of the role"
+    if run.has_requests() and not introspection.is_woken(run.loop, current_run):
+        run.tasks.is_concurrent = True
+        run.tasks.woken_by_timer = place or "a task of the role"
     callback(*args)
 
 
-def record_cancellation(instance: Instance, place: str) -> None:
+def record_cancellation(run: RoleRun, steps: StepTable, place: str) -> None:
     """Warns, and adds the step."""
-    instance.warn_once(
+    run.link.warn_once(
         f"{place}: a timer of asyncio cancelled a call of `ctx`, so each replay has to wait for that timer again; "
         "use `ctx.sleep`, or the `timeout=` of `ctx.receive`, `ctx.step` or `ctx.call`"
     )
     name = f"asyncio timer at {place} cancels a ctx call"
-    step = Step(instance, instance.progress.key("asyncio-timer"), name, _nothing, ())
-    step.idempotent = True
-    step.begin_attempt()
-    step.abandon()
+    call = Call(run, run.progress.key("asyncio-timer"), name, _nothing)
+    call.idempotent = True
+    Step(steps, call).abandon()
 
 
 async def _nothing() -> None:

@@ -3,17 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-import contextvars
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
+from contextvars import Context, ContextVar
 from types import FrameType
-from typing import TYPE_CHECKING, Any
+from typing import Any, TypeVar
 
-from . import primitives
-from .scope import current_instance
-
-if TYPE_CHECKING:
-    from .instance import Instance
+T = TypeVar("T")
 
 _PRIMITIVE_MODULES = ("asyncio.locks", "asyncio.queues")
 
@@ -44,29 +40,29 @@ def time_until_work(loop: Any) -> float | None:
     return timers[0]._when - time.monotonic() if timers else None
 
 
-def runnable_instances(loop: Any) -> set[Instance | None]:
-    """The instances with a callback that runs in the next iteration."""
+def runnable(loop: Any, owner: ContextVar[T]) -> set[T]:
+    """The owners of the callbacks that run in the next iteration."""
     # Threads append to the queue, so it is copied before it is iterated.
-    return {handle._context.get(current_instance) for handle in loop._ready.copy()}
+    return {handle._context.get(owner) for handle in loop._ready.copy()}
 
 
-def is_woken(loop: Any, instance: Instance) -> bool:
-    """Whether a callback of the instance other than a timer is about to run."""
+def is_woken(loop: Any, owner: ContextVar[T]) -> bool:
+    """Whether a callback of the current owner other than a timer is about to run."""
     handles = (handle for handle in loop._ready.copy() if not isinstance(handle, asyncio.TimerHandle))
-    return any(handle._context.get(current_instance) is instance for handle in handles)
+    return any(handle._context.get(owner) is owner.get() for handle in handles)
 
 
-def callback_context(frame: FrameType) -> contextvars.Context | None:
+def callback_context(frame: FrameType) -> Context | None:
     """The context of the callback that the loop runs in this frame, if it does."""
     if frame.f_code is not asyncio.Handle._run.__code__:
         return None
-    context: contextvars.Context = frame.f_locals["self"]._context
+    context: Context = frame.f_locals["self"]._context
     return context
 
 
-def instances_with_timers(loop: Any) -> set[Instance | None]:
-    """The instances that wait for a timer of the loop, as in `asyncio.sleep` and `asyncio.wait_for`."""
-    return {handle._context.get(current_instance) for handle in loop._scheduled if not handle.cancelled()}
+def with_timers(loop: Any, owner: ContextVar[T]) -> set[T]:
+    """The owners that wait for a timer of the loop, as in `asyncio.sleep` and `asyncio.wait_for`."""
+    return {handle._context.get(owner) for handle in loop._scheduled if not handle.cancelled()}
 
 
 def awaited_by(task: Any) -> object:
@@ -89,7 +85,7 @@ def waits_for_turn(task: Any) -> bool:
     return any(it.f_globals.get("__name__") == "asyncio.locks" and it.f_code.co_name == "acquire" for it in _frames(task))
 
 
-def waits_for_agent(task: Any, instance: Instance, siblings: Collection[Any]) -> bool:
+def waits_for_agent(task: Any, siblings: Collection[Any], is_own_primitive: Callable[[object], bool]) -> bool:
     """Whether `task` waits only for the agent or for `siblings`. False if that cannot be established."""
 
     def internal(future: Any) -> bool:
@@ -106,7 +102,7 @@ def waits_for_agent(task: Any, instance: Instance, siblings: Collection[Any]) ->
     frame = None
     for frame in _frames(task):
         if frame.f_globals.get("__name__") in _PRIMITIVE_MODULES:
-            return primitives.is_owned_by(frame.f_locals.get("self"), instance)
+            return is_own_primitive(frame.f_locals.get("self"))
     if frame is None:
         return False
     module = frame.f_globals.get("__name__")

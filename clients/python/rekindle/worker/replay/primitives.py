@@ -10,15 +10,12 @@ import asyncio
 import functools
 import os
 import sys
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
-from .scope import current_instance
-
-if TYPE_CHECKING:
-    from .instance import Instance
+from .scope import current_run
 
 _CLASSES = (asyncio.Event, asyncio.Lock, asyncio.Condition, asyncio.Semaphore, asyncio.BoundedSemaphore, asyncio.Queue)
-_OWNER = "_rekindle_instance"
+OWNER = "_rekindle_instance"
 
 
 @functools.cache
@@ -28,29 +25,24 @@ def track() -> None:
         _track(cls)
 
 
-def is_owned_by(primitive: object, instance: Instance) -> bool:
-    """Whether only the tasks of `instance` can release `primitive`."""
-    return getattr(primitive, _OWNER, None) == instance.id and not instance.awaits_foreign_futures
-
-
 def _track(cls: Any) -> None:
     original = cls.__init__
 
     @functools.wraps(original)
     def initialise(self: Any, *arguments: Any, **keywords: Any) -> None:
         original(self, *arguments, **keywords)
-        instance = current_instance.get()
-        if instance is not None and _is_role_code(sys._getframe(1).f_globals, instance):
-            setattr(self, _OWNER, instance.id)
+        run = current_run.get()
+        if run is not None and _is_role_code(sys._getframe(1).f_globals, run.resources.source):
+            setattr(self, OWNER, run.link.id)
 
     cls.__init__ = initialise
 
 
-def _is_role_code(module: dict[str, Any], instance: Instance) -> bool:
+def _is_role_code(module: dict[str, Any], source: str | None) -> bool:
     # `as_completed` waits on a queue.
     if module.get("__name__") == "asyncio.tasks":
         return True
-    source, file = instance.host.app.source, module.get("__file__")
+    file = module.get("__file__")
     if source is None or file is None:
         return False
     directory = os.path.join(os.path.dirname(source), "")

@@ -1,0 +1,1 @@
+"""Logs, warnings and debugging. Nothing here changes what a session records."""

@@ -1,0 +1,1 @@
+"""What a checkpoint saves, and how a restored role returns to it."""

@@ -1,0 +1,108 @@
+"""One run of a role's function, from its first line or from a checkpoint."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Sequence
+from json.encoder import encode_basestring_ascii as quote
+from typing import TYPE_CHECKING, Any, Literal
+
+from ...codecs.envelope import Part
+from ...roles import Role
+from ..transport import Header
+from ..transport.introspection import Answer
+from ..transport.link import Credit, Link
+from .checkpoints.progress import Progress
+from .inbox import Inbox
+from .mailbox import Batch, Delivery, Mailbox
+from .position import Position
+from .resources import Resources
+from .tasks import Tasks
+
+if TYPE_CHECKING:
+    from .spans import RoleSpan
+
+
+class NextCheckpoint:
+    """What asks for a checkpoint, and what delays it."""
+
+    is_due = False
+    is_last = False
+    """The role continues in another process after it."""
+    holds = 0
+    """While positive, the role is at a place to which it could not return from a checkpoint."""
+
+
+class RoleRun:
+    """The parts on which the calls of `Context` work, and the requests that are pending in them."""
+
+    role: Role
+    """Is set before any of the role's code runs."""
+
+    def __init__(self, link: Link, start: Header, loop: asyncio.AbstractEventLoop, resources: Resources) -> None:
+        self.link = link
+        self.start = start
+        self.loop = loop
+        self.resources = resources
+        self.now_ms: int = start["now"]
+        self.loaded: Any = None
+        self.span: RoleSpan | None = None
+        self.credit = Credit(link)
+        self.tasks = Tasks(link)
+        self.progress = Progress(start)
+        self.checkpoint = NextCheckpoint()
+        self.position = Position(start)
+        self.mailbox = Mailbox()
+        self.inbox = Inbox(link, self.progress, self.tasks)
+        self.timers: dict[int, Answer] = {}
+        self.step_requests: Collection[int] = ()
+        """A view of the pending requests that the layer above owns."""
+
+    def request(self, kind: str, fields: str, parts: Sequence[Part] = ()) -> int:
+        """Sends a request and returns its number. `fields` is empty or starts with a comma."""
+        self.progress.note_call()
+        request = self.link.next_request()
+        self.link.write(f'{{"type":"{kind}","request":{request}{fields}}}', parts)
+        return request
+
+    async def receive_batch(self, family: str, take: Literal["each", "available"]) -> list[Delivery]:
+        """Returns the messages that answer one request. A call that is cancelled leaves its request to the next one."""
+        mailbox = self.mailbox
+        abandoned = (
+            it for it in mailbox.batches.values() if it.answer.cancelled() and (it.family, it.take) == (family, take)
+        )
+        batch = next(abandoned, None)
+        if batch is None:
+            request = self.request("receive", f',"from":{quote(family)},"take":"{take}"')
+            batch = mailbox.batches[request] = Batch(request, family, take, Answer(loop=self.loop))
+        else:
+            batch.answer = Answer(loop=self.loop)
+        if not batch.is_complete:
+            try:
+                await batch.answer
+            except asyncio.CancelledError:
+                self.tasks.note_cancelled_call()
+                batch.answer = Answer(loop=self.loop)
+                batch.answer.cancel()
+                raise
+        del mailbox.batches[batch.request]
+        return batch.messages
+
+    def has_requests(self) -> bool:
+        """Whether the agent has yet to answer something."""
+        awaits_message = self.mailbox.requests or self.mailbox.batches or self.inbox.listens
+        return bool(self.step_requests or self.timers or awaits_message or self.credit.waiters)
+
+    def can_checkpoint(self) -> bool:
+        """Whether nothing is pending except abandoned timers, which a checkpoint drops."""
+        mailbox = self.mailbox
+        pending = self.step_requests or mailbox.requests or mailbox.batches or mailbox.unclaimed or self.credit.waiters
+        if pending or self.link.is_cancelled or self.checkpoint.holds or not self.inbox.is_empty():
+            return False
+        return all(timer.done() for timer in self.timers.values())
+
+    def clear(self) -> list[Answer]:
+        """Forgets the requests, except those of steps, and returns the futures of the calls."""
+        answers = [*self.mailbox.clear(), *self.inbox.clear(), *self.timers.values(), *self.credit.waiters]
+        self.timers.clear()
+        return answers

@@ -1,0 +1,132 @@
+"""Makes the order of a role's tasks the same on replay.
+
+asyncio keeps tasks in sets: in `wait`, `as_completed` and `TaskGroup`. A set is ordered by hashes, which by default are
+memory addresses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+from collections.abc import Callable
+from typing import Any
+
+from ..transport import introspection
+from ..transport.link import Link
+from . import primitives
+from .scope import current_run
+
+
+class RoleTask(asyncio.Task[Any]):
+    """A task whose hash depends only on the role's position when it created the task."""
+
+    was_cancelled = False
+
+    def __init__(self, coroutine: Any, hash: int, **options: Any) -> None:
+        self._hash = hash
+        super().__init__(coroutine, **options)
+
+    def __hash__(self) -> int:
+        return self._hash
+
+    def cancel(self, msg: Any = None) -> bool:
+        """Python 3.10 has no `cancelling`, so the task keeps its own record."""
+        self.was_cancelled = True
+        return super().cancel(msg)
+
+
+class Tasks:
+    """The tasks that a role's code has created, and the races between them."""
+
+    def __init__(self, link: Link) -> None:
+        self.running: set[RoleTask] = set()
+        self.is_concurrent = False
+        """Several requests may be pending, even if the role has only one task."""
+        self.awaits_foreign_futures = False
+        """It has passed `asyncio.as_completed` a future that is not a task, and that a thread may resolve."""
+        self.framework_waits = 0
+        """Requests that an agent framework waits for. Its other tasks then wait for those, in ways that are opaque."""
+        self.woken_by_timer: str | None = None
+        """Where the timer of asyncio was set that has run the role's code since the last answer."""
+        self.record_timer: Callable[[str], None] | None = None
+        """Records that such a timer has cancelled a call. Is set while the role's function runs."""
+        self._link = link
+        self._changed: introspection.Answer | None = None
+
+    def adopt(self, task: RoleTask) -> None:
+        """Tracks a task that the role's code created."""
+        if not self._link.is_gone:
+            self.is_concurrent = True
+            self.running.add(task)
+            task.add_done_callback(self._on_task_done)
+
+    def note_cancelled_call(self) -> None:
+        """Notes that a task has stopped waiting for an answer."""
+        self.is_concurrent = True
+        place, self.woken_by_timer = self.woken_by_timer, None
+        if place is not None and self.record_timer is not None and not self._link.is_closed:
+            self.record_timer(place)
+
+    def are_blocked(self, main: asyncio.Task[Any]) -> bool:
+        """Whether they and `main` all wait for the agent, directly or through each other."""
+        if self.framework_waits:
+            return all(map(introspection.is_suspended, (main, *self.running)))
+        return all(introspection.waits_for_agent(task, self.running, self._owns) for task in (main, *self.running))
+
+    def _owns(self, primitive: object) -> bool:
+        """Whether only these tasks can release a lock or queue."""
+        return getattr(primitive, primitives.OWNER, None) == self._link.id and not self.awaits_foreign_futures
+
+    def notify(self) -> None:
+        """Wakes the main task if it waits for steps, timers, tasks or `cancel`."""
+        if self._changed is not None and not self._changed.done():
+            self._changed.set_result(None)
+
+    def _on_task_done(self, task: RoleTask) -> None:
+        self.running.discard(task)
+        if self._link.is_aborted and not task.cancelled():
+            task.exception()
+        if not self._link.is_gone:
+            self._link.note_activity()
+            self.notify()
+
+    async def change(self) -> None:
+        """Waits for `notify`."""
+        self._changed = introspection.Answer()
+        await self._changed
+
+    async def finish(self) -> None:
+        """Cancels the tasks, and waits until they have ended."""
+        for task in self.running:
+            task.cancel()
+        while self.running:
+            await self.change()
+
+
+def create(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
+    """The task factory of a host's loop."""
+    run = current_run.get()
+    if run is None:
+        return asyncio.Task(coroutine, loop=loop, **options)
+    task = RoleTask(coroutine, run.progress.task_hash(), loop=loop, **options)
+    run.tasks.adopt(task)
+    return task
+
+
+@functools.cache
+def order_as_completed() -> None:
+    """Makes `asyncio.as_completed` start a role's coroutines in the given order. Other callers are not affected.
+
+    The original starts them in the order of their addresses, so steps with one key would swap results on replay.
+    """
+    original = asyncio.as_completed
+
+    @functools.wraps(original)
+    def as_completed(fs: Any, **options: Any) -> Any:
+        run = current_run.get()
+        if run is not None and not asyncio.isfuture(fs) and not asyncio.iscoroutine(fs):
+            fs = [asyncio.ensure_future(awaitable) for awaitable in dict.fromkeys(fs)]
+            run.tasks.awaits_foreign_futures |= not all(isinstance(future, RoleTask) for future in fs)
+        return original(fs, **options)
+
+    vars(asyncio)["as_completed"] = as_completed

@@ -1,0 +1,323 @@
+"""Runs the code of a step once, and reports the outcome to the agent."""
+
+from __future__ import annotations
+
+import asyncio
+import contextvars
+import inspect
+from collections.abc import Awaitable, Callable
+from enum import Enum, auto
+from functools import partial
+from json.encoder import encode_basestring_ascii as quote
+from typing import TYPE_CHECKING, Any
+
+from ... import codecs
+from ...codecs import Encoded, exact, failures
+from ...errors import NotExecuted, OutcomeUnknown, PayloadError, summary, terminal_error
+from ..replay.scope import current_run
+from . import current_attempt, mutations, previews
+from .call import Call
+from .stragglers import Straggler
+
+if TYPE_CHECKING:
+    from opentelemetry.trace import Span
+
+# The code of an attempt that has timed out is waited for so many seconds, or so many times its timeout if that is more.
+_OVERDUE_SECONDS = 30
+_OVERDUE_TIMEOUTS = 10
+
+
+class Phase(Enum):
+    """An attempt moves only down this list."""
+
+    NEW = auto()
+    RUNNING = auto()
+    OVERDUE = auto()
+    """It has timed out, and stays open until its code has ended."""
+    SUCCEEDED = auto()
+    CLOSED = auto()
+    """It has failed, or its round has ended. Its code may run on as a straggler."""
+
+
+_OPEN = (Phase.RUNNING, Phase.OVERDUE)
+
+
+class Attempts:
+    """The attempts of an instance whose code still runs."""
+
+    def __init__(self, grace_ms: int) -> None:
+        self.grace_ms = grace_ms
+        self.open: set[Attempt] = set()
+        self.stragglers: set[Straggler] = set()
+
+
+class Attempt:
+    """Each has its own state, because a thread that has timed out may still run during the next attempt."""
+
+    task: asyncio.Task[Any] | None = None
+    _phase = Phase.NEW
+    _looks_up = False
+    _deadline: float | None = None
+    _span: Span | None = None
+    _straggler: Straggler | None = None
+    _watch: mutations.Watch | mutations.SmallWatch | None = None
+    _is_shared = False
+    _value: Any = None
+
+    def __init__(self, attempts: Attempts, call: Call, number: int, request: int) -> None:
+        self.call = call
+        self.number = number
+        self.request = request
+        self._attempts = attempts
+        self._timers: list[asyncio.TimerHandle] = []
+
+    def start(self, in_doubt: bool, timed_out: bool) -> None:
+        """With `timed_out`, the attempt blocked the event loop of an earlier process beyond its timeout."""
+        call, run = self.call, self.call.run
+        if run.span is not None:
+            self._span = run.span.start_attempt(call.name, self.number, call.context)
+        if timed_out:
+            self._fail(call.timeout_error(), is_cut_short=True)
+        elif (function := call.unknown if in_doubt else call.function) is None:
+            self._complete("unknown", ("", ()), call.unknown_error())
+        else:
+            self._phase, self._looks_up = Phase.RUNNING, in_doubt
+            self._attempts.open.add(self)
+            roots = call.roots()
+            if call.place is not None and mutations.may_change(function, roots[2:]):
+                process_state = mutations.process_state(run.role.function, function, run.loaded)
+                self._watch, self._is_shared = mutations.watch(roots, process_state), bool(run.tasks.running)
+            self._invoke(function)
+
+    def apply_grace(self) -> None:
+        """Starts the call's grace period, if it has one."""
+        if self.call.grace is not None and self._phase in _OPEN:
+            error = OutcomeUnknown(f"step `{self.call.name}` was interrupted because the session is stopping")
+            self._set_timer(self.call.grace, partial(self._give_up, error))
+
+    def outlive_round(self) -> None:
+        """The runtime has ended the role's round. With a compensation, the code runs on, and a success is undone."""
+        if self.call.compensation is None:
+            return
+        if self._phase is Phase.SUCCEEDED:
+            # The outcome may have crossed `abort`, and then no later instance adopts it.
+            self._straggle(has_failed=False).end(self._value, None)
+        elif self._phase in _OPEN:
+            self._straggler = self._straggle(has_failed=False)
+            if (task := self.task) is not None:
+                self._straggler.settled.add_done_callback(lambda _: task.cancel())
+            self._close(Phase.CLOSED)
+
+    def for_undo(self, has_failed: bool) -> Attempt:
+        """Returns the identity under which the compensation of a late success runs.
+
+        A step that has failed may run again and need another compensation. Any other may be recorded after all, and
+        then its ordinary compensation repeats this one.
+        """
+        key = f"undo/{self.call.key}/late" if has_failed else f"undo/{self.call.key}"
+        call = Call(self.call.run, key, f"compensate {self.call.name}", self.call.function)
+        call.execution = self.call.execution
+        return Attempt(self._attempts, call, self.number, 0)
+
+    def _invoke(self, function: Callable[..., Any]) -> None:
+        call = self.call
+        if replacements := call.run.resources.replacements:
+            names = (function, call.name) if function is call.function and call.compensates is None else (function,)
+            if fake := next((fake for step, fake in replacements if step in names), None):
+                function = partial(fake, *function.args, **function.keywords) if isinstance(function, partial) else fake
+        context = call.context.copy()
+        context.run(self._launch, partial(function, *call.arguments, **call.keywords), context)
+
+    def _launch(self, body: partial[Any], context: contextvars.Context) -> None:
+        run = self.call.run
+        current_run.set(None)
+        current_attempt.set(self)
+        if run.span is not None and self._span is not None:
+            run.span.enter_attempt(self._span)
+        if self.call.timeout is not None:
+            self._deadline = run.loop.time() + self.call.timeout
+            self._set_timer(self.call.timeout, self._time_out)
+        self.apply_grace()
+        # A partial of a partial is flattened, so `func` is the underlying function.
+        code = getattr(body.func, "__code__", None)
+        if code is not None and code.co_flags & inspect.CO_COROUTINE:
+            self._start_task(body)
+            return
+        try:
+            run.resources.threads.submit(context.copy().run, self._call_in_thread, body)
+        except RuntimeError as error:
+            self._finish(None, error)
+
+    def _call_in_thread(self, body: Callable[[], Any]) -> None:
+        resume = self.call.run.loop.call_soon_threadsafe
+        try:
+            value = body()
+        except BaseException as error:
+            resume(self._finish, None, error)
+            return
+        if hasattr(type(value), "__await__"):
+            resume(self._start_task, lambda: value)
+        else:
+            resume(self._finish, value, None)
+
+    def _start_task(self, body: Callable[[], Awaitable[Any]]) -> None:
+        if self._phase is Phase.RUNNING:
+            self.task = asyncio.Task(self._await(body), loop=self.call.run.loop)
+            self.task.add_done_callback(self._on_task_done)
+        else:
+            self._finish(None, asyncio.CancelledError())
+
+    async def _await(self, body: Callable[[], Awaitable[Any]]) -> None:
+        # From here on a cancellation is caught below, and the callback would only cost an iteration of the loop.
+        if (task := asyncio.current_task(self.call.run.loop)) is not None:
+            task.remove_done_callback(self._on_task_done)
+        try:
+            value = await body()
+        except GeneratorExit:
+            raise
+        except BaseException as error:
+            self._finish(None, error)
+        else:
+            self._finish(value, None)
+
+    def _on_task_done(self, task: asyncio.Future[Any]) -> None:
+        # A task that is cancelled before it starts never enters `_await`.
+        if task.cancelled():
+            self._finish(None, asyncio.CancelledError())
+
+    def _set_timer(self, delay: float, expire: Callable[[], None]) -> None:
+        self._timers.append(self.call.run.loop.call_later(delay, expire))
+
+    def _may_overlap(self) -> bool:
+        return self._looks_up or (self.call.idempotent and self.call.compensation is None)
+
+    def _overdue_limit(self) -> float:
+        if self._may_overlap():
+            return self._attempts.grace_ms / 1000
+        return max(_OVERDUE_SECONDS, _OVERDUE_TIMEOUTS * (self.call.timeout or 0))
+
+    def _straggle(self, has_failed: bool) -> Straggler:
+        return Straggler(self, self._attempts.stragglers, self._overdue_limit(), has_failed)
+
+    def _time_out(self) -> None:
+        error = self.call.timeout_error()
+        is_retried = not self.call.answer.done() and self._decide(error)[1]
+        if self.task is None and not self._looks_up:
+            following = "the next attempt waits for it" if is_retried else "it may yet take effect"
+            self.call.run.link.warn(f"{error}, but its thread still runs; {following}")
+        if self._looks_up or not is_retried:
+            self._give_up(error)
+            return
+        self._phase = Phase.OVERDUE
+        if self.task is not None:
+            self.task.cancel()
+        self._set_timer(self._overdue_limit(), lambda: self._give_up(error, may_retry=self._may_overlap()))
+
+    def _give_up(self, error: Exception, may_retry: bool = True) -> None:
+        """Ends the attempt, although its code has not ended."""
+        if self.task is not None and self._phase is Phase.RUNNING:
+            self.task.cancel()
+        if not self._looks_up:
+            self._straggler = self._straggle(has_failed=True)
+        self._fail(error, is_cut_short=True, may_retry=may_retry)
+
+    def _finish(self, value: Any, error: BaseException | None) -> None:
+        """Takes what the code returned or raised."""
+        if self._deadline is not None and self.task is not None and self._phase is Phase.RUNNING:
+            self._check_deadline(self._deadline)
+        if self._phase not in _OPEN:
+            straggler, self._straggler = self._straggler, None
+            if straggler is not None:
+                straggler.end(value, error)
+        elif error is None:
+            self._succeed(value)
+        elif self._looks_up and isinstance(error, NotExecuted) and not self.call.run.link.is_aborted:
+            self._stop_timers()
+            self._looks_up = False
+            self._invoke(self.call.function)
+        elif self._phase is Phase.OVERDUE:
+            self._fail(self.call.timeout_error(), is_cut_short=True)
+        else:
+            self._fail(error, is_cut_short=False)
+
+    def _check_deadline(self, deadline: float) -> None:
+        if self.call.run.loop.time() <= deadline:
+            return
+        error = self.call.timeout_error()
+        self.call.run.link.warn(f"{error}, but could not be cancelled: the event loop was blocked")
+        if not self._looks_up:
+            self._phase = Phase.OVERDUE
+            if self.call.answer.done() or not self._decide(error)[1]:
+                self._give_up(error)
+
+    def _succeed(self, value: Any) -> None:
+        call = self.call
+        if self._phase is Phase.OVERDUE:
+            call.run.link.warn(f"step `{call.name}` still succeeded after its timeout, so it is not attempted again")
+        try:
+            encoded = codecs.check_size(exact.encode(value if call.compensates is None else None), "it")
+        except PayloadError as refusal:
+            error = type(refusal)(f"the result of step `{call.name}` cannot be saved: {refusal}")
+            self._complete("unknown" if self._looks_up else "error", failures.encode(error, False), error)
+        else:
+            self._value = value
+            self._complete("ok", encoded, None)
+
+    def _fail(self, error: BaseException, is_cut_short: bool, may_retry: bool = True) -> None:
+        """`is_cut_short` means that the function did not get to report whether it took effect."""
+        error, retry = self._decide(error)
+        is_unknown = self.call.unknown is not None and not self.call.idempotent and (self._looks_up or is_cut_short)
+        if self._looks_up and terminal_error(error) is None:
+            cause = error
+            error = OutcomeUnknown(
+                f"step `{self.call.name}` may have taken effect, and its lookup failed with {summary(cause)}; "
+                "a lookup raises `rekindle.NotExecuted` if the effect did not happen"
+            )
+            error.__cause__ = cause
+        self._complete("unknown" if is_unknown else "error", failures.encode(error, retry and may_retry), error)
+
+    def _decide(self, error: BaseException) -> tuple[BaseException, bool]:
+        """Returns the error to record, and whether the policy allows another attempt."""
+        try:
+            return error, self.call.retry is not None and self.call.retry.allows(error, self.number)
+        except Exception as predicate_error:
+            return predicate_error, False
+
+    def _stop_timers(self) -> None:
+        self.task, self._deadline = None, None
+        while self._timers:
+            self._timers.pop().cancel()
+
+    def _close(self, phase: Phase) -> None:
+        self._phase = phase
+        self._attempts.open.discard(self)
+        self._stop_timers()
+
+    def _complete(self, outcome: str, encoded: Encoded, error: BaseException | None) -> None:
+        call, run = self.call, self.call.run
+        if run.span is not None and self._span is not None:
+            run.span.end_attempt(self._span, outcome, error)
+        self._close(Phase.SUCCEEDED if error is None else Phase.CLOSED)
+        watch, self._watch = self._watch, None
+        is_shared = self._is_shared or bool(run.tasks.running) or call.answer.done()
+        if watch is not None and (changes := watch.changes(is_shared)):
+            run.link.warn_once(
+                f"{call.place}: an object that step `{call.name}` was given changed while the step ran; a replay "
+                "skips the step, and stops if it cannot repeat the change; return the new value from the step instead"
+            )
+            encoded = mutations.wrap(encoded, changes, is_shared)
+        # The runtime may hide the step from later replays.
+        if outcome == "ok" and call.compensation is not None and "undo" in run.start:
+            try:
+                encoded = call.compensation.describe(encoded)
+            except PayloadError as refusal:
+                if run.start["undo"] != "try":
+                    run.link.warn_once(
+                        f"{call.place}: step `{call.name}` cannot be compensated after a rollback or a branch of the "
+                        f"runtime, because its compensation cannot be saved: {refusal}"
+                    )
+        line = "" if error is None else f',"error":{quote(summary(error))}'
+        if error is None and encoded[0] not in ("", codecs.JSON):
+            line = f',"preview":{quote(previews.value(self._value))}'
+        fields = f'"request":{self.request},"outcome":"{outcome}","content_type":"{encoded[0]}"{line}'
+        run.link.write(f'{{"type":"complete",{fields}}}', encoded[1])

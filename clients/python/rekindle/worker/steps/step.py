@@ -1,0 +1,192 @@
+"""Takes a call of `ctx.step` through its attempts, their recorded outcomes, and the waits between them."""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+from hashlib import blake2b
+from json.encoder import encode_basestring_ascii as quote
+from typing import TYPE_CHECKING
+
+from ...codecs import Body, exact, failures
+from ...errors import PayloadError
+from .. import undo
+from ..transport import Header
+from . import mutations, previews
+from .attempt import Attempt, Attempts
+from .call import Call
+from .compensations import Compensation
+from .fingerprint import captured, fingerprint
+
+if TYPE_CHECKING:
+    from ..replay.run import RoleRun
+
+
+class StepTable:
+    """The steps of an instance: those that wait for the agent, and what the others have left behind."""
+
+    def __init__(self, grace_ms: int) -> None:
+        self.pending: dict[int, Step] = {}
+        """By the request of their current attempt or backoff."""
+        self.attempts = Attempts(grace_ms)
+        self.compensations: list[Compensation] = []
+        self.repeated_changes: dict[int, int] = {}
+        """See `mutations.repeat`."""
+
+    def outlive_round(self) -> None:
+        """Tells the attempts without a recorded outcome that the runtime has ended the role's round."""
+        unrecorded = [step.attempt for step in self.pending.values() if step.attempt is not None]
+        for attempt in dict.fromkeys((*unrecorded, *self.attempts.open)):
+            attempt.outlive_round()
+
+    async def compensate(self, run: RoleRun) -> None:
+        """Runs the compensations as idempotent steps, newest first."""
+        self.compensations.sort(key=lambda compensation: compensation.order)
+        while self.compensations:
+            done = self.compensations.pop()
+            call = Call(run, f"undo/{done.key}", f"compensate {done.name}", done.function, *done.recorded_arguments())
+            call.keywords, call.compensates, call.idempotent = done.keywords, done.order, True
+            Step(self, call)
+            await call.answer
+
+
+class State(Enum):
+    """The frame for which a step waits."""
+
+    REQUESTED = auto()
+    """`run` leads to RUNNING. A replay gets `result` at once."""
+    RUNNING = auto()
+    """`result` leads to ENDED, or for a retry to BACKING_OFF or REQUESTED."""
+    BACKING_OFF = auto()
+    """`fired` leads to REQUESTED, unless the caller has stopped waiting."""
+    ENDED = auto()
+
+
+class Step:
+    """Starts when it is created. Frames drive it, and not the task that awaits the call's answer, so that cancelling
+    that task does not interrupt a side effect.
+    """
+
+    def __init__(self, table: StepTable, call: Call) -> None:
+        self.call = call
+        self.attempt: Attempt | None = None
+        """Is set in the state RUNNING."""
+        self._table = table
+        self._number = 0
+        self._in_doubt = False
+        """The previous attempt may have taken effect."""
+        self._description = ""
+        self._request = 0
+        self._request_attempt()
+
+    def receive(self, kind: str, header: Header, body: Body) -> None:
+        """Handles a frame for the current request.
+
+        Raises:
+            mutations.Unrepeatable: The replay would differ from the recorded run.
+        """
+        call = self.call
+        if kind == "run":
+            self._state = State.RUNNING
+            call.execution = header.get("execution", "")
+            in_doubt = (self._in_doubt or bool(header.get("unknown"))) and not call.idempotent
+            self.attempt = Attempt(self._table.attempts, call, self._number, self._request)
+            self.attempt.start(in_doubt, bool(header.get("timed_out")))
+        elif kind == "result":
+            try:
+                self._conclude(header, body)
+            except PayloadError as error:
+                self._raise(error)
+        elif call.answer.done():
+            self._enter(State.ENDED)
+        else:
+            self._request_attempt()
+
+    def abandon(self) -> None:
+        """Lets the current attempt finish, and makes no further one."""
+        self.call.answer.cancel()
+        if self._state is State.BACKING_OFF and self._request in self._table.pending:
+            self.call.run.timers[self._request] = self.call.answer
+            self._enter(State.ENDED)
+
+    def interrupt(self) -> None:
+        """Limits the current attempt to the grace period, unless it has a compensation."""
+        if self.call.compensation is None:
+            self.call.grace = self._table.attempts.grace_ms / 1000
+            if self.attempt is not None:
+                self.attempt.apply_grace()
+
+    def _enter(self, state: State, request: int = 0) -> None:
+        """Ends the current request. Every state but ENDED waits for the answer to a new one."""
+        self._table.pending.pop(self._request, None)
+        self._state, self._request, self.attempt = state, request, None
+        if request:
+            self._table.pending[request] = self
+
+    def _request_attempt(self) -> None:
+        call, start = self.call, self.call.run.start
+        self._number += 1
+        begin = "false" if call.idempotent and call.compensation is None else "true"
+        key = quote(f"{call.key}/{self._number}")
+        fields = f',"key":{key},"name":{quote(call.name)},"attempt":{self._number},"begin":{begin}'
+        fields += call.limit_field
+        if call.timeout is not None:
+            fields += f',"timeout_ms":{min(max(1, round(call.timeout * 1000)), 1 << 50)}'
+        if call.compensates is not None:
+            fields += f',"compensates":{call.compensates}'
+        elif call.compensation is None:
+            fields += f',"grace_ms":{self._table.attempts.grace_ms}'
+        if self._number == 1 and "undo" in start and (begin == "true" or "exposed" in start):
+            self._description = self._describe_call()
+        fields += self._description
+        if self._number == 1 and call.run.resources.settings.get("record_arguments", True):
+            fields += f',"preview":{quote(previews.arguments(call.function, call.arguments, call.keywords))}'
+        # Only the copy that ran an attempt may have changed the arguments, so later attempts are not compared.
+        is_compared = self._number == 1 and "replica" in start
+        arguments = (fingerprint(call.function, call.arguments, call.keywords),) if is_compared else ()
+        self._enter(State.REQUESTED, call.run.request("step", fields, arguments))
+
+    def _describe_call(self) -> str:
+        """Returns the fields by which the agent recognises the call after a rollback."""
+        call = self.call
+        text = fingerprint(call.function, (*call.arguments, *captured(call.function)), call.keywords)
+        digest = blake2b(text, digest_size=12).hexdigest()
+        idempotent, compensable = str(call.idempotent).lower(), str(call.compensation is not None).lower()
+        return f',"call":{{"digest":"{digest}","idempotent":{idempotent},"compensable":{compensable}}}'
+
+    def _conclude(self, header: Header, body: Body) -> None:
+        """Uses only what was recorded, so that the first run and a replay behave alike."""
+        call, is_replayed = self.call, self._state is State.REQUESTED
+        self._enter(State.ENDED)
+        content_type, body, _ = undo.detach(header.get("content_type", ""), body)
+        if content_type == mutations.CONTENT_TYPE:
+            content_type, body, changes, is_shared = mutations.unwrap(body)
+            if is_replayed:
+                mutations.repeat(call.roots(), changes, is_shared, self._table.repeated_changes)
+        self._in_doubt = header["outcome"] == "unknown"
+        if header["outcome"] == "ok":
+            if call.compensation is not None:
+                done = call.compensation._replace(order=header["order"], content_type=content_type, body=bytes(body))
+                self._table.compensations.append(done)
+            if not call.answer.done():
+                call.answer.set_result(exact.decode(content_type, body))
+        elif content_type:
+            self._retry_or_raise(*failures.decode(content_type, body), is_replayed)
+        else:
+            self._raise(call.unknown_error())
+
+    def _retry_or_raise(self, error: Exception, retry: bool, is_replayed: bool) -> None:
+        call = self.call
+        if call.compensates is not None and is_replayed:
+            # A compensation makes one new attempt per incarnation: the agent's restarts provide backoff and a limit.
+            self._request_attempt()
+        elif not retry or call.answer.done() or call.retry is None:
+            self._raise(error)
+        elif delay_ms := round(call.retry.delay_after(error, self._number) * 1000):
+            key = quote(f"{call.key}/{self._number}/wait")
+            self._enter(State.BACKING_OFF, call.run.request("sleep", f',"key":{key},"ms":{delay_ms}'))
+        else:
+            self._request_attempt()
+
+    def _raise(self, error: Exception) -> None:
+        if not self.call.answer.done():
+            self.call.answer.set_exception(error)

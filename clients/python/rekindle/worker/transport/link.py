@@ -1,0 +1,117 @@
+"""One instance's share of the connection: its frames, and the credit that limits them."""
+
+from __future__ import annotations
+
+import asyncio
+import sys
+import time
+from collections.abc import Callable, Sequence
+from json.encoder import encode_basestring_ascii as quote
+
+from ... import codecs
+from ...codecs.envelope import Encoded, Part
+from . import Header
+from .introspection import Answer
+
+Write = Callable[[int, str, Sequence[Part]], None]
+
+_INITIAL_CREDIT_BYTES = 8 << 20
+_FRAME_COST_BYTES = 64
+_TIME_SLICE = 0.01
+_LOG_CHARACTERS = 16_000
+
+
+class Link:
+    """Writes an instance's frames for as long as the agent takes them."""
+
+    def __init__(self, id: int, start: Header, write: Write, note_activity: Callable[[], None]) -> None:
+        self.id = id
+        self.note_activity = note_activity
+        self.is_cancelled = False
+        self.is_closed = False
+        """The role's code may no longer call the agent, because the instance has failed or ended."""
+        self.is_aborted = False
+        self.is_gone = False
+        self._start = start
+        self._write = write
+        self._requests = 0
+        self._warnings: set[str] = set()
+
+    def write(self, header: str, parts: Sequence[Part] = (), always: bool = False) -> None:
+        """Sends a frame. Without `always`, drops it if the agent has given up on the instance."""
+        if always or not (self.is_aborted or self.is_gone):
+            self._write(self.id, header, parts)
+
+    def next_request(self) -> int:
+        """Returns the number of a request that the caller is about to send."""
+        self._requests += 1
+        self.note_activity()
+        return self._requests
+
+    def log(self, level: str, text: str) -> None:
+        """Adds a line to the session's log."""
+        self.write(f'{{"type":"log","level":{quote(level)},"text":{quote(text[:_LOG_CHARACTERS])}}}')
+
+    def warn(self, text: str) -> None:
+        """Logs a warning. If the session no longer listens, it goes to the agent's log."""
+        if self.is_aborted or self.is_gone:
+            print(f"WARNING session `{self._start['session']}`, role `{self._start['role']}`: {text}", file=sys.stderr)
+        else:
+            self.log("warning", text)
+
+    def warn_once(self, text: str) -> None:
+        """Logs a warning that starts with a line of the app, unless that line has had one."""
+        if (place := text.partition(": ")[0]) not in self._warnings:
+            self._warnings.add(place)
+            self.warn(text)
+
+
+class Credit:
+    """Applies backpressure to messages, outputs and streams."""
+
+    def __init__(self, link: Link) -> None:
+        self.waiters: list[Answer] = []
+        self._link = link
+        self._bytes = _INITIAL_CREDIT_BYTES
+        self.begin_slice()
+
+    def begin_slice(self) -> None:
+        """Notes that the role has waited."""
+        self._slice_end = time.monotonic() + _TIME_SLICE
+
+    async def emit(self, fields: str, encoded: Encoded, is_concurrent: bool) -> None:
+        """Sends a frame that costs credit."""
+        if self._bytes <= 0 or self.waiters:
+            await self._emit_later(fields, encoded)
+            return
+        self._spend(fields, encoded)
+        # A role that emits without ever waiting must let other instances run. One with several tasks is exempt,
+        # because yielding by the clock would interleave them differently on replay.
+        if not is_concurrent and time.monotonic() > self._slice_end:
+            await asyncio.sleep(0)
+            self.begin_slice()
+
+    async def _emit_later(self, fields: str, encoded: Encoded) -> None:
+        """Waits for credit, first come first served."""
+        content_type, body = codecs.join(encoded)
+        turn = Answer()
+        self.waiters.append(turn)
+        self.grant()
+        self._link.note_activity()
+        try:
+            await turn
+            self._spend(fields, (content_type, (body,)))
+        finally:
+            self.waiters.remove(turn)
+            self.grant()
+
+    def _spend(self, fields: str, encoded: Encoded) -> None:
+        content_type, parts = encoded
+        self._bytes -= (len(parts[0]) if len(parts) == 1 else codecs.size(encoded)) + _FRAME_COST_BYTES
+        self._link.write(f'{{{fields},"content_type":"{content_type}"}}', parts)
+
+    def grant(self, added_bytes: int = 0) -> None:
+        """Wakes the first waiter if there is credit."""
+        self._bytes += added_bytes
+        if self._bytes > 0 and self.waiters and not self.waiters[0].done():
+            self.waiters[0].set_result(None)
