@@ -2,11 +2,10 @@
 
 import type { App, Workflow } from "./app.js";
 import type { Duration } from "./durations.js";
+import type { Parser } from "./parser.js";
+import type { Restart } from "./replication.js";
 import type { Retry } from "./retry.js";
 import type { Signals } from "./signals.js";
-
-/** Checks a decoded value and gives it a type: a function that throws, or a schema with `parse`, such as Zod's. */
-export type Parser<T> = ((value: unknown) => T) | { parse(value: unknown): T };
 
 /** A message from another role. */
 export interface Message<T = unknown> {
@@ -259,17 +258,4 @@ export interface Context extends Signals {
    * @throws PayloadError if the state or a registered compensation cannot be saved.
    */
   checkpoint(state?: unknown): Promise<void>;
-}
-
-/** Why a role was restarted, and from where. */
-export interface Restart {
-  readonly session: string;
-  readonly role: string;
-  readonly reason: "crash" | "exception" | "violation" | "agent" | "dependency" | "rejuvenation" | "disagreement";
-  /** A sentence for people. */
-  readonly cause: string;
-  /** Whether the role resumes from a checkpoint, and not from its beginning. */
-  readonly fromCheckpoint: boolean;
-  /** The number of recorded events that the role repeats before it does anything new. */
-  readonly replay: number;
 }

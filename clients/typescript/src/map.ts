@@ -9,7 +9,7 @@ import type { Context, StepOptions } from "./context.js";
 import { summary } from "./describe.js";
 import { AppError, CancelledError, OutcomeUnknown, TerminalError } from "./errors.js";
 import { Protocol } from "./protocol.js";
-import { scope } from "./worker/scope.js";
+import { scope } from "./worker/steps/scope.js";
 
 /** Crashes that a single item survives, because a worker also dies for reasons other than its item. */
 const CRASHES_PER_ITEM = 2;
@@ -246,7 +246,7 @@ function take(state: Writing, outcomes: Outcome[], name: string, path: string | 
   for (const [value, error] of outcomes) {
     if (error !== undefined) {
       const total = result.deadLetters.push({ index: done(state), item: value, error });
-      scope.getStore()?.instance.write({ type: "dead_letters", total });
+      scope.getStore()?.instance.link.write({ type: "dead_letters", total });
       continue;
     }
     result.succeeded += 1;

@@ -1,6 +1,5 @@
 /** A role's standbys, copies and planned restarts, and the functions that run before its code. */
 
-import type { Restart } from "./context.js";
 import { type Duration, milliseconds } from "./durations.js";
 import { AppError } from "./errors.js";
 
@@ -58,4 +57,17 @@ function once(load: () => void | Promise<void>): () => Promise<void> {
         loading = undefined;
         throw error;
       }));
+}
+
+/** Why a role was restarted, and from where. */
+export interface Restart {
+  readonly session: string;
+  readonly role: string;
+  readonly reason: "crash" | "exception" | "violation" | "agent" | "dependency" | "rejuvenation" | "disagreement";
+  /** A sentence for people. */
+  readonly cause: string;
+  /** Whether the role resumes from a checkpoint, and not from its beginning. */
+  readonly fromCheckpoint: boolean;
+  /** The number of recorded events that the role repeats before it does anything new. */
+  readonly replay: number;
 }

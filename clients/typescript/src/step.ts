@@ -1,7 +1,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 
 import type { Attempt, StepOptions } from "./context.js";
-import { scope } from "./worker/scope.js";
+import { scope } from "./worker/steps/scope.js";
 
 const attempts = new AsyncLocalStorage<Attempt>();
 

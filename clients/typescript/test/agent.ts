@@ -5,7 +5,7 @@ import { setImmediate } from "node:timers/promises";
 import { NO_VALUE, type Payload } from "../src/codecs/envelope.js";
 import { decode, encode } from "../src/codecs/plain.js";
 import { App, type RoleFunction, type RoleOptions } from "../src/index.js";
-import type { FromWorker, Start, ToWorker } from "../src/worker/frames.js";
+import type { FromWorker, Start, ToWorker } from "../src/worker/transport/frames.js";
 import { Host } from "../src/worker/host.js";
 
 export type Frame = FromWorker & { payload: Payload };

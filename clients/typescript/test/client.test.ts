@@ -4,10 +4,10 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { type IncomingHttpHeaders, type ServerHttp2Stream, createServer } from "node:http2";
 import type { AddressInfo } from "node:net";
-import { test } from "node:test";
 
 import { type Fields, Reply, encodeMessage } from "../src/client/protobuf.js";
 import { Client, InvalidRequest, QueueFull, Timeout, Unavailable } from "../src/index.js";
+import { test } from "./limit.js";
 
 for (const name of Object.keys(process.env)) if (name.startsWith("REKINDLE_")) delete process.env[name];
 

@@ -1,6 +1,5 @@
 import assert from "node:assert/strict";
 import { PassThrough } from "node:stream";
-import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 
 import * as exact from "../src/codecs/exact.js";
@@ -9,7 +8,8 @@ import * as plain from "../src/codecs/plain.js";
 import { milliseconds } from "../src/durations.js";
 import { App, NdArray, PayloadError, TerminalError } from "../src/index.js";
 import { RetryPolicy } from "../src/retry.js";
-import { frameWriter, readFrames } from "../src/worker/connection.js";
+import { frameWriter, readFrames } from "../src/worker/transport/connection.js";
+import { test } from "./limit.js";
 
 const BEYOND_JSON = {
   bytes: Buffer.from([0, 255]),

@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
-import { test } from "node:test";
 
 import { decode } from "../src/codecs/plain.js";
 import type { Context, RoleFunction } from "../src/index.js";
-import type { Start } from "../src/worker/frames.js";
+import type { Start } from "../src/worker/transport/frames.js";
 import { Agent, type Frame, appOf, message, only, resultOf, types } from "./agent.js";
+import { test } from "./limit.js";
 
 const POOL = { item: "item", stop: "stop" };
 const FAMILIES = { w: { size: 1, pool: POOL } };

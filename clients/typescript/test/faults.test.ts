@@ -3,14 +3,15 @@
 import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { readFileSync } from "node:fs";
+import { stat } from "node:fs/promises";
 import { join } from "node:path";
-import { test } from "node:test";
 import { setImmediate } from "node:timers/promises";
 
 import { decode } from "../src/codecs/plain.js";
 import { milliseconds } from "../src/durations.js";
 import { App, type Context, NotExecuted, type RoleFunction, type StepOptions } from "../src/index.js";
 import { Agent, type Frame, appOf, message, only, resultOf, types } from "./agent.js";
+import { test } from "./limit.js";
 
 function confirm(agent: Agent, frames: Frame[]): Promise<Frame[]> {
   const { request, outcome, payload } = only(frames, "complete");
@@ -128,6 +129,8 @@ test("a timer that overtakes a call is recorded, and one that races with nothing
   ];
   for (const race of races) {
     const agent = new Agent(appOf((ctx) => race(ctx).then(() => ctx.output(1))));
+    // Real frames arrive as I/O, after which the turn ends before any timer fires, however slow the machine is.
+    await stat(__filename);
     const frames = await until(agent, "output", await agent.start());
     if (race === pause) assert.deepEqual(types(frames), ["output", "done"]);
     else assert.match(only(frames, "sleep").key + only(frames, "log").text, /overtook.*overtook.*replay/);
@@ -189,7 +192,7 @@ test("the watchdog reports the stack that blocks the event loop", () => {
   // The loop ends when the line is in the file, however slow the machine is.
   const program = `
     const fs = require("node:fs");
-    const { startWatchdog } = require(${JSON.stringify(join(__dirname, "../src/worker/watchdog.js"))});
+    const { startWatchdog } = require(${JSON.stringify(join(__dirname, "../src/worker/steps/watchdog.js"))});
     function spinning() { startWatchdog(); while (!fs.readFileSync("/dev/stderr", "utf8").includes("spinning")); }
     setTimeout(spinning);`;
   const script = 'file=$(mktemp); "$0" -e "$1" 2>"$file"; cat "$file"; rm "$file"';

@@ -5,11 +5,12 @@ import { AsyncLocalStorage } from "node:async_hooks";
 import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { after, test } from "node:test";
+import { after } from "node:test";
 
 import type { Context } from "../src/index.js";
 import type { Api, Span, SpanContext, SpanOptions } from "../src/tracing.js";
 import { Agent, appOf, only } from "./agent.js";
+import { test } from "./limit.js";
 
 const storage = new AsyncLocalStorage<object>();
 const names = new Map([["caller", "caller"]]);

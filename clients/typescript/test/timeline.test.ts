@@ -1,8 +1,8 @@
 import assert from "node:assert/strict";
-import { test } from "node:test";
 
 import { App, type Context } from "../src/index.js";
 import { Agent, appOf, only } from "./agent.js";
+import { test } from "./limit.js";
 
 const role = (ctx: Context) => ctx.step("load", () => new Map([["a", 1]]), { args: ["ada", { ids: [1, 2] }] });
 

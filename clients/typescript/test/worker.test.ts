@@ -1,10 +1,10 @@
 import assert from "node:assert/strict";
 import { once } from "node:events";
-import { test } from "node:test";
 
 import { decode, encode } from "../src/codecs/plain.js";
 import { App, CancelledError, type Context, StepError, Timeout } from "../src/index.js";
 import { Agent, appOf, message, only, resultOf, types } from "./agent.js";
+import { test } from "./limit.js";
 
 test("each answer runs its continuations before the next one is handed over", async () => {
   const agent = new Agent(

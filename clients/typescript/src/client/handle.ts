@@ -1,8 +1,8 @@
 import { randomBytes, randomUUID } from "node:crypto";
 
-import type { Parser } from "../context.js";
 import { type Duration, after, milliseconds } from "../durations.js";
 import { InvalidRequest, Timeout } from "../errors.js";
+import type { Parser } from "../parser.js";
 import { AppAction } from "./apps_pb.js";
 import { checkSizes, date, fromPayload, rollback, sessionInfo, sessionResult, toPayload } from "./messages.js";
 import type { LogLine, Question, SessionInfo, StreamEvent } from "./models.js";

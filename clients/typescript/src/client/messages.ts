@@ -2,8 +2,8 @@
 
 import { checkSize } from "../codecs/envelope.js";
 import { decode, encode } from "../codecs/plain.js";
-import type { Parser } from "../context.js";
 import * as errors from "../errors.js";
+import type { Parser } from "../parser.js";
 import { type AppRollback, type AppSession, AppStatus, type Payload } from "./apps_pb.js";
 import type { SessionInfo, Status } from "./models.js";
 import type { Rollback } from "./rollbacks.js";

@@ -1,8 +1,8 @@
 /** The encoding of values that other programs read: JSON, or an envelope for bytes, arrays and unusual numbers. */
 
-import type { Parser } from "../context.js";
 import { summary } from "../describe.js";
 import { PayloadError } from "../errors.js";
+import type { Parser } from "../parser.js";
 import { asNdArray } from "./arrays.js";
 import { JSON_TYPE, NO_VALUE, type Payload, TAG, Writer, encoding, read, typeName } from "./envelope.js";
 

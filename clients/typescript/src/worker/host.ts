@@ -2,10 +2,9 @@
 
 import type { App } from "../app.js";
 import type { Payload } from "../codecs/envelope.js";
-import { whenBlocked } from "./answer.js";
-import type { Adopted } from "./compensations.js";
-import type { FromWorker, ToWorker, Write } from "./frames.js";
 import { Instance } from "./instance.js";
+import { whenBlocked } from "./transport/answer.js";
+import type { Adopted, FromWorker, ToWorker, Write } from "./transport/frames.js";
 
 const REMEMBERED_FAILURES = 1024;
 const IDLE_SWEEP_MS = 100;
@@ -60,14 +59,14 @@ export class Host {
 
   /** Forgets an instance that ended, with `failure` if it failed, before it handled the frames in `unread`. */
   remove(instance: Instance, failure: FromWorker | undefined, unread: readonly [ToWorker, Payload][]): void {
-    this.#instances.delete(instance.id);
+    this.#instances.delete(instance.link.id);
     this.#active.delete(instance);
-    if (failure !== undefined) this.#failures.set(instance.id, failure);
+    if (failure !== undefined) this.#failures.set(instance.link.id, failure);
     for (const oldest of this.#failures.keys()) {
       if (this.#failures.size <= REMEMBERED_FAILURES) break;
       this.#failures.delete(oldest);
     }
-    for (const [header, payload] of unread) this.receive(instance.id, header, payload);
+    for (const [header, payload] of unread) this.receive(instance.link.id, header, payload);
   }
 
   /** Notes activity of an instance, after which it may be idle. No timer runs while there is none. */

@@ -6,10 +6,10 @@ import { format } from "node:util";
 import type { App } from "../app.js";
 import { traceback } from "../describe.js";
 import { CancelledError, UsageError } from "../errors.js";
-import { frameWriter, readFrames } from "./connection.js";
 import { Host } from "./host.js";
-import { scope } from "./scope.js";
-import { startWatchdog } from "./watchdog.js";
+import { scope } from "./steps/scope.js";
+import { startWatchdog } from "./steps/watchdog.js";
+import { frameWriter, readFrames } from "./transport/connection.js";
 
 const LOG_LEVELS = [
   ["debug", "debug"],
@@ -44,7 +44,7 @@ function routeConsole(): void {
     console[method] = (...values: unknown[]): void => {
       const instance = scope.getStore()?.instance;
       if (instance === undefined) print(...values);
-      else instance.log(level, format(...values));
+      else instance.link.log(level, format(...values));
     };
   }
 }
@@ -55,5 +55,5 @@ function containRejection(error: unknown): void {
   if (error instanceof CancelledError) return;
   if (current === undefined) throw error;
   if (current.attempt === undefined) current.instance.interrupt(error);
-  else current.instance.log("error", `unhandled rejection in a step: ${traceback(error)}`);
+  else current.instance.link.log("error", `unhandled rejection in a step: ${traceback(error)}`);
 }

@@ -1,12 +1,12 @@
 /** Implements `Signals`, which documents the calls. */
 
-import { NO_VALUE, type Payload } from "../codecs/envelope.js";
-import { decode, encode } from "../codecs/plain.js";
-import type { ParseOptions, WaitOptions } from "../context.js";
-import { milliseconds } from "../durations.js";
-import { PayloadTooLarge, UsageError } from "../errors.js";
-import type { Callback, Request, SignalOptions, Signals, Timed } from "../signals.js";
-import type { Instance } from "./instance.js";
+import type { Payload } from "../../codecs/envelope.js";
+import { decode, encode } from "../../codecs/plain.js";
+import type { ParseOptions, WaitOptions } from "../../context.js";
+import { milliseconds } from "../../durations.js";
+import { PayloadTooLarge, UsageError } from "../../errors.js";
+import type { Callback, Request, SignalOptions, Signals, Timed } from "../../signals.js";
+import { type Caller, perform, rejectInStep } from "./caller.js";
 
 const VALUE_BYTES = 512 << 10;
 const NAME_BYTES = 64;
@@ -15,11 +15,12 @@ const REASON_CHARACTERS = 4000;
 
 type Options<T> = SignalOptions<T> & Partial<Timed>;
 
-export abstract class RoleSignals implements Signals {
-  /** Makes a call, unless the role may no longer call the agent. */
-  protected abstract perform<T>(name: string, call: (instance: Instance) => Promise<T>): Promise<T>;
-  /** The instance, for a call that returns at once. */
-  protected abstract enter(name: string): Instance;
+export class RoleSignals implements Signals {
+  readonly #instance: Caller;
+
+  constructor(instance: Caller) {
+    this.#instance = instance;
+  }
 
   signal<T>(name: string, options: Options<T> = {}): Promise<T> {
     return this.#next("signal", name, options).then((received) => received?.value as T);
@@ -29,13 +30,13 @@ export abstract class RoleSignals implements Signals {
     const received = await this.#next("request", name, options);
     let isAnswered = false;
     const answer = (signal: number, value: unknown, error?: string): Promise<void> =>
-      this.perform("request", async (instance) => {
+      perform(this.#instance, "request", async (instance) => {
         const payload = small(value, "the reply");
         if (isAnswered) throw new UsageError(`the request \`${name}\` is already answered`);
         isAnswered = true;
-        instance.write({ type: "reply", signal, error: error?.slice(0, REASON_CHARACTERS) }, payload);
+        instance.link.write({ type: "reply", signal, error: error?.slice(0, REASON_CHARACTERS) }, payload);
         // The reply waits for the stable line, so the next checkpoint must not be skipped.
-        if (instance.start.exposed) instance.checkpointDue = true;
+        if (instance.start.exposed) instance.checkpoints.makeDue();
       });
     return (received && {
       name,
@@ -46,7 +47,8 @@ export abstract class RoleSignals implements Signals {
   }
 
   callback<T>({ parse }: ParseOptions<T> = {}): Callback<T> {
-    const instance = supported(this.enter("callback"), "callback");
+    rejectInStep("callback");
+    const instance = supported(this.#instance, "callback");
     const { progress, start } = instance;
     progress.noteCall();
     const token = progress.deriveUuid(progress.key("callback")).replace(/-/g, "");
@@ -54,14 +56,14 @@ export abstract class RoleSignals implements Signals {
     const path = `/api/v1/callbacks/${encodeURIComponent(start.session)}/${token}`;
     let isOpen = true;
     let received: { value: T } | undefined;
-    instance.checkpointHolds += 1;
-    instance.write({ type: "callback", token, public_url: base });
+    const release = instance.checkpoints.hold();
+    instance.link.write({ type: "callback", token, public_url: base });
     const close = (): void => {
       if (!isOpen) return;
       isOpen = false;
-      instance.checkpointHolds -= 1;
-      instance.inbox.take(token);
-      if (received === undefined && !instance.closed) instance.write({ type: "callback", token, closed: true });
+      release();
+      instance.waits.inbox.take(token);
+      if (received === undefined && !instance.gate.isClosed) instance.link.write({ type: "callback", token, closed: true });
     };
     const wait = async (options: WaitOptions & Partial<Timed> = {}): Promise<T> => {
       if (isOpen) received = await this.#next("callback", token, { ...options, parse });
@@ -83,49 +85,51 @@ export abstract class RoleSignals implements Signals {
   }
 
   publish(value: unknown): Promise<void> {
-    return this.perform("publish", (instance) =>
-      supported(instance, "publish").emit({ type: "publish" }, small(value, "the published value")),
+    return perform(this.#instance, "publish", (instance) =>
+      supported(instance, "publish").outbox.emit({ type: "publish" }, small(value, "the published value")),
     );
   }
 
   label(key: string, value: string): void {
-    const instance = supported(this.enter("label"), "label");
+    rejectInStep("label");
+    const instance = supported(this.#instance, "label");
     const label = { key: wellFormed(key), value: wellFormed(value) };
     if (Object.values(label).some((text) => Buffer.byteLength(text) > LABEL_BYTES)) {
       throw new UsageError(`the key and the value of a label have at most ${LABEL_BYTES} bytes each`);
     }
-    if (!instance.closed) instance.write({ type: "label", ...label });
+    if (!instance.gate.isClosed) instance.link.write({ type: "label", ...label });
   }
 
   /** The number and value of the next signal that parses. */
   #next<T>(call: string, name: string, options: Options<T>): Promise<{ number: number; value: T } | undefined> {
-    return this.perform(call, async (instance) => {
+    return perform(this.#instance, call, async (instance) => {
       supported(instance, call);
       if (typeof name !== "string" || !/^[^@\p{C}]\P{C}*$/u.test(name) || Buffer.byteLength(name) > NAME_BYTES) {
         throw new UsageError(`a signal's name has 1 to ${NAME_BYTES} printable bytes, and does not start with \`@\``);
       }
       const { timeout, signal, parse } = options;
       const about = "about" in options ? small(options.about, "`about`") : undefined;
-      const deadline = timeout === undefined ? undefined : instance.nowMs + milliseconds(timeout);
+      const deadline = timeout === undefined ? undefined : instance.progress.nowMs + milliseconds(timeout);
       for (;;) {
         if (signal?.aborted) throw signal.reason;
-        const left = deadline === undefined ? undefined : Math.max(0, deadline - instance.nowMs);
-        const received = await instance.inbox.wait({ name, callback: call === "callback", timeout_ms: left }, about, signal);
+        const left = deadline === undefined ? undefined : Math.max(0, deadline - instance.progress.nowMs);
+        const listen = { name, callback: call === "callback", timeout_ms: left };
+        const received = await instance.waits.inbox.wait(listen, about, signal);
         if (received === undefined) return undefined;
         try {
           return { number: received.number, value: decode(received.payload, parse) };
         } catch (error) {
           const label = call === "callback" ? call : name;
           const problem = `\`${label}\` has the wrong type, and is ignored: ${(error as Error).message}`;
-          instance.log("warning", `signal ${problem}`);
-          instance.write({ type: "reply", signal: received.number, error: `request ${problem}`, mistyped: true }, NO_VALUE);
+          instance.link.log("warning", `signal ${problem}`);
+          instance.link.write({ type: "reply", signal: received.number, error: `request ${problem}`, mistyped: true });
         }
       }
     });
   }
 }
 
-function supported(instance: Instance, call: string): Instance {
+function supported(instance: Caller, call: string): Caller {
   if (instance.start.signals) return instance;
   throw new UsageError(`\`ctx.${call}\` needs feature level 6\nhint: upgrade all nodes and agents`);
 }

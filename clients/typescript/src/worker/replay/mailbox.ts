@@ -1,7 +1,8 @@
-import type { Payload } from "../codecs/envelope.js";
-import { Answer, type Pending } from "./answer.js";
-import type { MessageFrame } from "./frames.js";
-import { declaredName } from "./names.js";
+import type { Payload } from "../../codecs/envelope.js";
+import { Answer, type Pending } from "../transport/answer.js";
+import type { MessageFrame, Take } from "../transport/frames.js";
+import { declaredName } from "../transport/names.js";
+import type { Requests } from "./requests.js";
 
 export interface Delivery {
   readonly sender: string;
@@ -32,6 +33,8 @@ export class Mailbox {
   readonly #batches = new Map<number, { deliveries: Delivery[]; answer: Answer<Delivery[]> }>();
   #unclaimed: Delivery[] = [];
 
+  constructor(private readonly requests: Requests) {}
+
   get hasRequests(): boolean {
     return this.#receivers.size > 0 || this.#batches.size > 0;
   }
@@ -40,8 +43,8 @@ export class Mailbox {
     return !this.hasRequests && this.#unclaimed.length === 0;
   }
 
-  /** Resolves `answer` with the next message from `from`. Calls `request` if the agent must be asked. */
-  receive(from: string | undefined, answer: Answer<Delivery>, request: () => number): void {
+  /** Resolves `answer` with the next message from `from`. */
+  receive(from: string | undefined, answer: Answer<Delivery>): void {
     const delivery = this.take(from);
     if (delivery !== undefined) return answer.resolve(delivery);
     for (const receiver of this.#receivers.values()) {
@@ -50,13 +53,13 @@ export class Mailbox {
         return;
       }
     }
-    this.#receivers.set(request(), { from, answer });
+    this.#receivers.set(this.requests.send({ type: "receive", from }), { from, answer });
   }
 
-  /** Returns the messages that answer a request with `take`. */
-  receiveBatch(request: number): Promise<Delivery[]> {
+  /** Returns several messages from the members of a family. */
+  receiveBatch(family: string, take: Take): Promise<Delivery[]> {
     const answer = new Answer<Delivery[]>();
-    this.#batches.set(request, { deliveries: [], answer });
+    this.#batches.set(this.requests.send({ type: "receive", from: family, take }), { deliveries: [], answer });
     return answer.promise;
   }
 

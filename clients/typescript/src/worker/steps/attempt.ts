@@ -2,28 +2,38 @@
 
 import type { AsyncResource } from "node:async_hooks";
 
-import { JSON_TYPE, NO_VALUE, type Payload, checkSize } from "../codecs/envelope.js";
-import * as exact from "../codecs/exact.js";
-import * as failures from "../codecs/failures.js";
-import type { Attempt, StepFunction } from "../context.js";
-import { summary } from "../describe.js";
-import { after } from "../durations.js";
-import { NotExecuted, OutcomeUnknown, PayloadError, PayloadTooLarge, StepTimeout, TerminalError } from "../errors.js";
+import type { App } from "../../app.js";
+import { JSON_TYPE, NO_VALUE, type Payload, checkSize } from "../../codecs/envelope.js";
+import * as exact from "../../codecs/exact.js";
+import * as failures from "../../codecs/failures.js";
+import type { Attempt, StepFunction } from "../../context.js";
+import { summary } from "../../describe.js";
+import { after } from "../../durations.js";
+import { NotExecuted, OutcomeUnknown, PayloadError, PayloadTooLarge, StepTimeout, TerminalError } from "../../errors.js";
+import type { Recorder } from "../replay/recorder.js";
+import { lineOf } from "../replay/sites.js";
+import type { AttemptSpan, RoleSpans } from "../replay/spans.js";
+import type { Outcome } from "../transport/frames.js";
+import type { Activity, Running } from "./activity.js";
 import { watchCaptures } from "./captures.js";
-import { CHANGED, describeUndo } from "./compensations.js";
-import type { Outcome } from "./frames.js";
-import type { Instance } from "./instance.js";
+import { CHANGED, type Compensations } from "./compensations.js";
+import type { StepPlan } from "./plan.js";
 import { preview } from "./previews.js";
-import { scope } from "./scope.js";
-import { lineOf } from "./sites.js";
-import type { AttemptSpan } from "./spans.js";
-import type { StepPlan } from "./steps.js";
+import { type Ambient, scope } from "./scope.js";
 import { onBehalfOf } from "./watchdog.js";
 
 /** The least time that a function gets to end after its timeout, if a second run or an undo depends on its result. */
 const OVERRUN_MS = 30_000;
 
-export class RunningAttempt {
+/** The parts of an instance that its steps use. */
+export interface StepOwner extends Recorder, Ambient {
+  readonly app: App;
+  readonly activity: Activity;
+  readonly compensations: Compensations;
+  readonly spans: RoleSpans | undefined;
+}
+
+export class RunningAttempt implements Running {
   readonly controller = new AbortController();
   readonly #timers: (() => void)[] = [];
   /** The lookup has not answered yet, so the effect may have happened. */
@@ -39,7 +49,7 @@ export class RunningAttempt {
   #changedVariable: (() => string | undefined) | undefined;
 
   constructor(
-    private readonly instance: Instance,
+    private readonly instance: StepOwner,
     private readonly plan: StepPlan,
     readonly request: number,
     private readonly number: number,
@@ -54,7 +64,7 @@ export class RunningAttempt {
   start(caller: AsyncResource, isInDoubt: boolean): void {
     const { instance, plan } = this;
     this.#isLookingUp = isInDoubt && !plan.idempotent;
-    instance.running.add(this);
+    instance.activity.add(this);
     this.#span = instance.spans && caller.runInAsyncScope(() => instance.spans?.startAttempt(plan.name, this.number));
     if (this.#isLookingUp && plan.unknown === undefined) {
       return this.#finish(() => this.#complete("unknown", NO_VALUE, summary(unknownError(plan))));
@@ -76,13 +86,13 @@ export class RunningAttempt {
   /** Fails an attempt that blocked the event loop of an earlier process beyond its timeout. */
   reportTimeout(): void {
     const error = (this.#timeout = this.#timeoutError());
-    this.instance.running.add(this);
+    this.instance.activity.add(this);
     this.#finish(() => this.#threw(error));
   }
 
   /** Gives up on the function after `ms`, because the session is stopping. */
   interruptAfter(ms: number): void {
-    if (!this.instance.running.has(this)) return;
+    if (!this.instance.activity.has(this)) return;
     const interrupt = (): void => {
       const error = new OutcomeUnknown(`step \`${this.plan.name}\` was interrupted because the session is stopping`);
       this.#finish(() => this.#complete("unknown", NO_VALUE, summary(error)));
@@ -107,15 +117,15 @@ export class RunningAttempt {
       }
       this.#isLookingUp = false;
     }
-    const { turns } = instance;
+    const { turns } = instance.gate;
     const changed = plan.compensates === undefined ? watchCaptures(plan.run) : undefined;
     // If the role has run meanwhile, the change may be its own.
-    this.#changedVariable = () => (instance.turns === turns ? changed?.() : undefined);
+    this.#changedVariable = () => (instance.gate.turns === turns ? changed?.() : undefined);
     return await this.#call(plan.run);
   }
 
   #call(run: StepFunction<unknown>): unknown {
-    const call = (): unknown => onBehalfOf(this.instance.id, () => run(this.#argument()));
+    const call = (): unknown => onBehalfOf(this.instance.link.id, () => run(this.#argument()));
     return this.#span ? this.#span.run(call) : call();
   }
 
@@ -134,7 +144,7 @@ export class RunningAttempt {
 
   /** A function cannot be stopped from outside. If a retry would follow, it gets time to end, and its result still counts. */
   #timeOut(): void {
-    if (this.#timeout !== undefined || !this.instance.running.has(this)) return;
+    if (this.#timeout !== undefined || !this.instance.activity.has(this)) return;
     const { instance, plan } = this;
     const error = (this.#timeout = this.#timeoutError());
     const mayOverlap = (plan.idempotent === true && plan.compensate === undefined) || this.#isLookingUp;
@@ -142,7 +152,7 @@ export class RunningAttempt {
     const giveUp = (): void => {
       const consequence = mayOverlap ? "" : "; it is not retried, because its effect could happen twice";
       this.#warn(`timed out and still runs${consequence}; pass its \`signal\` to what it waits for`);
-      if (plan.compensate !== undefined) this.#release = instance.hold(overrunMs);
+      if (plan.compensate !== undefined) this.#release = instance.activity.hold(overrunMs);
       this.#finish(() => this.#threw(error, mayOverlap));
     };
     let isRetried: boolean;
@@ -155,14 +165,14 @@ export class RunningAttempt {
     if (isRetried) {
       this.#timers.push(after(overrunMs, giveUp));
     } else {
-      if (plan.compensate !== undefined) this.#release = instance.hold(overrunMs);
+      if (plan.compensate !== undefined) this.#release = instance.activity.hold(overrunMs);
       this.#finish(() => this.#threw(error));
     }
     this.controller.abort(error);
   }
 
   async #succeeded(value: unknown): Promise<void> {
-    if (this.instance.running.has(this)) {
+    if (this.instance.activity.has(this)) {
       if (this.#timeout !== undefined) this.#warn("succeeded after its timeout, so it is not retried");
       return this.#finish(() => this.#returned(value));
     }
@@ -181,17 +191,19 @@ export class RunningAttempt {
     const argument = this.#argument(`undo/${plan.key}${this.#isAbandoned ? "" : "/late"}`, new AbortController());
     try {
       await scope.run({ instance, attempt: this }, () => undo(value as never, argument));
-      instance.reportUndone(plan);
+      // This gives the step a new idempotency key, in case it runs again.
+      const text = `step \`${plan.name}\` was compensated`;
+      instance.link.writeAlways({ type: "log", level: "info", text, undone: plan.key });
     } catch (error) {
       this.#warn(`could not be compensated after its ${limit}: ${summary(error)}`);
     }
   }
 
   #finish(conclude: () => void): void {
-    if (!this.instance.running.delete(this)) return;
-    for (const clear of this.#timers) clear();
-    conclude();
-    this.instance.notify();
+    this.instance.activity.finish(this, () => {
+      for (const clear of this.#timers) clear();
+      conclude();
+    });
   }
 
   #returned(value: unknown): void {
@@ -229,19 +241,19 @@ export class RunningAttempt {
   #complete(outcome: Outcome, { contentType, body }: Payload, error: string | undefined, value?: unknown): void {
     this.#span?.end(outcome, error);
     const variable = outcome === "ok" ? this.#changedVariable?.() : undefined;
-    if (variable !== undefined) this.instance.log("warning", describeChange(this.plan, variable));
+    if (variable !== undefined) this.instance.link.log("warning", describeChange(this.plan, variable));
     const payload = { contentType: contentType + (variable ? CHANGED + variable.slice(0, 64) : ""), body };
     if (outcome === "ok") payload.contentType += this.#describeUndo();
     const shown = value === undefined || payload.contentType === JSON_TYPE ? undefined : preview([value]);
-    this.instance.write({ type: "complete", request: this.request, outcome, error, preview: shown }, payload);
+    this.instance.link.write({ type: "complete", request: this.request, outcome, error, preview: shown }, payload);
   }
 
   #describeUndo(): string {
     const { instance, plan } = this;
     if (plan.compensate === undefined || instance.start.undo === undefined) return "";
-    const description = describeUndo(plan.compensate, instance.app);
+    const description = instance.compensations.describe(plan.compensate);
     if (description !== undefined || instance.start.undo === "try") return description ?? "";
-    instance.warnOnce(
+    instance.link.warnOnce(
       `step \`${plan.name}\` cannot be compensated after a rollback or a branch of the runtime, because its compensation ` +
         'has no name of at most 128 bytes; declare it at the top level with `app.compensation("name", fn)`',
     );
@@ -253,7 +265,7 @@ export class RunningAttempt {
   }
 
   #warn(text: string): void {
-    this.instance.log("warning", `step \`${this.plan.name}\` ${text}`);
+    this.instance.link.log("warning", `step \`${this.plan.name}\` ${text}`);
   }
 }
 

@@ -1,6 +1,7 @@
-import type { Payload } from "../codecs/envelope.js";
+import type { Payload } from "../../codecs/envelope.js";
 import { Answer, type Pending } from "./answer.js";
 import type { FromWorker } from "./frames.js";
+import type { Link } from "./link.js";
 
 const INITIAL_CREDIT_BYTES = 8 << 20;
 const FRAME_COST_BYTES = 64;
@@ -10,7 +11,10 @@ export class Outbox {
   #creditBytes = INITIAL_CREDIT_BYTES;
   #waiting: { header: FromWorker; payload: Payload; answer: Answer<void> }[] = [];
 
-  constructor(private readonly write: (header: FromWorker, payload: Payload) => void) {}
+  constructor(
+    private readonly link: Link,
+    private readonly onActivity: () => void,
+  ) {}
 
   get isEmpty(): boolean {
     return this.#waiting.length === 0;
@@ -18,6 +22,7 @@ export class Outbox {
 
   /** Resolves when the frame is sent. */
   emit(header: FromWorker, payload: Payload): Promise<void> {
+    this.onActivity();
     if (this.#creditBytes > 0 && this.isEmpty) {
       this.#spend(header, payload);
       return Promise.resolve();
@@ -50,6 +55,6 @@ export class Outbox {
 
   #spend(header: FromWorker, payload: Payload): void {
     this.#creditBytes -= payload.body.length + FRAME_COST_BYTES;
-    this.write(header, payload);
+    this.link.write(header, payload);
   }
 }

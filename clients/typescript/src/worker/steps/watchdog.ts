@@ -40,7 +40,7 @@ function reportStack(): void {
   const frames = (new Error().stack ?? "").split("\n").slice(3);
   if (frames.length === 0) return;
   Atomics.store(shared, REPORTED, 1n);
-  report(scope.getStore()?.instance.id, frames);
+  report(scope.getStore()?.instance.link.id, frames);
 }
 
 function report(instance: bigint | undefined, frames: string[]): void {

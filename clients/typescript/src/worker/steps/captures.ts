@@ -7,7 +7,7 @@
 import { createHash } from "node:crypto";
 import { Session } from "node:inspector";
 
-import * as exact from "../codecs/exact.js";
+import * as exact from "../../codecs/exact.js";
 
 const CHECKED_RUNS = 8;
 const REMEMBERED_FUNCTIONS = 4096;

@@ -2,40 +2,31 @@
 
 import { createHash } from "node:crypto";
 
-import type { App, Role } from "../app.js";
-import { STREAM_BYTES, type Payload, checkSize } from "../codecs/envelope.js";
-import * as exact from "../codecs/exact.js";
-import * as plain from "../codecs/plain.js";
-import type { Child, ChildOptions, Context, DispatchOptions, Message, ParseOptions, Parser } from "../context.js";
-import type { ReceiveOptions, Restart, StepFunction, StepOptions, WaitOptions } from "../context.js";
-import { type Duration, milliseconds } from "../durations.js";
-import { PayloadError, Timeout, UsageError } from "../errors.js";
-import { stepLimit } from "../flow.js";
-import { RetryPolicy } from "../retry.js";
-import { Answer } from "./answer.js";
+import type { App } from "../../app.js";
+import { type Payload, STREAM_BYTES, checkSize } from "../../codecs/envelope.js";
+import * as exact from "../../codecs/exact.js";
+import * as plain from "../../codecs/plain.js";
+import type { Child, ChildOptions, Context, DispatchOptions, Message, ParseOptions } from "../../context.js";
+import type { ReceiveOptions, StepFunction, StepOptions, WaitOptions } from "../../context.js";
+import { type Duration, milliseconds } from "../../durations.js";
+import { PayloadError, Timeout, UsageError } from "../../errors.js";
+import { stepLimit } from "../../flow.js";
+import type { Parser } from "../../parser.js";
+import type { Restart } from "../../replication.js";
+import { RetryPolicy } from "../../retry.js";
+import type { Delivery } from "../replay/mailbox.js";
+import type { Dispatching } from "../replay/progress.js";
+import { lineOf } from "../replay/sites.js";
+import { preview } from "../steps/previews.js";
+import { scope } from "../steps/scope.js";
+import { Answer } from "../transport/answer.js";
+import { declaredName, memberIndex } from "../transport/names.js";
+import { type Caller, perform, rejectInStep } from "./caller.js";
 import { callChild, startChild } from "./children.js";
-import { type Compensation, UNDO, loadCompensation, saveCompensation, splitUndo } from "./compensations.js";
-import type { Instance } from "./instance.js";
-import { preview } from "./previews.js";
-import type { Delivery } from "./mailbox.js";
-import { declaredName, memberIndex } from "./names.js";
-import { type Dispatching, type Feeder, dispatch } from "./pools.js";
-import type { Position } from "./progress.js";
-import { scope } from "./scope.js";
+import { type Feeder, dispatch } from "./pools.js";
 import { RoleSignals } from "./signals.js";
-import { lineOf } from "./sites.js";
 
-/** A nondeterministic role saves a larger state only when the agent asks. */
-const SMALL_CHECKPOINT_BYTES = 64 << 10;
 const NAME_CHARACTERS = 200;
-
-interface Checkpoint {
-  state: unknown;
-  position: Position;
-  compensations: Compensation<string>[];
-  /** The role's time. The agent's is later if an abandoned timer fired while the checkpoint was on its way. */
-  nowMs?: number;
-}
 
 export class RoleContext extends RoleSignals implements Context {
   readonly session: string;
@@ -44,36 +35,23 @@ export class RoleContext extends RoleSignals implements Context {
   readonly recovery: Restart | undefined;
   readonly replica: number | undefined;
   readonly joined: boolean;
-  readonly #instance: Instance;
-  readonly #checkpointEvery: number | undefined;
-  #savesEveryRound: boolean;
-  readonly #restored: unknown;
-  #readsRestored = false;
+  readonly #instance: Caller;
   #sends = 0;
 
-  constructor(instance: Instance, role: Role, checkpoint: Payload | undefined) {
-    super();
+  constructor(instance: Caller, fromCheckpoint: boolean) {
+    super(instance);
     this.#instance = instance;
-    this.#checkpointEvery = role.checkpointEvery;
-    this.#savesEveryRound = role.savesEveryRound;
     this.session = instance.start.session;
     this.role = instance.start.role;
     this.incarnation = instance.start.incarnation;
     const { session, role: name, recovery, replica } = instance.start;
-    this.recovery = recovery && { session, role: name, fromCheckpoint: checkpoint !== undefined, ...recovery };
+    this.recovery = recovery && { session, role: name, fromCheckpoint, ...recovery };
     this.replica = replica;
     this.joined = instance.start.joined === true;
-    if (checkpoint === undefined) return;
-    const saved = exact.decode({ ...checkpoint, contentType: splitUndo(checkpoint.contentType)[0] }) as Checkpoint;
-    instance.progress.restore(saved.position);
-    instance.nowMs = Math.min(instance.nowMs, saved.nowMs ?? Infinity);
-    instance.compensations = saved.compensations.map((it) => loadCompensation(it, instance.app));
-    this.#restored = saved.state;
   }
 
   get restored(): unknown {
-    this.#readsRestored = true;
-    return this.#restored;
+    return this.#instance.checkpoints.restored;
   }
 
   get index(): number {
@@ -109,10 +87,10 @@ export class RoleContext extends RoleSignals implements Context {
       if (signal?.aborted) throw signal.reason;
       const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
       const answer = new Answer<Delivery>();
-      instance.mailbox.receive(from, answer, () => instance.request({ type: "receive", from }));
-      instance.rejectOn(signal, answer);
+      instance.waits.mailbox.receive(from, answer);
+      instance.gate.rejectOn(signal, answer);
       if (timeoutMs !== undefined && !answer.done) {
-        const timer = this.#startTimer(timeoutMs);
+        const timer = instance.waits.startTimer(timeoutMs);
         const expire = (): void => answer.reject(new Timeout(`no message from ${from ?? "any role"} arrived in time`));
         const stop = (): void => timer.abandon();
         timer.promise.then(expire, stop);
@@ -125,7 +103,7 @@ export class RoleContext extends RoleSignals implements Context {
   gather<T>(family: string, { parse }: ParseOptions<T> = {}): Promise<Message<T>[]> {
     return this.#communicate("gather", async (instance) => {
       this.size(family);
-      const deliveries = await instance.receiveBatch(declaredName(family), "each");
+      const deliveries = await instance.waits.mailbox.receiveBatch(declaredName(family), "each");
       return deliveries.map((it) => decodeMessage(it, parse)).sort((a, b) => (a.index ?? 0) - (b.index ?? 0));
     });
   }
@@ -151,34 +129,33 @@ export class RoleContext extends RoleSignals implements Context {
     this.size(family);
     const name = declaredName(family);
     for (;;) {
-      const delivery = await this.#communicate("collect", async (instance) => {
-        const waiting = instance.mailbox.take(name);
-        if (waiting === undefined) instance.mailbox.keep(await instance.receiveBatch(name, "available"));
+      const delivery = await this.#communicate("collect", async ({ waits: { mailbox } }) => {
+        const waiting = mailbox.take(name);
+        if (waiting === undefined) mailbox.keep(await mailbox.receiveBatch(name, "available"));
         return waiting;
       });
       if (delivery === undefined) continue;
       // A role that resumed from a checkpoint after the last message would come back here and wait for another.
-      const hold = delivery.last ? 1 : 0;
-      this.#instance.checkpointHolds += hold;
+      const release = delivery.last ? this.#instance.checkpoints.hold() : undefined;
       try {
         yield decodeMessage(delivery, parse);
       } finally {
-        this.#instance.checkpointHolds -= hold;
+        release?.();
       }
       if (delivery.last) return;
     }
   }
 
   call<T>(app: App | string, input?: unknown, options: ChildOptions<T> = {}): Promise<T> {
-    return this.#call("call", (instance) => callChild(instance, app, input, options));
+    return perform(this.#instance, "call", (instance) => callChild(instance, app, input, options));
   }
 
   start<T>(app: App | string, input?: unknown, options: ChildOptions<T> = {}): Promise<Child<T>> {
-    return this.#call("start", (instance) => startChild(instance, app, input, options));
+    return perform(this.#instance, "start", (instance) => startChild(instance, app, input, options));
   }
 
   step<T>(key: string, fn: StepFunction<T>, options: StepOptions<T> = {}): Promise<T> {
-    return this.#call("step", (instance) => {
+    return perform(this.#instance, "step", (instance) => {
       const { retry, timeout, idempotent, unknown, compensate, args, limit, limitKey, ...rest } = options;
       if (
         typeof fn !== "function" ||
@@ -209,19 +186,19 @@ export class RoleContext extends RoleSignals implements Context {
   }
 
   sleep(duration: Duration | Date, { signal }: WaitOptions = {}): Promise<void> {
-    return this.#call("sleep", (instance) => {
+    return perform(this.#instance, "sleep", (instance) => {
       if (signal?.aborted) throw signal.reason;
-      const timer = this.#startTimer(
-        milliseconds(duration instanceof Date ? duration.getTime() - instance.nowMs : duration),
+      const timer = instance.waits.startTimer(
+        milliseconds(duration instanceof Date ? duration.getTime() - instance.progress.nowMs : duration),
       );
-      instance.rejectOn(signal, timer);
+      instance.gate.rejectOn(signal, timer);
       return timer.promise;
     });
   }
 
   now(): Date {
-    const { nowMs, progress } = this.#instance;
-    return new Date(scope.getStore()?.attempt === undefined ? progress.draws.readClock(nowMs) : nowMs);
+    const { nowMs, draws } = this.#instance.progress;
+    return new Date(scope.getStore()?.attempt === undefined ? draws.readClock(nowMs) : nowMs);
   }
 
   random(): number {
@@ -235,10 +212,10 @@ export class RoleContext extends RoleSignals implements Context {
   }
 
   output(value: unknown): Promise<void> {
-    return this.#call("output", (instance) => {
+    return perform(this.#instance, "output", (instance) => {
       const encoded = checkSize(plain.encode(value), "the output");
       instance.progress.noteCall();
-      return instance.emit({ type: "output" }, encoded);
+      return instance.outbox.emit({ type: "output" }, encoded);
     });
   }
 
@@ -246,12 +223,12 @@ export class RoleContext extends RoleSignals implements Context {
     const encoded = checkSize(plain.encode(value), "the streamed value", STREAM_BYTES);
     const attempt = scope.getStore()?.attempt;
     if (attempt === undefined) {
-      await this.#call("stream", (instance) => {
+      await perform(this.#instance, "stream", (instance) => {
         instance.progress.noteCall();
-        return instance.emit({ type: "stream", step: undefined }, encoded);
+        return instance.outbox.emit({ type: "stream", step: undefined }, encoded);
       });
-    } else if (this.#instance.running.has(attempt)) {
-      await this.#instance.emit({ type: "stream", step: attempt.request }, encoded);
+    } else if (this.#instance.activity.has(attempt)) {
+      await this.#instance.outbox.emit({ type: "stream", step: attempt.request }, encoded);
     }
   }
 
@@ -260,93 +237,20 @@ export class RoleContext extends RoleSignals implements Context {
   }
 
   #checkpoint(state: unknown, dispatching: Dispatching | undefined): Promise<void> {
-    return this.#call("checkpoint", async (instance) => {
-      const { progress, app } = instance;
-      if (instance.inbox.hasRequests) await instance.inbox.settle();
-      const maySave = progress.passCheckpoint(dispatching !== undefined);
-      if (maySave === undefined) return;
-      if (this.#checkpointEvery && progress.passes % this.#checkpointEvery === 0) instance.checkpointDue = true;
-      instance.checkpointDue ||= this.#savesEveryRound;
-      // The role would take such a restore for its first start, and repeat the calls before its loop.
-      const looksNew = state === undefined && this.#readsRestored && !progress.position.loopComesFirst;
-      if (!maySave || looksNew || !instance.checkpointDue || !instance.canCheckpoint) return;
-      const compensations = instance.compensations.map((it) => saveCompensation(it, app));
-      const saved: Checkpoint = { state, position: progress.save(dispatching), compensations, nowMs: instance.nowMs };
-      const stopped = instance.stopsAtCheckpoint || undefined;
-      const encoded = checkSize(exact.encode(saved), "the checkpoint");
-      const mark = compensations.length > 0 && instance.start.undo !== undefined ? UNDO : "";
-      const marked = ({ contentType, body }: Payload): Payload => ({ contentType: contentType + mark, body });
-      const { draws } = progress;
-      if (stopped || !draws.hasPrologue) {
-        instance.write({ type: "checkpoint", stopped }, marked(encoded));
-      } else {
-        // A role that resumes here must know which of the lines that it passes before its next call are in the loop.
-        const { exclusions } = draws;
-        instance.writeCheckpointLater(() => {
-          if (draws.exclusions === exclusions) return marked(encoded);
-          const copy = exact.decode(encoded) as Checkpoint;
-          return marked(exact.encode({ ...copy, position: { ...copy.position, prologue: draws.prologue } }));
-        });
-      }
-      instance.checkpointDue = false;
-      this.#savesEveryRound &&= encoded.body.length <= SMALL_CHECKPOINT_BYTES;
-      instance.timers.clear();
-      instance.children.clear();
-      if (stopped) await instance.stop();
-    });
-  }
-
-  protected perform<T>(name: string, call: (instance: Instance) => Promise<T>): Promise<T> {
-    return this.#call(name, call);
-  }
-
-  protected enter(name: string): Instance {
-    rejectInStep(name);
-    return this.#instance;
+    return perform(this.#instance, "checkpoint", (instance) => instance.checkpoints.pass(state, dispatching));
   }
 
   #sendEncoded(to: string, label: string, payload: Payload): Promise<void> {
     this.#instance.progress.noteCall();
     // A stack is slow to get, and only a send that is compared with a recorded one needs its line.
     const place = this.#sends++ < (this.#instance.start.replay ?? 0) ? { place: lineOf(new Error()) } : {};
-    return this.#instance.emit({ type: "send", to, label, ...place }, payload);
-  }
-
-  #startTimer(ms: number): Answer<void> {
-    const instance = this.#instance;
-    const timer = new Answer<void>();
-    instance.timers.set(instance.request({ type: "sleep", key: instance.progress.key("sleep"), ms }), timer);
-    return timer;
+    return this.#instance.outbox.emit({ type: "send", to, label, ...place }, payload);
   }
 
   /** A call that is not possible once the session is stopping. */
-  #communicate<T>(name: string, call: (instance: Instance) => Promise<T>): Promise<T> {
-    return this.#call(name, (instance) =>
-      instance.cancellation ? Promise.reject(instance.cancellation) : call(instance),
-    );
-  }
-
-  #call<T>(name: string, call: (instance: Instance) => Promise<T>): Promise<T> {
-    const instance = this.#instance;
-    try {
-      rejectInStep(name);
-      if (instance.closed) return new Promise(() => undefined);
-      instance.checkTurn();
-      if (instance.owesCancellation) {
-        instance.owesCancellation = false;
-        return Promise.reject(instance.cancellation);
-      }
-      return call(instance);
-    } catch (error) {
-      return Promise.reject(error);
-    }
-  }
-}
-
-function rejectInStep(call: string): void {
-  if (scope.getStore()?.attempt !== undefined) {
-    throw new UsageError(
-      `\`ctx.${call}\` cannot be used inside a step, because a replay skips the step; call it in the role`,
+  #communicate<T>(name: string, call: (instance: Caller) => Promise<T>): Promise<T> {
+    return perform(this.#instance, name, (instance) =>
+      instance.gate.cancellation ? Promise.reject(instance.gate.cancellation) : call(instance),
     );
   }
 }

@@ -1,15 +1,16 @@
 /** Sessions that a role starts. */
 
-import type { App } from "../app.js";
-import { type Payload, checkSize } from "../codecs/envelope.js";
-import { decode, encode } from "../codecs/plain.js";
-import type { Child, ChildOptions, Parser } from "../context.js";
-import { milliseconds } from "../durations.js";
-import { SessionCancelled, SessionFailed, SessionTerminated, SessionTimedOut, UsageError } from "../errors.js";
-import { checkPriority, flowKey } from "../flow.js";
-import { Answer } from "./answer.js";
-import type { ChildFrame } from "./frames.js";
-import type { Instance } from "./instance.js";
+import type { App } from "../../app.js";
+import { checkSize } from "../../codecs/envelope.js";
+import { decode, encode } from "../../codecs/plain.js";
+import type { Child, ChildOptions } from "../../context.js";
+import { milliseconds } from "../../durations.js";
+import { SessionCancelled, SessionFailed, SessionTerminated, SessionTimedOut, UsageError } from "../../errors.js";
+import { checkPriority, flowKey } from "../../flow.js";
+import type { Parser } from "../../parser.js";
+import { Answer } from "../transport/answer.js";
+import type { ChildNews } from "../transport/frames.js";
+import type { Caller } from "./caller.js";
 
 const NAME_CHARACTERS = 200;
 const ENDINGS = new Map([
@@ -18,17 +19,14 @@ const ENDINGS = new Map([
   ["terminated", { type: SessionTerminated, what: "was terminated" }],
 ]);
 
-/** A `child` frame. */
-export type ChildNews = ChildFrame & { payload: Payload };
-
-export async function callChild<T>(instance: Instance, app: App | string, input: unknown, options: ChildOptions<T>) {
+export async function callChild<T>(instance: Caller, app: App | string, input: unknown, options: ChildOptions<T>) {
   const end = new Answer<ChildNews>();
   request(instance, app, input, options, { end });
   return outcome(await end.promise, options.parse);
 }
 
 export async function startChild<T>(
-  instance: Instance,
+  instance: Caller,
   app: App | string,
   input: unknown,
   options: ChildOptions<T> & { detach?: boolean },
@@ -49,7 +47,7 @@ export async function startChild<T>(
 }
 
 function request(
-  instance: Instance,
+  instance: Caller,
   app: App | string,
   input: unknown,
   options: ChildOptions<unknown>,
@@ -70,15 +68,10 @@ function request(
   const suffix = key.replace(/\/.*\//s, ".");
   // No key may look like another one with a suffix.
   const name = stem.replace(/~/g, "~~") + (suffix === "0.1" ? "" : `~${suffix}`);
-  const [started, ended] = [answers.start, answers.end].map((answer) => {
-    if (answer === undefined) return undefined;
-    const number = instance.nextRequest();
-    instance.children.set(number, answer);
-    return number;
-  });
+  const [started, ended] = [answers.start, answers.end].map((answer) => answer && instance.waits.expectChild(answer));
   const child = { key, name, app: appName, timeout_ms: timeoutMs, sizes, trace: instance.spans?.forChild() };
   if (flow.key || flow.priority) Object.assign(child, { flow });
-  instance.write({ type: "call", started, request: ended, ...child }, payload);
+  instance.link.write({ type: "call", started, request: ended, ...child }, payload);
 }
 
 /** Returns the value in a `child` frame, or throws the reason why it has none. */

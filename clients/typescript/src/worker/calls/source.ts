@@ -2,9 +2,9 @@
 
 import { createHash } from "node:crypto";
 
-import { type Payload, checkSize } from "../codecs/envelope.js";
-import * as plain from "../codecs/plain.js";
-import { UsageError } from "../errors.js";
+import { type Payload, checkSize } from "../../codecs/envelope.js";
+import * as plain from "../../codecs/plain.js";
+import { UsageError } from "../../errors.js";
 
 /** Encodes the items, and keeps a digest of them, so that a restored role notices if they have changed. */
 export class Source {

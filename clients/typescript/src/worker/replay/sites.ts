@@ -2,7 +2,7 @@
 
 import { dirname, sep } from "node:path";
 
-const SDK_DIRECTORY = dirname(__dirname) + sep;
+const SDK_DIRECTORY = dirname(dirname(__dirname)) + sep;
 
 /** The innermost line of the app's code in the stack of `error`, as `file:line:column`. */
 export function lineOf(error: Error): string {

@@ -1,42 +1,20 @@
 /** Hands out items to whichever member of a family is free. */
 
-import { NO_VALUE, type Payload } from "../codecs/envelope.js";
-import type { DispatchOptions } from "../context.js";
-import { UsageError } from "../errors.js";
-import type { Pool, Start } from "./frames.js";
-import type { Instance } from "./instance.js";
-import type { Delivery } from "./mailbox.js";
+import { NO_VALUE, type Payload } from "../../codecs/envelope.js";
+import type { DispatchOptions } from "../../context.js";
+import { UsageError } from "../../errors.js";
+import type { Delivery } from "../replay/mailbox.js";
+import type { Dispatching } from "../replay/progress.js";
+import type { Pool, Start } from "../transport/frames.js";
+import type { Caller } from "./caller.js";
 import { Source } from "./source.js";
 
 /** The label of the message that the runtime sends for a member that stays down. */
 const CRASH = "crash";
 
-/** What a checkpoint inside `dispatch` saves. One from an earlier release lacks the optional keys. */
-export interface Dispatching {
-  free: string[];
-  /** The number of members that are not retired. */
-  active: number;
-  /** The members that have been told to stop, have ended or have crashed. */
-  retired?: Set<string>;
-  sent: number;
-  /** The number of the item that each busy member has. */
-  holding: Map<string, number>;
-  /** The items of crashed members that wait for another member. */
-  waiting?: number[];
-  /** The items that have been handed out a second time. */
-  reassigned?: Set<number>;
-  size: number;
-  /** The draws on entry to `dispatch`. */
-  draws?: number;
-  /** The digest of the items that were sent. */
-  digest?: string;
-  /** The item label of the pool. */
-  label?: string;
-}
-
 /** What `dispatch` needs of the role's context. */
 export interface Feeder {
-  readonly instance: Instance;
+  readonly instance: Caller;
   /** The size of the family. */
   readonly size: number;
   send(to: string, label: string, payload: Payload): Promise<void>;
@@ -82,7 +60,7 @@ export async function dispatch(
     return position.sent++;
   };
   const giveUp = (item: number, sender: string): void => {
-    instance.log("error", `item ${item} of \`${family}\` is a dead letter, because \`${sender}\` crashed`);
+    instance.link.log("error", `item ${item} of \`${family}\` is a dead letter, because \`${sender}\` crashed`);
     replies.push({ item, sender, label: CRASH, payload: NO_VALUE });
   };
   const feedFreeMembers = async (): Promise<void> => {
@@ -97,7 +75,7 @@ export async function dispatch(
   await feedFreeMembers();
   while (position.active > 0) {
     ownCalls += 1;
-    for (const delivery of await instance.receiveBatch(family, "available")) {
+    for (const delivery of await instance.waits.mailbox.receiveBatch(family, "available")) {
       const item = holding.get(delivery.sender);
       if (delivery.label === CRASH) crashed.set(delivery.sender, size);
       if (item !== undefined && delivery.label === CRASH && !reassigned.has(item)) {

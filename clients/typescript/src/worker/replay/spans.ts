@@ -5,8 +5,8 @@
  * once, and only marks its start. A step has a span for each attempt that runs, so a replay emits none.
  */
 
-import { type Api, type Span, type SpanContext, type SpanOptions, type TraceHeaders, traceHeaders } from "../tracing.js";
-import type { Outcome, Start } from "./frames.js";
+import { type Api, type Span, type SpanContext, type SpanOptions, type TraceHeaders, traceHeaders } from "../../tracing.js";
+import type { Outcome, Start } from "../transport/frames.js";
 
 /** After this time or so many answers, a role continues in a new trace that links to the earlier ones. */
 const TRACE_MS = 3_600_000;

@@ -1,9 +1,9 @@
 /** Matches signals to the calls that wait for them. */
 
-import type { Payload } from "../codecs/envelope.js";
-import { Answer, type Pending } from "./answer.js";
-import type { Listen } from "./frames.js";
-import type { Instance } from "./instance.js";
+import type { Payload } from "../../codecs/envelope.js";
+import { Answer, type Pending } from "../transport/answer.js";
+import type { Listen } from "../transport/frames.js";
+import type { Recorder } from "./recorder.js";
 
 export interface Received {
   number: number;
@@ -24,7 +24,7 @@ export class Inbox {
   readonly #waits = new Map<number, Wait>();
   readonly #unclaimed: [string, Received][] = [];
 
-  constructor(private readonly instance: Instance) {}
+  constructor(private readonly recorder: Recorder) {}
 
   get hasRequests(): boolean {
     return this.#waits.size > 0;
@@ -37,15 +37,15 @@ export class Inbox {
 
   /** Returns the next signal, or `undefined` at the timeout. */
   wait(listen: Listen, about: Payload | undefined, signal: AbortSignal | undefined): Promise<Received | undefined> {
-    const { instance } = this;
+    const { link, progress, requests, gate } = this.recorder;
     const waiting = about === undefined ? this.take(listen.name) : undefined;
     if (waiting !== undefined) return Promise.resolve(waiting);
-    const key = instance.progress.key(`signal/${listen.callback ? "callback" : listen.name}`);
+    const key = progress.key(`signal/${listen.callback ? "callback" : listen.name}`);
     const wait: Wait = { key, name: about === undefined ? listen.name : undefined, answer: new Answer() };
-    const request = instance.nextRequest();
+    const request = requests.next();
     this.#waits.set(request, wait);
-    instance.write({ type: "listen", request, key, exclusive: about !== undefined, ...listen }, about);
-    instance.rejectOn(signal, wait.answer);
+    link.write({ type: "listen", request, key, exclusive: about !== undefined, ...listen }, about);
+    gate.rejectOn(signal, wait.answer);
     wait.answer.promise.catch(() => this.#waits.has(request) && void this.#withdraw(wait));
     return wait.answer.promise;
   }
@@ -84,7 +84,7 @@ export class Inbox {
   }
 
   #withdraw(wait: Wait): Promise<void> {
-    if (wait.withdrawal === undefined) this.instance.write({ type: "withdraw", key: wait.key });
+    if (wait.withdrawal === undefined) this.recorder.link.write({ type: "withdraw", key: wait.key });
     return (wait.withdrawal ??= new Answer()).promise;
   }
 }

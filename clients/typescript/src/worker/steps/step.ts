@@ -2,38 +2,15 @@
 
 import { AsyncResource } from "node:async_hooks";
 
-import type { Payload } from "../codecs/envelope.js";
-import * as exact from "../codecs/exact.js";
-import * as failures from "../codecs/failures.js";
-import type { Compensate, StepFunction } from "../context.js";
-import { ReplayDiffers } from "../errors.js";
-import type { StepLimit } from "../flow.js";
-import type { RetryPolicy } from "../retry.js";
-import { Answer } from "./answer.js";
-import { RunningAttempt, describeChange, unknownError } from "./attempt.js";
+import type { Payload } from "../../codecs/envelope.js";
+import * as exact from "../../codecs/exact.js";
+import * as failures from "../../codecs/failures.js";
+import { ReplayDiffers } from "../../errors.js";
+import { Answer } from "../transport/answer.js";
+import type { StepFrame } from "../transport/frames.js";
+import { RunningAttempt, type StepOwner, describeChange, unknownError } from "./attempt.js";
 import { CHANGED, splitUndo } from "./compensations.js";
-import type { StepFrame } from "./frames.js";
-import type { Instance } from "./instance.js";
-
-export interface StepPlan {
-  readonly key: string;
-  readonly name: string;
-  readonly run: StepFunction<unknown>;
-  readonly retry?: RetryPolicy;
-  readonly timeoutMs?: number;
-  readonly idempotent?: boolean;
-  readonly unknown?: StepFunction<unknown>;
-  readonly compensate?: Compensate<never>;
-  /** Describes what the function works on, for the timeline. */
-  readonly arguments?: string;
-  readonly limit?: StepLimit;
-  /** Its stack leads to the call of `ctx.step`. */
-  readonly origin?: Error;
-  /** The order of the step that this one undoes. */
-  readonly compensates?: number;
-  /** Of its declared arguments. */
-  readonly digest?: string;
-}
+import type { StepPlan } from "./plan.js";
 
 /** Frames drive it, not the code that awaits `answer`, so a side effect is recorded even if the role has moved on. */
 export class Step {
@@ -51,7 +28,9 @@ export class Step {
   #running: RunningAttempt | undefined;
 
   constructor(
-    private readonly instance: Instance,
+    private readonly instance: StepOwner,
+    /** The instance's steps, by the request of their current attempt or backoff. */
+    private readonly pending: Map<number, Step>,
     private readonly plan: StepPlan,
   ) {}
 
@@ -63,7 +42,7 @@ export class Step {
     const begin = !idempotent || compensate !== undefined;
     this.#backingOff = false;
     this.#running = undefined;
-    this.#request = this.instance.request({
+    this.#request = this.instance.requests.send({
       type: "step",
       key: `${key}/${attempt}`,
       name,
@@ -76,13 +55,13 @@ export class Step {
       call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined },
       preview: attempt === 1 ? this.plan.arguments : undefined,
     });
-    this.instance.steps.set(this.#request, this);
+    this.pending.set(this.#request, this);
   }
 
   /** Lets the current attempt finish, and makes no further one. */
   abandon(): void {
     this.answer.abandon();
-    if (this.#backingOff) this.instance.steps.delete(this.#request);
+    if (this.#backingOff) this.pending.delete(this.#request);
   }
 
   /** The runtime has ended the role's round. An attempt with a compensation is undone if it succeeds. */
@@ -100,7 +79,7 @@ export class Step {
   /** Handles a frame for the current request. */
   receive(header: StepFrame, payload: Payload): void {
     if (header.type === "run") return this.#run(header.unknown === true, header.timed_out === true, header.execution);
-    this.instance.steps.delete(this.#request);
+    this.pending.delete(this.#request);
     if (header.type === "fired") return this.beginAttempt();
     // Only the record is used, so that the first run and a replay behave alike.
     try {
@@ -118,7 +97,7 @@ export class Step {
     const { key, name, compensate: undo } = plan;
     const [contentType = "", changed] = splitUndo(marked)[0].split(CHANGED);
     // The copy releases the buffer that the frame was read into.
-    if (undo) instance.compensations.push({ key, name, order, result: { contentType, body: Buffer.from(body) }, undo });
+    if (undo) instance.compensations.add({ key, name, order, result: { contentType, body: Buffer.from(body) }, undo });
     // A session that is stopping must get through its replay, to register the later compensations.
     if (changed !== undefined && this.#running === undefined && !instance.start.stopping) {
       instance.interrupt(new ReplayDiffers(describeChange(plan, changed)));
@@ -134,8 +113,8 @@ export class Step {
     const ms = this.plan.retry.delayMs(this.#attempt);
     if (ms === 0) return this.beginAttempt();
     this.#backingOff = true;
-    this.#request = this.instance.request({ type: "sleep", key: `${this.plan.key}/${this.#attempt}/wait`, ms });
-    this.instance.steps.set(this.#request, this);
+    this.#request = this.instance.requests.send({ type: "sleep", key: `${this.plan.key}/${this.#attempt}/wait`, ms });
+    this.pending.set(this.#request, this);
   }
 
   #run(wasInterrupted: boolean, hasTimedOut: boolean, execution: string | undefined): void {

@@ -2,7 +2,7 @@
 
 import type { Duplex } from "node:stream";
 
-import { NO_VALUE } from "../codecs/envelope.js";
+import { NO_VALUE } from "../../codecs/envelope.js";
 import { whenBlocked } from "./answer.js";
 import type { Receive, ToWorker, Write } from "./frames.js";
 

@@ -1,8 +1,8 @@
 /** The headers of worker protocol 2. */
 
-import type { Payload } from "../codecs/envelope.js";
-import type { Restart } from "../context.js";
-import type { TraceHeaders } from "../tracing.js";
+import type { Payload } from "../../codecs/envelope.js";
+import type { Restart } from "../../replication.js";
+import type { TraceHeaders } from "../../tracing.js";
 
 export type Outcome = "ok" | "error" | "unknown";
 
@@ -148,3 +148,9 @@ export type FromWorker =
 
 export type Write = (instance: bigint, header: FromWorker, payload?: Payload) => void;
 export type Receive = (instance: bigint, header: ToWorker, payload: Payload) => void;
+
+/** A `child` frame. */
+export type ChildNews = ChildFrame & { payload: Payload };
+
+/** The outcome of a step that the role does not replay. */
+export type Adopted = readonly [AdoptFrame, Payload];

@@ -1,5 +1,5 @@
 /**
- * The counters behind step keys, `ctx.random` and `ctx.uuid`.
+ * The counters behind step keys, `ctx.now`, `ctx.random` and `ctx.uuid`.
  *
  * A role that resumes from a checkpoint must produce the same keys and values as one that ran through it. It repeats the
  * `ctx.checkpoint` call that saved if that is at the head of its loop, and not if it is at the end. With `stable_keys`, keys
@@ -11,11 +11,33 @@
 
 import { createHash } from "node:crypto";
 
+import type { Start } from "../transport/frames.js";
 import { Draws, type Prologue } from "./draws.js";
-import type { Start } from "./frames.js";
-import type { Dispatching } from "./pools.js";
 
 const MAX_NAME_BYTES = 800;
+
+/** What a checkpoint inside `dispatch` saves. One from an earlier release lacks the optional keys. */
+export interface Dispatching {
+  free: string[];
+  /** The number of members that are not retired. */
+  active: number;
+  /** The members that have been told to stop, have ended or have crashed. */
+  retired?: Set<string>;
+  sent: number;
+  /** The number of the item that each busy member has. */
+  holding: Map<string, number>;
+  /** The items of crashed members that wait for another member. */
+  waiting?: number[];
+  /** The items that have been handed out a second time. */
+  reassigned?: Set<number>;
+  size: number;
+  /** The draws on entry to `dispatch`. */
+  draws?: number;
+  /** The digest of the items that were sent. */
+  digest?: string;
+  /** The item label of the pool. */
+  label?: string;
+}
 
 /** What a checkpoint keeps of the counters. */
 export interface Position {
@@ -47,13 +69,25 @@ export class Progress {
   #loopDraws = 0;
   /** Set from a restore until the role has caught up with the checkpoint. */
   #isCatchingUp = false;
+  #nowMs: number;
 
-  constructor(private readonly start: Start) {}
+  constructor(private readonly start: Start) {
+    this.#nowMs = start.now;
+  }
 
-  restore(saved: Position): void {
+  get nowMs(): number {
+    return this.#nowMs;
+  }
+
+  advanceClock(nowMs: number): void {
+    this.#nowMs = Math.max(this.#nowMs, nowMs);
+  }
+
+  restore(saved: Position, nowMs = Infinity): void {
     const { draws, passes, loopComesFirst } = saved;
     const prologue = passes === undefined ? { draws, sites: new Map() } : saved.prologue;
     this.position = saved;
+    this.#nowMs = Math.min(this.#nowMs, nowMs);
     this.passes = passes ?? saved.checkpointCalls;
     this.#loopDraws = draws;
     this.#isCatchingUp = true;

@@ -1,0 +1,88 @@
+import { CancelledError } from "../../errors.js";
+import type { Pending } from "../transport/answer.js";
+import type { Link } from "../transport/link.js";
+import type { Requests } from "./requests.js";
+import { lineOf } from "./sites.js";
+
+/** Tracks what resumes the role's code, and whether that code may still call the agent. */
+export class Gate {
+  #isClosed = false;
+  #cancellation: CancelledError | undefined;
+  /** Whether `cancel` found no pending call to reject, so that the next call must throw. */
+  #rejectsNextCall = false;
+  #turns = 0;
+  /** The role runs because of a frame, and has not blocked since. */
+  #isInTurn = false;
+
+  constructor(
+    private readonly link: Link,
+    private readonly requests: Requests,
+    private readonly hasPendingCalls: () => boolean,
+  ) {}
+
+  /** The role's code may no longer call the agent, because the role has failed or ended. */
+  get isClosed(): boolean {
+    return this.#isClosed;
+  }
+
+  get cancellation(): CancelledError | undefined {
+    return this.#cancellation;
+  }
+
+  /** Counts the times that the role's code was resumed. */
+  get turns(): number {
+    return this.#turns;
+  }
+
+  close(): void {
+    this.#isClosed = true;
+  }
+
+  cancel(reason: string, pending: readonly Pending[]): void {
+    this.#cancellation = new CancelledError(reason);
+    this.#rejectsNextCall = pending.length === 0;
+    for (const answer of pending) answer.reject(this.#cancellation);
+  }
+
+  /** Throws a cancellation that no call has received yet. */
+  checkCancellation(): void {
+    if (!this.#rejectsNextCall) return;
+    this.#rejectsNextCall = false;
+    throw this.#cancellation;
+  }
+
+  beginTurn(): void {
+    const turn = (this.#turns += 1);
+    this.#isInTurn = true;
+    // Streams and other sources of the standard library continue in further ticks.
+    setImmediate(() => (this.#isInTurn &&= this.#turns !== turn));
+  }
+
+  /**
+   * Notices that something other than the agent, such as `setTimeout`, resumed the role while a call was pending. A replay
+   * answers that call at once, so the race could have another winner. A timer records the event: the agent then holds
+   * back the later answers until the replay has come here too, and stops it if it does not.
+   */
+  checkTurn(origin?: Error): void {
+    if (this.#isInTurn || this.#isClosed) return;
+    this.beginTurn();
+    if (!this.hasPendingCalls()) return;
+    const line = lineOf(origin ?? new Error());
+    const cause = `a timer or I/O outside ctx overtook a pending ctx call before ${line}`;
+    this.requests.mark(cause);
+    this.link.warnOnce(`${cause}. A replay may stop there; use \`ctx.sleep\`, a \`timeout\` option or a step instead`);
+  }
+
+  /** Rejects a call when the signal aborts. */
+  rejectOn(signal: AbortSignal | undefined, answer: Pending & { promise: Promise<unknown> }): void {
+    if (signal === undefined) return;
+    const origin = new Error();
+    const abort = (): void => {
+      if (!answer.done) this.checkTurn(origin);
+      answer.reject(signal.reason);
+    };
+    const release = (): void => signal.removeEventListener("abort", abort);
+    signal.addEventListener("abort", abort);
+    answer.promise.then(release, release);
+  }
+}

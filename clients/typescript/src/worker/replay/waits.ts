@@ -1,0 +1,75 @@
+import type { Payload } from "../../codecs/envelope.js";
+import { Answer, type Pending } from "../transport/answer.js";
+import type { ChildNews, ToWorker } from "../transport/frames.js";
+import { Inbox } from "./inbox.js";
+import { Mailbox } from "./mailbox.js";
+import type { Recorder } from "./recorder.js";
+
+/** The calls that wait for a message, a signal, a timer or a child session. */
+export class Waits {
+  readonly mailbox: Mailbox;
+  readonly inbox: Inbox;
+  readonly #timers = new Map<number, Answer<void>>();
+  /** The requests that the start or the end of a child session answers. */
+  readonly #children = new Map<number, Answer<ChildNews>>();
+  #stopped: Answer<void> | undefined;
+
+  constructor(private readonly recorder: Recorder) {
+    this.mailbox = new Mailbox(recorder.requests);
+    this.inbox = new Inbox(recorder);
+  }
+
+  get hasRequests(): boolean {
+    return this.#timers.size + this.#children.size > 0 || this.mailbox.hasRequests || this.inbox.hasRequests;
+  }
+
+  startTimer(ms: number): Answer<void> {
+    const { requests, progress } = this.recorder;
+    const timer = new Answer<void>();
+    this.#timers.set(requests.send({ type: "sleep", key: progress.key("sleep"), ms }), timer);
+    return timer;
+  }
+
+  /** Returns the number of the request whose `child` frame resolves `answer`. */
+  expectChild(answer: Answer<ChildNews>): number {
+    const request = this.recorder.requests.next();
+    this.#children.set(request, answer);
+    return request;
+  }
+
+  /** Waits at a checkpoint until `abort` or `cancel`. */
+  stop(): Promise<void> {
+    return (this.#stopped = new Answer<void>()).promise;
+  }
+
+  /** Handles a frame if it answers one of these calls. */
+  deliver(header: ToWorker, payload: Payload): void {
+    switch (header.type) {
+      case "message":
+        if (header.taken !== undefined) this.recorder.progress.noteTaken(header.taken);
+        this.mailbox.deliver(header, payload);
+        break;
+      case "child":
+        this.#children.get(header.request)?.resolve({ ...header, payload });
+        this.#children.delete(header.request);
+        break;
+      case "signal":
+        this.inbox.deliver(header.request, { number: header.number, payload });
+        break;
+      case "fired":
+        this.#timers.get(header.request)?.resolve();
+        this.#timers.delete(header.request);
+        this.inbox.deliver(header.request, undefined);
+        break;
+    }
+  }
+
+  answers(): Pending[] {
+    const answers = [...this.mailbox.answers(), ...this.#timers.values(), ...this.#children.values()];
+    return answers.concat(this.inbox.answers(), this.#stopped ?? []);
+  }
+
+  clear(): void {
+    for (const requests of [this.mailbox, this.inbox, this.#timers, this.#children]) requests.clear();
+  }
+}

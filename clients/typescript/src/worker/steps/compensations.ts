@@ -1,0 +1,104 @@
+/** Undoes the steps of a session that is stopping, and carries that duty through checkpoints. */
+
+import type { Payload } from "../../codecs/envelope.js";
+import * as exact from "../../codecs/exact.js";
+import type { Compensate } from "../../context.js";
+import { AppError, PayloadError } from "../../errors.js";
+import type { Adopted } from "../transport/frames.js";
+import type { StepPlan } from "./plan.js";
+
+/** Ends the content type of an outcome, followed by the name of its compensation, and that of a checkpoint that has any. */
+export const UNDO = ";undo=";
+/** Follows the content type of an outcome whose function changed a variable of the role, and precedes its name. */
+export const CHANGED = ";changed=";
+/** A content type has at most 256 bytes. */
+const MAX_NAME_BYTES = 128;
+
+/** The function that undoes a step, and that step's recorded result. */
+export interface Compensation<Undo = Compensate<never>> {
+  readonly key: string;
+  readonly name: string;
+  readonly order: number;
+  readonly result: Payload;
+  readonly undo: Undo;
+}
+
+/** The idempotent step that runs a compensation. */
+function undoingStep({ key, name, order, result, undo }: Compensation): StepPlan {
+  return {
+    key: `undo/${key}`,
+    name: `compensate ${name}`,
+    idempotent: true,
+    compensates: order,
+    run: async (attempt) => void (await undo(exact.decode(result) as never, attempt)),
+  };
+}
+
+/** Splits a content type into that of the value, and the name after `UNDO`. */
+export function splitUndo(contentType: string): [string, string] {
+  const at = contentType.indexOf(UNDO);
+  return at < 0 ? [contentType, ""] : [contentType.slice(0, at), contentType.slice(at + UNDO.length)];
+}
+
+/** The compensations of one instance's steps. */
+export class Compensations {
+  #registered: Compensation[] = [];
+
+  /** @param named The functions of `app.compensation`. */
+  constructor(private readonly named: ReadonlyMap<string, Compensate<never>>) {}
+
+  get isEmpty(): boolean {
+    return this.#registered.length === 0;
+  }
+
+  add(compensation: Compensation): void {
+    this.#registered.push(compensation);
+  }
+
+  /** The steps that run the compensations, newest first. */
+  *plans(): Generator<StepPlan> {
+    for (const compensation of this.#registered.sort((a, b) => b.order - a.order)) yield undoingStep(compensation);
+  }
+
+  /** Returns the end of the content type with which a later instance can adopt a compensation, if that has a name. */
+  describe(undo: Compensate<never>): string | undefined {
+    const name = this.#nameOf(undo);
+    return name === undefined || Buffer.byteLength(name) > MAX_NAME_BYTES ? undefined : UNDO + name;
+  }
+
+  adopt(adopted: readonly Adopted[]): void {
+    const known = new Set(this.#registered.map(({ order }) => order));
+    for (const [{ key, name, order }, outcome] of adopted) {
+      if (known.has(order)) continue;
+      const [marked, undo] = splitUndo(outcome.contentType);
+      const result = { contentType: marked.split(CHANGED)[0] ?? "", body: Buffer.from(outcome.body) };
+      this.add(this.#load({ key: key.slice(0, key.lastIndexOf("/")), name, order, result, undo }));
+    }
+  }
+
+  /** Replaces each function with its name. */
+  save(): Compensation<string>[] {
+    return this.#registered.map((compensation) => {
+      const undo = this.#nameOf(compensation.undo);
+      if (undo !== undefined) return { ...compensation, undo };
+      throw new PayloadError(
+        `the compensation of step \`${compensation.name}\` cannot be saved in a checkpoint, because it has no name; ` +
+          'declare it at the top level with `app.compensation("name", fn)`',
+      );
+    });
+  }
+
+  restore(saved: readonly Compensation<string>[]): void {
+    this.#registered = saved.map((compensation) => this.#load(compensation));
+  }
+
+  #load(saved: Compensation<string>): Compensation {
+    const undo = this.named.get(saved.undo);
+    if (undo !== undefined) return { ...saved, undo };
+    throw new AppError(`the session needs the compensation \`${saved.undo}\`, which the app lacks`);
+  }
+
+  #nameOf(undo: Compensate<never>): string | undefined {
+    return [...this.named].find(([, named]) => named === undo)?.[0];
+  }
+}

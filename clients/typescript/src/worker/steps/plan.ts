@@ -1,0 +1,23 @@
+import type { Compensate, StepFunction } from "../../context.js";
+import type { StepLimit } from "../../flow.js";
+import type { RetryPolicy } from "../../retry.js";
+
+export interface StepPlan {
+  readonly key: string;
+  readonly name: string;
+  readonly run: StepFunction<unknown>;
+  readonly retry?: RetryPolicy;
+  readonly timeoutMs?: number;
+  readonly idempotent?: boolean;
+  readonly unknown?: StepFunction<unknown>;
+  readonly compensate?: Compensate<never>;
+  /** Describes what the function works on, for the timeline. */
+  readonly arguments?: string;
+  readonly limit?: StepLimit;
+  /** Its stack leads to the call of `ctx.step`. */
+  readonly origin?: Error;
+  /** The order of the step that this one undoes. */
+  readonly compensates?: number;
+  /** Of its declared arguments. */
+  readonly digest?: string;
+}
