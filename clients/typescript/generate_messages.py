@@ -1,6 +1,6 @@
 """Regenerates src/client/apps_pb.ts from apps.proto: `python generate_messages.py`. Needs grpcio-tools.
 
-The package has no dependencies, so the output is types and tables for the codec in src/client/schema.ts.
+The package has no dependencies, so the output is tables, from which src/client/schema.ts derives codec and types.
 """
 
 import subprocess
@@ -18,15 +18,14 @@ OUTPUT = HERE / "src" / "client" / "apps_pb.ts"
 PROTO = "rekindle/v1/apps.proto"
 METHODS = ("Start", "Get", "Wait", "List", "Signal", "Send", "Ask", "Query", "Control", "Rewind")
 STREAMS = ("Outputs", "Stream", "Logs")
-# The name in the tables, and the type in TypeScript.
 SCALARS = {
-    Field.TYPE_BOOL: ("bool", "boolean"),
-    Field.TYPE_BYTES: ("bytes", "Buffer"),
-    Field.TYPE_ENUM: ("uint32", "number"),
-    Field.TYPE_INT32: ("int32", "number"),
-    Field.TYPE_STRING: ("string", "string"),
-    Field.TYPE_UINT32: ("uint32", "number"),
-    Field.TYPE_UINT64: ("uint64", "bigint"),
+    Field.TYPE_BOOL: "bool",
+    Field.TYPE_BYTES: "bytes",
+    Field.TYPE_ENUM: "uint32",
+    Field.TYPE_INT32: "int32",
+    Field.TYPE_STRING: "string",
+    Field.TYPE_UINT32: "uint32",
+    Field.TYPE_UINT64: "uint64",
 }
 
 
@@ -45,19 +44,19 @@ def value_of(field: Any) -> Any:
     return field.message_type.fields_by_name["value"] if is_map else field
 
 
-def describe(field: Any) -> tuple[str, str]:
-    """Returns a field's entry in its message's table, and its property."""
-    value, name = value_of(field), field.camelcase_name
-    wire, type = (value.message_type.name,) * 2 if value.message_type else SCALARS[value.type]
+def describe(field: Any) -> str:
+    """Returns a field's entry in its message's table."""
+    value = value_of(field)
+    wire = value.message_type.name if value.message_type else SCALARS[value.type]
     if value is not field:
-        shape, declaration = ', "map"', f"{name}: Record<string, {type}>"
+        shape = ', "map"'
     elif field.is_repeated:
-        shape, declaration = ', "repeated"', f"{name}: {type}[]"
+        shape = ', "repeated"'
     elif field.has_presence:
-        shape, declaration = ', "optional"', f"{name}?: {type}"
+        shape = ', "optional"'
     else:
-        shape, declaration = "", f"{name}: {type}"
-    return f'{name}: [{field.number}, "{wire}"{shape}]', declaration
+        shape = ""
+    return f'{field.camelcase_name}: [{field.number}, "{wire}"{shape}]'
 
 
 def lines(file: Any) -> Iterator[str]:
@@ -73,18 +72,12 @@ def lines(file: Any) -> Iterator[str]:
         yield f"\nexport const {enum.name} = {{"
         yield from (f"  {it.name.removeprefix(prefix).lower()}: {it.number}," for it in enum.values[1:])
         yield "} as const;"
-    for message in messages:
-        yield f"\nexport interface {message.name} {{"
-        yield from (f"  {describe(field)[1]};" for field in message.fields)
-        yield "}"
-    yield "\nexport interface Methods {"
-    yield from (f"  {it.name}: [{it.input_type.name}, {it.output_type.name}];" for it in methods)
-    yield "}\n\nexport const METHODS = {"
+    yield "\nexport const METHODS = {"
     yield from (f'  {it.name}: ["{it.input_type.name}", "{it.output_type.name}"],' for it in methods)
     yield "} as const;\n\nexport const MESSAGES = {"
     for message in messages:
         yield f"  {message.name}: {{"
-        yield from (f"    {describe(field)[0]}," for field in message.fields)
+        yield from (f"    {describe(field)}," for field in message.fields)
         yield "  },"
     yield "} as const;"
 

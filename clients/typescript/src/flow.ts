@@ -1,4 +1,4 @@
-/** Flow control: the keys and priorities of sessions, and the limits of steps. */
+/** Flow control: the keys, priorities and sizes of sessions, and the limits of steps. */
 
 import { milliseconds } from "./durations.js";
 import { AppError, UsageError } from "./errors.js";
@@ -72,6 +72,14 @@ export function stepLimit(
 export function flowKey(key: string | number | undefined): string {
   // Encoding replaces a surrogate that the cut has left alone.
   return Buffer.from(String(key ?? "").slice(0, KEY_CHARACTERS)).toString();
+}
+
+/** @internal Returns valid sizes of families, or throws `Problem`. */
+export function checkSizes(sizes: Readonly<Record<string, number>> = {}, Problem: new (message: string) => Error) {
+  for (const [family, size] of Object.entries(sizes)) {
+    if (!isCount(size)) throw new Problem(`the size of \`${family}\` must be a positive integer, but is ${String(size)}`);
+  }
+  return sizes;
 }
 
 /** @internal Returns a valid priority, or throws `Problem`. */

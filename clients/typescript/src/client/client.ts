@@ -6,9 +6,9 @@ import { decode, encode } from "../codecs/plain.js";
 import { type Duration, milliseconds } from "../durations.js";
 import { InvalidRequest } from "../errors.js";
 import { traceHeaders } from "../tracing.js";
-import { checkPriority } from "../flow.js";
+import { checkPriority, checkSizes } from "../flow.js";
 import { Handle } from "./handle.js";
-import { checkSizes, sessionInfo, statusNumber, toPayload } from "./messages.js";
+import { sessionInfo, statusNumber, toPayload } from "./messages.js";
 import type { SessionInfo, Status } from "./models.js";
 import { Router } from "./router.js";
 import { resolveSettings } from "./settings.js";
@@ -105,7 +105,7 @@ export class Client {
       timeoutMs: options.timeout === undefined ? 0 : Math.max(1, milliseconds(options.timeout)),
       delayMs: milliseconds(options.delay ?? 0),
       labels: labelTexts(options.labels),
-      sizes: checkSizes(options.sizes),
+      sizes: checkSizes(options.sizes, InvalidRequest),
       signal: signal?.name,
       signalPayload: signal && toPayload(signal.payload, "the signal"),
       reuseFinished: reuse !== undefined,

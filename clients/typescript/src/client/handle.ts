@@ -2,9 +2,10 @@ import { randomBytes, randomUUID } from "node:crypto";
 
 import { type Duration, after, milliseconds } from "../durations.js";
 import { InvalidRequest, Timeout } from "../errors.js";
+import { checkSizes } from "../flow.js";
 import type { Parser } from "../parser.js";
 import { AppAction } from "./apps_pb.js";
-import { checkSizes, date, fromPayload, rollback, sessionInfo, sessionResult, toPayload } from "./messages.js";
+import { date, fromPayload, rollback, sessionInfo, sessionResult, toPayload } from "./messages.js";
 import type { LogLine, Question, SessionInfo, StreamEvent } from "./models.js";
 import type { RewindOptions, Rollback } from "./rollbacks.js";
 import type { Router } from "./router.js";
@@ -169,10 +170,7 @@ export class Handle<Result = unknown> {
     { follow = true, after: skip = 0, parse, signal }: OutputOptions<T> = {},
   ): AsyncGenerator<T, void, undefined> {
     let last = skip;
-    for await (const output of this.#router.stream("Outputs", () => ({ id: this.id, role, after: last, follow }), {
-      waits: true,
-      signal,
-    })) {
+    for await (const output of this.#router.follow("Outputs", () => ({ id: this.id, role, after: last, follow }), signal)) {
       if (output.number <= last) continue;
       last = Number(output.number);
       yield fromPayload(output.payload, parse);
@@ -186,10 +184,7 @@ export class Handle<Result = unknown> {
   ): AsyncGenerator<StreamEvent<T>, void, undefined> {
     const lengths = new Map<string, number>();
     let cursor = 0n;
-    for await (const event of this.#router.stream("Stream", () => ({ id: this.id, role, after: cursor }), {
-      waits: true,
-      signal,
-    })) {
+    for await (const event of this.#router.follow("Stream", () => ({ id: this.id, role, after: cursor }), signal)) {
       cursor = event.cursor;
       const place = { role: event.role, scope: event.scope, index: Number(event.index) };
       const key = `${place.role}\0${place.scope}`;
@@ -211,10 +206,7 @@ export class Handle<Result = unknown> {
     undefined
   > {
     let last = 0;
-    for await (const line of this.#router.stream("Logs", () => ({ id: this.id, after: last, follow }), {
-      waits: true,
-      signal,
-    })) {
+    for await (const line of this.#router.follow("Logs", () => ({ id: this.id, after: last, follow }), signal)) {
       last = Number(line.number);
       yield { time: date(line.timeMs), role: line.role, level: line.level, text: line.text };
     }
@@ -262,7 +254,7 @@ export class Handle<Result = unknown> {
 
   /** Changes the sizes of families at the head of the session's next loop. */
   async resize(sizes: Readonly<Record<string, number>>): Promise<void> {
-    await this.#control("resize", { sizes: checkSizes(sizes) });
+    await this.#control("resize", { sizes: checkSizes(sizes, InvalidRequest) });
   }
 
   /**

@@ -4,10 +4,10 @@ import { checkSize } from "../codecs/envelope.js";
 import { decode, encode } from "../codecs/plain.js";
 import * as errors from "../errors.js";
 import type { Parser } from "../parser.js";
-import { type AppRollback, type AppSession, AppStatus, type Payload } from "./apps_pb.js";
+import { AppStatus } from "./apps_pb.js";
 import type { SessionInfo, Status } from "./models.js";
 import type { Rollback } from "./rollbacks.js";
-import type { Init } from "./schema.js";
+import type { Decoded, Init } from "./schema.js";
 
 const STATUSES = Object.keys(AppStatus) as Status[];
 
@@ -25,25 +25,17 @@ export function statusNumber(status: Status): number {
   return AppStatus[status];
 }
 
-export function checkSizes(sizes: Readonly<Record<string, number>> = {}): Readonly<Record<string, number>> {
-  for (const [family, size] of Object.entries(sizes)) {
-    if (Number.isInteger(size) && size >= 1 && size < 2 ** 32) continue;
-    throw new errors.InvalidRequest(`the size of \`${family}\` must be a positive integer, but is ${String(size)}`);
-  }
-  return sizes;
-}
-
-export function toPayload(value: unknown, what: string): Init<Payload> {
+export function toPayload(value: unknown, what: string): Init<Decoded<"Payload">> {
   const { contentType, body } = checkSize(encode(value), what);
   return { contentType, data: body };
 }
 
-export function fromPayload<T>(payload: Payload | undefined, parser?: Parser<T>): T {
+export function fromPayload<T>(payload: Decoded<"Payload"> | undefined, parser?: Parser<T>): T {
   return decode({ contentType: payload?.contentType ?? "", body: payload?.data ?? Buffer.alloc(0) }, parser);
 }
 
 /** Returns the result of a session, or throws the reason why it has none. */
-export function sessionResult<T>(session: AppSession, parser: Parser<T> | undefined): T {
+export function sessionResult<T>(session: Decoded<"AppSession">, parser: Parser<T> | undefined): T {
   if (session.status === AppStatus.completed) return fromPayload(session.result, parser);
   const info = sessionInfo(session);
   const [type, ending] = ENDINGS[info.status] ?? [];
@@ -55,7 +47,7 @@ export function date(ms: bigint): Date {
   return new Date(Number(ms));
 }
 
-export function sessionInfo(session: AppSession): SessionInfo {
+export function sessionInfo(session: Decoded<"AppSession">): SessionInfo {
   const { id, app, reason, labels, priority } = session;
   return {
     id,
@@ -96,7 +88,7 @@ export function sessionInfo(session: AppSession): SessionInfo {
 }
 
 /** A malformed input must not hide the status that reports it. */
-function displayed(payload: Payload | undefined): unknown {
+function displayed(payload: Decoded<"Payload"> | undefined): unknown {
   try {
     return fromPayload(payload);
   } catch {
@@ -104,8 +96,8 @@ function displayed(payload: Payload | undefined): unknown {
   }
 }
 
-export function rollback(plan: AppRollback | undefined): Rollback {
-  const { origin = "", cause = "", cuts = [], unaffected = [], steps = [] }: Partial<AppRollback> = plan ?? {};
+export function rollback(plan: Decoded<"AppRollback"> | undefined): Rollback {
+  const { origin = "", cause = "", cuts = [], unaffected = [], steps = [] } = plan ?? {};
   return {
     origin,
     cause,

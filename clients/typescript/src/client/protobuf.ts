@@ -75,20 +75,12 @@ export class Reply {
     return Number(this.bigint(field));
   }
 
-  boolean(field: number): boolean {
-    return this.bigint(field) !== 0n;
-  }
-
   bytes(field: number): Buffer {
-    return this.#buffers(field).at(-1) ?? Buffer.alloc(0);
+    return this.buffers(field).at(-1) ?? Buffer.alloc(0);
   }
 
   string(field: number): string {
     return this.bytes(field).toString();
-  }
-
-  strings(field: number): string[] {
-    return this.#buffers(field).map(String);
   }
 
   message(field: number): Reply {
@@ -96,7 +88,7 @@ export class Reply {
   }
 
   messages(field: number): Reply[] {
-    return this.#buffers(field).map((bytes) => new Reply(bytes));
+    return this.buffers(field).map((bytes) => new Reply(bytes));
   }
 
   /** A `map<string, string>`. */
@@ -104,7 +96,7 @@ export class Reply {
     return Object.fromEntries(this.messages(field).map((entry) => [entry.string(1), entry.string(2)]));
   }
 
-  #buffers(field: number): Buffer[] {
+  buffers(field: number): Buffer[] {
     return (this.#fields.get(field) ?? []).filter((value): value is Buffer => typeof value !== "bigint");
   }
 }

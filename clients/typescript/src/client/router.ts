@@ -35,13 +35,17 @@ export class Router {
 
   async unary<M extends Method>(method: M, request: RequestOf<M>, options: CallOptions = {}): Promise<ReplyOf<M>> {
     let last: ReplyOf<M> | undefined;
-    for await (const reply of this.stream(method, () => request, options)) last = reply;
+    for await (const reply of this.#stream(method, () => request, options)) last = reply;
     if (last === undefined) throw new Unavailable(`the node sent no reply to ${method}`);
     return last;
   }
 
   /** Each attempt calls `request` again, so that it can continue where the last one ended. */
-  async *stream<M extends Method>(
+  follow<M extends Method>(method: M, request: () => RequestOf<M>, signal?: AbortSignal): AsyncGenerator<ReplyOf<M>> {
+    return this.#stream(method, request, { waits: true, signal });
+  }
+
+  async *#stream<M extends Method>(
     method: M,
     request: () => RequestOf<M>,
     { waits, signal }: CallOptions,

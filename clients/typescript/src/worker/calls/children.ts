@@ -6,7 +6,7 @@ import { decode, encode } from "../../codecs/plain.js";
 import type { Child, ChildOptions } from "../../context.js";
 import { milliseconds } from "../../durations.js";
 import { SessionCancelled, SessionFailed, SessionTerminated, SessionTimedOut, UsageError } from "../../errors.js";
-import { checkPriority, flowKey } from "../../flow.js";
+import { checkPriority, checkSizes, flowKey } from "../../flow.js";
 import type { Parser } from "../../parser.js";
 import { Answer } from "../transport/answer.js";
 import type { ChildNews } from "../transport/frames.js";
@@ -54,10 +54,7 @@ function request(
   answers: { start?: Answer<ChildNews>; end?: Answer<ChildNews> },
 ): void {
   const { sizes } = options;
-  for (const [family, size] of Object.entries(sizes ?? {})) {
-    if (Number.isInteger(size) && size >= 1 && size < 2 ** 32) continue;
-    throw new UsageError(`the size of \`${family}\` must be a positive integer, but is ${String(size)}`);
-  }
+  checkSizes(sizes ?? {}, UsageError);
   const flow = { key: flowKey(options.key), priority: checkPriority(options.priority, UsageError) };
   const payload = checkSize(encode(input), "the input of a child session");
   const timeoutMs = options.timeout === undefined ? undefined : Math.max(1, milliseconds(options.timeout));
