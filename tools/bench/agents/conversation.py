@@ -37,7 +37,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--turns", type=int, default=5000)
     size = max(2 * WAKE_UPS, parser.parse_args().turns // PARTS)
-    with Dev(APP, nodes=3) as cluster, cluster.client() as client:
+    with Dev(APP, nodes=3) as dev, dev.client() as client:
         handle, cluster = client.start("support-chat"), psutil.Process().children()
         print("turns  median ms  CPU ms  wake-up ms")
         for first in range(1, size * PARTS, size):

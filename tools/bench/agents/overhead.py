@@ -36,7 +36,7 @@ async def compare(database: str, rounds: int, calls: int) -> None:
     processes = psutil.Process(), find_server(database)
     wall: dict[str, list[float]] = defaultdict(list)
     cpu: dict[str, list[float]] = defaultdict(list)
-    with Dev(Path(__file__).with_name("timed_agent.py"), nodes=3) as cluster, cluster.client() as client:
+    with Dev(Path(__file__).with_name("timed_agent.py"), nodes=3) as dev, dev.client() as client:
         variants: dict[str, Callable[[], Awaitable[float]]] = {
             "plain": lambda: time_runs(plain, calls),
             "rekindle": lambda: asyncio.to_thread(client.start("timed", calls).result),

@@ -7,9 +7,9 @@ def finish_pool(handle, limit_file):
     """Lets the pool end soon. Returns the number of its items."""
     handle.pause()
     until(lambda: handle.status().status == "paused")
-    items = [output["item"] for output in handle.outputs("writer", follow=False)]
-    # The reader is ahead of the outputs by the messages that the writer has yet to receive.
-    limit = max(items) + 2_000
+    items = map(int, limit_file.with_suffix(".items").read_text().split())
+    # The reader is ahead of the steps by at most one item for each member.
+    limit = max(items) + 20
     limit_file.write_text(str(limit))
     handle.resume()
     handle.result(TIMEOUT)

@@ -7,6 +7,11 @@ import rekindle
 app = rekindle.App("score", protocol="jobs.scr", global_protocol="Score")
 
 
+def record(item, limit_file):
+    with open(f"{limit_file}.items", "a") as items:
+        items.write(f"{item}\n")
+
+
 @app.role("writer")
 async def writer(ctx):
     async for message in ctx.collect("worker"):
@@ -22,12 +27,12 @@ async def reader(ctx, limit_file: str):
 
 
 @app.role("worker", count=2, processes=1)
-async def worker(ctx):
+async def worker(ctx, limit_file: str):
     while True:
         await ctx.checkpoint()
         item = await ctx.receive("reader", int)
         if item.label == "stop":
             return await ctx.send("writer", "stop")
-        await ctx.step("score", abs, item.payload, idempotent=True)
+        await ctx.step("score", record, item.payload, limit_file, idempotent=True)
         await ctx.send("writer", "row", item.payload)
         await ctx.send("reader", "ready")
