@@ -60,6 +60,7 @@ def test_the_client(cluster, tmp_path):
     assert run(cluster, "node", APPS / "client.mjs", tmp_path).stdout == "ok\n"
 
 
+@pytest.mark.slow
 def test_a_revision_carries_its_compiled_code_and_dependencies(cluster, project):
     source = """
         import { App } from "rekindle";
@@ -155,6 +156,7 @@ def test_a_broken_file_is_explained(cluster, project, source, complaint):
     assert complaint in run(cluster, BINARY, "deploy", "app.ts", cwd=project, status=1).stderr
 
 
+@pytest.mark.slow
 def test_tsc_rejects_programs_that_break_the_protocol(cluster, project):
     mistakes = {
         "label": ("next.sendPaid(payload.cents)", "next.sendCharge(payload)"),
@@ -172,6 +174,7 @@ def test_tsc_rejects_programs_that_break_the_protocol(cluster, project):
     assert result(cluster.admin.start(cluster.deploy(str(project / "app.ts")), {"cents": 5})) == 6
 
 
+@pytest.mark.slow
 def test_a_new_project_runs_and_its_states_are_current(cluster, tmp_path):
     run(cluster, BINARY, "init", tmp_path, "--template", "typescript")
     assert json.loads(run(cluster, BINARY, "run", "app.ts", cwd=tmp_path).stdout) == "book: paid 42"

@@ -25,11 +25,6 @@ STRIDE = 1 if os.environ.get("KILL_EVERYWHERE") else len(FRAMEWORKS)
 pytestmark = pytest.mark.independent
 
 
-@pytest.fixture(params=FRAMEWORKS)
-def framework(request):
-    return request.param
-
-
 @pytest.fixture
 def cluster(framework, model):
     name = f"with_{framework}"
@@ -56,6 +51,9 @@ def approve(handle):
     handle.send("approve", True, question=question)
 
 
+@pytest.mark.parametrize(
+    "framework", [FRAMEWORKS[0], *(pytest.param(name, marks=pytest.mark.slow) for name in FRAMEWORKS[1:])]
+)
 def test_a_death_in_mid_stream_retracts_tokens_and_an_approval_waits_without_a_worker(cluster, model, tmp_path):
     hold, events = threading.Event(), []
 
@@ -86,6 +84,7 @@ def test_a_death_in_mid_stream_retracts_tokens_and_an_approval_waits_without_a_w
 
 @pytest.mark.slow
 @pytest.mark.timeout(1200 // STRIDE)
+@pytest.mark.parametrize("framework", FRAMEWORKS)
 def test_a_worker_dies_at_every_event(cluster, framework, model, tmp_path):
     marker = tmp_path / "effects.killed"
     for number in itertools.count(1 + FRAMEWORKS.index(framework) % STRIDE, STRIDE):

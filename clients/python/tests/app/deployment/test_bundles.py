@@ -4,6 +4,7 @@ import os
 import shutil
 from pathlib import Path
 
+import pytest
 from helpers.wheels import write_wheel
 
 from tools.cluster import until
@@ -52,6 +53,7 @@ def test_an_app_runs_with_its_dependency_after_its_source_is_deleted(host, tmp_p
     assert host.installations() == before + 1
 
 
+@pytest.mark.slow
 def test_revisions_share_an_environment_and_old_code_is_collected(host, tmp_path):
     write_wheel(host.directory / "wheels")
     (host.directory / "wheels").chmod(0o755)
@@ -71,11 +73,13 @@ def test_revisions_share_an_environment_and_old_code_is_collected(host, tmp_path
     assert Path(results[-1]["directory"]).exists()
 
 
+@pytest.mark.slow
 def test_pip_installs_where_there_is_no_uv(host, tmp_path):
     host.cli("deploy", write_app(tmp_path / "source", "pip"), "--env", "PATH=/usr/bin:/bin")
     assert host.result("pip")["text"] == "hello from a wheel"
 
 
+@pytest.mark.slow
 def test_a_failed_installation_is_reported_with_its_cause(host, tmp_path):
     file = write_app(tmp_path / "source", "broken", "--no-index\nno-such-package\n")
     error = host.cli("deploy", file, status=1).stderr
@@ -105,6 +109,7 @@ def test_deploy_refuses_what_reaches_outside_the_directory(host, tmp_path):
     assert host.result("escapes")["text"] == "shared"
 
 
+@pytest.mark.slow
 def test_a_large_bundle_needs_the_blob_store_and_leaves_it_with_its_revision(host, tmp_path):
     file = write_app(tmp_path / "source", "large", "")
     (file.parent / "greeting.py").write_text("import os; TEXT = os.path.getsize('weights.bin')")

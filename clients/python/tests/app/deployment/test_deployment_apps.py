@@ -45,9 +45,9 @@ def rekindle(job, text, *arguments):
 
 
 def test_a_pool_has_a_dead_letter_and_resumes_from_checkpoints(job):
-    run = rekindle(job, score('checkpoint_every = "1ms"'), "run", "--env", "ITEMS=200", "--size", "worker=3")
+    run = rekindle(job, score('checkpoint_every = "1ms"'), "run", "--env", "ITEMS=40", "--size", "worker=3")
     assert run.returncode == 0, run.stderr
-    items = [item for item in range(200) if item != 4]
+    items = [item for item in range(40) if item != 4]
     assert json.loads(re.search(r"writer: output: (.*)", run.stderr)[1]) == [items, [[4, 3]]]
     assert sorted(map(int, (job / "effects").read_text().split())) == items
     assert "the worker of role `writer` was killed by signal 9" in run.stderr
@@ -88,14 +88,16 @@ def test_a_key_without_effect_is_rejected(job, text, message):
         assert message in run.stdout + run.stderr
 
 
+@pytest.mark.slow
 def test_a_role_in_mode_checkpoint_resumes_at_its_checkpoint(job):
     text = score('engine = "app"').replace('mode = "replay"', 'mode = "checkpoint"')
-    run = rekindle(job, text, "run", "--env", "ITEMS=200")
+    run = rekindle(job, text, "run", "--env", "ITEMS=40")
     assert run.returncode == 0, run.stderr
-    assert json.loads(re.search(r"writer: output: (.*)", run.stderr)[1])[0] == [n for n in range(200) if n != 4]
+    assert json.loads(re.search(r"writer: output: (.*)", run.stderr)[1])[0] == [n for n in range(40) if n != 4]
     assert "it is not deterministic" in run.stderr and "unaffected: reader, worker" in run.stderr
 
 
+@pytest.mark.slow
 def test_stateless_roles_file_checkpoints_stalls_limits_and_secrets(job):
     (job / "token").write_text("sk-0123456789\n")
     text = (

@@ -7,6 +7,8 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
 import rekindle
 from tools.cluster import ROOT, binary
 
@@ -15,6 +17,7 @@ def output(*command, **options):
     return subprocess.run(command, stdout=subprocess.PIPE, text=True, check=True, **options).stdout
 
 
+@pytest.mark.slow
 def test_the_wheel_runs_a_new_project_outside_the_checkout(tmp_path):
     tools = {**os.environ, "PATH": f"{Path(sys.executable).parent}:{os.environ['PATH']}"}
     output(ROOT / "tools/packaging/dist.sh", binary(), tmp_path / "dist", "wheel", env=tools)

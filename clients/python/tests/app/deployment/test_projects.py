@@ -7,9 +7,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from helpers.wheels import write_wheel
 
 from tools.cluster import SDK, Dev, binary, cli, environment
+
+pytestmark = pytest.mark.slow
 
 PROTOCOL = "global protocol Hello(role a, role b) { go() from a to b; }"
 APP = """

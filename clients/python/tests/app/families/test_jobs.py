@@ -62,7 +62,7 @@ def test_a_pool_sends_a_poison_item_to_its_dead_letter_branch(workers, checkpoin
     assert result == [[0, 10, 20, 30, 50, 60], [[4, 3, "ValueError: poison"]]]
 
 
-@pytest.mark.parametrize("items", [0, 1, 6])
+@pytest.mark.parametrize("items", [0, 1, pytest.param(6, marks=pytest.mark.slow)])
 def test_dispatch_finds_its_labels_and_returns_replies_in_order(items):
     app = app_of("Map")
 

@@ -143,6 +143,7 @@ def test_a_member_that_stayed_down_is_new_after_it_was_removed_and_added(start):
 
 
 @pytest.mark.parametrize("good", [0, 3])
+@pytest.mark.slow
 def test_a_pool_whose_members_fail_in_every_round_is_resized_and_upgraded(cluster, client, tmp_path, good):
     source = Path(shutil.copytree(JOBS, tmp_path / "source")) / "broken.py"
     cluster.deploy(source)

@@ -83,6 +83,7 @@ def test_an_archived_session_is_read_forked_saved_and_deleted_as_before(tmp_path
             assert holding(restored, "<old>")
 
 
+@pytest.mark.slow
 def test_no_session_is_lost_when_leaders_and_the_agent_are_killed(tmp_path):
     with Cluster(tmp_path, blobs=tmp_path / "blobs", node_flags=AT_ONCE) as cluster, cluster.client() as client:
         cluster.deploy(APP)
@@ -100,6 +101,7 @@ def test_no_session_is_lost_when_leaders_and_the_agent_are_killed(tmp_path):
             assert handle.result(TIMEOUT) == [text.upper(), handle.id]
 
 
+@pytest.mark.slow
 def test_history_stays_on_the_nodes_until_there_is_a_store_and_leaves_it_on_expiry(tmp_path):
     with Cluster(tmp_path, nodes=1, node_flags=AT_ONCE) as cluster, cluster.client() as client:
         cluster.deploy(APP)
@@ -125,6 +127,7 @@ def test_history_stays_on_the_nodes_until_there_is_a_store_and_leaves_it_on_expi
         assert kept.result(TIMEOUT) == ["<KEPT>", kept.id]
 
 
+@pytest.mark.slow
 def test_history_stays_on_the_nodes_while_agents_have_different_stores(tmp_path):
     with Cluster(tmp_path, nodes=1, blobs=tmp_path / "blobs", node_flags=AT_ONCE) as cluster, cluster.client() as client:
         cluster.blobs = tmp_path / "unshared"

@@ -44,6 +44,7 @@ def start_long_step(client, directory):
     return session
 
 
+@pytest.mark.slow
 def test_a_cluster_is_rebuilt_from_one_node_while_a_session_runs(tmp_path):
     with Operated(tmp_path) as old, old.client() as client:
         old.deploy(APPS / "scenarios" / "scenarios.py")
@@ -92,6 +93,7 @@ def test_a_cluster_is_rebuilt_from_one_node_while_a_session_runs(tmp_path):
         assert (tmp_path / "effects").read_text().split() == ["kept", "late"]
 
 
+@pytest.mark.slow
 def test_the_secret_is_rotated_while_a_session_runs(tmp_path):
     secret, copy = tmp_path / "tls" / "secret", tmp_path / "copy"
 

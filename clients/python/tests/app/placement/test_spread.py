@@ -58,6 +58,7 @@ def running(tmp_path):
         yield hosts, job, job.trainer_on("a"), job.trainer_on("b")
 
 
+@pytest.mark.slow
 def test_a_family_takes_the_gpus_of_two_agents_and_the_next_session_waits_for_them(tmp_path):
     with Hosts(tmp_path, secure=True) as hosts:
         secret, tls = tmp_path / "tls" / "secret", tmp_path / "tls" / "client"
@@ -104,6 +105,7 @@ def test_the_loss_of_the_home_agent_restarts_only_its_own_roles(running):
     assert len(job.starts(remote)) == 1
 
 
+@pytest.mark.slow
 def test_a_pipeline_loses_the_host_of_its_first_role_twice_and_no_other_role_restarts(tmp_path):
     (job := tmp_path / "job").mkdir()
 
@@ -127,6 +129,7 @@ def test_a_pipeline_loses_the_host_of_its_first_role_twice_and_no_other_role_res
         assert list(session.outputs("sink")) == [lines("sunk")]
 
 
+@pytest.mark.slow
 def test_a_draining_agent_gives_up_its_roles_after_their_steps(running):
     hosts, job, local, remote = running
     hosts.add("c", "--resource", "gpu=1")
@@ -152,6 +155,7 @@ def test_the_key_of_a_terminated_session_is_freed_by_all_its_agents(tmp_path):
         second.finish()
 
 
+@pytest.mark.slow
 def test_voting_copies_run_on_different_agents(tmp_path):
     with Hosts(tmp_path) as hosts, hosts.client() as client:
         for name in "abc":
@@ -163,6 +167,7 @@ def test_voting_copies_run_on_different_agents(tmp_path):
         job.finish()
 
 
+@pytest.mark.slow
 def test_a_session_that_is_not_spread_needs_one_agent_with_its_labels_and_resources(tmp_path):
     with Hosts(tmp_path) as hosts, hosts.client() as client:
         hosts.add("a", "--resource", "gpu=2")

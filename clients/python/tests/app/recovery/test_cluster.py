@@ -326,6 +326,7 @@ def test_a_schedule_starts_sessions(client, deploy_variant, tmp_path):
     deploy_variant("ticking", "", "")
 
 
+@pytest.mark.slow
 def test_more_waits_than_one_connection_carries(cluster, start):
     handle = start("question")
 
@@ -340,6 +341,7 @@ def test_more_waits_than_one_connection_carries(cluster, start):
     assert [result[-1] for result in asyncio.run(wait_and_answer())] == ["all"] * 1100
 
 
+@pytest.mark.slow
 def test_the_fastapi_example(cluster, monkeypatch):
     from fastapi.testclient import TestClient
 
@@ -361,6 +363,7 @@ def test_the_fastapi_example(cluster, monkeypatch):
         until(lambda: http.get("/orders/2/confirmation").json().get("tracking"))
 
 
+@pytest.mark.slow
 def test_the_llm_example(cluster, client):
     cluster.deploy(EXAMPLES / "llm-agent" / "agent.py")
     handle = client.start("agent", "How warm is Oslo?")

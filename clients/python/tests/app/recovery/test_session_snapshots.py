@@ -44,6 +44,7 @@ def test_a_waiting_session_continues_on_another_cluster(tmp_path):
         assert effects.read_text() == "reserve\nrelease\n"
 
 
+@pytest.mark.slow
 def test_a_running_pool_is_copied_and_a_wrong_file_is_rejected(tmp_path):
     file, job = tmp_path / "saved.json", shutil.copytree(JOBS, tmp_path / "job")
     with cluster_in(tmp_path / "cluster") as cluster, cluster.client() as client:

@@ -176,6 +176,7 @@ def test_dev_connects_a_breakpoint_to_its_terminal(dev):
     dev.cli("session", "result", "debugged")
 
 
+@pytest.mark.slow
 def test_a_watch_continues_on_the_next_leader(tmp_path):
     with Shop(write_app(tmp_path), nodes=3) as dev:
         dev.start("watched", {"review": True})

@@ -85,6 +85,7 @@ def test_a_state_cannot_be_used_twice(project):
     )
 
 
+@pytest.mark.slow
 def test_mypy_rejects_exactly_the_faulty_programs(project):
     for name, (right, wrong) in FAULTS.items():
         (project / f"{name}.py").write_text(APP.replace(right, wrong))
@@ -144,6 +145,7 @@ async def checker(state: states.CheckerStart) -> Done[None]:
 """
 
 
+@pytest.mark.slow
 def test_the_states_of_a_family_hold_for_any_size(tmp_path):
     (tmp_path / "squares.scr").write_text(FAMILIES)
     (tmp_path / "squares.py").write_text(FAMILY_APP)

@@ -7,6 +7,8 @@ import pytest
 
 from tools.cluster import ROOT
 
+pytestmark = [pytest.mark.slow, pytest.mark.independent]
+
 EXAMPLES = ROOT / "examples"
 
 

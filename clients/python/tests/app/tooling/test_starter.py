@@ -31,6 +31,7 @@ def test_the_demo_recovers_without_python(tmp_path):
 
 
 @pytest.mark.parametrize("template", sorted(file.parent.name for file in TEMPLATES.glob("*/app.py")))
+@pytest.mark.slow
 def test_a_new_project_runs_without_the_package_and_passes_its_tests(tmp_path, template):
     project = tmp_path / "My Shop!"
     created = json.loads(cli("init", project, "--template", template, "-o", "json").stdout)
@@ -43,6 +44,7 @@ def test_a_new_project_runs_without_the_package_and_passes_its_tests(tmp_path, t
     assert tested.returncode == 0, tested.stdout
 
 
+@pytest.mark.slow
 def test_an_installed_package_without_schemas_is_not_asked_for_them(tmp_path):
     earlier = tmp_path / "packages"
     shutil.copytree(SDK / "rekindle", earlier / "rekindle", ignore=shutil.ignore_patterns("interface.py"))

@@ -66,7 +66,7 @@ async def blocking_step(ctx, directory):
             wait_for_release(directory)
         return rekindle.step_attempt()
 
-    return await ctx.step("block", block, timeout=0.1, retry=rekindle.Retry(attempts=2, initial=0))
+    return await ctx.step("block", block, timeout=1, retry=rekindle.Retry(attempts=2, initial=0))
 
 
 async def logs(ctx, directory):

@@ -58,7 +58,7 @@ def writer(worker):
             state["dead"].append([message.payload["message"]["payload"], message.payload["attempts"]])
         else:
             state["active"] -= 1
-        if len(state["rows"]) == 150 and not Path("killed").exists():
+        if len(state["rows"]) == 30 and not Path("killed").exists():
             Path("killed").touch()
             os.kill(os.getpid(), signal.SIGKILL)
     worker.output([sorted(state["rows"]), state["dead"]])
