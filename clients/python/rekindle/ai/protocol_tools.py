@@ -48,9 +48,7 @@ class MessageTools:
         if self._to is not None and (unknown := self._to - {edge.peer for edge in edges}):
             raise UsageError(f"`ProtocolTools`: role `{run.start['role']}` never sends to `{min(unknown)}`")
         if unknown := self._exclude - {edge.label for edge in edges}:
-            raise UsageError(
-                f"`ProtocolTools`: role `{run.start['role']}` has no message `{min(unknown)}` to exclude"
-            )
+            raise UsageError(f"`ProtocolTools`: role `{run.start['role']}` has no message `{min(unknown)}` to exclude")
         own = {(it.peer, it.label): it for it in edges if self._covers(it.peer) and it.label not in self._exclude}
         receivers = Counter(label for _, label in own)
         tools = {}
@@ -86,9 +84,7 @@ class MessageTools:
             payload = _payload(name, message, arguments)
             with steps.waiting():
                 await ctx.send(message.to, message.label, payload)
-                while (senders := run.position.senders(run.position.state)) and all(
-                    map(self._covers, senders)
-                ):
+                while (senders := run.position.senders(run.position.state)) and all(map(self._covers, senders)):
                     reply = await ctx.receive()
                     replies.append({"from": reply.sender, "label": reply.label, "payload": reply.payload})
         return json.dumps({"sent": message.label, "replies": replies}, default=str, ensure_ascii=False)

@@ -103,7 +103,7 @@ class Steps(Base):
         if kwargs:
             limit_field = flow.take_limit(run.resources.settings.get("limits", {}), name, fn, args, kwargs)
         undo_keywords = {} if compensate is None else needed_keywords(name, compensate, args, kwargs)
-        call = Call(run, run.progress.key(f"step/{key}"), name, fn, *args)
+        call = Call(run, run.progress.key(f"step/{key}"), name, fn, args)
         call.keywords, call.idempotent, call.unknown = kwargs, idempotent, unknown
         call.limit_field = limit_field
         call.place = places.caller() or places.definition(fn) or f"role `{self.role}`"

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextvars
 from collections.abc import Callable
-from functools import partial
 
 from ..app import App
 from ..codecs.envelope import Body
@@ -55,7 +54,7 @@ class Host:
             instance.receive(kind, header, body)
         elif kind == "start":
             checkpoint, adopted = self._checkpoints.pop(id, None), self._adopted.pop(id, ())
-            link = Link(id, header, self.write, partial(self.idle.watch, id))
+            link = Link(id, header, self.write, self.idle.watch)
             run = RoleRun(link, header, self.loop, self.resources)
             self.instances[id] = Instance(self, run, body, checkpoint, adopted)
         elif kind == "restore":

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 from collections import deque
 from collections.abc import Sequence
 from functools import partial
@@ -67,8 +68,8 @@ class Instance:
     def receive(self, kind: str, header: Header, body: Body) -> None:
         """Handles a frame."""
         self.seen += 1
-        self.run.credit.begin_slice()
-        self.link.note_activity()
+        self.run.credit.resumed_at = time.monotonic()
+        self.link.note_activity(self.link.id)
         if self.link.is_aborted:
             return
         if kind == "credit":

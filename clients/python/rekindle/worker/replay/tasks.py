@@ -87,7 +87,7 @@ class Tasks:
         if self._link.is_aborted and not task.cancelled():
             task.exception()
         if not self._link.is_gone:
-            self._link.note_activity()
+            self._link.note_activity(self._link.id)
             self.notify()
 
     async def change(self) -> None:

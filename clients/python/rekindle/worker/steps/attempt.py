@@ -6,10 +6,9 @@ import asyncio
 import contextvars
 import inspect
 from collections.abc import Awaitable, Callable
-from enum import Enum, auto
 from functools import partial
 from json.encoder import encode_basestring_ascii as quote
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, Literal
 
 from ... import codecs
 from ...codecs import Encoded, exact, failures
@@ -26,20 +25,11 @@ if TYPE_CHECKING:
 _OVERDUE_SECONDS = 30
 _OVERDUE_TIMEOUTS = 10
 
-
-class Phase(Enum):
-    """An attempt moves only down this list."""
-
-    NEW = auto()
-    RUNNING = auto()
-    OVERDUE = auto()
-    """It has timed out, and stays open until its code has ended."""
-    SUCCEEDED = auto()
-    CLOSED = auto()
-    """It has failed, or its round has ended. Its code may run on as a straggler."""
-
-
-_OPEN = (Phase.RUNNING, Phase.OVERDUE)
+Phase = Literal["new", "running", "overdue", "succeeded", "closed"]
+"""An attempt moves only to the right. An overdue one has timed out, and stays open until its code has ended. A closed
+one has failed or has lost its round, and its code may run on as a straggler.
+"""
+_OPEN = ("running", "overdue")
 
 
 class Attempts:
@@ -54,22 +44,21 @@ class Attempts:
 class Attempt:
     """Each has its own state, because a thread that has timed out may still run during the next attempt."""
 
-    task: asyncio.Task[Any] | None = None
-    _phase = Phase.NEW
-    _looks_up = False
-    _deadline: float | None = None
-    _span: Span | None = None
-    _straggler: Straggler | None = None
-    _watch: mutations.Watch | mutations.SmallWatch | None = None
-    _is_shared = False
-    _value: Any = None
-
     def __init__(self, attempts: Attempts, call: Call, number: int, request: int) -> None:
         self.call = call
         self.number = number
         self.request = request
         self._attempts = attempts
         self._timers: list[asyncio.TimerHandle] = []
+        self.task: asyncio.Task[Any] | None = None
+        self._phase: Phase = "new"
+        self._looks_up = False
+        self._deadline: float | None = None
+        self._span: Span | None = None
+        self._straggler: Straggler | None = None
+        self._watch: mutations.Watch | mutations.SmallWatch | None = None
+        self._is_shared = False
+        self._value: Any = None
 
     def start(self, in_doubt: bool, timed_out: bool) -> None:
         """With `timed_out`, the attempt blocked the event loop of an earlier process beyond its timeout."""
@@ -81,7 +70,7 @@ class Attempt:
         elif (function := call.unknown if in_doubt else call.function) is None:
             self._complete("unknown", ("", ()), call.unknown_error())
         else:
-            self._phase, self._looks_up = Phase.RUNNING, in_doubt
+            self._phase, self._looks_up = "running", in_doubt
             self._attempts.open.add(self)
             roots = call.roots()
             if call.place is not None and mutations.may_change(function, roots[2:]):
@@ -89,24 +78,24 @@ class Attempt:
                 self._watch, self._is_shared = mutations.watch(roots, process_state), bool(run.tasks.running)
             self._invoke(function)
 
-    def apply_grace(self) -> None:
-        """Starts the call's grace period, if it has one."""
-        if self.call.grace is not None and self._phase in _OPEN:
+    def interrupt_after(self, grace: float) -> None:
+        """Lets the code run for `grace` more seconds at most."""
+        if self._phase in _OPEN:
             error = OutcomeUnknown(f"step `{self.call.name}` was interrupted because the session is stopping")
-            self._set_timer(self.call.grace, partial(self._give_up, error))
+            self._set_timer(grace, partial(self._give_up, error))
 
     def outlive_round(self) -> None:
         """The runtime has ended the role's round. With a compensation, the code runs on, and a success is undone."""
         if self.call.compensation is None:
             return
-        if self._phase is Phase.SUCCEEDED:
+        if self._phase == "succeeded":
             # The outcome may have crossed `abort`, and then no later instance adopts it.
             self._straggle(has_failed=False).end(self._value, None)
         elif self._phase in _OPEN:
             self._straggler = self._straggle(has_failed=False)
             if (task := self.task) is not None:
                 self._straggler.settled.add_done_callback(lambda _: task.cancel())
-            self._close(Phase.CLOSED)
+            self._close("closed")
 
     def for_undo(self, has_failed: bool) -> Attempt:
         """Returns the identity under which the compensation of a late success runs.
@@ -137,7 +126,8 @@ class Attempt:
         if self.call.timeout is not None:
             self._deadline = run.loop.time() + self.call.timeout
             self._set_timer(self.call.timeout, self._time_out)
-        self.apply_grace()
+        if self.call.grace is not None:
+            self.interrupt_after(self.call.grace)
         # A partial of a partial is flattened, so `func` is the underlying function.
         code = getattr(body.func, "__code__", None)
         if code is not None and code.co_flags & inspect.CO_COROUTINE:
@@ -161,7 +151,7 @@ class Attempt:
             resume(self._finish, value, None)
 
     def _start_task(self, body: Callable[[], Awaitable[Any]]) -> None:
-        if self._phase is Phase.RUNNING:
+        if self._phase == "running":
             self.task = asyncio.Task(self._await(body), loop=self.call.run.loop)
             self.task.add_done_callback(self._on_task_done)
         else:
@@ -208,14 +198,14 @@ class Attempt:
         if self._looks_up or not is_retried:
             self._give_up(error)
             return
-        self._phase = Phase.OVERDUE
+        self._phase = "overdue"
         if self.task is not None:
             self.task.cancel()
         self._set_timer(self._overdue_limit(), lambda: self._give_up(error, may_retry=self._may_overlap()))
 
     def _give_up(self, error: Exception, may_retry: bool = True) -> None:
         """Ends the attempt, although its code has not ended."""
-        if self.task is not None and self._phase is Phase.RUNNING:
+        if self.task is not None and self._phase == "running":
             self.task.cancel()
         if not self._looks_up:
             self._straggler = self._straggle(has_failed=True)
@@ -223,7 +213,7 @@ class Attempt:
 
     def _finish(self, value: Any, error: BaseException | None) -> None:
         """Takes what the code returned or raised."""
-        if self._deadline is not None and self.task is not None and self._phase is Phase.RUNNING:
+        if self._deadline is not None and self.task is not None and self._phase == "running":
             self._check_deadline(self._deadline)
         if self._phase not in _OPEN:
             straggler, self._straggler = self._straggler, None
@@ -232,10 +222,11 @@ class Attempt:
         elif error is None:
             self._succeed(value)
         elif self._looks_up and isinstance(error, NotExecuted) and not self.call.run.link.is_aborted:
-            self._stop_timers()
-            self._looks_up = False
+            while self._timers:
+                self._timers.pop().cancel()
+            self.task, self._looks_up = None, False
             self._invoke(self.call.function)
-        elif self._phase is Phase.OVERDUE:
+        elif self._phase == "overdue":
             self._fail(self.call.timeout_error(), is_cut_short=True)
         else:
             self._fail(error, is_cut_short=False)
@@ -246,13 +237,13 @@ class Attempt:
         error = self.call.timeout_error()
         self.call.run.link.warn(f"{error}, but could not be cancelled: the event loop was blocked")
         if not self._looks_up:
-            self._phase = Phase.OVERDUE
+            self._phase = "overdue"
             if self.call.answer.done() or not self._decide(error)[1]:
                 self._give_up(error)
 
     def _succeed(self, value: Any) -> None:
         call = self.call
-        if self._phase is Phase.OVERDUE:
+        if self._phase == "overdue":
             call.run.link.warn(f"step `{call.name}` still succeeded after its timeout, so it is not attempted again")
         try:
             encoded = codecs.check_size(exact.encode(value if call.compensates is None else None), "it")
@@ -283,21 +274,18 @@ class Attempt:
         except Exception as predicate_error:
             return predicate_error, False
 
-    def _stop_timers(self) -> None:
-        self.task, self._deadline = None, None
-        while self._timers:
-            self._timers.pop().cancel()
-
     def _close(self, phase: Phase) -> None:
         self._phase = phase
         self._attempts.open.discard(self)
-        self._stop_timers()
+        self.task = None
+        while self._timers:
+            self._timers.pop().cancel()
 
     def _complete(self, outcome: str, encoded: Encoded, error: BaseException | None) -> None:
         call, run = self.call, self.call.run
         if run.span is not None and self._span is not None:
             run.span.end_attempt(self._span, outcome, error)
-        self._close(Phase.SUCCEEDED if error is None else Phase.CLOSED)
+        self._close("succeeded" if error is None else "closed")
         watch, self._watch = self._watch, None
         is_shared = self._is_shared or bool(run.tasks.running) or call.answer.done()
         if watch is not None and (changes := watch.changes(is_shared)):

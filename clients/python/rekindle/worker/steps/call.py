@@ -18,31 +18,30 @@ if TYPE_CHECKING:
 class Call:
     """The function, arguments and options that all attempts of a step share."""
 
-    retry: Retry | None = None
-    timeout: float | None = None
-    idempotent = False
-    unknown: Callable[..., Any] | None = None
-    compensation: Compensation | None = None
-    """Lacks the step's outcome."""
-    place: str | None = None
-    """The line of the app that calls the step. None for a step of the runtime."""
-    compensates: int | None = None
-    execution = ""
-    """Tells this call from one with the same key that a rollback has displaced."""
-    limit_field = ""
-    """The part of the `step` frame that names its limit."""
-    grace: float | None = None
-    """The session is stopping, and interrupts the code after so many seconds."""
-
-    def __init__(self, run: RoleRun, key: str, name: str, function: Callable[..., Any], *arguments: Any) -> None:
+    def __init__(self, run: RoleRun, key: str, name: str, function: Callable[..., Any], args: tuple[Any, ...] = ()):
         self.run = run
         self.key = key
         self.name = name
         self.function = function
-        self.arguments = arguments
+        self.arguments = args
         self.keywords: dict[str, Any] = {}
         self.answer = Answer(loop=run.loop)
         self.context = copy_context()
+        self.retry: Retry | None = None
+        self.timeout: float | None = None
+        self.idempotent = False
+        self.unknown: Callable[..., Any] | None = None
+        self.compensation: Compensation | None = None
+        """Lacks the step's outcome."""
+        self.place: str | None = None
+        """The line of the app that calls the step. None for a step of the runtime."""
+        self.compensates: int | None = None
+        self.execution = ""
+        """Tells this call from one with the same key that a rollback has displaced."""
+        self.limit_field = ""
+        """The part of the `step` frame that names its limit."""
+        self.grace: float | None = None
+        """The session is stopping, and interrupts the code after so many seconds."""
 
     def roots(self) -> tuple[Any, ...]:
         """The objects that the step is given."""

@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-from enum import Enum, auto
 from hashlib import blake2b
 from json.encoder import encode_basestring_ascii as quote
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from ...codecs import Body, exact, failures
 from ...errors import PayloadError
@@ -19,6 +18,8 @@ from .fingerprint import captured, fingerprint
 
 if TYPE_CHECKING:
     from ..replay.run import RoleRun
+
+State = Literal["requested", "running", "backing off", "ended"]
 
 
 class StepTable:
@@ -43,38 +44,33 @@ class StepTable:
         self.compensations.sort(key=lambda compensation: compensation.order)
         while self.compensations:
             done = self.compensations.pop()
-            call = Call(run, f"undo/{done.key}", f"compensate {done.name}", done.function, *done.recorded_arguments())
+            call = Call(run, f"undo/{done.key}", f"compensate {done.name}", done.function, done.recorded_arguments())
             call.keywords, call.compensates, call.idempotent = done.keywords, done.order, True
             Step(self, call)
             await call.answer
 
 
-class State(Enum):
-    """The frame for which a step waits."""
-
-    REQUESTED = auto()
-    """`run` leads to RUNNING. A replay gets `result` at once."""
-    RUNNING = auto()
-    """`result` leads to ENDED, or for a retry to BACKING_OFF or REQUESTED."""
-    BACKING_OFF = auto()
-    """`fired` leads to REQUESTED, unless the caller has stopped waiting."""
-    ENDED = auto()
-
-
 class Step:
     """Starts when it is created. Frames drive it, and not the task that awaits the call's answer, so that cancelling
     that task does not interrupt a side effect.
+
+    State        Frame     Next state
+    requested    `run`     running
+    requested    `result`  as from running; this is a replay
+    running      `result`  ended, or for a retry backing off or requested
+    backing off  `fired`   requested, or ended if the caller has stopped waiting
     """
 
     def __init__(self, table: StepTable, call: Call) -> None:
         self.call = call
         self.attempt: Attempt | None = None
-        """Is set in the state RUNNING."""
+        """Is set while the step is running."""
         self._table = table
         self._number = 0
         self._in_doubt = False
         """The previous attempt may have taken effect."""
         self._description = ""
+        self._state: State = "requested"
         self._request = 0
         self._request_attempt()
 
@@ -86,7 +82,7 @@ class Step:
         """
         call = self.call
         if kind == "run":
-            self._state = State.RUNNING
+            self._state = "running"
             call.execution = header.get("execution", "")
             in_doubt = (self._in_doubt or bool(header.get("unknown"))) and not call.idempotent
             self.attempt = Attempt(self._table.attempts, call, self._number, self._request)
@@ -97,26 +93,26 @@ class Step:
             except PayloadError as error:
                 self._raise(error)
         elif call.answer.done():
-            self._enter(State.ENDED)
+            self._enter("ended")
         else:
             self._request_attempt()
 
     def abandon(self) -> None:
         """Lets the current attempt finish, and makes no further one."""
         self.call.answer.cancel()
-        if self._state is State.BACKING_OFF and self._request in self._table.pending:
+        if self._state == "backing off" and self._request in self._table.pending:
             self.call.run.timers[self._request] = self.call.answer
-            self._enter(State.ENDED)
+            self._enter("ended")
 
     def interrupt(self) -> None:
         """Limits the current attempt to the grace period, unless it has a compensation."""
         if self.call.compensation is None:
             self.call.grace = self._table.attempts.grace_ms / 1000
             if self.attempt is not None:
-                self.attempt.apply_grace()
+                self.attempt.interrupt_after(self.call.grace)
 
     def _enter(self, state: State, request: int = 0) -> None:
-        """Ends the current request. Every state but ENDED waits for the answer to a new one."""
+        """Ends the current request. Every state but "ended" waits for the answer to a new one."""
         self._table.pending.pop(self._request, None)
         self._state, self._request, self.attempt = state, request, None
         if request:
@@ -143,7 +139,7 @@ class Step:
         # Only the copy that ran an attempt may have changed the arguments, so later attempts are not compared.
         is_compared = self._number == 1 and "replica" in start
         arguments = (fingerprint(call.function, call.arguments, call.keywords),) if is_compared else ()
-        self._enter(State.REQUESTED, call.run.request("step", fields, arguments))
+        self._enter("requested", call.run.request("step", fields, arguments))
 
     def _describe_call(self) -> str:
         """Returns the fields by which the agent recognises the call after a rollback."""
@@ -155,8 +151,8 @@ class Step:
 
     def _conclude(self, header: Header, body: Body) -> None:
         """Uses only what was recorded, so that the first run and a replay behave alike."""
-        call, is_replayed = self.call, self._state is State.REQUESTED
-        self._enter(State.ENDED)
+        call, is_replayed = self.call, self._state == "requested"
+        self._enter("ended")
         content_type, body, _ = undo.detach(header.get("content_type", ""), body)
         if content_type == mutations.CONTENT_TYPE:
             content_type, body, changes, is_shared = mutations.unwrap(body)
@@ -183,7 +179,7 @@ class Step:
             self._raise(error)
         elif delay_ms := round(call.retry.delay_after(error, self._number) * 1000):
             key = quote(f"{call.key}/{self._number}/wait")
-            self._enter(State.BACKING_OFF, call.run.request("sleep", f',"key":{key},"ms":{delay_ms}'))
+            self._enter("backing off", call.run.request("sleep", f',"key":{key},"ms":{delay_ms}'))
         else:
             self._request_attempt()
 

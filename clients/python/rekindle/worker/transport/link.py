@@ -24,7 +24,7 @@ _LOG_CHARACTERS = 16_000
 class Link:
     """Writes an instance's frames for as long as the agent takes them."""
 
-    def __init__(self, id: int, start: Header, write: Write, note_activity: Callable[[], None]) -> None:
+    def __init__(self, id: int, start: Header, write: Write, note_activity: Callable[[int], None]) -> None:
         self.id = id
         self.note_activity = note_activity
         self.is_cancelled = False
@@ -45,7 +45,7 @@ class Link:
     def next_request(self) -> int:
         """Returns the number of a request that the caller is about to send."""
         self._requests += 1
-        self.note_activity()
+        self.note_activity(self.id)
         return self._requests
 
     def log(self, level: str, text: str) -> None:
@@ -73,11 +73,8 @@ class Credit:
         self.waiters: list[Answer] = []
         self._link = link
         self._bytes = _INITIAL_CREDIT_BYTES
-        self.begin_slice()
-
-    def begin_slice(self) -> None:
-        """Notes that the role has waited."""
-        self._slice_end = time.monotonic() + _TIME_SLICE
+        self.resumed_at = time.monotonic()
+        """When the role last had a frame, or let others run."""
 
     async def emit(self, fields: str, encoded: Encoded, is_concurrent: bool) -> None:
         """Sends a frame that costs credit."""
@@ -87,9 +84,9 @@ class Credit:
         self._spend(fields, encoded)
         # A role that emits without ever waiting must let other instances run. One with several tasks is exempt,
         # because yielding by the clock would interleave them differently on replay.
-        if not is_concurrent and time.monotonic() > self._slice_end:
+        if not is_concurrent and time.monotonic() > self.resumed_at + _TIME_SLICE:
             await asyncio.sleep(0)
-            self.begin_slice()
+            self.resumed_at = time.monotonic()
 
     async def _emit_later(self, fields: str, encoded: Encoded) -> None:
         """Waits for credit, first come first served."""
@@ -97,7 +94,7 @@ class Credit:
         turn = Answer()
         self.waiters.append(turn)
         self.grant()
-        self._link.note_activity()
+        self._link.note_activity(self._link.id)
         try:
             await turn
             self._spend(fields, (content_type, (body,)))
