@@ -164,7 +164,7 @@ jepsen: build
 
 # Upgrades a cluster under load from the previous release to this build, one process at a time, and back. Needs root.
 # Builds that release from git, with its own RocksDB, unless REKINDLE_PREVIOUS names its binary.
-PREVIOUS_COMMIT := 9339f13e
+PREVIOUS_COMMIT := be91d4be
 PREVIOUS := $(abspath $(TARGET))/release-$(PREVIOUS_COMMIT)
 REKINDLE_PREVIOUS ?= $(PREVIOUS)/target/debug/rekindle
 mixed-cluster: build $(REKINDLE_PREVIOUS)

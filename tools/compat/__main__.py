@@ -6,8 +6,9 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
-from . import app_log, data_directories, record
+from . import record
 from .cluster import CheckError
+from .stored import app_log, data_directories
 
 
 def check(binary: Path, only: list[str]) -> int:

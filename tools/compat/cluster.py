@@ -17,8 +17,10 @@ from tempfile import TemporaryDirectory
 from typing import Any, TypeVar
 
 WORKLOAD = Path(__file__).parent / "workload"
-TIMEOUT_S = 60
+TIMEOUT_S = 120
 POLL_INTERVAL_S = 0.1
+# A node flag that keeps a busy machine from adding recoveries.
+LONG_LEASE = "--lease-ttl=60s"
 # Independent of this checkout's path, because data directories that hold it are committed.
 WORKER = '["/bin/sh", "-c", "exec \\"$COMPAT_PYTHON\\" \\"$COMPAT_WORKER\\""]'
 

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from pathlib import Path
 
-from .surfaces import apps, behaviour, cli, files, protobuf, python_sdk, typescript_sdk
+from .surfaces import apps, behaviour, cli, files, protobuf, python_sdk, typescript_sdk, workflows
 
 DIRECTORY = Path(__file__).parent / "baseline"
 SURFACES: dict[str, Callable[[Path, set[str]], set[str]]] = {
@@ -14,10 +14,11 @@ SURFACES: dict[str, Callable[[Path, set[str]], set[str]]] = {
     "files": files.observe,
     "behaviour": behaviour.observe,
     "apps": apps.observe,
+    "workflows": workflows.observe,
 }
 # An optional key of a live session can depend on the moment of the query. A fact is recorded if every run shows it, and
 # holds if any run does.
-_RECORDING_RUNS = {"behaviour": 8, "apps": 4}
+_RECORDING_RUNS = {"behaviour": 8, "apps": 4, "workflows": 4}
 _CHECKING_RUNS = {"behaviour": 3, "apps": 3}
 
 

@@ -7,7 +7,7 @@ import shutil
 import sys
 from pathlib import Path
 
-from ..cluster import WORKLOAD, Cluster, http, scratch, wait_for
+from ..cluster import LONG_LEASE, WORKLOAD, Cluster, http, scratch, wait_for
 from .behaviour import Tour, json_facts, metric_facts
 from .openapi import document_facts
 
@@ -18,14 +18,16 @@ _RACING_FRAMES = {"credit", "due"}
 def observe(binary: Path, recorded: set[str]) -> set[str]:
     """Takes sessions of an app through their lives, once with the CLI and once over HTTP."""
     with scratch(binary) as cluster:
-        tour = _AppTour(cluster)
-        tour.deploy()
+        tour = _ProtocolTour(cluster)
+        tour.deploy("orders", "frames.py", "orders/orders.scr")
         tour.command_line()
         tour.http_api()
         return tour.finish()
 
 
-class _AppTour(Tour):
+class AppTour(Tour):
+    """A tour of an executable app, which also collects the facts of the HTTP API and of worker frames."""
+
     def __init__(self, cluster: Cluster) -> None:
         super().__init__(cluster)
         self.web = cluster.free_address()
@@ -43,19 +45,37 @@ class _AppTour(Tour):
         for event, data in re.findall(r"^event: (\w+)\n(?:id: .*\n)?data: (.*)", text, re.MULTILINE):
             self.facts.update(json_facts(f"http `{name}` event `{event}` ", json.loads(data)))
 
-    def wait_for_question(self, session: str) -> None:
-        self.wait_until(f"session show {session}", r'(?=.*"review")(?=.*"status":"waiting")')
-
-    def deploy(self) -> None:
+    def deploy(self, name: str, script: str, *files: str) -> None:
+        """Starts a node and an agent, and deploys a script of the workload with further files of it."""
         app = self.cluster.directory / "app"
         app.mkdir()
-        shutil.copy(WORKLOAD / "orders/orders.scr", app)
-        command = shlex.join([sys.executable, str(WORKLOAD / "frames.py")])
-        (app / "orders").write_text(f'#!/bin/sh\nexec {command} "$@"\n')
-        (app / "orders").chmod(0o755)
-        self.cluster.start_node("--metrics", self.metrics["node"], "--web", self.web, "--lease-ttl=60s")
+        for file in files:
+            shutil.copy(WORKLOAD / file, app)
+        command = shlex.join([sys.executable, str(WORKLOAD / "raw-frames" / script)])
+        (app / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+        (app / name).chmod(0o755)
+        self.cluster.start_node("--metrics", self.metrics["node"], "--web", self.web, LONG_LEASE)
         self.cluster.start_agent("west", "--metrics", self.metrics["agent"])
-        self.note("deploy app/orders")
+        self.note(f"deploy app/{name}")
+
+    def note_metrics(self, awaited: str) -> None:
+        """Notes the metrics of the node and the agent, once the node's contain this text."""
+        wait_for("the metrics", lambda: awaited in http(self.metrics["node"], "/metrics")[1])
+        for process, address in self.metrics.items():
+            self.facts.update(f"metric of {process} {fact}" for fact in metric_facts(http(address, "/metrics")[1]))
+
+    def finish(self) -> set[str]:
+        """All facts, with those of the frames that workers have received."""
+        for text in (self.cluster.directory / "worker-frames").read_text().splitlines():
+            frame = json.loads(text)
+            if frame["type"] not in _RACING_FRAMES:
+                self.facts.update(json_facts(f"worker frame `{frame['type']}` ", frame))
+        return self.facts
+
+
+class _ProtocolTour(AppTour):
+    def wait_for_question(self, session: str) -> None:
+        self.wait_until(f"session show {session}", r'(?=.*"review")(?=.*"status":"waiting")')
 
     def command_line(self) -> None:
         self.note("session start --app orders --session first --label team=a --input", '{"child": true}')
@@ -97,7 +117,7 @@ class _AppTour(Tour):
         self.call("POST", "/apps/orders/sessions", start, label="again")
         self.call("POST", "/apps/missing/sessions", {})
         self.wait_for_question("web")
-        self.note_metrics()
+        self.note_metrics("rekindle_sessions_finished")
         for route in (
             "/apps",
             "/sessions?app=orders&status=waiting&label=team=a&limit=10",
@@ -121,15 +141,3 @@ class _AppTour(Tour):
         self.call("DELETE", "/apps/orders")
         self.note("app delete orders", label="deleted")
         self.facts.update(document_facts(json.loads(http(self.web, "/api/v1/openapi.json")[1])))
-
-    def note_metrics(self) -> None:
-        wait_for("the metrics", lambda: "rekindle_sessions_finished" in http(self.metrics["node"], "/metrics")[1])
-        for process, address in self.metrics.items():
-            self.facts.update(f"metric of {process} {fact}" for fact in metric_facts(http(address, "/metrics")[1]))
-
-    def finish(self) -> set[str]:
-        for text in (self.cluster.directory / "worker-frames").read_text().splitlines():
-            frame = json.loads(text)
-            if frame["type"] not in _RACING_FRAMES:
-                self.facts.update(json_facts(f"worker frame `{frame['type']}` ", frame))
-        return self.facts

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from ..cluster import TIMEOUT_S, WORKLOAD, Cluster, deployment, http, scratch, wait_for
+from ..cluster import LONG_LEASE, TIMEOUT_S, WORKLOAD, Cluster, deployment, http, scratch, wait_for
 
 _TYPES = {bool: "boolean", int: "number", float: "number", str: "string", list: "array", dict: "object"}
 
@@ -98,8 +98,7 @@ class _DeploymentTour(Tour):
 
     def start_cluster(self) -> None:
         self.cluster.environment["REKINDLE_SECRET_FILE"] = "secret"
-        # The long lease keeps a busy machine from adding recoveries.
-        self.node = self.cluster.start_node("--metrics", self.metrics["node"], "--lease-ttl=60s", "--vote-after=1h")
+        self.node = self.cluster.start_node("--metrics", self.metrics["node"], LONG_LEASE, "--vote-after=1h")
         self.cluster.start_agent("west", "--metrics", self.metrics["agent"], "--label=zone=a", "--capacity=8")
 
     def running_session(self) -> None:

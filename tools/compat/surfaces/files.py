@@ -64,6 +64,9 @@ metrics = "127.0.0.1:2"
 otlp = "http://127.0.0.1:3"
 token_rate = 100
 web = "127.0.0.1:4"
+public_url = "http://127.0.0.1:4"
+history_budget = "1GiB"
+archive_after = "1d"
 insecure = true
 log = "info"
 log_format = "json"
@@ -74,6 +77,8 @@ blobs = "blobs"
 label = ["zone=a", "gpu"]
 namespace = ["team"]
 capacity = 8
+resource = ["gpu=4"]
+limit = ["kept_bytes=1GiB"]
 drain = "30s"
 metrics = "127.0.0.1:3"
 insecure = true

@@ -1,11 +1,11 @@
 """The app sessions in a release's data directory: how the release leaves them, and how a build must continue them."""
 
 import json
-import shutil
 from collections import Counter
 from typing import Any
 
-from .cluster import WORKLOAD, Cluster, wait_for
+from ..cluster import Cluster, wait_for
+from . import sessions
 
 # A stored revision names its interpreter, so this one has to exist on every machine. It has no SDK, so each binary supplies its own.
 _PYTHON = "/usr/bin/python3"
@@ -42,9 +42,8 @@ def prepare(cluster: Cluster) -> None:
 
 def create(cluster: Cluster) -> None:
     """Leaves sessions that are running, waiting, paused and finished. The file `hold` must exist."""
-    for app, file in (("orders", "orders.py"), ("tally", "tally.ts")):
-        shutil.copytree(WORKLOAD / app, cluster.directory / app, ignore=shutil.ignore_patterns("__pycache__"))
-        cluster.query("deploy", f"{app}/{file}")
+    sessions.deploy(cluster, "orders/orders.py")
+    sessions.deploy(cluster, "tally/tally.ts")
     cluster.query("session", "start", "--app=tally", "--session", _TYPESCRIPT)
     for session, order in _INPUTS.items():
         cluster.query("session", "start", "--app=orders", "--session", session, "--input", json.dumps(order))
@@ -77,22 +76,22 @@ def complete(cluster: Cluster) -> dict[str, bool]:
     wait_for("the app sessions to end", lambda: set(_statuses(cluster).values()) <= {"completed", "failed", "paused"})
 
     after, steps = _statuses(cluster), _steps(cluster)
-    keys = Counter(key for _, step, key in _effects(cluster) if not step.startswith("look up"))
+    performed = sessions.effects(cluster.directory / "effects")
+    keys = Counter(key for _, step, key in performed if not step.startswith("look up"))
     expectations = {
         "a paused app session is still paused": before["app-paused"] == "paused",
         "only the interrupted step repeats an idempotency key": sorted(keys.values())[-2:] == [1, 2],
         "a finished app session keeps its log": "shipped" in cluster.run("session", "logs", "app-completed").stdout,
     }
     for session, effects in (_EFFECTS | {child: _SHIPPED}).items():
-        shown = cluster.query("session", "show", session)[0]
+        shown = sessions.show(cluster, session)
         status = "failed" if effects == _REFUNDED else "completed"
         expectations[f"`{session}` is {status}, not {after[session]} ({shown.get('reason')})"] = (
             after[session] == status
         )
         expectations[f"`{session}` runs {effects}, not {steps[session]}"] = steps[session] == effects
         receipts = [] if session == _TYPESCRIPT else [f"{session} {charge}" for charge in _CHARGES]
-        outputs = [output["payload"] for output in cluster.query("session", "output", session)]
-        expectations[f"`{session}` has each output once"] = outputs == receipts
+        expectations[f"`{session}` has each output once"] = sessions.outputs(cluster, session) == receipts
         if status == "completed":
             expectations[f"`{session}` has its result"] = shown.get("result") == (receipts or effects)
     return expectations
@@ -107,16 +106,12 @@ def _asks(cluster: Cluster, session: str) -> bool:
 
 
 def _statuses(cluster: Cluster) -> dict[str, str]:
-    sessions = cluster.query("session", "list")[0]["sessions"]
-    return {entry["id"]: entry["status"] for entry in sessions if "app" in entry}
-
-
-def _effects(cluster: Cluster) -> list[list[str]]:
-    return [json.loads(line) for line in (cluster.directory / "effects").read_text().splitlines()]
+    listed = cluster.query("session", "list")[0]["sessions"]
+    return {entry["id"]: entry["status"] for entry in listed if entry.get("app") in ("orders", "tally")}
 
 
 def _steps(cluster: Cluster) -> dict[str, list[str]]:
     steps: dict[str, list[str]] = {}
-    for session, step, _ in _effects(cluster):
+    for session, step, _ in sessions.effects(cluster.directory / "effects"):
         steps.setdefault(session, []).append(step)
     return steps

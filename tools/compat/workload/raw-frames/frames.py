@@ -39,7 +39,7 @@ class Instance:
 
     def write(self, kind: str, body: object = None, **fields: object) -> None:
         data = b"" if body is None else json.dumps(body).encode()
-        header = json.dumps({"type": kind, **fields, **({"content_type": "application/json"} if data else {})}).encode()
+        header = json.dumps({"type": kind, **({"content_type": "application/json"} if data else {}), **fields}).encode()
         self.agent.sendall(PREFIX.pack(self.number, len(header), len(data)) + header + data)
 
     def ask(self, kind: str, body: object = None, **fields: object) -> Generator[None, Header, Header]:
@@ -97,7 +97,7 @@ class Instance:
                 self.role = None
                 self.write("cancelled")
                 self.write("done")
-            case "message" | "run" | "result" | "fired" | "child" if self.role:
+            case "message" | "run" | "result" | "fired" | "child" | "signal" if self.role:
                 try:
                     self.role.send(header)
                 except StopIteration:
@@ -106,7 +106,7 @@ class Instance:
                 self.write("idle", seen=self.seen)
 
 
-def serve() -> None:
+def serve(kind: type[Instance]) -> None:
     agent = socket.socket(fileno=os.dup(int(os.environ["REKINDLE_WORKER_FD"])))
     incoming = agent.makefile("rb")
     instances: dict[int, Instance] = {}
@@ -116,11 +116,15 @@ def serve() -> None:
         header, body = incoming.read(header_bytes), incoming.read(body_bytes)
         with open(DIRECTORY / "worker-frames", "ab") as log:
             log.write(header + b"\n")
-        instances.setdefault(number, Instance(agent, number)).handle(json.loads(header), body)
+        instances.setdefault(number, kind(agent, number)).handle(json.loads(header), body)
+
+
+def main(manifest: Header, kind: type[Instance]) -> None:
+    if sys.argv[1] == "describe":
+        Path(sys.argv[3]).write_text(json.dumps(manifest))
+    else:
+        serve(kind)
 
 
 if __name__ == "__main__":
-    if sys.argv[1] == "describe":
-        Path(sys.argv[3]).write_text(json.dumps(MANIFEST))
-    else:
-        serve()
+    main(MANIFEST, Instance)

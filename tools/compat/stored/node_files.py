@@ -3,7 +3,7 @@
 from collections.abc import Iterator
 from pathlib import Path
 
-from .cluster import CheckError
+from ..cluster import CheckError, Cluster, wait_for
 
 _BLOCK_BYTES = 32 << 10
 _FRAGMENT_HEADER_BYTES = 7
@@ -18,7 +18,11 @@ _LOG_FAMILY = 2
 _NORMAL = 1
 _BACKUP_MAGIC = b"rekindle cluster snapshot\n"
 _HISTORY_MAGIC = b"rekindle history 1\n"
+_BLOBS_MAGIC = b"rekindle checkpoints 1\n"
 _CHECKSUM_BYTES = 32
+# The first byte and the length of the key of a session's details, and the first byte of a value that refers to a segment instead.
+_DETAILS_KEY = (1, 9)
+_ARCHIVED = 255
 
 
 class _Reader:
@@ -52,8 +56,10 @@ def log(data_directory: Path) -> dict[int, bytes]:
     return entries
 
 
-def backup(content: bytes) -> tuple[dict[bytes, bytes], bytes]:
-    """The history records and the snapshot in a small file of `cluster snapshot save`."""
+def backup(cluster: Cluster) -> tuple[int, dict[bytes, bytes], bytes]:
+    """Saves a backup of a small cluster, and returns its index, history records and snapshot."""
+    index = cluster.query("cluster", "snapshot", "save", "backup")[0]["index"]
+    content = (cluster.directory / "backup").read_bytes().partition(_BLOBS_MAGIC)[0]
     file = _Reader(content[:-_CHECKSUM_BYTES].removeprefix(_BACKUP_MAGIC))
     file.section()
     records: dict[bytes, bytes] = {}
@@ -62,7 +68,17 @@ def backup(content: bytes) -> tuple[dict[bytes, bytes], bytes]:
         while section := file.section():
             page = _Reader(section[1:])
             records.update((page.string(), page.string()) for _ in range(page.varint()))
-    return records, file.rest
+    return index, records, file.rest
+
+
+def wait_until_archived(cluster: Cluster) -> None:
+    """Waits until the details of all finished app sessions are in the blob store."""
+
+    def is_archived() -> bool:
+        _, records, _ = backup(cluster)
+        return {value[0] for key, value in records.items() if (key[0], len(key)) == _DETAILS_KEY} == {_ARCHIVED}
+
+    wait_for("the finished sessions to be archived", is_archived)
 
 
 def _records(content: bytes) -> Iterator[bytes]:

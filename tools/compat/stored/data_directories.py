@@ -1,23 +1,26 @@
 """Data directories that released commits wrote, and the check that a build continues from them.
 
 Each archive holds a node and an agent that were killed with one session completed and another one running. From 9339f13e on
-it also holds the sessions of `app_sessions`.
+it also holds the sessions of `app_sessions`, and from be91d4be on those of `workflow_sessions`.
 """
 
-import fcntl
+import errno
 import json
+import socket
+import subprocess
 import tarfile
 import time
 from pathlib import Path
-from tempfile import NamedTemporaryFile, gettempdir
+from tempfile import NamedTemporaryFile
 
-from . import app_sessions
-from .cluster import WORKLOAD, Cluster, deployment, scratch, wait_for
+from ..cluster import LONG_LEASE, POLL_INTERVAL_S, WORKLOAD, Cluster, deployment, scratch, wait_for
+from . import app_sessions, node_files, workflow_sessions
 
-DIRECTORY = Path(__file__).parent / "data"
+DIRECTORY = Path(__file__).parents[1] / "data"
 # It has no steps, outputs, borders or feature levels.
 FIRST_RELEASE = "2a9648d"
 _WITHOUT_APPS = {FIRST_RELEASE, "ad7c4eb"}
+_WITHOUT_WORKFLOWS = {*_WITHOUT_APPS, "9339f13e"}
 # A node's data names its address, so this one is fixed, and checks on one machine take turns.
 _ENDPOINT = "127.85.0.1:17101"
 # For role A to reach its next checkpoint and finish the step after it. `check` fails on an archive for which this was too short.
@@ -33,6 +36,7 @@ def write(commit: str, binary: Path) -> None:
     """Has the binary of a release write its archive."""
     # A session runs in the directory of its deployment file, so that has to exist on every machine.
     with (
+        _reserve_endpoint(),
         scratch(binary) as cluster,
         NamedTemporaryFile("w", dir="/tmp", suffix=".toml") as file,
         NamedTemporaryFile("w", dir="/tmp", suffix=".scr") as protocol,
@@ -41,7 +45,11 @@ def write(commit: str, binary: Path) -> None:
         Path(protocol.name).write_text((WORKLOAD / "loop.scr").read_text())
         retention = "" if commit == FIRST_RELEASE else 'retention = "durable"'
         Path(file.name).write_text(deployment(top=retention, protocol=Path(protocol.name)))
-        processes = [cluster.start_node(), cluster.start_agent("west")]
+        web = cluster.free_address()
+        if commit in _WITHOUT_WORKFLOWS:
+            processes = [cluster.start_node(), cluster.start_agent("west")]
+        else:
+            processes = _start_with_archived_sessions(cluster, web)
         finish = cluster.directory / cluster.write("finish", "")
         cluster.query("session", "start", file.name, "--session=done", "--watch")
         finish.unlink()
@@ -49,8 +57,14 @@ def write(commit: str, binary: Path) -> None:
         cluster.query("session", "start", file.name, "--session=running")
         wait_for("checkpoints", lambda: lines.read_text().count('"stored"') >= 20)
         cluster.write("hold", "")
+        names = ["node", "west", "level"]
         if commit not in _WITHOUT_APPS:
             app_sessions.create(cluster)
+            names.append("effects")
+        if commit not in _WITHOUT_WORKFLOWS:
+            workflow_sessions.create_assistants(cluster)
+            workflow_sessions.create(cluster, web)
+            names += workflow_sessions.FILES
         time.sleep(_SETTLE_S)
         (status,) = cluster.query("cluster", "status")
         for process in processes:
@@ -58,20 +72,20 @@ def write(commit: str, binary: Path) -> None:
             process.wait()
         cluster.write("level", str(status.get("level", 1)))
         with tarfile.open(DIRECTORY / f"{commit}.tar.xz", "w:xz") as archive:
-            for name in ["node", "west", "level"] + ["effects"] * (commit not in _WITHOUT_APPS):
+            for name in names:
                 archive.add(cluster.directory / name, name, filter=_essential)
 
 
 def check(commit: str, binary: Path) -> list[str]:
     """Opens the archive of a release, completes its running session, and describes what went wrong."""
-    with open(Path(gettempdir(), "rekindle-compat.lock"), "a") as lock, scratch(binary) as cluster:
-        fcntl.flock(lock, fcntl.LOCK_EX)
+    with _reserve_endpoint(), scratch(binary) as cluster:
         _prepare(cluster, commit)
         with tarfile.open(DIRECTORY / f"{commit}.tar.xz") as archive:
             archive.extractall(cluster.directory)
         cluster.write("finish", "")
-        cluster.start_node()
-        cluster.start_agent("west")
+        web = cluster.free_address()
+        cluster.start_node("--web", web, LONG_LEASE)
+        cluster.start_agent("west", *([] if commit in _WITHOUT_WORKFLOWS else [workflow_sessions.blob_store(cluster)]))
         cluster.query("session", "watch", "running")
 
         sessions = cluster.query("session", "list")[0]["sessions"]
@@ -89,19 +103,48 @@ def check(commit: str, binary: Path) -> list[str]:
             expectations["the outputs are kept"] = len(cluster.query("session", "output", "running")) == 3
         if commit not in _WITHOUT_APPS:
             expectations |= app_sessions.complete(cluster)
+        if commit not in _WITHOUT_WORKFLOWS:
+            expectations |= workflow_sessions.complete(cluster, web)
         return [f"expected: {text}" for text, holds in expectations.items() if not holds]
+
+
+def _reserve_endpoint() -> socket.socket:
+    """Waits for the other checks on this machine. The lock is an abstract socket, because a file would belong to one user."""
+    lock = socket.socket(socket.AF_UNIX)
+    while True:
+        try:
+            lock.bind(f"\0rekindle-compat-{_ENDPOINT}")
+            return lock
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+        time.sleep(POLL_INTERVAL_S)
+
+
+def _start_with_archived_sessions(cluster: Cluster, web: str) -> list[subprocess.Popen[str]]:
+    """Returns a node and an agent that have archived two sessions, and archive no later ones."""
+    node = cluster.start_node(LONG_LEASE, "--archive-after=1s")
+    agent = cluster.start_agent("west", workflow_sessions.blob_store(cluster))
+    workflow_sessions.deploy(cluster, "desk")
+    for session in ("archived", "archived-too"):
+        workflow_sessions.create_finished(cluster, session)
+    node_files.wait_until_archived(cluster)
+    node.terminate()
+    node.wait()
+    return [cluster.start_node("--web", web, LONG_LEASE), agent]
 
 
 def _prepare(cluster: Cluster, commit: str) -> None:
     cluster.endpoint = _ENDPOINT
     app_sessions.prepare(cluster)
+    workflow_sessions.prepare(cluster)
     if commit == FIRST_RELEASE:
         cluster.environment["COMPAT_MINIMAL"] = "1"
 
 
 def _essential(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
-    """Leaves out RocksDB's text log, the disk reserve, sockets, and the process ids of the machine that wrote the archive."""
+    """Leaves out RocksDB's text log, the disk reserve, cached bytecode, sockets, and the process ids of the machine that wrote the archive."""
     path = Path(entry.name)
-    if path.name.startswith("LOG") or path.name == "RESERVE" or path.parent.name == "workers":
+    if path.name.startswith("LOG") or path.name in ("RESERVE", "__pycache__") or path.parent.name == "workers":
         return None
     return entry if entry.isfile() or entry.isdir() else None

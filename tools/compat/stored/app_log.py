@@ -1,0 +1,195 @@
+"""Records the log, snapshots, history records and archive segments of a release's node that runs every app command.
+
+`statemachine/tests/it/releases.rs` describes the files, and replays them with the current state machine.
+"""
+
+import gzip
+import json
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from ..cluster import LONG_LEASE, Cluster, scratch, wait_for
+from . import app_sessions, node_files, sessions, workflow_sessions
+
+DIRECTORY = Path(__file__).parents[3] / "statemachine/tests/formats/releases"
+_TRACE = {"TRACEPARENT": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", "TRACESTATE": "vendor=1"}
+
+
+class _Recorder:
+    """Runs the node, and collects the files of the record."""
+
+    def __init__(self, cluster: Cluster, *flags: str) -> None:
+        self.web = cluster.free_address()
+        self._cluster = cluster
+        self._files: dict[str, bytes] = {}
+        self._entries: dict[int, bytes] = {}
+        self._start_node(flags)
+
+    def restart_node(self, *flags: str) -> None:
+        self._stop_node()
+        self._start_node(flags)
+
+    def snapshot(self) -> None:
+        index, history, snapshot = node_files.backup(self._cluster)
+        self._files[f"{index}.snapshot"] = snapshot
+        self._files[f"{index}.history"] = _pairs(history)
+
+    def finish(self) -> dict[str, bytes]:
+        self._stop_node()
+        entries = {index.to_bytes(8, "big"): entry for index, entry in self._entries.items()}
+        paths = self._cluster.directory.glob("blobs/**/archive-*/*")
+        segments = {path.name.encode(): gzip.decompress(path.read_bytes()) for path in paths}
+        return self._files | {"entries": _pairs(entries), "segments": _pairs(segments)}
+
+    def _start_node(self, flags: tuple[str, ...]) -> None:
+        self._node = self._cluster.start_node("--web", self.web, LONG_LEASE, *flags)
+
+    def _stop_node(self) -> None:
+        self._node.kill()
+        self._node.wait()
+        # The next start empties the write-ahead log.
+        self._entries |= node_files.log(self._cluster.directory / "node")
+
+
+def write(commit: str, binary: Path) -> None:
+    """Has the binary of a release produce its files."""
+    with scratch(binary) as cluster:
+        app_sessions.prepare(cluster)
+        workflow_sessions.prepare(cluster)
+        cluster.query("cluster", "secret", "secret")
+        cluster.environment.update(REKINDLE_SECRET_FILE="secret", COMPAT_SECRET="not a real key")
+        recorder = _Recorder(cluster, "--highest-level=5")
+        for agent in ("east", "west"):
+            cluster.start_agent(agent, workflow_sessions.blob_store(cluster))
+        _upgrade(cluster, recorder)
+        _annex(cluster)
+        _workflows(cluster, recorder)
+        _protocols(cluster, recorder.snapshot)
+        recorder.restart_node("--archive-after=1s")
+        node_files.wait_until_archived(cluster)
+        cluster.query("session", "fork", "finished", "--as=archived-fork", "--step=reserve")
+        cluster.query("session", "delete", "app-paused")
+        recorder.snapshot()
+        files = recorder.finish()
+    directory = DIRECTORY / commit
+    directory.mkdir(parents=True)
+    for name, content in files.items():
+        (directory / name).write_bytes(content)
+
+
+def _upgrade(cluster: Cluster, recorder: _Recorder) -> None:
+    """Takes a finished and an unfinished session from level 5 to the highest, which moves the history's index to the store."""
+    sessions.deploy(cluster, "fleet/fleet.py")
+    sessions.start(cluster, "fleet", "early-finished", "--wait")
+    sessions.start(cluster, "fleet", "early-delayed", "--delay=1h")
+    recorder.snapshot()
+    recorder.restart_node("--raise-after=1s")
+    wait_for("a higher level", lambda: cluster.query("cluster", "level")[0]["level"] > 5)
+
+
+def _annex(cluster: Cluster) -> None:
+    """Uses the rarer settings and commands, with a trace context and a token that is limited to one app."""
+    cluster.query("cluster", "token", "create", "annex", "token", "--permission=operate", "--apps=annex")
+    usual = cluster.environment
+    cluster.environment = usual | _TRACE | {"REKINDLE_TOKEN_FILE": "token"}
+    del cluster.environment["REKINDLE_SECRET_FILE"]
+    workflow_sessions.deploy(cluster, "annex")
+    for action in ("pause", "resume", "trigger", "pause"):
+        cluster.query("schedule", action, "annex")
+    sessions.start(cluster, "annex.tick", "reused", "--wait")
+    sessions.start(cluster, "annex.tick", "reused", "--wait", "--reuse=finished")
+    sessions.start(cluster, "annex", "prompted", "--key=ada", "--priority=3")
+    sessions.wait_for_question(cluster, "prompted")
+    cluster.query("session", "snapshot", "prompted", "prompted.json")
+    sessions.start(cluster, "annex", "prompted-copy", "--from=prompted.json")
+    sessions.start(cluster, "annex.failing", "failing")
+    sessions.wait_for_status(cluster, "failing", "paused")
+    cluster.query("session", "resume", "failing", "--rollback")
+    sessions.wait_for_status(cluster, "failing", "paused")
+    sessions.start(cluster, "annex.parent", "parent")
+    sessions.wait_for_status(cluster, "parent", "waiting")
+    cluster.environment = usual
+
+    # Otherwise only `run` and `dev` set the last two keys.
+    manifest = {"name": "built", "command": ["true"], "workflows": {"idle": {}}, "build": "1", "env_files": ["/.env"]}
+    executable = cluster.directory / "built/app"
+    executable.parent.mkdir()
+    executable.write_text(f"#!/bin/sh\necho '{json.dumps(manifest)}' > \"$3\"\n")
+    executable.chmod(0o755)
+    cluster.query("deploy", "built/app")
+
+
+def _workflows(cluster: Cluster, recorder: _Recorder) -> None:
+    """Takes snapshots during rollbacks, with held permits, with pending relocations and with a terminated step that still runs."""
+    hold = cluster.directory / cluster.write("hold", "")
+    workflow_sessions.deploy(cluster, "desk")
+    workflow_sessions.create(cluster, recorder.web)
+    for label in ("first", "second"):
+        sessions.start(cluster, "desk.basket", "debounced", "--debounce=1h", "--key=ada", f"--label=start={label}")
+    sessions.start(cluster, "desk.saga", "signalled", "--signal=unread=1")
+    cluster.query("session", "snapshot", "rewound", "rewound.json")
+    sessions.start(cluster, "desk.booking", "rewound-copy", "--from=rewound.json")
+    recorder.snapshot()
+
+    cluster.query("session", "move", "waiting", "--role=booking", "--to=east")
+    cluster.query("session", "restart", "before-rollback", "--role=planner")
+    cluster.query("session", "request", "set", "add", "50")
+    cluster.query("session", "terminate", "permit-held")
+    recorder.snapshot()
+
+    hold.unlink()
+    cluster.query("session", "cancel", "parent")
+    cluster.query("session", "terminate", "failing")
+    for session in ("waiting", "fork", "before-rollback", "during-rollback", "lambda-rollback", "at-checkpoint"):
+        sessions.approve(cluster, session)
+        sessions.wait_for_status(cluster, session, "completed")
+    for session in ("permit-awaited", "key-queued"):
+        sessions.wait_for_status(cluster, session, "completed")
+
+
+def _protocols(cluster: Cluster, snapshot: Callable[[], None]) -> None:
+    """Runs the commands that exist since level 5."""
+    cluster.write("hold", "")
+    app_sessions.create(cluster)
+    cluster.query("session", "snapshot", "app-waiting", "saved.json")
+    cluster.query("session", "start", "--app=orders", "--session=app-restored", "--from=saved.json")
+    cluster.query("session", "start", "--app=orders", "--session=app-delayed", "--delay=1h", "--label=tier=gold")
+    cluster.query("session", "start", "--app=orders", "--session=app-late", "--input={}", "--session-timeout=2s")
+    sessions.wait_for_status(cluster, "app-late", "timed_out")
+    cluster.query("deploy", "fleet/fleet.py")
+    cluster.query("session", "start", "--app=fleet", "--session=fleet", "--size=member=2", '--input="lead"')
+    wait_for("the fleet's first round", lambda: sessions.outputs(cluster, "fleet"))
+    snapshot()
+
+    cluster.query("session", "resize", "fleet", "member=3")
+    wait_for("a round with three members", lambda: 3 in sessions.outputs(cluster, "fleet"))
+    # A delegation changes its stage only while its agent is draining or its session has lost its home.
+    shown = sessions.show(cluster, "fleet")
+    cluster.query("agent", "drain", "west" if shown["agent"] == "east" else "east")
+    (cluster.directory / "hold").unlink()
+    sessions.wait_for_status(cluster, "fleet", "completed")
+    cluster.query("session", "cancel", "app-parent")
+    cluster.query("session", "terminate", "app-restored")
+    cluster.query("session", "resume", "app-paused")
+    cluster.query("session", "delete", "app-completed")
+    cluster.query("session", "signal", "app-paused", "--role=clerk", "approve")
+    sessions.wait_for_status(cluster, "app-parent", "cancelled")
+    sessions.wait_for_status(cluster, "app-paused", "completed")
+
+    source = cluster.directory / "fleet/fleet.py"
+    source.write_text(source.read_text().replace('keep="36500d"', 'keep="1s"') + '\napp.schedule("* * * * * *")\n')
+    cluster.query("deploy", "fleet/fleet.py")
+    ticks = wait_for("a scheduled session", lambda: _scheduled(cluster))
+    cluster.query("app", "delete", "fleet")
+    wait_for("the scheduled sessions to expire", lambda: ticks and not _scheduled(cluster))
+    snapshot()
+
+
+def _scheduled(cluster: Cluster) -> list[Any]:
+    listed = cluster.query("session", "list", "--app=fleet")[0]["sessions"]
+    return [session for session in listed if "schedule" in session.get("labels", {})]
+
+
+def _pairs(pairs: dict[bytes, bytes]) -> bytes:
+    return b"".join(len(part).to_bytes(4, "big") + part for pair in sorted(pairs.items()) for part in pair)

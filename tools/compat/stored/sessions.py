@@ -1,0 +1,57 @@
+"""The commands with which recordings and checks drive app sessions."""
+
+import json
+import shutil
+from pathlib import Path
+from typing import Any
+
+from ..cluster import WORKLOAD, Cluster, wait_for
+
+
+def deploy(cluster: Cluster, file: str, *flags: str) -> None:
+    """Deploys a copy of an app in the workload, so that the upload has nothing else of this checkout."""
+    name = Path(file).parent
+    ignored = shutil.ignore_patterns("__pycache__")
+    shutil.copytree(WORKLOAD / name, cluster.directory / name, ignore=ignored, dirs_exist_ok=True)
+    cluster.query("deploy", file, *flags)
+
+
+def start(cluster: Cluster, app: str, session: str, *flags: str) -> None:
+    """Starts a session of an app or a workflow."""
+    cluster.query("session", "start", "--app", app, "--session", session, *flags)
+
+
+def show(cluster: Cluster, session: str) -> dict[str, Any]:
+    """The JSON of `session show`."""
+    return dict(cluster.query("session", "show", session)[0])
+
+
+def outputs(cluster: Cluster, session: str) -> list[Any]:
+    """The payloads of the released outputs."""
+    return [output["payload"] for output in cluster.query("session", "output", session)]
+
+
+def wait_for_status(cluster: Cluster, session: str, *statuses: str) -> None:
+    """Waits until the session has one of the statuses."""
+    wait_for(f"`{session}` to be {' or '.join(statuses)}", lambda: show(cluster, session)["status"] in statuses)
+
+
+def wait_for_question(cluster: Cluster, session: str) -> int:
+    """The number of the session's first open question, once it has one."""
+    questions = wait_for(f"a question of `{session}`", lambda: show(cluster, session).get("questions"))
+    return int(questions[0]["number"])
+
+
+def approve(cluster: Cluster, session: str) -> None:
+    """Answers the session's open question with the signal `approve`."""
+    cluster.query("session", "signal", session, "approve", "true", f"--question={wait_for_question(cluster, session)}")
+
+
+def effects(file: Path) -> list[list[str]]:
+    """The session, step and idempotency key in each complete line that the workload has appended to a file."""
+    return [json.loads(line) for line in file.read_text().split("\n")[:-1]]
+
+
+def steps(file: Path, session: str) -> list[str]:
+    """The steps of one session among those effects."""
+    return [step for owner, step, _ in effects(file) if owner == session]

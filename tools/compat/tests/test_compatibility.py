@@ -1,0 +1,23 @@
+"""Each part of `python -m tools.compat check`, as a test. REKINDLE names the binary under test."""
+
+import os
+from pathlib import Path
+
+import pytest
+
+from tools.compat import record
+from tools.compat.stored import data_directories
+
+BINARY = Path(os.environ.get("REKINDLE", Path(__file__).resolve().parents[3] / "target/debug/rekindle"))
+
+
+@pytest.mark.parametrize("surface", record.SURFACES)
+def test_the_recorded_facts_hold(surface):
+    breaks = record.check(surface, BINARY)
+    assert not breaks, "\n".join(breaks)
+
+
+@pytest.mark.parametrize("release", data_directories.releases())
+def test_the_stored_sessions_of_a_release_finish(release):
+    breaks = data_directories.check(release, BINARY)
+    assert not breaks, "\n".join(breaks)
