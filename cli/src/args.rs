@@ -6,7 +6,7 @@ pub(crate) mod apps;
 mod cluster;
 mod debug;
 mod limits;
-mod log_filter;
+pub(crate) mod log_filter;
 pub(crate) mod mcp;
 mod node;
 mod protocol;

@@ -1,28 +1,32 @@
-//! One module per noun of the command line.
+//! The commands, by subject. [`dispatch`] chooses the engine for those that apply to both, and alone imports [`deployment`].
 
-pub(crate) mod agent;
 pub(crate) mod apps;
 mod changes;
 pub(crate) mod cluster;
-mod config;
+mod data_dir;
 pub(crate) mod debug;
-pub(crate) mod health;
-pub(crate) mod init;
+mod deployment;
+pub(crate) mod dispatch;
 mod lookup;
-pub(crate) mod mcp;
-pub(crate) mod node;
 pub(crate) mod protocol;
-pub(crate) mod recovery;
-pub(crate) mod run;
-pub(crate) mod session;
-pub(crate) mod test;
-pub(crate) mod tls;
+mod relocate;
+
+use std::time::Duration;
 
 use anyhow::Result;
+use rekindle_console::apps::payload;
+use rekindle_console::exit;
 use rekindle_console::runtime::{Interrupts, block_on, block_on_agent};
 use rekindle_rpc::Client;
+use serde_json::value::RawValue;
 
 use crate::args::Global;
+
+/// Minimum request timeout for the embedded cluster. A busy machine may need longer to elect a leader than `--timeout`,
+/// which is meant for remote clusters; the user can interrupt the wait.
+const EMBEDDED_TIMEOUT: Duration = Duration::from_secs(120);
+/// Matches whichever session has the name.
+const ANY_GENERATION: u64 = 0;
 
 /// A client for the cluster that the flags name.
 fn client(global: &Global) -> Result<Client> {
@@ -32,4 +36,13 @@ fn client(global: &Global) -> Result<Client> {
 /// Like [`client`], for the nodes at `endpoints`.
 fn client_of<S: AsRef<str>>(endpoints: impl IntoIterator<Item = S>, global: &Global) -> Result<Client> {
     Ok(Client::connect(endpoints)?.with_timeout(global.timeout).with_dialer(global.dialer()?))
+}
+
+/// Parses the argument named `what`. `more` is appended to the default hint, used when the syntax error has no hint of its own.
+fn parse_json<'a>(what: &str, text: &'a str, more: &str) -> Result<&'a RawValue> {
+    serde_json::from_str(text).map_err(|error| {
+        let problem = payload::syntax_error(text, &error);
+        let hint = format!("\nhint: a string needs quotes, as in '\"yes\"'{more}");
+        exit::usage(format!("{what} is not JSON: {problem}{}", if problem.contains("\nhint: ") { "" } else { &hint }))
+    })
 }

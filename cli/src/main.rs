@@ -17,7 +17,7 @@ use rekindle_local::workers;
 use rekindle_node::{ExitKind, StartError};
 use tracing_subscriber::EnvFilter;
 
-use crate::args::{Cli, Command, Global, settings};
+use crate::args::{Cli, Command, Global, log_filter, settings};
 
 /// Never returns: that would run C++ static destructors while other threads may still use a database.
 fn main() {
@@ -49,8 +49,7 @@ fn run() -> ExitCode {
 }
 
 fn start_log(global: &Global) -> anyhow::Result<()> {
-    // Filters written for earlier releases name the agent's crate `rekindle_supervisor`.
-    let wanted = global.log.replace("rekindle_supervisor", "rekindle_agent");
+    let wanted = log_filter::with_current_targets(&global.log);
     // Later directives override earlier ones, so a filter for one target leaves the warnings of the others on.
     let filter = format!("warn,{},{},{wanted}", rekindle_node::LIBRARY_LOG, rekindle_node::AUDIT_LOG);
     let filter = EnvFilter::try_new(filter).map_err(|error| exit::usage(format!("--log `{}`: {error}", global.log)))?;
@@ -69,28 +68,28 @@ fn dispatch(cli: Cli, output: &Output) -> anyhow::Result<ExitCode> {
     rekindle_agent::python::register_package(embedded::PYTHON_PACKAGE);
     match command {
         Command::Demo(demo) => commands::apps::demo::run(&demo, &global, output),
-        Command::Init(init) => commands::init::run(&init, output),
-        Command::Run(run) => commands::run::run(run, &global, output),
+        Command::Init(init) => commands::apps::init::run(&init, output),
+        Command::Run(run) => commands::dispatch::run(run, &global, output),
         Command::Dev(dev) => commands::apps::dev::run(&dev, &global, output),
         Command::Deploy(deploy) => commands::apps::deploy::run(&deploy, &global, output),
         Command::Schedule(schedule) => commands::apps::schedules::run(&schedule, &global, output),
         Command::App(app) => commands::apps::manage(&app, &global, output),
-        Command::Test(test) => commands::test::run(&test, &global, output),
-        Command::Mcp(mcp) => commands::mcp::run(&mcp, &global),
+        Command::Test(test) => commands::dispatch::test(&test, &global, output),
+        Command::Mcp(mcp) => commands::apps::mcp::run(&mcp, &global),
         Command::Outside { part } => rekindle_console::external_role::worker::run(&part),
         Command::JsonLines { spec } => rekindle_console::runtime::block_on_one_thread(async {
             let serve = async { rekindle_agent::json_lines::serve(serde_json::from_str(&spec)?).await };
             serve.await.context("only an agent starts `rekindle json-lines`").and(Ok(ExitCode::SUCCESS))
         }),
-        Command::StandIn(stand_in) => commands::test::stand_in(&stand_in),
-        Command::Node(node) => commands::node::run(node, &settings, &global, output),
-        Command::Agent(agent) => commands::agent::run(agent, &settings, &global, output),
+        Command::StandIn(stand_in) => commands::dispatch::stand_in(&stand_in),
+        Command::Node(node) => commands::cluster::node::run(node, &settings, &global, output),
+        Command::Agent(agent) => commands::cluster::agent::run(agent, &settings, &global, output),
         Command::Cluster(cluster) => commands::cluster::run(&cluster, &global, output),
-        Command::Health { agent } => commands::health::run(agent.as_deref(), &global, output),
-        Command::Tls(tls) => commands::tls::run(&tls, output),
+        Command::Health { agent } => commands::cluster::health::run(agent.as_deref(), &global, output),
+        Command::Tls(tls) => commands::cluster::tls::run(&tls, output),
         Command::Protocol(protocol) => commands::protocol::run(protocol, &global, output),
-        Command::Session(session) => commands::session::run(&session, &global, output),
-        Command::Recovery(recovery) => commands::recovery::run(&recovery, &global, output),
+        Command::Session(session) => commands::dispatch::session(&session, &global, output),
+        Command::Recovery(recovery) => commands::dispatch::recovery(&recovery, &global, output),
         Command::Debug(debug) => commands::debug::run(&debug, &global, output),
         Command::Bench(bench) => {
             rekindle_bench::run(bench, &rekindle_bench::Global { log: global.log, timeout: global.timeout }, output)

@@ -29,7 +29,7 @@ pub use self::survivor::Survivor;
 use crate::error::StartError;
 use crate::membership::participation::{self, ClusterIdentity};
 use crate::raft::history::pages::References;
-use crate::raft::restore;
+use crate::raft::store::restore;
 use crate::state::history_buffer::{HistoryBuffer, PREFIX, TABLE, on_disk};
 use crate::storage::{Disk, Durability, Op, data_dir};
 

@@ -34,7 +34,7 @@ pub use error::{FailureCause, NodeFailure, Refusal, StartError};
 pub use membership::join::join;
 pub use net::connector::Connector;
 pub use raft::LIBRARY_LOG;
-pub use raft::inspection::{Content, LeaderTerm, LoggedEntry, RaftStatus};
+pub use raft::consensus::inspection::{Content, LeaderTerm, LoggedEntry, RaftStatus};
 pub use rekindle_files::Volume;
 pub use rekindle_statemachine::features::Level;
 pub use rekindle_statemachine::ids::NodeId;
@@ -42,7 +42,7 @@ pub use runtime::exit::{ExitKind, end};
 pub use runtime::simulation::seed_thread;
 pub use runtime::{clock, mutants};
 pub use services::authorization::AUDIT_LOG;
-pub use services::observer::{Observer, Recovered};
+pub use services::cluster::observer::{Observer, Recovered};
 pub use start::{RunningNode, start, start_with};
 pub use storage::free_space::FreeSpace;
 pub use storage::writer::WriterMode;
@@ -50,8 +50,8 @@ pub use storage::{Disk, Durability, FrozenTable, Op, Table, Visit};
 
 /// The leader's decisions about apps that need no running node, for a cluster that is simulated in one thread.
 pub mod apps {
-    pub use crate::services::apps::children::child_starts;
     pub use crate::services::apps::directives::Directives;
-    pub use crate::services::apps::manifest::local_revision;
+    pub use crate::services::apps::revisions::manifest::local_revision;
+    pub use crate::services::apps::scheduler::children::child_starts;
     pub use crate::services::apps::scheduler::wakes;
 }

@@ -48,19 +48,20 @@ use crate::membership::peer_info::PeerInfoClient;
 use crate::membership::peers;
 use crate::membership::round_trips::RoundTrips;
 use crate::net::connector::Connector;
-use crate::raft::consensus::{self, Consensus, Engine, Leadership};
+use crate::raft::consensus::engine::{self, Engine};
+use crate::raft::consensus::{Consensus, Leadership};
 use crate::runtime::simulation::is_simulated;
 use crate::runtime::threads::Threads;
 use crate::runtime::{exit, memory};
 use crate::services::MESSAGE_LIMIT;
-use crate::services::agents::AgentsService;
 use crate::services::apps::AppsService;
 use crate::services::apps::hosts::AppHostsService;
 use crate::services::apps::scheduler::Scheduler;
 use crate::services::authorization::Admission;
 use crate::services::cluster::ClusterService;
-use crate::services::identity::{self as introductions, IdentityService};
-use crate::services::observer::{Observed, Observer};
+use crate::services::cluster::agents::AgentsService;
+use crate::services::cluster::identity::{self as introductions, IdentityService};
+use crate::services::cluster::observer::{Observed, Observer};
 use crate::services::reflection;
 use crate::services::relay::Relay;
 use crate::services::server::{ServerSecurity, ServerTask, serve};
@@ -174,7 +175,7 @@ where
     let guard = Guard::new(config.secret.clone());
     let (store, queue, state) = (Arc::clone(&disk), writer.clone(), Arc::clone(&replica));
     let engine =
-        consensus::start(config.clone(), environment, store, queue, state, guard, (Handle::current(), stop.clone()));
+        engine::start(config.clone(), environment, store, queue, state, guard, (Handle::current(), stop.clone()));
     let engine = threads.run(engine).await.map_err(|error| recovery(error.to_string()))?;
     let engine = engine.map_err(|error| {
         unsupported_level(&config, &replica).map_or_else(|| recovery(error.to_string()), StartError::Refused)

@@ -1,24 +1,16 @@
 //! The commands for apps and their sessions.
 
-mod answers;
-pub(super) mod bulk;
 pub(crate) mod demo;
 pub(crate) mod deploy;
 pub(crate) mod dev;
 mod embedded;
-mod feeds;
-pub(super) mod list;
-mod progress;
+pub(crate) mod init;
+pub(crate) mod mcp;
 pub(super) mod python;
-pub(super) mod recoveries;
-mod rewind;
 pub(super) mod run;
 pub(crate) mod schedules;
 pub(super) mod session;
-mod signals;
-pub(super) mod start;
 mod text;
-mod timeline;
 pub(super) mod typescript;
 mod watch;
 
@@ -33,9 +25,8 @@ use rekindle_console::terminal::output::{Output, columns, shown};
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::limits::BLOB_BYTES;
 use serde_json::json;
-use serde_json::value::RawValue;
 
-use super::{block_on, client};
+use super::{block_on, client, parse_json};
 use crate::args::Global;
 use crate::args::apps::App;
 
@@ -84,15 +75,6 @@ fn read_payload(what: &str, argument: Option<&str>) -> Result<Option<v1::Payload
         Some(path) => read_file(Path::new(path)).with_context(|| format!("{what}: cannot read {path}"))?,
     };
     payload::from_json(Some(parse_json(what, &text, "; a file is @FILE")?), None)
-}
-
-/// Parses the argument named `what`. `more` is appended to the default hint, used when the syntax error has no hint of its own.
-pub(super) fn parse_json<'a>(what: &str, text: &'a str, more: &str) -> Result<&'a RawValue> {
-    serde_json::from_str(text).map_err(|error| {
-        let problem = payload::syntax_error(text, &error);
-        let hint = format!("\nhint: a string needs quotes, as in '\"yes\"'{more}");
-        exit::usage(format!("{what} is not JSON: {problem}{}", if problem.contains("\nhint: ") { "" } else { &hint }))
-    })
 }
 
 /// Also reads pipes, such as that of a shell's `<(…)`.

@@ -1,12 +1,17 @@
 //! `rekindle cluster …`
 
+pub(crate) mod agent;
 mod checkpoints;
+mod config;
+pub(crate) mod health;
 mod level;
 pub(crate) mod members;
+pub(crate) mod node;
 mod node_command;
 mod rebuild;
 mod rotation;
 mod snapshots;
+pub(crate) mod tls;
 mod tokens;
 
 use std::path::Path;
@@ -19,7 +24,7 @@ use rekindle_console::views::cluster::{Node, Status};
 use rekindle_net::secret::ClusterSecret;
 use serde::Serialize;
 
-use super::{agent, block_on, client};
+use super::{block_on, client};
 use crate::args::{Cluster, Global};
 
 pub(crate) fn run(cluster: &Cluster, global: &Global, output: &Output) -> Result<ExitCode> {

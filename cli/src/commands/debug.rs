@@ -16,7 +16,7 @@ use rekindle_files::AtomicFile;
 use rekindle_proto::v1::{self, SessionPhase};
 use serde::Serialize;
 
-use super::{block_on, client, client_of, cluster, protocol, session};
+use super::{block_on, client, client_of, cluster, dispatch, protocol};
 use crate::args::apps::SessionFilter;
 use crate::args::{Bundle, Cluster, DebugCommand, Global, Protocol, Session, SessionLogs};
 
@@ -70,7 +70,7 @@ fn gather(bundle: &Bundle, global: &Global) -> Result<Contents> {
     }
     found.command("protocols.json", |output| protocol::run(Protocol::List { stale }, global, output));
     found.command("sessions.json", |output| {
-        session::run(&Session::List { stale, filter: SessionFilter::default() }, global, output)
+        dispatch::session(&Session::List { stale, filter: SessionFilter::default() }, global, output)
     });
     match block_on(async { Ok(client(global)?.list_sessions(stale).await?) }) {
         Ok(sessions) => found.sessions(sessions, bundle, stale, global),
@@ -99,12 +99,12 @@ impl Contents {
         sessions.sort_by_key(|session| (well.contains(&session.phase()), Reverse(session.generation)));
         for v1::SessionSummary { session, .. } in sessions.into_iter().take(bundle.sessions) {
             let show = Session::Show { session: session.clone(), stale, steps: false };
-            self.command(&format!("sessions/{session}.json"), |output| session::run(&show, global, output));
+            self.command(&format!("sessions/{session}.json"), |output| dispatch::session(&show, global, output));
             // Only a leader can fetch worker logs.
             if bundle.logs.is_some() && !stale {
                 let name = format!("logs/{session}.jsonl");
                 let logs = SessionLogs { session, role: Vec::new(), previous: false, follow: false, tail: bundle.logs };
-                self.command(&name, |output| session::run(&Session::Logs(logs), global, output));
+                self.command(&name, |output| dispatch::session(&Session::Logs(logs), global, output));
             }
         }
     }

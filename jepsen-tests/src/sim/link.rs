@@ -1,4 +1,4 @@
-//! An agent's link to the cluster: a non-blocking model of `agent/src/link/mod.rs` and `node/src/services/agents.rs`.
+//! An agent's link to the cluster: a non-blocking model of `agent/src/link/mod.rs` and `node/src/services/cluster/agents.rs`.
 
 use rekindle_deployment_core::{Limits, ReplyHandling, Session, Setup};
 use rekindle_protocol::recovery::policy::Retention;

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use super::{BATCH_BYTES, BackupError, Header, Restoration, Restored, contents};
 use crate::error::StartError;
 use crate::membership::participation;
-use crate::raft::replay::replay;
+use crate::raft::store::replay::replay;
 use crate::state::history_buffer::{PREFIX, TABLE, on_disk};
 use crate::storage::free_space::Limits;
 use crate::storage::{Disk, Durability, Op, data_dir};

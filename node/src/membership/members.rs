@@ -25,8 +25,8 @@ use crate::membership::feature_level::too_low;
 use crate::membership::leader_transfer::LeaderTransfer;
 use crate::membership::participation::Participation;
 use crate::membership::peer_info::PeerInfoClient;
+use crate::raft::consensus::membership::{Change, change_in_progress};
 use crate::raft::consensus::{Consensus, Member};
-use crate::raft::membership::{Change, change_in_progress};
 use crate::state::replica::Replica;
 
 /// A node that has not responded for this long counts as unreachable, regardless of the heartbeat interval.

@@ -23,11 +23,11 @@ use rekindle_os::load::Load;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use super::consensus::Leadership;
 use super::runtime::NodeRuntime;
 use super::types::Raft;
 use crate::config::Timings;
 use crate::runtime::simulation::is_simulated;
+use crate::state::leadership::Leadership;
 
 /// Number of polls per minimum election timeout.
 const CHECKS_PER_TIMEOUT: u32 = 12;

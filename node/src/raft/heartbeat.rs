@@ -12,9 +12,9 @@ use openraft::async_runtime::WatchReceiver;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
-use super::consensus::Leadership;
 use super::types::Raft;
 use crate::config::Timings;
+use crate::state::leadership::Leadership;
 
 /// After so many heartbeats without a new entry, the cluster is at rest.
 const BEATS_UNTIL_REST: u32 = 25;

@@ -29,7 +29,7 @@ use rekindle_statemachine::ids::SessionId;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Mutex;
 
-use super::log_store::corrupt;
+use super::store::log_store::corrupt;
 use crate::runtime::threads::run_blocking;
 use crate::state::history_buffer::{HistoryBuffer, PREFIX, TABLE, Writes, covers, on_disk, op};
 use crate::state::replica::Replica;

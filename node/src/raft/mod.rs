@@ -1,49 +1,22 @@
 //! Consensus: the only module that uses the Raft library, openraft.
 //!
-//! * [`consensus`]: the handle that the rest of the node uses to propose, read and watch leadership; it builds on
-//!   [`submission`] and [`reads`].
-//! * [`log_store`], [`state_store`], [`snapshots`]: openraft's storage on the [`Disk`](crate::storage::Disk).
-//! * [`history`]: the records of finished sessions.
-//! * [`compaction`]: when the log is compacted into a snapshot.
-//! * [`restore`]: the initial storage of a restored cluster; [`replay`]: the state of a stopped node.
-//! * [`network`], [`service`]: the gRPC client and server for openraft; [`directory`]: the other nodes' endpoints.
-//! * [`membership`]: membership changes; [`unknown_peers`]: nodes that the local log does not list yet.
-//! * [`reachability`]: which nodes respond, and backoff for those that do not.
-//! * [`settings`]: every option of openraft, with its reason.
+//! * [`consensus`]: starts Raft; the handle that the rest of the node uses to propose, read and watch leadership.
+//! * [`store`]: the log, the state and its snapshots; [`history`]: the records of finished sessions.
+//! * [`network`], [`service`]: the gRPC client and server for openraft; [`peers`]: what both know about other nodes.
 //! * [`heartbeat`], [`election_timer`]: when the leader sends heartbeats, and when followers campaign.
-//! * [`validation`], [`snapshot_receiver`]: checking other nodes' messages, and receiving their snapshots;
-//!   [`level_check`]: whether this node supports their feature level.
-//! * [`types`], [`runtime`]: openraft's parameters; [`inspection`]: Raft's state for the simulation.
+//! * [`types`], [`runtime`]: openraft's parameters.
 
-mod compaction;
 pub(crate) mod consensus;
-mod directory;
 mod disk_watchdog;
 mod election_timer;
-mod group_commit;
 mod heartbeat;
 pub(crate) mod history;
-pub(crate) mod inspection;
-mod level_check;
-mod log_store;
-pub(crate) mod membership;
 mod network;
-mod quorum_acks;
-mod reachability;
-mod reads;
-pub(crate) mod replay;
-pub(crate) mod restore;
+mod peers;
 pub(crate) mod runtime;
 mod service;
-mod settings;
-mod snapshot_receiver;
-mod snapshots;
-mod stale_stream;
-mod state_store;
-pub(crate) mod submission;
+pub(crate) mod store;
 mod types;
-mod unknown_peers;
-mod validation;
 
 #[cfg(test)]
 mod tests;

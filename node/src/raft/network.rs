@@ -4,7 +4,7 @@
 //! * every call has a deadline, and a stream has one per awaited response, since openraft sets none for streams;
 //! * heartbeats and snapshots have their own connections, so that neither queues behind the log;
 //! * a call names its target node, and any other node rejects it;
-//! * calls to an unresponsive node back off, see [`reachability`](super::reachability).
+//! * calls to an unresponsive node back off, see [`reachability`](super::peers::reachability).
 
 mod pacing;
 mod transfer;
@@ -41,15 +41,15 @@ use tonic::transport::Channel;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::pacing::Pace;
-use super::directory::{Directory, Purpose};
 use super::history::HistoryStore;
-use super::log_store::LogStore;
-use super::quorum_acks::{QuorumAcks, Sent};
-use super::reachability::{Call, PeerReachability, Reachability, backoff};
-use super::stale_stream::until_stale;
+use super::peers::directory::{Directory, Purpose};
+use super::peers::quorum_acks::{QuorumAcks, Sent};
+use super::peers::reachability::{Call, PeerReachability, Reachability, backoff};
+use super::peers::unknown_peers::PeerReports;
+use super::peers::validation::Answer;
+use super::store::log_store::LogStore;
+use super::store::stale_stream::until_stale;
 use super::types::{TypeConfig, Vote};
-use super::unknown_peers::PeerReports;
-use super::validation::Answer;
 use super::{MESSAGE, MESSAGE_LIMIT, TARGET_NODE_HEADER, target_name};
 use crate::config::{NodeConfig, Timings};
 

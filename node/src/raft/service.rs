@@ -23,11 +23,11 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::election_timer::LeaderActivity;
 use super::history::HistoryStore;
-use super::reachability::Reachability;
-use super::snapshot_receiver::{Header, SnapshotReceiver};
-use super::snapshots::Data;
+use super::peers::reachability::Reachability;
+use super::peers::validation::MessageValidator;
+use super::store::snapshot_receiver::{Header, SnapshotReceiver};
+use super::store::snapshots::Data;
 use super::types::{Raft, Snapshot, TypeConfig};
-use super::validation::MessageValidator;
 use super::{MESSAGE, MESSAGE_LIMIT, TARGET_NODE_HEADER};
 use crate::runtime::threads::offload;
 use crate::storage::free_space::Space;

@@ -1,15 +1,17 @@
 //! openraft's type parameters, fixed once.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
 use openraft::alias;
 use rekindle_statemachine::command::Reply;
+use rekindle_statemachine::ids::NodeId;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::runtime::NodeRuntime;
-use super::snapshots::Data;
-use super::state_store::StateStore;
+use super::store::snapshots::Data;
+use super::store::state_store::StateStore;
 
 openraft::declare_raft_types!(
     /// The type parameters of the cluster's single Raft group.
@@ -74,3 +76,8 @@ pub(crate) type Membership = alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type Members = openraft::Membership<u64, openraft::impls::BasicNode>;
 pub(crate) type SnapshotMeta = alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Snapshot = alias::SnapshotOf<TypeConfig, Data>;
+
+/// The nodes with their endpoints.
+pub(super) fn endpoints(membership: &Membership) -> BTreeMap<NodeId, String> {
+    membership.nodes().map(|(id, node)| (NodeId(*id), node.addr.clone())).collect()
+}

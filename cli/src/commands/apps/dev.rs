@@ -25,7 +25,7 @@ use serde_json::json;
 use super::{embedded, text};
 use crate::args::Global;
 use crate::args::apps::Dev;
-use crate::commands::run::data_dir::DataFolder;
+use crate::commands::data_dir::DataFolder;
 use crate::commands::{Interrupts, block_on_agent};
 
 const SCAN_INTERVAL: Duration = Duration::from_millis(250);

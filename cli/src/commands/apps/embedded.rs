@@ -12,7 +12,7 @@ use rekindle_rpc::Client;
 use tokio::sync::mpsc;
 
 use crate::args::Global;
-use crate::commands::run::EMBEDDED_TIMEOUT;
+use crate::commands::EMBEDDED_TIMEOUT;
 
 /// Very long, because a worker that is stopped at a breakpoint cannot acknowledge an abort.
 const DEBUG_ABORT_TIMEOUT_MS: u64 = 24 * 60 * 60 * 1_000;

@@ -1,5 +1,8 @@
 //! `rekindle run app.py`: one session on an embedded cluster. Standard output has only the result.
 
+mod answers;
+mod progress;
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -17,13 +20,13 @@ use rekindle_proto::v1::{self, AppAction};
 use rekindle_rpc::{Client, ClientError};
 use rekindle_web::{Access, Site};
 
-use super::answers::Answers;
+use self::answers::Answers;
 use super::session::conclude;
-use super::start::{Launch, with_workflow};
+use super::session::start::{Launch, with_workflow};
 use super::watch::{self, Event};
-use super::{embedded, progress, refuse_flags};
+use super::{embedded, refuse_flags};
 use crate::args::{Global, Run};
-use crate::commands::run::data_dir::DataFolder;
+use crate::commands::data_dir::DataFolder;
 use crate::commands::{Interrupts, block_on_agent};
 
 pub(in crate::commands) fn run(args: &Run, global: &Global, output: &Output) -> Result<ExitCode> {

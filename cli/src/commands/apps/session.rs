@@ -1,5 +1,14 @@
 //! `rekindle session …` for app sessions.
 
+pub(crate) mod bulk;
+mod feeds;
+pub(crate) mod list;
+pub(crate) mod recoveries;
+mod rewind;
+pub(super) mod signals;
+pub(crate) mod start;
+mod timeline;
+
 use std::process::ExitCode;
 
 use anyhow::{Result, ensure};
@@ -13,7 +22,7 @@ use rekindle_rpc::Client;
 use serde::Serialize;
 use serde_json::json;
 
-use super::{feeds, read_payload, refuse_flags, rewind, signals, text, timeline, watch};
+use super::{read_payload, refuse_flags, text, watch};
 use crate::args::apps::{AppSession, Stop};
 use crate::args::{Global, ResumeFrom, Session};
 use crate::commands::lookup::FoundApp;

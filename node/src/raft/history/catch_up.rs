@@ -15,7 +15,7 @@ use rekindle_proto::payload::Format;
 use serde::{Deserialize, Serialize};
 
 use super::{END_KEY, HistoryStore, Progress, key_after};
-use crate::raft::log_store::corrupt;
+use crate::raft::store::log_store::corrupt;
 use crate::raft::types::EntryBytes;
 use crate::runtime::threads::{run_blocking, run_low_priority};
 use crate::state::history_buffer::{KeyRange, Writes};

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use rekindle_proto::payload::Format;
 
 use super::{BATCH_BYTES, HistoryStore, Marks};
-use crate::raft::log_store::corrupt;
+use crate::raft::store::log_store::corrupt;
 use crate::state::history_buffer::{KeyRange, TABLE, Writes, on_disk, op};
 use crate::storage::Op;
 

@@ -11,7 +11,7 @@ use rekindle_statemachine::apps::{Apps, history};
 use rekindle_statemachine::ids::Generation;
 
 use super::{END_KEY, HistoryStore, key_after, merge};
-use crate::raft::log_store::corrupt;
+use crate::raft::store::log_store::corrupt;
 use crate::raft::types::EntryBytes;
 use crate::state::history_buffer::{PREFIX, TABLE, on_disk, op};
 use crate::storage::Op;

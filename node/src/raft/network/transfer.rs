@@ -1,5 +1,5 @@
 //! Sends a snapshot to a node whose next entries have been purged.
-//! [`snapshot_receiver`](crate::raft::snapshot_receiver) is the other end.
+//! [`snapshot_receiver`](crate::raft::store::snapshot_receiver) is the other end.
 
 use std::io;
 use std::pin::pin;
@@ -21,8 +21,8 @@ use tonic::{Code, Status};
 use super::{Error, Peer, TargetStamp};
 use crate::raft::SNAPSHOT_HEADER;
 use crate::raft::history::catch_up::Position;
-use crate::raft::snapshot_receiver::{Header, transfer_timeout};
-use crate::raft::snapshots::Data;
+use crate::raft::store::snapshot_receiver::{Header, transfer_timeout};
+use crate::raft::store::snapshots::Data;
 use crate::raft::types::{Snapshot, TypeConfig, Vote};
 use crate::runtime::threads::run_low_priority;
 

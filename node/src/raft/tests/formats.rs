@@ -15,9 +15,10 @@ use serde::de::DeserializeOwned;
 use crate::backup;
 use crate::membership::participation::{self, ClusterIdentity};
 use crate::membership::peers;
-use crate::raft::snapshot_receiver::Header;
+use crate::raft::store::snapshot_receiver::Header;
+use crate::raft::store::{log_store, snapshots};
 use crate::raft::types::{EntryBytes, LogEntry, Membership, SnapshotMeta, TypeConfig, Vote};
-use crate::raft::{MESSAGE, SNAPSHOT_HEADER, log_store, snapshots};
+use crate::raft::{MESSAGE, SNAPSHOT_HEADER};
 
 #[path = "../../../../proto/src/payload/tests/recorded.rs"]
 mod recorded;

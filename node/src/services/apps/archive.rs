@@ -20,8 +20,8 @@ use tokio::time::{Instant, sleep};
 
 use super::values;
 use crate::runtime::threads::{offload, run_blocking};
-use crate::services::archived::unreadable;
 use crate::services::cluster::ClusterService;
+use crate::services::cluster::history::unreadable;
 
 /// Limits the sessions in one entry, since other proposals wait while each is looked up. Most sessions have two records.
 const RECORDS_PER_PAGE: usize = 512;

@@ -1,30 +1,15 @@
 //! Applications: the service for clients, the streams to agents, and the leader's scheduler.
 
 mod archive;
-pub(crate) mod children;
-mod compatibility;
 pub(crate) mod directives;
-mod follow;
-mod graph;
 pub(crate) mod hosts;
-mod interface;
-mod listing;
-pub(super) mod lookup;
-pub(crate) mod manifest;
-mod placement;
-pub(super) mod relocation;
-mod rewinds;
+pub(crate) mod revisions;
 mod schedule_control;
 pub(crate) mod scheduler;
 mod schedules;
-pub(super) mod search;
-mod signals;
-pub(crate) mod sizes;
-mod snapshots;
-mod spreading;
+pub(super) mod sessions;
 mod stores;
 mod values;
-mod zones;
 
 use std::sync::Arc;
 
@@ -45,7 +30,7 @@ use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{RequestId, SessionId};
 use tonic::{Request, Response, Status};
 
-use self::placement::Placement;
+use self::scheduler::placement::Placement;
 use super::authorization::Caller;
 use super::cluster::ClusterService;
 use crate::runtime::threads::run_blocking;

@@ -11,9 +11,9 @@ use rekindle_statemachine::apps::schedules::{ScheduleAction, ScheduleControl};
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 
 use super::schedules::{Times, session_id};
-use crate::services::archived::unreadable;
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
+use crate::services::cluster::history::unreadable;
 
 /// Maximum number of ticks that one call backfills.
 const BACKFILL_PAGE: usize = 100;

@@ -4,6 +4,10 @@
 //!
 //! All work is derived from the state, so the next leader finishes anything that this one leaves undone.
 
+pub(crate) mod children;
+pub(super) mod placement;
+mod spreading;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,9 +23,9 @@ use rekindle_statemachine::ids::{EntryTime, Generation};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
+use self::children::SizedChild;
+use self::placement::Placement;
 use super::archive;
-use super::children::SizedChild;
-use super::placement::Placement;
 use super::schedules::{Times, session_id};
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::services::cluster::ClusterService;

@@ -4,12 +4,14 @@
 //! When clocks change, the rules are those of Vixie cron. A schedule with `*` in its minutes or hours follows the clock, and ticks in
 //! both passes of a repeated hour. Any other ticks once for each time of day: in the first pass, or at the end of a skipped hour.
 
+mod zones;
+
 use chrono::{DateTime, SecondsFormat};
 use croner::Cron;
 use rekindle_statemachine::apps::revision::Schedule;
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 
-use super::zones::Zone;
+use self::zones::Zone;
 
 /// All ticks missed within this period, for example during an election, still fire. Of older missed ticks, only the last fires.
 const CATCH_UP_MS: u64 = 60_000;

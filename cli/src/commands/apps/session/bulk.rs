@@ -1,0 +1,281 @@
+//! One action on every session that matches the filters of `session list`.
+//!
+//! The sessions are listed first and then changed one by one, so a token has the same permissions as in single-session commands.
+
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+use anyhow::Result;
+use futures::{StreamExt, stream};
+use rekindle_console::apps::views::status_name;
+use rekindle_console::exit;
+use rekindle_console::runtime::signalled;
+use rekindle_console::terminal::output::{Output, columns, shown};
+use rekindle_console::terminal::progress_bar::ProgressBar;
+use rekindle_proto::v1::{self, AppAction, AppStatus};
+use rekindle_rpc::{Client, ClientError};
+use serde::Serialize;
+
+use super::{list, rewind};
+use crate::args::apps::{AppSession, Bulk, SessionFilter, Stop};
+use crate::args::{Global, ResumeFrom, Session};
+use crate::commands::apps::text;
+use crate::commands::{Interrupts, block_on, client};
+
+/// Maximum number of requests in flight.
+const CONCURRENCY: usize = 32;
+const UNFINISHED: [AppStatus; 5] =
+    [AppStatus::Delayed, AppStatus::Queued, AppStatus::Running, AppStatus::Waiting, AppStatus::Paused];
+const FINISHED: [AppStatus; 5] =
+    [AppStatus::Completed, AppStatus::Failed, AppStatus::Cancelled, AppStatus::TimedOut, AppStatus::Terminated];
+/// Refusals that mean that a session has changed since it was listed, and no longer needs the action.
+const OVERTAKEN: [&str; 3] = ["SESSION_ENDED", "UNKNOWN_SESSION", "NOT_PAUSED"];
+
+/// The sessions to which an action applies.
+struct Scope<'a> {
+    /// Completes "sessions were …".
+    done: &'a str,
+    statuses: &'a [AppStatus],
+    /// Whether the sessions of deployment files are included.
+    deployments: bool,
+    /// Whether sessions on their app's latest revision are left out.
+    only_outdated: bool,
+}
+
+#[derive(Serialize)]
+struct Selected {
+    session: String,
+    /// Absent for the session of a deployment file.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    app: Option<String>,
+    status: &'static str,
+    /// Set only for the session of a deployment file.
+    #[serde(skip)]
+    generation: u64,
+}
+
+#[derive(Default, Serialize)]
+struct Report<'a> {
+    outcome: &'a str,
+    dry_run: bool,
+    matched: usize,
+    /// The sessions that were changed, or would be in a dry run.
+    sessions: Vec<&'a Selected>,
+    skipped: Vec<&'a str>,
+    failed: Vec<Failed<'a>>,
+    /// Those among `sessions` that moved to other code without a replay.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    unchecked: Vec<Unchecked<'a>>,
+}
+
+#[derive(Serialize)]
+struct Unchecked<'a> {
+    session: &'a str,
+    reason: String,
+}
+
+#[derive(Serialize)]
+struct Failed<'a> {
+    session: &'a str,
+    reason: Option<String>,
+    error: String,
+}
+
+/// Runs a `session` command that has filters in place of an id. Returns `None` for any other.
+pub(crate) fn control(command: &Session, global: &Global, output: &Output) -> Option<Result<ExitCode>> {
+    let mut request = v1::AppControlRequest::default();
+    let (bulk, action, done, statuses): (&Bulk, _, _, &[AppStatus]) = match command {
+        Session::Cancel { session: None, bulk, .. } => (bulk, AppAction::Cancel, "cancelled", &UNFINISHED),
+        Session::Delete { session: None, bulk, .. } => (bulk, AppAction::Delete, "deleted", &FINISHED),
+        Session::Resume { session: None, from: ResumeFrom::Stable, .. } => {
+            return Some(Err(exit::usage("--from stable needs the id of one session")));
+        }
+        Session::Resume { session: None, bulk, rollback, .. } => {
+            request.rollback = *rollback;
+            (bulk, AppAction::Resume, "resumed", &[AppStatus::Paused])
+        }
+        Session::App(AppSession::Rewind { session: None, point, bulk, force }) => {
+            let scope = Scope { done: "rewound", statuses: &UNFINISHED, deployments: false, only_outdated: false };
+            return Some(run(bulk, &scope, global, output, &async |client, target| {
+                let request = v1::AppRewindRequest { force: *force, ..rewind::request(&target.session, point, false) };
+                Ok(client.rewind_app_session(request).await?.unchecked)
+            }));
+        }
+        Session::App(AppSession::Pause(Stop { session: None, bulk, reason })) => {
+            request.reason = reason.clone().unwrap_or_default();
+            (bulk, AppAction::Pause, "paused", &UNFINISHED[..4])
+        }
+        Session::App(AppSession::Terminate(Stop { session: None, bulk, reason })) => {
+            request.reason = reason.clone().unwrap_or_default();
+            (bulk, AppAction::Terminate, "terminated", &UNFINISHED)
+        }
+        Session::App(AppSession::Upgrade { session: None, bulk, force }) => {
+            request.force = *force;
+            (bulk, AppAction::Upgrade, "upgraded", &UNFINISHED)
+        }
+        _ => return None,
+    };
+    request.set_action(action);
+    let deployments = !matches!(action, AppAction::Terminate | AppAction::Upgrade) && !request.rollback;
+    let scope = Scope { done, statuses, deployments, only_outdated: action == AppAction::Upgrade };
+    Some(run(bulk, &scope, global, output, &async |client, target| {
+        let (session, generation) = (target.session.clone(), target.generation);
+        match (action, &target.app) {
+            (AppAction::Cancel, None) => client
+                .cancel_session(v1::CancelSessionRequest { session, generation, ..Default::default() })
+                .await
+                .map(|()| String::new()),
+            (AppAction::Delete, None) => client
+                .delete_session(v1::DeleteSessionRequest { session, generation, ..Default::default() })
+                .await
+                .map(|()| String::new()),
+            (AppAction::Resume, None) => client
+                .resume_session(v1::ResumeSessionRequest { session, generation, ..Default::default() })
+                .await
+                .map(|()| String::new()),
+            _ => client
+                .control_app_session(v1::AppControlRequest { id: session, ..request.clone() })
+                .await
+                .map(|reply| reply.unchecked),
+        }
+    }))
+}
+
+/// Calls `act` for each selected session. A refusal of one does not stop the others, and makes the exit status 1.
+///
+/// `act` returns why the session has moved to other code without a replay, or an empty string.
+fn run(
+    bulk: &Bulk,
+    scope: &Scope<'_>,
+    global: &Global,
+    output: &Output,
+    act: &impl AsyncFn(&Client, &Selected) -> Result<String, ClientError>,
+) -> Result<ExitCode> {
+    block_on(async {
+        let client = client(global)?;
+        let selected = select(&client, &bulk.filter, scope).await?;
+        let mut report =
+            Report { outcome: scope.done, dry_run: bulk.dry_run, matched: selected.len(), ..Report::default() };
+        if bulk.dry_run {
+            report.sessions = selected.iter().collect();
+            return output.value(&report, Report::text).and(Ok(ExitCode::SUCCESS));
+        }
+        let (mut interrupts, mut bar) = (Interrupts::new()?, ProgressBar::new(scope.done, selected.len()));
+        let mut answers =
+            stream::iter(&selected).map(async |it| (it, act(&client, it).await)).buffer_unordered(CONCURRENCY);
+        let all = async {
+            while let Some((target, answer)) = answers.next().await {
+                bar.advance();
+                report.add(target, answer)?;
+            }
+            Ok(if report.failed.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        };
+        let status = tokio::select! {
+            status = all => status,
+            signal = interrupts.next() => Ok(signalled(signal)),
+        };
+        drop(bar);
+        output.value(&report, Report::text)?;
+        status
+    })
+}
+
+/// Oldest first within each kind of session.
+async fn select(client: &Client, filter: &SessionFilter, scope: &Scope<'_>) -> Result<Vec<Selected>> {
+    // An unset shell variable must not select every session.
+    if [&filter.app, &filter.search].iter().any(|text| text.as_deref() == Some("")) {
+        return Err(exit::usage("--app and --search must not be empty\nhint: --all selects every session"));
+    }
+    let is_wanted = |status: &AppStatus| filter.status.is_empty() || filter.status.contains(status);
+    let status: Vec<AppStatus> = scope.statuses.iter().copied().filter(is_wanted).collect();
+    if status.is_empty() {
+        let possible = scope.statuses.iter().map(|status| status_name(*status)).collect::<Vec<_>>().join(", ");
+        return Err(exit::usage(format!("no session with that status can be {}\nhint: use {possible}", scope.done)));
+    }
+    let limit = filter.limit.unwrap_or(u32::MAX);
+    // Sessions that are up to date must not use up the limit.
+    let matches = list::matches(client, filter, &status, if scope.only_outdated { u32::MAX } else { limit }).await?;
+    // A deployment file's session has phases that no app session has, such as `recovering`.
+    let counts_as = |phase: &str| {
+        let mut known = UNFINISHED.into_iter().chain(FINISHED);
+        known.find(|status| status_name(*status) == phase).unwrap_or(AppStatus::Running)
+    };
+    let rows =
+        matches.deployments.into_iter().filter(|row| scope.deployments && status.contains(&counts_as(row.phase)));
+    let mut selected: Vec<_> = rows
+        .map(|row| Selected { session: row.session, app: None, status: row.phase, generation: row.generation })
+        .collect();
+    let apps = if scope.only_outdated { client.list_apps().await? } else { Vec::new() };
+    let latest: BTreeMap<&str, u64> =
+        apps.iter().filter_map(|app| Some((&*app.name, app.revisions.last()?.number))).collect();
+    let mut sessions = matches.apps.sessions;
+    sessions.retain(|session| latest.get(&*session.app) != Some(&session.revision));
+    selected.truncate(limit as usize);
+    sessions.truncate(limit as usize - selected.len());
+    selected.extend(sessions.into_iter().rev().map(|it| Selected {
+        status: status_name(it.status()),
+        session: it.id,
+        app: Some(it.app),
+        generation: 0,
+    }));
+    Ok(selected)
+}
+
+impl<'a> Report<'a> {
+    /// Records the result for one session. Fails on an error that would affect the remaining sessions too.
+    fn add(&mut self, target: &'a Selected, answer: Result<String, ClientError>) -> Result<()> {
+        let session = target.session.as_str();
+        match answer {
+            Ok(reason) => {
+                self.sessions.push(target);
+                self.unchecked.extend((!reason.is_empty()).then_some(Unchecked { session, reason }));
+            }
+            Err(ClientError::Refused { reason, .. }) if OVERTAKEN.contains(&reason.as_str()) => {
+                self.skipped.push(session);
+            }
+            Err(ClientError::Refused { reason, message, .. })
+                if !["FORBIDDEN", "UNAUTHENTICATED"].contains(&&*reason) =>
+            {
+                self.failed.push(Failed { session, reason: Some(reason), error: message });
+            }
+            Err(error @ ClientError::OutcomeUnknown { .. }) => {
+                self.failed.push(Failed { session, reason: None, error: error.to_string() });
+            }
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    fn text(&self) -> String {
+        let (changed, done) = (text::sessions(self.sessions.len() as u64), self.outcome);
+        if self.matched == 0 {
+            return format!("no matching session can be {done}");
+        }
+        if self.dry_run {
+            let mut rows = vec![["SESSION", "APP", "STATUS"].map(str::to_owned).to_vec()];
+            let row =
+                |it: &&Selected| vec![it.session.clone(), it.app.clone().unwrap_or_default(), it.status.to_owned()];
+            rows.extend(self.sessions.iter().map(row));
+            return format!("{}\n{changed} would be {done}", columns(&rows).trim_end());
+        }
+        let (mut lines, mut hints) = (Vec::new(), Vec::new());
+        for Failed { session, error, .. } in &self.failed {
+            let (problem, hint) = error.split_once("\nhint: ").map_or((&**error, None), |(it, hint)| (it, Some(hint)));
+            lines.push(format!("{}: {}", shown(session), shown(problem)));
+            hints.extend(hint.map(|hint| format!("hint: {}", shown(hint))).filter(|hint| !hints.contains(hint)));
+        }
+        let mut reasons: BTreeMap<&str, u64> = BTreeMap::new();
+        self.unchecked.iter().for_each(|it| *reasons.entry(&it.reason).or_default() += 1);
+        lines.extend(reasons.into_iter().map(|(reason, count)| {
+            format!("warning: {} not replayed against the new code: {}", text::sessions(count), shown(reason))
+        }));
+        let unanswered = self.matched - self.sessions.len() - self.skipped.len() - self.failed.len();
+        let others =
+            [(self.skipped.len(), "had changed meanwhile"), (self.failed.len(), "failed"), (unanswered, "left")];
+        let others: String =
+            others.iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!(", {count} {what}")).collect();
+        lines.extend(hints);
+        lines.push(format!("{changed} {done}{others}"));
+        lines.join("\n")
+    }
+}

@@ -1,0 +1,123 @@
+//! `rekindle session list`: the sessions of deployment files, then those of apps.
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+use rekindle_console::apps::views::{Summary, status_name};
+use rekindle_console::terminal::output::{Output, columns, shown};
+use rekindle_console::terminal::stderr_log::say;
+use rekindle_console::views::session::Row;
+use rekindle_proto::v1;
+use rekindle_rpc::Client;
+use serde::Serialize;
+
+use super::Keyed;
+use crate::args::Global;
+use crate::args::apps::SessionFilter;
+use crate::commands::apps::text;
+use crate::commands::{block_on, client};
+
+const DEFAULT_LIMIT: u32 = 100;
+
+#[derive(Serialize)]
+struct List<'a> {
+    sessions: Vec<Listed<'a>>,
+    /// The revision to pass to `session watch --after`.
+    revision: u64,
+    #[serde(skip_serializing_if = "str::is_empty")]
+    next_page_token: &'a str,
+}
+
+#[derive(Serialize)]
+#[serde(untagged)]
+enum Listed<'a> {
+    Deployment(&'a Row),
+    App(Box<Keyed<'a, Summary<'a>>>),
+}
+
+/// The sessions of both kinds that match a filter.
+pub(crate) struct Matches {
+    pub(crate) deployments: Vec<Row>,
+    pub(crate) apps: v1::AppListReply,
+    revision: u64,
+}
+
+pub(crate) fn run(stale: bool, filter: &SessionFilter, global: &Global, output: &Output) -> Result<ExitCode> {
+    let Matches { deployments: rows, apps, revision } = block_on(async {
+        let client = client(global)?;
+        if stale {
+            return Matches::of(client.list_all_sessions(true).await?, filter);
+        }
+        matches(&client, filter, &filter.status, filter.limit.unwrap_or(DEFAULT_LIMIT)).await
+    })?;
+    let of_apps = apps.sessions.iter().map(|it| Listed::App(Box::new(Keyed::new(it, Summary::of(it)))));
+    let sessions = rows.iter().map(Listed::Deployment).chain(of_apps).collect();
+    let list = List { sessions, revision, next_page_token: &apps.next_page_token };
+    output.value(&list, |_| table(&rows, &apps.sessions))?;
+    if output.is_text() && !apps.next_page_token.is_empty() {
+        say(&format!("hint: more sessions follow with --page-token {}", shown(&apps.next_page_token)));
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Matches {
+    /// Filters the sessions of deployment files. The node has already filtered those of apps.
+    fn of(reply: v1::ListSessionsReply, filter: &SessionFilter) -> Result<Self> {
+        let mut rows = reply.sessions.into_iter().map(Row::try_from).collect::<Result<Vec<_>, _>>()?;
+        let search = filter.search.as_deref().unwrap_or_default().to_ascii_lowercase();
+        rows.retain(|row| {
+            let has_status = filter.status.is_empty() || filter.status.iter().any(|it| status_name(*it) == row.phase);
+            has_status
+                && row.started_at_ms >= filter.since.unwrap_or(0)
+                && row.session.to_ascii_lowercase().contains(&search)
+        });
+        Ok(Matches { deployments: rows, apps: reply.apps.unwrap_or_default(), revision: reply.revision })
+    }
+}
+
+/// `statuses` and `limit` replace those of the filter for the sessions of apps. Several pages may be read, since a page may be short.
+pub(crate) async fn matches(
+    client: &Client,
+    filter: &SessionFilter,
+    statuses: &[v1::AppStatus],
+    limit: u32,
+) -> Result<Matches> {
+    let page = |page_token: String, limit: u32| {
+        client.list_sessions_with(v1::AppListRequest {
+            app: filter.app.clone().unwrap_or_default(),
+            status: statuses.iter().map(|status| i32::from(*status)).collect(),
+            labels: filter.label.iter().cloned().collect(),
+            since_ms: filter.since.unwrap_or(0),
+            search: filter.search.clone().unwrap_or_default(),
+            limit,
+            page_token,
+        })
+    };
+    let mut all = Matches::of(page(filter.page_token.clone().unwrap_or_default(), limit).await?, filter)?;
+    loop {
+        let missing = limit.saturating_sub(u32::try_from(all.apps.sessions.len()).unwrap_or(u32::MAX));
+        if missing == 0 || all.apps.next_page_token.is_empty() {
+            return Ok(all);
+        }
+        let next = page(all.apps.next_page_token, missing).await?.apps.unwrap_or_default();
+        all.apps.sessions.extend(next.sessions);
+        all.apps.next_page_token = next.next_page_token;
+    }
+}
+
+fn table(deployments: &[Row], apps: &[v1::AppSession]) -> String {
+    if deployments.is_empty() && apps.is_empty() {
+        return "no sessions".to_owned();
+    }
+    let deployments = deployments.iter().map(|row| {
+        let has_only_recoveries = row.reason.is_empty() && row.recoveries > 0;
+        let details = if has_only_recoveries { format!("recoveries: {}", row.recoveries) } else { row.reason.clone() };
+        vec![row.session.clone(), row.protocol.clone(), row.phase.to_owned(), text::time(row.started_at_ms), details]
+    });
+    let apps = apps.iter().map(|it| {
+        let status = status_name(it.status()).to_owned();
+        vec![it.id.clone(), it.name(), status, text::time(it.started_ms), it.reason.clone()]
+    });
+    let heading = ["SESSION", "APP/PROTOCOL", "STATUS", "STARTED", "DETAILS"].map(str::to_owned).to_vec();
+    columns(&std::iter::once(heading).chain(deployments).chain(apps).collect::<Vec<_>>())
+}

@@ -1,0 +1,39 @@
+//! `rekindle session rewind` and `rekindle session fork`.
+
+use anyhow::Result;
+use rekindle_console::apps::rollbacks;
+use rekindle_console::terminal::output::{Output, shown};
+use rekindle_console::terminal::stderr_log::say;
+use rekindle_proto::v1;
+use rekindle_rpc::Client;
+use serde_json::json;
+
+use crate::args::apps::RewindPoint;
+
+pub(crate) fn request(id: &str, point: &RewindPoint, dry_run: bool) -> v1::AppRewindRequest {
+    let (role, step) = (point.role.clone().unwrap_or_default(), point.step.clone().unwrap_or_default());
+    v1::AppRewindRequest { id: id.to_owned(), role, step, upgrade: point.upgrade, dry_run, ..Default::default() }
+}
+
+pub(crate) fn warn_if_unchecked(id: &str, reason: &str) {
+    if !reason.is_empty() {
+        say(&format!("warning: session {} was not replayed against the new code: {}", shown(id), shown(reason)));
+    }
+}
+
+pub(crate) async fn run(client: &Client, request: v1::AppRewindRequest, output: &Output) -> Result<()> {
+    let (id, fork, dry_run) = (request.id.clone(), request.fork_as.clone(), request.dry_run);
+    let reply = client.rewind_app_session(request).await?;
+    warn_if_unchecked(&id, &reply.unchecked);
+    let plan = reply.plan.unwrap_or_default();
+    let (outcome, summary) = match (dry_run, fork.is_empty(), reply.created) {
+        (true, ..) => ("planned", "dry run: nothing was changed".to_owned()),
+        (false, true, _) => ("rewound", format!("session {} is rewound", shown(&id))),
+        (false, false, true) => ("forked", format!("session {} is a fork of {}", shown(&fork), shown(&id))),
+        (false, false, false) => ("exists", format!("session {} already exists, so nothing was forked", shown(&fork))),
+    };
+    let session = if fork.is_empty() { &id } else { &fork };
+    let value = json!({"session": session, "original": id, "outcome": outcome, "plan": rollbacks::json(&plan)});
+    let lines = if outcome == "exists" { Vec::new() } else { rollbacks::lines(&plan) };
+    output.value(&value, |_| [lines, vec![summary]].concat().join("\n"))
+}

@@ -1,0 +1,103 @@
+//! `rekindle session show --steps`.
+
+use anyhow::Result;
+use rekindle_console::apps::timeline::{kind_name, outcome_name, view};
+use rekindle_console::apps::views;
+use rekindle_console::families::fold_names;
+use rekindle_console::terminal::output::{Output, columns, shown};
+use rekindle_proto::v1::{self, AppTimelineKind as Kind};
+use rekindle_rpc::Client;
+use rekindle_statemachine::printable::printable;
+use serde::Serialize;
+
+use super::Keyed;
+use crate::commands::apps::text;
+
+#[derive(Serialize)]
+struct WithTimeline<'a> {
+    #[serde(flatten)]
+    session: views::Session<'a>,
+    timeline: serde_json::Value,
+}
+
+pub(crate) async fn show(client: &Client, session: &v1::AppSession, output: &Output) -> Result<()> {
+    let timeline = client.app_session_timeline(&session.id).await?;
+    let both = WithTimeline { session: views::Session::of(session), timeline: view(&timeline) };
+    output.value(&Keyed::new(session, both), |_| {
+        let (steps, branches, recoveries) = (Vec::new(), Vec::new(), Vec::new());
+        let head = text::session(&v1::AppSession { steps, branches, recoveries, ..session.clone() }, output);
+        [head, table(&timeline, session.started_ms), places(&timeline)].join("\n\n").trim_end().to_owned()
+    })
+}
+
+fn duration(ms: u64) -> String {
+    match ms {
+        ..1_000 => format!("{ms} ms"),
+        1_000..60_000 => format!("{}.{} s", ms / 1_000, ms % 1_000 / 100),
+        _ => humantime::format_duration(std::time::Duration::from_secs(ms / 1_000)).to_string(),
+    }
+}
+
+/// One row for each entry, with its values on indented lines below.
+fn table(timeline: &v1::AppTimeline, started_ms: u64) -> String {
+    if timeline.entries.is_empty() {
+        return "the timeline is empty".to_owned();
+    }
+    let cells = |it: &v1::AppTimelineEntry| {
+        let name = if it.kind() == Kind::Message {
+            format!("{} to {}", it.name, fold_names(&it.roles))
+        } else {
+            it.name.clone()
+        };
+        let role = if it.kind() == Kind::Recovery { fold_names(&it.roles) } else { it.role.clone() };
+        let mut outcome = outcome_name(it.outcome()).unwrap_or_default();
+        if let Some(last) = it.attempts.last().filter(|last| last.number > 1) {
+            outcome += &format!(" (attempt {})", last.number);
+        }
+        if it.undone_ms > 0 {
+            outcome += if outcome.is_empty() { "rolled back" } else { ", rolled back" };
+        }
+        let time = format!("+{}", duration(it.time_ms.saturating_sub(started_ms)));
+        vec![time, role, kind_name(it.kind()), name, outcome, it.duration_ms.map(duration).unwrap_or_default()]
+    };
+    let heading = ["TIME", "ROLE", "KIND", "NAME", "OUTCOME", "DURATION"].map(str::to_owned).to_vec();
+    let rows = columns(&[heading].into_iter().chain(timeline.entries.iter().map(cells)).collect::<Vec<_>>());
+    let details = [Vec::new()].into_iter().chain(timeline.entries.iter().map(details));
+    let mut lines = Vec::new();
+    for (row, details) in rows.lines().zip(details) {
+        lines.push(row.to_owned());
+        lines.extend(details.iter().map(|(name, value)| format!("    {name}: {}", printable(value))));
+    }
+    if timeline.omitted > 0 {
+        lines.push(format!("({} earlier entries are not kept)", timeline.omitted));
+    }
+    lines.join("\n")
+}
+
+fn details(it: &v1::AppTimelineEntry) -> Vec<(String, String)> {
+    let input = if it.kind() == Kind::Step { "arguments" } else { "payload" };
+    let due =
+        if it.outcome() == v1::AppOutcome::Waiting && it.due_ms > 0 { text::time(it.due_ms) } else { String::new() };
+    let earlier = it.attempts.split_last().map(|(_, earlier)| earlier).unwrap_or_default().iter().map(|attempt| {
+        let took = attempt.duration_ms.map(|ms| format!(" after {}", duration(ms))).unwrap_or_default();
+        let outcome = format!("{}{took}", outcome_name(attempt.outcome()).unwrap_or_default());
+        let text = if attempt.error.is_empty() { outcome } else { format!("{outcome}: {}", attempt.error) };
+        (format!("attempt {}", attempt.number), text)
+    });
+    let named = |(name, value): (&str, &String)| (name.to_owned(), value.clone());
+    let before = [("session", &it.session), (input, &it.input), ("due", &due)].map(named);
+    let after = [("result", &it.result), ("error", &it.error)].map(named);
+    before.into_iter().chain(earlier).chain(after).filter(|(_, value)| !value.is_empty()).collect()
+}
+
+fn places(timeline: &v1::AppTimeline) -> String {
+    let line = |place: &v1::AppRolePlace| {
+        let next = if place.next.is_empty() {
+            "has no more messages".to_owned()
+        } else {
+            format!("may {}", place.next.join(", or "))
+        };
+        shown(&format!("{} {next}", fold_names(&place.roles)))
+    };
+    timeline.graphs.iter().flat_map(|graph| &graph.places).map(line).collect::<Vec<_>>().join("\n")
+}

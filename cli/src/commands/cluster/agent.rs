@@ -1,0 +1,221 @@
+//! `rekindle agent …`
+
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::{Result, bail};
+use rekindle_agent::{Agent as Supervisor, AgentConfig};
+use rekindle_console::terminal::output::{Output, columns, shown};
+use rekindle_console::terminal::stderr_log::say;
+use rekindle_console::views::agent::Row;
+use rekindle_local::workers;
+use rekindle_net::server::descriptors;
+use rekindle_proto::convert::closed::WireEnum;
+use rekindle_proto::v1;
+use rekindle_rpc::Client;
+use rekindle_statemachine::command::Duty;
+use rekindle_statemachine::ids::AgentId;
+use rekindle_statemachine::traits::namespace_label;
+use rekindle_telemetry::agent_metrics::Counters;
+use rekindle_telemetry::monitoring;
+use serde::Serialize;
+
+use super::config;
+use crate::args::settings::Setting;
+use crate::args::{Agent, AgentStart, Global};
+use crate::commands::{Interrupts, block_on, block_on_agent, client};
+
+pub(crate) fn run(agent: Agent, settings: &[Setting], global: &Global, output: &Output) -> Result<ExitCode> {
+    match agent {
+        Agent::Start(start) => run_agent(start, global),
+        Agent::Config(_) => config::show(settings, output),
+        Agent::List { stale } => list(stale, global, output),
+        Agent::Show { name, stale } => show(&name, stale, global, output),
+        Agent::Cordon { name } => assign(&name, Duty::Cordoned, global, output),
+        Agent::Uncordon { name } => assign(&name, Duty::Open, global, output),
+        Agent::Drain { name } => assign(&name, Duty::Draining, global, output),
+        Agent::Lost { name, force } => mark_lost(&name, force, global, output),
+    }
+}
+
+fn list(stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
+    #[derive(Serialize)]
+    struct List {
+        agents: Vec<Row>,
+    }
+    let request = v1::GetStatusRequest { stale, ..Default::default() };
+    let status = block_on(async { Ok(client(global)?.get_status(request).await?) })?;
+    let list = List { agents: status.agents.into_iter().map(Row::try_from).collect::<Result<_, _>>()? };
+    output.value(&list, |list| if list.agents.is_empty() { "no agents".to_owned() } else { table(&list.agents) })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn show(agent: &str, stale: bool, global: &Global, output: &Output) -> Result<ExitCode> {
+    #[derive(Serialize)]
+    struct AgentView {
+        #[serde(flatten)]
+        agent: Row,
+        runs: Vec<Run>,
+    }
+    #[derive(Serialize)]
+    struct Run {
+        session: String,
+        role: String,
+        incarnation: u64,
+        /// Why the role is blocked; empty if it can continue.
+        waiting: String,
+        /// Why a drain does not move the role.
+        #[serde(skip_serializing_if = "String::is_empty")]
+        stays: String,
+    }
+    let details = block_on(async { Ok(client(global)?.get_agent(agent, stale).await?) })?;
+    let run = |v1::AgentRole { session, role, incarnation, waiting, stays }| Run {
+        session,
+        role,
+        incarnation,
+        waiting,
+        stays,
+    };
+    let runs = details.roles.into_iter().map(run).collect();
+    let shown = AgentView { agent: Row::try_from(details.agent.unwrap_or_default())?, runs };
+    output.value(&shown, |AgentView { agent, runs }| {
+        let heading = ["SESSION", "ROLE", "INCARNATION", "WAITS FOR"].map(str::to_owned).to_vec();
+        let rows = runs.iter().map(|run| {
+            let Run { session, role, incarnation, waiting, .. } = run;
+            vec![session.clone(), role.clone(), incarnation.to_string(), waiting.clone()]
+        });
+        let runs = columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>());
+        format!("{}\n\n{runs}", table(std::slice::from_ref(agent)))
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(crate) fn table(agents: &[Row]) -> String {
+    let heading = ["AGENT", "ADDRESS", "LIVE", "ROLES", "DUTY", "LABELS"].map(str::to_owned).to_vec();
+    let rows = agents.iter().map(|agent| {
+        let live = if agent.live { "yes" } else { "no" };
+        let Row { agent, address, roles, duty, labels, capacity, .. } = agent;
+        let roles = capacity.map_or_else(|| roles.to_string(), |capacity| format!("{roles} of {capacity}"));
+        vec![agent.clone(), address.clone(), live.to_owned(), roles, (*duty).to_owned(), labels.join(" ")]
+    });
+    columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
+}
+
+fn assign(agent: &str, duty: Duty, global: &Global, output: &Output) -> Result<ExitCode> {
+    #[derive(Serialize)]
+    struct Assigned<'a> {
+        agent: &'a str,
+        duty: &'static str,
+    }
+    block_on(async {
+        let client = client(global)?;
+        let there = agents(&client).await?;
+        if duty == Duty::Draining && !there.iter().any(|known| known.id == agent) {
+            bail!("there is no agent `{}`{}", shown(agent), hint(&there));
+        }
+        let request = v1::CordonAgentRequest { agent: agent.to_owned(), duty: duty.to_wire(), ..Default::default() };
+        client.cordon_agent(request).await?;
+        if duty == Duty::Draining {
+            report_unmoved(&client, agent).await?;
+        }
+        output.value(&Assigned { agent, duty: duty.word() }, |_| match duty {
+            Duty::Open => format!("agent {agent} accepts roles"),
+            Duty::Cordoned => format!("agent {agent} accepts no new roles"),
+            Duty::Draining => format!("agent {agent} is draining; `agent list` shows how many roles are left"),
+        })?;
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+/// Lists the roles that a drain will not move, so that the user does not wait for them.
+async fn report_unmoved(client: &Client, agent: &str) -> Result<()> {
+    const MAX_LISTED: usize = 10;
+    let mut roles = client.get_agent(agent, false).await?.roles;
+    roles.retain(|role| !role.stays.is_empty());
+    for v1::AgentRole { session, role, stays, .. } in roles.iter().take(MAX_LISTED) {
+        say(&shown(&format!("note: role {role} of session {session} is not moved: it {stays}")));
+    }
+    if roles.len() > MAX_LISTED {
+        say(&format!("note: {} more are not moved; `agent show -o json` lists all", roles.len() - MAX_LISTED));
+    }
+    Ok(())
+}
+
+async fn agents(client: &Client) -> Result<Vec<v1::Agent>> {
+    Ok(client.get_status(v1::GetStatusRequest::default()).await?.agents)
+}
+
+fn hint(agents: &[v1::Agent]) -> String {
+    let names: Vec<String> = agents.iter().map(|agent| shown(&agent.id)).collect();
+    if names.is_empty() { String::new() } else { format!("\nhint: there are {}", names.join(", ")) }
+}
+
+fn mark_lost(agent: &str, force: bool, global: &Global, output: &Output) -> Result<ExitCode> {
+    #[derive(Serialize)]
+    struct Lost<'a> {
+        agent: &'a str,
+        lost: bool,
+    }
+    block_on(async {
+        let client = client(global)?;
+        if !force && agents(&client).await?.iter().any(|known| known.id == agent && known.live) {
+            bail!(
+                "agent `{}` is alive: declaring it lost kills its workers and discards the data on its disk\n\
+                 hint: `agent drain` moves its roles to other agents; --force declares it lost anyway",
+                shown(agent)
+            );
+        }
+        let request = v1::LoseAgentRequest { agent: agent.to_owned(), ..Default::default() };
+        client.lose_agent(request).await?;
+        output.value(&Lost { agent, lost: true }, |_| format!("agent {agent} is declared lost"))?;
+        Ok(ExitCode::SUCCESS)
+    })
+}
+
+fn run_agent(start: AgentStart, global: &Global) -> Result<ExitCode> {
+    let listener = rekindle_net::server::bind(start.listen, "")?;
+    rekindle_os::priority::raise_session();
+    let mut config = AgentConfig::new(AgentId(start.name), global.endpoints.clone(), workers::keeper());
+    (config.secret, config.transport) = start.trust.settle(global, listener.local_addr()?)?;
+    config.connections = descriptors::connections();
+    config.data_dir = start.data_dir;
+    config.blobs = start.blobs;
+    config.limits = start.limits.resolve();
+    (config.labels, config.capacity) = (start.labels, start.capacity);
+    config.labels.extend(start.namespaces.iter().map(|namespace| namespace_label(namespace)));
+    config.resources = Some(start.resources.into_iter().collect());
+    config.log = workers::log();
+    let monitor = monitoring::listen(start.monitoring.metrics)?;
+    let counters = Counters::default();
+    let counted = counters.clone();
+    config.hook = Arc::new(move |event| counted.count(event));
+    let address = match start.advertise {
+        Some(address) => address,
+        None => listener.local_addr()?.to_string(),
+    };
+    block_on_agent(async {
+        let mut interrupts = Interrupts::new()?;
+        let transport = config.transport.clone();
+        let agent = Supervisor::start(config, listener, address.clone()).await?;
+        tracing::info!(address, "agent is up");
+        monitoring::serve(monitor, counters.clone(), transport)?;
+        tokio::select! {
+            never = counters.follow(&agent), if start.monitoring.metrics.is_some() => match never {},
+            signal = interrupts.next() => {
+                tracing::info!(signal, "agent is shutting down: moving its roles where possible");
+                tokio::select! {
+                    () = agent.drain(start.drain) => {}
+                    // A second signal skips the drain.
+                    _ = interrupts.next() => {}
+                }
+                agent.shutdown_or_kill(async { _ = interrupts.next().await }).await;
+                tracing::info!(signal, "agent is exiting");
+                Ok(ExitCode::SUCCESS)
+            }
+            () = agent.wait() => match agent.failed() {
+                Some(error) => Err(error.into()),
+                None => bail!("the agent cannot continue; see its log for the cause"),
+            },
+        }
+    })
+}

@@ -1,0 +1,23 @@
+//! `rekindle node config` and `rekindle agent config`: what a process would run with.
+
+use std::process::ExitCode;
+
+use anyhow::Result;
+use rekindle_console::terminal::output::{Output, columns};
+use serde::Serialize;
+
+use crate::args::settings::Setting;
+
+pub(crate) fn show(settings: &[Setting], output: &Output) -> Result<ExitCode> {
+    #[derive(Serialize)]
+    struct Config<'a> {
+        settings: &'a [Setting],
+    }
+    output.value(&Config { settings }, |config| {
+        let heading = ["KEY", "VALUE", "FROM"].map(str::to_owned).to_vec();
+        let row =
+            |setting: &Setting| vec![setting.key.clone(), setting.values.join(","), setting.from.word().to_owned()];
+        columns(&std::iter::once(heading).chain(config.settings.iter().map(row)).collect::<Vec<_>>())
+    })?;
+    Ok(ExitCode::SUCCESS)
+}

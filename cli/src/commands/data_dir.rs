@@ -1,0 +1,134 @@
+//! The data directory of a run: one that the user named, or a temporary one that is deleted with the run.
+//!
+//! A killed run cannot delete its temporary directory of a few hundred megabytes, so the next run does.
+//!
+//! Invariant: a directory that the user named, or that a run is using, is never deleted.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use rekindle_console::terminal::output::shell_word;
+use rekindle_console::terminal::stderr_log::say;
+use rekindle_console::watch::Summary;
+use rekindle_files::Links;
+use rekindle_local::LOCK_FILE;
+use tempfile::TempDir;
+
+use crate::args::Run;
+
+/// The name prefix of temporary directories.
+const TEMP_PREFIX: &str = "rekindle-";
+/// Exists in every temporary directory, and in no other.
+const MARKER_FILE: &str = "temporary";
+/// A run locks its new directory within this time, so an older unlocked one is a leftover.
+const MIN_LEFTOVER_AGE: Duration = Duration::from_secs(30);
+
+/// Where the nodes and the agent keep their data.
+pub(crate) enum DataFolder {
+    /// Removed at the end.
+    Temporary(TempDir),
+    Given(PathBuf),
+}
+
+impl DataFolder {
+    pub(crate) fn new(given: Option<PathBuf>) -> Result<Self> {
+        let Some(folder) = given else {
+            remove_leftovers(&std::env::temp_dir());
+            let folder = tempfile::Builder::new().prefix(TEMP_PREFIX).tempdir();
+            let folder = folder.context("cannot create a temporary directory; set TMPDIR to a writable one")?;
+            rekindle_files::create_new(&folder.path().join(MARKER_FILE))?;
+            return Ok(DataFolder::Temporary(folder));
+        };
+        rekindle_files::ensure_private_dir(&folder, &["addresses", "agent", "node-1"], Links::Followed)
+            .with_context(|| format!("cannot use the directory {}", folder.display()))?;
+        // The directory may be a killed run's leftover. The user named it, so unmark it to keep it.
+        drop(fs::remove_file(folder.join(MARKER_FILE)));
+        // Make the path absolute, because workers have a different working directory.
+        Ok(DataFolder::Given(folder.canonicalize().with_context(|| format!("cannot find {}", folder.display()))?))
+    }
+
+    pub(crate) fn path(&self) -> &Path {
+        match self {
+            DataFolder::Temporary(folder) => folder.path(),
+            DataFolder::Given(folder) => folder,
+        }
+    }
+
+    /// Adds a hint on how to resume an unfinished session that was run with these arguments.
+    pub(crate) fn add_resume_hint(&self, args: &Run, summary: &mut Summary) {
+        let hint = match self {
+            DataFolder::Given(folder) => {
+                let (file, folder) = (shell_word(&args.file), shell_word(folder));
+                let mut command = format!("rekindle run {file} --data-dir {folder} --session {}", summary.session());
+                let variables = args.env.iter().map(|(name, value)| ("env", PathBuf::from(format!("{name}={value}"))));
+                let blobs = args.blobs.iter().map(|url| ("blobs", PathBuf::from(url)));
+                // An interrupted run may not have copied the snapshot's large states yet.
+                let from = args.from.iter().filter(|_| !summary.is_paused()).map(|from| ("from", from.clone()));
+                for (flag, value) in variables.chain(blobs).chain(from) {
+                    command.push_str(&format!(" --{flag} {}", shell_word(&value)));
+                }
+                format!("to resume, run: {}", summary.go_on_with.insert(command))
+            }
+            DataFolder::Temporary(_) => {
+                "it cannot be resumed, because its data was in a temporary directory; use --data-dir to keep it"
+                    .to_owned()
+            }
+        };
+        say(&format!("hint: {hint}"));
+    }
+}
+
+/// Removes the temporary directories of killed runs.
+fn remove_leftovers(folder: &Path) {
+    // Ignore entries that cannot be read or removed; they belong to other users.
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        if entry.file_name().to_str().is_some_and(|name| name.starts_with(TEMP_PREFIX)) {
+            drop(remove_leftover(&entry.path()));
+        }
+    }
+}
+
+fn remove_leftover(folder: &Path) -> std::io::Result<()> {
+    let mark = fs::symlink_metadata(folder.join(MARKER_FILE))?;
+    let is_old = mark.modified()?.elapsed().is_ok_and(|age| age > MIN_LEFTOVER_AGE);
+    if !is_old || mark.uid() != fs::metadata("/proc/self")?.uid() {
+        return Ok(());
+    }
+    let lock = rekindle_files::open(&folder.join(LOCK_FILE), Links::Refused)?;
+    lock.try_lock()?;
+    fs::remove_dir_all(folder)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::SystemTime;
+
+    use super::*;
+
+    #[test]
+    fn only_leftovers_of_killed_runs_are_removed() {
+        let place = tempfile::tempdir().expect("a folder");
+        let make = |name: &str, mark: Option<Duration>| {
+            let folder = place.path().join(name);
+            fs::create_dir(&folder).expect("a folder");
+            let lock = fs::File::create(folder.join(LOCK_FILE)).expect("a file");
+            if let Some(age) = mark {
+                let mark = fs::File::create(folder.join(MARKER_FILE)).expect("a file");
+                mark.set_modified(SystemTime::now() - age).expect("ours");
+            }
+            lock
+        };
+        make("rekindle-left", Some(MIN_LEFTOVER_AGE * 2));
+        make("rekindle-young", Some(Duration::ZERO));
+        make("rekindle-named", None);
+        make("other", Some(MIN_LEFTOVER_AGE * 2));
+        let used = make("rekindle-used", Some(MIN_LEFTOVER_AGE * 2));
+        used.lock().expect("a lock");
+        remove_leftovers(place.path());
+        let left = ["rekindle-left", "rekindle-young", "rekindle-named", "other", "rekindle-used"];
+        assert_eq!(left.map(|name| place.path().join(name).exists()), [false, true, true, true, true]);
+    }
+}

@@ -1,0 +1,66 @@
+//! Turns commands into log entries, which carry the time and the answers from the history's index.
+
+use std::sync::Arc;
+
+use rekindle_proto::status::RequestError;
+use rekindle_statemachine::codec::encode_entry;
+use rekindle_statemachine::command::{Command, Entry};
+use rekindle_statemachine::features::{Feature, Level};
+use rekindle_statemachine::ids::{NodeId, RequestId};
+
+use crate::raft::ENTRY_LIMIT;
+use crate::raft::history::HistoryStore;
+use crate::raft::history::lookups::{Hold, InFlight};
+use crate::raft::types::EntryBytes;
+use crate::state::replica::Replica;
+
+#[derive(Clone)]
+pub(super) struct EntryEncoder {
+    proposer: NodeId,
+    replica: Arc<Replica>,
+    history: HistoryStore,
+    lookups: InFlight,
+}
+
+impl EntryEncoder {
+    pub(super) fn new(proposer: NodeId, replica: Arc<Replica>, history: HistoryStore) -> Self {
+        EntryEncoder { proposer, replica, history, lookups: InFlight::default() }
+    }
+
+    /// Encodes the commands with their lookups, which stay valid until the [`Hold`] is dropped.
+    pub(super) fn encode(
+        &self,
+        commands: Vec<(Option<RequestId>, Command)>,
+    ) -> Result<(Vec<EntryBytes>, Option<Hold>), RequestError> {
+        self.check_feature_level(&commands)?;
+        let time = self.replica.now();
+        let read = self.lookups.look_up(&self.history, commands.iter().map(|(_, command)| command), time);
+        // A read error stops this node, so the client should try another.
+        let (lookups, hold) = read.map_err(|_| RequestError::NotLeader { leader: None })?;
+        let entry = |((request, command), lookups)| {
+            let entry = Entry { time, proposer: self.proposer, request, command, lookups };
+            let bytes = encode_entry(&entry);
+            if bytes.len() > ENTRY_LIMIT {
+                let message = format!("the request has {} bytes, {ENTRY_LIMIT} are allowed", bytes.len());
+                return Err(RequestError::invalid(message));
+            }
+            Ok(EntryBytes(bytes.into()))
+        };
+        Ok((commands.into_iter().zip(lookups).map(entry).collect::<Result<_, _>>()?, hold))
+    }
+
+    /// Rejects commands above the cluster's feature level, because some nodes may be unable to read them.
+    fn check_feature_level(&self, commands: &[(Option<RequestId>, Command)]) -> Result<(), RequestError> {
+        let mut needs = commands.iter().filter_map(|(_, command)| command.needs()).map(Feature::since);
+        let Some(first) = needs.next() else { return Ok(()) };
+        let (needed, in_force) = (needs.fold(first, Level::max), self.replica.state().level());
+        if needed <= in_force {
+            return Ok(());
+        }
+        let message = format!(
+            "this needs feature level {needed}, and the cluster is at {in_force}\n\
+             hint: `rekindle cluster level` shows why the level is not raised"
+        );
+        Err(RequestError::Unfit { reason: "LEVEL", message })
+    }
+}

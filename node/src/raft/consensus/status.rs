@@ -1,0 +1,71 @@
+//! Translates openraft's metrics into leadership and replication progress.
+
+use openraft::async_runtime::WatchReceiver;
+use openraft::metrics::RaftServerMetrics;
+use openraft::{BasicNode, Instant as _, ServerState};
+use rekindle_proto::status::LeaderHint;
+use rekindle_statemachine::ids::NodeId;
+use tokio::sync::watch;
+
+use crate::raft::types::{Raft, TypeConfig};
+use crate::state::leadership::{Leadership, Member, Progress};
+
+pub(super) async fn follow_leadership(raft: Raft, leadership_tx: watch::Sender<Leadership>) {
+    let mut metrics = raft.server_metrics();
+    loop {
+        let now = leadership(&metrics.borrow_watched());
+        leadership_tx.send_if_modified(|known| {
+            let changed = *known != now;
+            if changed {
+                tracing::info!(leadership = ?now, "leadership changed");
+                *known = now;
+            }
+            changed
+        });
+        if metrics.changed().await.is_err() {
+            leadership_tx.send_replace(Leadership::Unknown);
+            return;
+        }
+    }
+}
+
+fn leadership(metrics: &RaftServerMetrics<TypeConfig>) -> Leadership {
+    if metrics.state == ServerState::Leader {
+        return Leadership::Leading { term: metrics.vote.leader_id.term };
+    }
+    let leader = metrics.current_leader.filter(|leader| *leader != metrics.id);
+    let node = leader.and_then(|leader| metrics.membership_config.membership().get_node(&leader));
+    match leader.zip(node) {
+        Some((id, node)) => Leadership::Following(LeaderHint { id: NodeId(id), endpoint: node.addr.clone() }),
+        None => Leadership::Unknown,
+    }
+}
+
+pub(super) fn progress(raft: &Raft) -> Progress {
+    let metrics = raft.metrics().borrow_watched().clone();
+    let membership = metrics.membership_config.membership();
+    let voters: Vec<u64> = membership.voter_ids().collect();
+    let matched = |id: &u64| {
+        let log_id = metrics.replication.as_ref().and_then(|replication| replication.get(id));
+        log_id.map(|log_id| log_id.map_or(0, |log_id| log_id.index))
+    };
+    let heard = |id: &u64| {
+        let at = metrics.heartbeat.as_ref().and_then(|heartbeat| *heartbeat.get(id)?);
+        at.map(|at| at.elapsed())
+    };
+    let member = |(id, node): (&u64, &BasicNode)| Member {
+        id: NodeId(*id),
+        endpoint: node.addr.clone(),
+        voter: voters.contains(id),
+        matched: matched(id),
+        heard: heard(id),
+    };
+    Progress {
+        term: metrics.current_term,
+        leader: metrics.current_leader.map(NodeId),
+        last_log: metrics.last_log_index.unwrap_or(0),
+        snapshot: metrics.snapshot.map_or(0, |log_id| log_id.index),
+        members: membership.nodes().map(member).collect(),
+        changing: membership.get_joint_config().len() > 1,
+    }
+}

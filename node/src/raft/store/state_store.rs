@@ -1,0 +1,173 @@
+//! openraft's view of the state machine: applies the log, takes and installs snapshots.
+//!
+//! The state is in memory. It is durable through the log and the last snapshot, which is on disk before openraft learns
+//! of it and may purge the entries that it covers.
+//!
+//! Invariants
+//! * state, last applied log id and membership belong to the same index;
+//! * the snapshot on disk never regresses, even if an older one is finished after a newer one was installed.
+
+use std::io;
+use std::sync::Arc;
+
+use futures::{Stream, StreamExt};
+use openraft::entry::RaftEntry;
+use openraft::storage::{EntryResponder, RaftStateMachine};
+use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use rekindle_statemachine::View;
+use rekindle_statemachine::codec::DecodeError;
+use rekindle_statemachine::command::Reply;
+use tokio::time::Instant;
+
+use super::compaction::Compactor;
+use super::level_check::SupportedLevel;
+use super::log_store::corrupt;
+use super::snapshot_receiver::Received;
+use super::snapshots::{Data, Snapshots};
+use crate::raft::history::HistoryStore;
+use crate::raft::types::endpoints;
+use crate::raft::types::{LogEntry, LogId, Membership, Snapshot, SnapshotMeta, TypeConfig};
+use crate::runtime::threads::{TimeSlice, run_blocking, run_blocking_if_large};
+use crate::state::replica::Replica;
+
+/// The applied state as openraft sees it.
+pub(crate) struct StateStore {
+    replica: Arc<Replica>,
+    snapshots: Snapshots,
+    history: HistoryStore,
+    received: Received,
+    last_applied: Option<LogId>,
+    membership: Membership,
+    supported: SupportedLevel,
+    compactor: Compactor,
+}
+
+/// A snapshot that has been taken but not yet serialized or stored; entries are applied meanwhile.
+pub(crate) struct PendingSnapshot {
+    snapshots: Snapshots,
+    meta: SnapshotMeta,
+    /// `None` once the snapshot is built.
+    view: Option<View>,
+}
+
+impl StateStore {
+    pub(crate) fn new(
+        replica: Arc<Replica>,
+        snapshots: Snapshots,
+        history: HistoryStore,
+        received: Received,
+        supported: SupportedLevel,
+        compactor: Compactor,
+    ) -> Self {
+        let membership = Membership::default();
+        StateStore { replica, snapshots, history, received, last_applied: None, membership, supported, compactor }
+    }
+
+    fn unreadable(&self, error: DecodeError) -> io::Error {
+        if let DecodeError::Level { found, .. } = &error {
+            self.replica.stop_at(*found);
+        }
+        corrupt(error)
+    }
+
+    fn apply_one(&mut self, entry: LogEntry) -> io::Result<Reply> {
+        let index = entry.log_id.index;
+        self.compactor.count(if let EntryPayload::Normal(bytes) = &entry.payload { bytes.0.len() } else { 0 });
+        match entry.payload {
+            EntryPayload::Blank => {
+                self.replica.pass(index);
+                Ok(Reply::Done)
+            }
+            EntryPayload::Normal(bytes) => {
+                // Decoding fails only for another release's format. Skipping the entry would make this replica diverge.
+                let read = || self.supported.entry(&bytes.0).map_err(|error| self.unreadable(error));
+                run_blocking_if_large(bytes.0.len(), || read().map(|entry| self.replica.apply(index, &entry)))
+            }
+            EntryPayload::Membership(membership) => {
+                self.membership = Membership::new(Some(entry.log_id), membership);
+                self.replica.name_nodes(index, endpoints(&self.membership));
+                Ok(Reply::Done)
+            }
+        }
+    }
+}
+
+impl RaftStateMachine<TypeConfig> for StateStore {
+    type SnapshotData = Data;
+    type SnapshotBuilder = PendingSnapshot;
+
+    async fn applied_state(&mut self) -> io::Result<(Option<LogId>, Membership)> {
+        Ok((self.last_applied, self.membership.clone()))
+    }
+
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> io::Result<()>
+    where
+        Strm: Stream<Item = io::Result<EntryResponder<TypeConfig>>> + Unpin + OptionalSend,
+    {
+        let (begin, mut slice) = (std::time::Instant::now(), TimeSlice::begin());
+        while let Some(next) = entries.next().await {
+            let (entry, responder) = next?;
+            let log_id = entry.log_id();
+            let reply = self.apply_one(entry)?;
+            self.last_applied = Some(log_id);
+            if let Some(responder) = responder {
+                responder.send(reply);
+            }
+            self.history.flush_if_full().await?;
+            slice.yield_if_over().await;
+        }
+        self.compactor.spend(begin.elapsed());
+        Ok(())
+    }
+
+    async fn try_create_snapshot_builder(&mut self, force: bool) -> Option<PendingSnapshot> {
+        // A failure to read the size stops the node.
+        let is_wanted = force || self.compactor.is_due(|| self.snapshots.size().ok());
+        if is_wanted { Some(self.get_snapshot_builder().await) } else { None }
+    }
+
+    async fn get_snapshot_builder(&mut self) -> PendingSnapshot {
+        // The flush fails only if the writer has stopped, and then the snapshot is not stored either.
+        drop(self.history.flush().await);
+        let index = self.last_applied.map_or(0, |last| last.index);
+        self.compactor.begin(index, self.snapshots.size().unwrap_or(u64::MAX), Instant::now());
+        let view = self.replica.state().view();
+        let meta = SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
+        PendingSnapshot { snapshots: self.snapshots.clone(), meta, view: Some(view) }
+    }
+
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: Data) -> io::Result<()> {
+        let data =
+            run_blocking(|| data.read())?.ok_or_else(|| io::Error::other("the snapshot to install was replaced"))?;
+        // A snapshot received over the network has been decoded already; one from disk has not.
+        let state = match self.received.take(meta.last_log_id.as_ref()) {
+            Some(state) => state,
+            None => run_blocking_if_large(data.len(), || self.supported.state(&data))
+                .map_err(|error| self.unreadable(error))?,
+        };
+        self.history.flush().await?;
+        self.snapshots.store(meta, move |take| take(&data)).await?;
+        self.last_applied = meta.last_log_id;
+        self.membership = meta.last_membership.clone();
+        let named_at = self.membership.log_id().as_ref().map_or(0, |log_id| log_id.index);
+        let index = meta.last_log_id.map_or(0, |last| last.index);
+        self.compactor.start_at(index, Instant::now());
+        self.replica.install(index, state, named_at, endpoints(&self.membership));
+        self.history.flush().await
+    }
+
+    async fn get_current_snapshot(&mut self) -> io::Result<Option<Snapshot>> {
+        self.snapshots.current()
+    }
+}
+
+impl RaftSnapshotBuilder<TypeConfig> for PendingSnapshot {
+    type SnapshotData = Data;
+
+    async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
+        let view = self.view.take().ok_or_else(|| io::Error::other("a snapshot is built once"))?;
+        // Drop the view on that thread too: it retains the old copy of everything changed since, which grows with load.
+        self.snapshots.store(&self.meta, move |take| view.snapshot_in_chunks(take)).await?;
+        Ok(self.snapshots.stored(self.meta.clone()))
+    }
+}

@@ -1,0 +1,6 @@
+//! Deploys, compiles, compares and lists the revisions of apps.
+
+pub(super) mod compatibility;
+pub(super) mod listing;
+pub(crate) mod manifest;
+pub(crate) mod sizes;

@@ -1,0 +1,170 @@
+//! Checks whether sessions can be upgraded to another revision. The leader compares the protocols, and agents replay the journals.
+//!
+//! The replay runs on an agent because only agents have the app's dependencies, settings and large values.
+
+use std::sync::Arc;
+
+use futures::{StreamExt, stream};
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::command::AppCommand;
+use rekindle_statemachine::apps::directive::{Assignment, Finding};
+use rekindle_statemachine::apps::reshaping::{self, Plan};
+use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
+use rekindle_statemachine::apps::rollback::{Cut, Policy};
+use rekindle_statemachine::apps::session::{AppSession, Phase};
+use rekindle_statemachine::features::Feature;
+use rekindle_statemachine::ids::Generation;
+use rekindle_statemachine::shared::Shared;
+
+use super::sizes;
+use crate::services::apps::scheduler::placement::Placement;
+use crate::services::authorization::Caller;
+use crate::services::cluster::ClusterService;
+
+/// The error reason for a rejected upgrade.
+const INCOMPATIBLE: &str = "INCOMPATIBLE";
+/// Maximum number of sessions that one check replays concurrently.
+const CONCURRENT_TRIALS: usize = 128;
+/// A reply lists at most this many incompatible and this many unchecked sessions; the rest are only counted.
+const LISTED_SESSIONS: usize = 1_000;
+
+/// Checks the unfinished sessions of an app against a revision that is not deployed.
+pub(crate) async fn check_revision(
+    cluster: &ClusterService,
+    caller: &Caller,
+    spec: RevisionSpec,
+) -> Result<v1::DeployCheckReply, RequestError> {
+    spec.check()?;
+    cluster.consensus.read_barrier().await?;
+    let (apps, access) = (cluster.replica.state().apps().clone(), caller.access()?);
+    // A temporary id. The top bit avoids collisions with deployed revisions, whose ids are log indexes.
+    let target = (RevisionId(rand::random::<u64>() | (1 << 63)), Arc::new(spec));
+    let is_own = |session: &&AppSession| {
+        let spec = apps.spec_of(session);
+        spec.app == target.1.app && access.covers_app_session(&spec.name(), &session.id.0)
+    };
+    let checks = apps.sessions_from(Generation(u64::MAX)).filter(is_own).map(|it| check(cluster, &apps, it, &target));
+    let mut findings = stream::iter(checks.collect::<Vec<_>>()).buffered(CONCURRENT_TRIALS);
+    let mut reply = v1::DeployCheckReply { app: target.1.app.clone(), ..Default::default() };
+    while let Some((id, finding)) = findings.next().await.transpose()? {
+        let (count, listed, reason) = match finding {
+            Finding::Compatible => {
+                reply.compatible += 1;
+                continue;
+            }
+            Finding::Differs(reason) => (&mut reply.incompatible, &mut reply.incompatible_sessions, reason),
+            Finding::Unchecked(reason) => (&mut reply.unchecked, &mut reply.unchecked_sessions, reason),
+        };
+        *count += 1;
+        listed.extend((listed.len() < LISTED_SESSIONS).then_some(v1::CheckedSession { id, reason }));
+    }
+    Ok(reply)
+}
+
+async fn check(
+    cluster: &ClusterService,
+    apps: &Apps,
+    session: &AppSession,
+    (revision, target): &(RevisionId, Arc<RevisionSpec>),
+) -> Result<(String, Finding), RequestError> {
+    let spec = apps.spec_of(session);
+    let plan = async {
+        let workflow = target.successor(session)?;
+        let network = sizes::network(cluster, workflow, &[session.network(spec).sizes()]).await?;
+        // If a running session has no loop head at which to switch revisions, plan as if it were paused first.
+        let plan = |may_switch| reshaping::plan(session, (spec, workflow), &network, may_switch);
+        Ok::<_, RequestError>(plan(session.host().is_none()).or_else(|_| plan(true))?)
+    };
+    let finding = match plan.await {
+        Ok(Plan { at_once: true, network }) => replay(cluster, (session, &[]), (*revision, target), network).await?,
+        Ok(Plan { at_once: false, .. }) => Finding::Compatible,
+        Err(error @ (RequestError::Invalid { .. } | RequestError::Rejected(_))) => Finding::Differs(error.to_string()),
+        Err(error) => return Err(error),
+    };
+    Ok((session.id.0.clone(), finding))
+}
+
+/// Rejects an upgrade after which the session's replay would diverge. The state machine does all other validation.
+///
+/// Returns the reason if the check could not be run, and otherwise an empty string.
+pub(crate) async fn check_upgrade(cluster: &ClusterService, command: &AppCommand) -> Result<String, RequestError> {
+    let AppCommand::Reshape { id, revision, network } = command else { return Ok(String::new()) };
+    let apps = cluster.replica.state().apps().clone();
+    // Skip the check for a session that is paused because replay already diverges on its current revision.
+    let is_broken = |session: &AppSession| {
+        session.phase == Phase::Paused && Assignment::from(session).journals.iter().any(|it| it.failures.is_violation)
+    };
+    let session = apps.find(id).filter(|session| session.revision != *revision && !is_broken(session));
+    let Some((session, target)) = session.zip(apps.revision(*revision)) else { return Ok(String::new()) };
+    let plan = reshaping::plan(
+        session,
+        (apps.spec_of(session), target.spec.successor(session)?),
+        network,
+        session.host().is_none(),
+    );
+    let Ok(Plan { at_once: true, network }) = plan else { return Ok(String::new()) };
+    check_move(cluster, (session, &[]), *revision, network).await
+}
+
+/// Rejects the move of a session to a revision that cannot replay its journals, truncated at `cuts`. The result is as
+/// for [`check_upgrade`].
+pub(crate) async fn check_move(
+    cluster: &ClusterService,
+    (session, cuts): (&AppSession, &[Cut]),
+    revision: RevisionId,
+    network: Shared<Network>,
+) -> Result<String, RequestError> {
+    let Some(target) = cluster.replica.state().apps().revision(revision).cloned() else { return Ok(String::new()) };
+    let id = &session.id;
+    match replay(cluster, (session, cuts), (revision, &target.spec), network).await? {
+        Finding::Compatible => Ok(String::new()),
+        Finding::Unchecked(reason) => Ok(reason),
+        Finding::Differs(reason) => Err(RequestError::Unfit {
+            reason: INCOMPATIBLE,
+            message: format!(
+                "session `{id}` cannot move to revision {}: {reason}\n\
+                 hint: let it finish on its revision, or deploy code that repeats its past; --force upgrades it anyway",
+                target.number
+            ),
+        }),
+    }
+}
+
+async fn replay(
+    cluster: &ClusterService,
+    (session, cuts): (&AppSession, &[Cut]),
+    (revision, target): (RevisionId, &Arc<RevisionSpec>),
+    network: Shared<Network>,
+) -> Result<Finding, RequestError> {
+    let unchecked = |reason: &str| Ok(Finding::Unchecked(reason.to_owned()));
+    let retry = |what: &'static str| RequestError::Overloaded { what: what.into() };
+    if session.epoch.0 == 0 {
+        return Ok(Finding::Compatible);
+    }
+    let workflow = target.successor(session)?;
+    if workflow.roles.iter().any(|role| !role.resources.is_empty() || !role.labels.is_empty()) {
+        return unchecked("its roles need resources or labels, which a replay does not reserve");
+    }
+    if workflow.extension.policies.values().any(|policy| *policy == Policy::Checkpoint) {
+        return unchecked("it has a role with `deterministic=False`, which cannot be replayed");
+    }
+    let host = {
+        let (hosts, state) = (cluster.replica.apps().hosts(), cluster.replica.state());
+        if !state.level().has(Feature::Extensions) {
+            return unchecked("agents replay only from feature level 6 on");
+        }
+        if state.agents().next().is_none() {
+            return unchecked("the cluster has no agent to replay it");
+        }
+        Placement::new(&state, hosts).choose(&session.id)
+    };
+    let mut assignment = Assignment { revision, network: Some(network), ..session.into() };
+    assignment.cut(cuts);
+    let finding = host.and_then(|host| cluster.replica.apps().try_session(&host, target, assignment));
+    let finding = finding
+        .ok_or_else(|| retry("no agent is available to replay the session; --force upgrades it without that"))?;
+    finding.await.map_err(|_| retry("the agent stopped replaying the session"))
+}

@@ -1,0 +1,11 @@
+//! The RPCs that read or change app sessions.
+
+pub(super) mod follow;
+mod graph;
+pub(super) mod interface;
+pub(crate) mod lookup;
+pub(crate) mod relocation;
+pub(super) mod rewinds;
+pub(crate) mod search;
+pub(super) mod signals;
+pub(super) mod snapshots;

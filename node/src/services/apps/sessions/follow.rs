@@ -1,0 +1,211 @@
+//! RPCs that wait for a session's result, outputs, provisional output or log. Each is woken only by entries of its own
+//! session, and reads from the state when the client is ready, so a slow client blocks nothing.
+
+use std::sync::Arc;
+
+use futures::stream::BoxStream;
+use futures::{StreamExt, TryStreamExt, stream};
+use rekindle_proto::convert::apps as convert;
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::session::{Outputs, Phase};
+use rekindle_statemachine::ids::{Generation, SessionId};
+use tokio::sync::watch;
+use tonic::Status;
+
+use super::lookup::{self, Found};
+use crate::raft::consensus::Leadership;
+use crate::runtime::threads::run_blocking;
+use crate::services::authorization::Caller;
+use crate::services::cluster::history::unreadable;
+use crate::services::cluster::{ClusterService, stopping};
+use crate::state::app_hub::Subscription;
+
+pub(crate) struct Follower {
+    cluster: Arc<ClusterService>,
+    caller: Caller,
+    id: SessionId,
+    pub(crate) generation: Generation,
+    changes: Subscription,
+    leadership: watch::Receiver<Leadership>,
+}
+
+impl Follower {
+    /// Unless `fresh` is set, skips the read barrier for a session that this node already has: later changes are delivered anyway.
+    pub(crate) async fn new(
+        cluster: Arc<ClusterService>,
+        caller: Caller,
+        id: String,
+        fresh: bool,
+    ) -> Result<Self, RequestError> {
+        let (id, leadership) = (SessionId(id), cluster.consensus.leadership());
+        cluster.consensus.leading()?;
+        let known = cluster.replica.state().apps().find(&id).map(|session| session.generation).filter(|_| !fresh);
+        let generation = if let Some(generation) = known {
+            generation
+        } else {
+            cluster.consensus.read_barrier().await?;
+            lookup::generation(&cluster, &id, None)?
+        };
+        let changes = cluster.replica.apps().subscribe(generation);
+        Ok(Follower { cluster, caller, id, generation, changes, leadership })
+    }
+
+    pub(crate) async fn look(&self) -> Result<Found, RequestError> {
+        self.caller.check_session_access(&self.id.0)?;
+        lookup::find(&self.cluster, &self.id, Some(self.generation)).await
+    }
+
+    /// Like [`Follower::look`], but reuses an earlier result for a finished session, which may have come from the blob store.
+    async fn look_again(&self, finished: Option<Found>) -> Result<Found, RequestError> {
+        let Some(finished) = finished else { return self.look().await };
+        self.caller.check_session_access(&self.id.0)?;
+        lookup::generation(&self.cluster, &self.id, Some(self.generation)).map(|_| finished)
+    }
+
+    /// Waits for the session to change. Fails if this node loses leadership: it may be partitioned, so the client must find the new leader.
+    pub(crate) async fn changed(&mut self) -> Result<(), RequestError> {
+        let deposed = async { drop(self.leadership.wait_for(|now| !matches!(now, Leadership::Leading { .. })).await) };
+        tokio::select! {
+            biased;
+            () = self.changes.changed() => Ok(()),
+            () = deposed => Err(self.cluster.consensus.not_leading()),
+            () = self.cluster.stop.cancelled() => Err(stopping()),
+        }
+    }
+
+    /// The items that `read` returns, until it has no more and the session has finished or `follow` is false.
+    fn stream<T: Send + 'static>(
+        self,
+        follow: bool,
+        read: impl FnMut(&ClusterService, &Found) -> Result<Vec<T>, RequestError> + Send + 'static,
+    ) -> BoxStream<'static, Result<T, Status>> {
+        let batches =
+            stream::try_unfold((self, read, None), move |(mut follower, mut read, mut finished)| async move {
+                loop {
+                    let found = follower.look_again(finished).await?;
+                    let items = read(&follower.cluster, &found)?;
+                    finished = Some(found).filter(|found| found.unfinished().is_none());
+                    if !items.is_empty() {
+                        return Ok(Some((stream::iter(items.into_iter().map(Ok)), (follower, read, finished))));
+                    }
+                    if !follow || finished.is_some() {
+                        return Ok::<_, Status>(None);
+                    }
+                    follower.changed().await?;
+                }
+            });
+        batches.try_flatten().boxed()
+    }
+}
+
+pub(crate) async fn wait(
+    cluster: Arc<ClusterService>,
+    caller: Caller,
+    request: v1::AppWaitRequest,
+) -> Result<v1::AppSession, RequestError> {
+    let mut follower = Follower::new(cluster, caller, request.id, false).await?;
+    loop {
+        let found = follower.look().await?;
+        if found.unfinished().is_none_or(|session| request.or_paused && session.phase == Phase::Paused) {
+            let (summary, details) = (found.summary(), found.into_details());
+            return Ok(if request.details {
+                convert::session(summary, details)
+            } else {
+                v1::AppSession { result: details.result.map(Into::into), ..convert::summary(summary) }
+            });
+        }
+        drop(found);
+        follower.changed().await?;
+    }
+}
+
+pub(crate) async fn changes(
+    cluster: Arc<ClusterService>,
+    caller: Caller,
+    request: v1::AppGetRequest,
+) -> Result<BoxStream<'static, Result<v1::AppSession, Status>>, RequestError> {
+    let (follower, mut last) = (Follower::new(cluster, caller, request.id, true).await?, None);
+    Ok(follower.stream(true, move |_, found| {
+        let session =
+            v1::AppSession { input: None, result: None, ..convert::session(found.summary(), found.details()) };
+        let questions: Vec<_> = session.roles.iter().map(|role| (role.question.clone(), role.waits.clone())).collect();
+        let now = Some((session.status, session.reason.clone(), questions, session.recoveries.clone()));
+        Ok(if std::mem::replace(&mut last, now) == last { Vec::new() } else { vec![session] })
+    }))
+}
+
+pub(crate) async fn outputs(
+    cluster: Arc<ClusterService>,
+    caller: Caller,
+    request: v1::AppOutputsRequest,
+) -> Result<BoxStream<'static, Result<v1::AppOutput, Status>>, RequestError> {
+    let follower = Follower::new(cluster, caller, request.id, true).await?;
+    let (role, mut after) = (follower.look().await?.role(&request.role)?, request.after);
+    Ok(follower.stream(request.follow, move |cluster, found| {
+        let recent = found.outputs(role);
+        let older =
+            (after < recent.before()).then(|| chunk(cluster, found.generation(), role, after + 1)).transpose()?;
+        let output =
+            |(number, payload): (u64, &Payload)| v1::AppOutput { number, payload: Some(payload.clone().into()) };
+        let outputs: Vec<_> = older.as_ref().unwrap_or(recent).after(after).map(output).collect();
+        after = outputs.last().map_or(after, |last| last.number);
+        Ok(outputs)
+    }))
+}
+
+/// The stored chunk that holds this output.
+fn chunk(cluster: &ClusterService, session: Generation, role: RoleId, number: u64) -> Result<Outputs, RequestError> {
+    let [from, to] = [number, u64::MAX].map(|number| history::outputs_key(session, role, number));
+    let first = run_blocking(|| cluster.consensus.history().scan(&from, &to, 1)).map_err(unreadable)?.pop();
+    let chunk: Option<Outputs> = first.map(|(_, value)| history::decode(&value)).transpose().map_err(unreadable)?;
+    chunk.filter(|chunk| chunk.before() < number).ok_or_else(|| unreadable(format!("output {number} is missing")))
+}
+
+pub(crate) async fn provisional(
+    cluster: Arc<ClusterService>,
+    caller: Caller,
+    request: v1::AppStreamRequest,
+) -> Result<BoxStream<'static, Result<v1::AppStreamEvent, Status>>, RequestError> {
+    let v1::AppStreamRequest { id, role, mut after } = request;
+    let follower = Follower::new(cluster, caller, id, false).await?;
+    follower.look().await?.role(&role)?;
+    Ok(follower.stream(true, move |cluster, found| {
+        let events = cluster.replica.apps().streams.after(found.generation(), after);
+        after = events.last().map_or(after, |(cursor, _)| *cursor);
+        let wanted = events.into_iter().filter(|(_, event)| role.is_empty() || event.role == role);
+        let events = wanted.map(|(cursor, event)| v1::AppStreamEvent {
+            cursor,
+            role: event.role,
+            scope: event.scope,
+            index: event.index,
+            retracted: event.payload.is_none(),
+            payload: event.payload.map(Into::into),
+        });
+        Ok(events.collect())
+    }))
+}
+
+pub(crate) async fn logs(
+    cluster: Arc<ClusterService>,
+    caller: Caller,
+    request: v1::AppLogsRequest,
+) -> Result<BoxStream<'static, Result<v1::AppLogLine, Status>>, RequestError> {
+    let follower = Follower::new(cluster, caller, request.id, true).await?;
+    let (names, mut after) = (follower.look().await?.role_names(), request.after);
+    Ok(follower.stream(request.follow, move |_, found| {
+        let lines = found.log().after(after).map(|(number, line)| v1::AppLogLine {
+            number,
+            time_ms: line.time.0,
+            role: names.get(line.role.index()).cloned().unwrap_or_default(),
+            level: line.level.clone(),
+            text: line.text.clone(),
+        });
+        let lines: Vec<_> = lines.collect();
+        after = lines.last().map_or(after, |last| last.number);
+        Ok(lines)
+    }))
+}

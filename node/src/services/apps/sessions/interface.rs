@@ -1,0 +1,63 @@
+//! Describes to clients such as `rekindle mcp` which messages they may send to a session, and the schemas of the payloads.
+
+use rekindle_proto::convert::apps as convert;
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::revision::{Revision, RevisionSpec, unknown_app};
+use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::features::Feature;
+
+use super::lookup::Found;
+use crate::services::cluster::ClusterService;
+
+const MAX_SCHEMAS_BYTES: usize = 1 << 20;
+
+/// Validates the schemas and adds them to `spec`. They are only descriptive, so they are dropped if the feature level is too low.
+pub(crate) fn attach(cluster: &ClusterService, spec: &mut RevisionSpec, schemas: String) -> Result<(), RequestError> {
+    if schemas.len() > MAX_SCHEMAS_BYTES {
+        return Err(RequestError::invalid(format!("the app's schemas exceed {MAX_SCHEMAS_BYTES} bytes")));
+    }
+    if !schemas.is_empty() && serde_json::from_str::<serde_json::Map<String, serde_json::Value>>(&schemas).is_err() {
+        return Err(RequestError::invalid("the app's schemas are not a JSON object"));
+    }
+    if cluster.replica.state().level().has(Feature::Extensions) {
+        spec.extension.schemas = schemas;
+    }
+    Ok(())
+}
+
+pub(crate) fn of_app(cluster: &ClusterService, app: &str) -> Result<v1::AppInterface, RequestError> {
+    let state = cluster.replica.state();
+    let (_, revision) = state.apps().latest(app).ok_or_else(|| unknown_app(app))?;
+    Ok(v1::AppInterface { schemas: revision.spec.extension.schemas.clone() })
+}
+
+pub(crate) fn allowed(cluster: &ClusterService, found: &Found) -> v1::AppAllowed {
+    let session = v1::AppSession { input: None, ..convert::session(found.summary(), found.details()) };
+    let Found::Unfinished(unfinished, revision) = found else {
+        return v1::AppAllowed { session: Some(session), ..Default::default() };
+    };
+    let messages = messages(unfinished, revision, &session.roles);
+    let state = cluster.replica.state();
+    let schemas = state.apps().revision(unfinished.revision).map(|it| it.spec.extension.schemas.clone());
+    v1::AppAllowed { session: Some(session), messages, schemas: schemas.unwrap_or_default() }
+}
+
+fn messages(session: &AppSession, revision: &Revision, roles: &[v1::AppRole]) -> Vec<v1::AppAllowedMessage> {
+    let network = session.network(&revision.spec);
+    let mut messages = Vec::new();
+    for ((id, role), cursor) in network.role_ids().zip(roles).zip(session.cursors(network)) {
+        let actions = || cursor.answers(&network.roles[id.index()]).map(|it| &it.edge.action);
+        // If a buffered signal already matches, the role is about to send it and leave this state.
+        if !role.external || actions().any(|action| session.has_buffered(id, &action.label)) {
+            continue;
+        }
+        messages.extend(actions().map(|action| v1::AppAllowedMessage {
+            role: role.name.clone(),
+            to: network.role_name(action.peer).to_owned(),
+            label: action.label.clone(),
+            payload: action.payload.clone(),
+        }));
+    }
+    messages
+}

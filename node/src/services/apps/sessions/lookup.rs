@@ -1,0 +1,202 @@
+//! Finds an application session by its id, in the state or in the history.
+
+use bytes::Bytes;
+use rekindle_proto::convert::{apps as convert, timeline};
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::command::Refusal;
+use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::revision::{Revision, unknown_role};
+use rekindle_statemachine::apps::saved::Saved;
+use rekindle_statemachine::apps::session::{AppSession, Log, Outputs};
+use rekindle_statemachine::apps::summary::{Details, Summary};
+use rekindle_statemachine::apps::{SessionRef, limits};
+use rekindle_statemachine::ids::{Generation, SessionId};
+use rekindle_statemachine::printable::excerpt;
+use serde::de::DeserializeOwned;
+
+use super::graph;
+use crate::services::apps::archive;
+use crate::services::cluster::ClusterService;
+use crate::services::cluster::history::unreadable;
+
+pub(crate) enum Found {
+    Unfinished(SessionRef, Revision),
+    Finished(Box<(Summary, Details)>),
+}
+
+enum Located {
+    Unfinished(SessionRef, Revision),
+    Finished(Generation),
+}
+
+fn unknown(id: &SessionId) -> RequestError {
+    Refusal::UnknownSession(SessionId(excerpt(&id.0, limits::ID_BYTES))).into()
+}
+
+/// The records of a finished session may expire before they are read.
+fn locate(cluster: &ClusterService, id: &SessionId, only: Option<Generation>) -> Result<Located, RequestError> {
+    let is_meant = |generation: Generation| only.is_none_or(|only| only == generation);
+    let state = cluster.replica.state();
+    if let Some((session, revision)) = state.apps().share(id).filter(|(session, _)| is_meant(session.generation)) {
+        return Ok(Located::Unfinished(session, revision));
+    }
+    let finished = cluster.consensus.history().find(state.apps(), id).map_err(unreadable)?;
+    let finished = finished.filter(|finished| finished.kind.is_of_app() && is_meant(finished.generation));
+    finished.map(|finished| Located::Finished(finished.generation)).ok_or_else(|| unknown(id))
+}
+
+/// The generation of the session that [`find`] would return.
+pub(crate) fn generation(
+    cluster: &ClusterService,
+    id: &SessionId,
+    only: Option<Generation>,
+) -> Result<Generation, RequestError> {
+    match locate(cluster, id, only)? {
+        Located::Unfinished(session, _) => Ok(session.generation),
+        Located::Finished(generation) => Ok(generation),
+    }
+}
+
+/// Unlike [`find`], this never needs the blob store.
+pub(crate) fn summary(cluster: &ClusterService, id: &SessionId) -> Result<Summary, RequestError> {
+    match locate(cluster, id, None)? {
+        Located::Unfinished(session, revision) => Ok(Summary::of(&session, &revision)),
+        Located::Finished(generation) => read(cluster, &history::summary_key(generation))?.ok_or_else(|| unknown(id)),
+    }
+}
+
+/// Finds a session by id. If `only` is given, a session with the same id but another generation does not match.
+pub(crate) async fn find(
+    cluster: &ClusterService,
+    id: &SessionId,
+    only: Option<Generation>,
+) -> Result<Found, RequestError> {
+    let generation = match locate(cluster, id, only)? {
+        Located::Unfinished(session, revision) => return Ok(Found::Unfinished(session, revision)),
+        Located::Finished(generation) => generation,
+    };
+    let summary = read(cluster, &history::summary_key(generation))?.ok_or_else(|| unknown(id))?;
+    let stored = stored_details(cluster, generation)?.ok_or_else(|| unknown(id))?;
+    let details = match history::segment_of(&stored) {
+        Some(segment) => archive::load(cluster, &segment).await?.details(generation),
+        None => history::decode(&stored).map(Some),
+    };
+    let details = details.map_err(unreadable)?.ok_or_else(|| unreadable("the session is missing from its segment"))?;
+    Ok(Found::Finished(Box::new((summary, details))))
+}
+
+/// The journals of a finished session; `None` if the history has none.
+pub(crate) async fn journals(cluster: &ClusterService, session: Generation) -> Result<Option<Saved>, RequestError> {
+    if let Some(saved) = read(cluster, &history::journals_key(session))? {
+        return Ok(Some(saved));
+    }
+    match stored_details(cluster, session)?.and_then(|stored| history::segment_of(&stored)) {
+        Some(segment) => archive::load(cluster, &segment).await?.journals(session).map_err(unreadable),
+        None => Ok(None),
+    }
+}
+
+fn stored_details(cluster: &ClusterService, session: Generation) -> Result<Option<Bytes>, RequestError> {
+    cluster.consensus.history().get(&history::details_key(session)).map_err(unreadable)
+}
+
+fn read<T: DeserializeOwned>(cluster: &ClusterService, key: &[u8]) -> Result<Option<T>, RequestError> {
+    let value = cluster.consensus.history().get(key).map_err(unreadable)?;
+    value.map(|value| history::decode(&value).map_err(unreadable)).transpose()
+}
+
+/// The session's details without questions that already have an answer. The state keeps those until the agent consumes the answer.
+fn shown_details(session: &AppSession, revision: &Revision) -> Details {
+    let mut details = Details::of(session, revision);
+    for (role, shown) in (0..).map(RoleId).zip(&mut details.roles) {
+        shown.question.take_if(|question| question.answers.iter().any(|label| session.has_buffered(role, label)));
+    }
+    details
+}
+
+impl Found {
+    pub(crate) fn unfinished(&self) -> Option<&AppSession> {
+        if let Found::Unfinished(session, _) = self { Some(session) } else { None }
+    }
+
+    pub(crate) fn generation(&self) -> Generation {
+        match self {
+            Found::Unfinished(session, _) => session.generation,
+            Found::Finished(record) => record.0.generation,
+        }
+    }
+
+    pub(crate) fn summary(&self) -> Summary {
+        match self {
+            Found::Unfinished(session, revision) => Summary::of(session, revision),
+            Found::Finished(record) => record.0.clone(),
+        }
+    }
+
+    pub(crate) fn details(&self) -> Details {
+        match self {
+            Found::Unfinished(session, revision) => shown_details(session, revision),
+            Found::Finished(record) => record.1.clone(),
+        }
+    }
+
+    pub(crate) fn into_details(self) -> Details {
+        match self {
+            Found::Unfinished(session, revision) => shown_details(&session, &revision),
+            Found::Finished(record) => record.1,
+        }
+    }
+
+    pub(crate) fn timeline(&self) -> v1::AppTimeline {
+        let shown = convert::session(self.summary(), self.details());
+        match self {
+            Found::Unfinished(session, revision) => {
+                let network = session.network(&revision.spec);
+                let graphs = graph::graphs(network, &session.cursors(network));
+                v1::AppTimeline { graphs, ..timeline::timeline(&session.extension.timeline, &shown) }
+            }
+            Found::Finished(record) => timeline::timeline(&record.1.extension.timeline, &shown),
+        }
+    }
+
+    pub(crate) fn role_names(&self) -> Vec<String> {
+        match self {
+            Found::Unfinished(session, revision) => {
+                session.network(&revision.spec).roles.iter().map(|role| role.name.clone()).collect()
+            }
+            Found::Finished(record) => record.1.roles.iter().map(|role| role.name.clone()).collect(),
+        }
+    }
+
+    /// Looks up a role by name. An empty name selects the role whose return value is the session's result.
+    pub(crate) fn role(&self, name: &str) -> Result<RoleId, RequestError> {
+        let names = self.role_names();
+        match self {
+            Found::Unfinished(session, revision) if name.is_empty() => {
+                Ok(revision.spec.result_role_in(session.network(&revision.spec)))
+            }
+            Found::Finished(record) if name.is_empty() => Ok(record.1.result_role),
+            _ => (0..)
+                .map(RoleId)
+                .zip(&names)
+                .find_map(|(id, its)| (its == name).then_some(id))
+                .ok_or_else(|| unknown_role(name, &names).into()),
+        }
+    }
+
+    pub(crate) fn outputs(&self, role: RoleId) -> &Outputs {
+        match self {
+            Found::Unfinished(session, _) => &session.roles[role.index()].outputs,
+            Found::Finished(record) => &record.1.roles[role.index()].outputs,
+        }
+    }
+
+    pub(crate) fn log(&self) -> &Log {
+        match self {
+            Found::Unfinished(session, _) => &session.log,
+            Found::Finished(record) => &record.1.log,
+        }
+    }
+}

@@ -1,0 +1,201 @@
+//! Pages of sessions that match a filter: the unfinished ones from the state, merged with the summaries in the history.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::io;
+
+use rekindle_proto::convert::apps as convert;
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_statemachine::access::Access;
+use rekindle_statemachine::apps::Apps;
+use rekindle_statemachine::apps::history::{self, SUMMARIES_END};
+use rekindle_statemachine::apps::summary::{Status, Summary};
+use rekindle_statemachine::apps::workflows::qualified;
+use rekindle_statemachine::ids::{Generation, SessionId};
+
+use crate::raft::history::HistoryStore;
+use crate::raft::history::search_index::Candidates;
+use crate::services::cluster::history::unreadable;
+use crate::services::cluster::{ClusterService, stopping};
+
+const DEFAULT_PAGE: usize = 100;
+const MAX_PAGE: usize = 1_000;
+/// Maximum number of sessions that one call reads from each source. A search that cannot use an index thus takes several short calls.
+const MAX_EXAMINED: usize = 200_000;
+/// Summaries that a scan reads at once.
+const SCAN_BATCH_SIZE: usize = 1_000;
+
+pub(crate) async fn sessions(
+    cluster: &ClusterService,
+    access: Access,
+    mut request: v1::AppListRequest,
+) -> Result<v1::AppListReply, RequestError> {
+    let newest = Generation(match request.page_token.as_str() {
+        "" => u64::MAX,
+        token => token.parse().map_err(|_| RequestError::invalid("the page token is not from an earlier page"))?,
+    });
+    request.search.make_ascii_lowercase();
+    let limit = if request.limit == 0 { DEFAULT_PAGE } else { (request.limit as usize).min(MAX_PAGE) };
+    let (apps, store) = (cluster.replica.state().apps().clone(), cluster.consensus.history().clone());
+    let (app, workflow) = apps.split_name(&request.app);
+    let workflow = workflow.to_owned();
+    request.app = app.to_owned();
+    let search = Search { apps, access, request, workflow, limit };
+    let page = move || {
+        let finished = search.finished(&store, newest).map_err(unreadable)?;
+        Ok(search.unfinished(newest).merge(finished, limit))
+    };
+    cluster.limiter.work(page).await.ok_or_else(stopping)?
+}
+
+struct Search {
+    apps: Apps,
+    access: Access,
+    /// The request, with `search` in lower case.
+    request: v1::AppListRequest,
+    /// Empty matches every workflow of the app.
+    workflow: String,
+    limit: usize,
+}
+
+/// The matches in one source, newest first.
+#[derive(Default)]
+struct Matches {
+    sessions: Vec<Summary>,
+    examined: usize,
+    /// The generation at which the search of this source resumes; `None` if the source is exhausted.
+    next: Option<Generation>,
+}
+
+impl Matches {
+    /// Whether this call's limits allow examining this session. If not, the next page begins with it.
+    fn admits(&mut self, session: Generation, limit: usize) -> bool {
+        self.examined += 1;
+        // Collect one match more than the limit, to find out whether another page follows.
+        self.next = Some(session).filter(|_| self.sessions.len() > limit || self.examined > MAX_EXAMINED);
+        self.next.is_none()
+    }
+
+    fn merge(self, other: Matches, limit: usize) -> v1::AppListReply {
+        let next = self.next.max(other.next);
+        let mut sessions: Vec<_> = self.sessions.into_iter().chain(other.sessions).collect();
+        sessions.retain(|summary| Some(summary.generation) > next);
+        sessions.sort_by_key(|summary| Reverse(summary.generation));
+        let next = sessions.get(limit).map(|summary| summary.generation).or(next);
+        v1::AppListReply {
+            sessions: sessions.into_iter().take(limit).map(convert::summary).collect(),
+            next_page_token: next.map(|generation| generation.to_string()).unwrap_or_default(),
+        }
+    }
+}
+
+impl Search {
+    fn wants(&self, finished: bool) -> bool {
+        let is_final = |status| status >= v1::AppStatus::Completed;
+        self.request.status.is_empty() || self.request.status().any(|status| is_final(status) == finished)
+    }
+
+    fn matches(
+        &self,
+        id: &SessionId,
+        (app, workflow): (&str, &str),
+        status: Status,
+        labels: &BTreeMap<String, String>,
+    ) -> bool {
+        let request = &self.request;
+        (request.status.is_empty() || request.status.contains(&convert::status(status).into()))
+            && (request.app.is_empty() || request.app == app)
+            && (self.workflow.is_empty() || self.workflow == workflow)
+            && request.labels.iter().all(|(key, value)| labels.get(key) == Some(value))
+            && (request.search.is_empty() || id.0.to_ascii_lowercase().contains(&request.search))
+            && self.access.covers_app_session(&qualified(app, workflow), &id.0)
+    }
+
+    fn unfinished(&self, newest: Generation) -> Matches {
+        let mut found = Matches::default();
+        if !self.wants(false) {
+            return found;
+        }
+        // Sessions start in the order of their generations.
+        for session in self.apps.sessions_from(newest).take_while(|it| it.started.0 >= self.request.since_ms) {
+            if !found.admits(session.generation, self.limit) {
+                break;
+            }
+            if let Some(revision) = self.apps.revision(session.revision)
+                && self.matches(
+                    &session.id,
+                    (&revision.spec.app, &session.extension.workflow),
+                    Status::of(&session.phase),
+                    &session.labels,
+                )
+                && let Some(revision) = revision.seen_by(session)
+            {
+                found.sessions.push(Summary::of(session, &revision));
+            }
+        }
+        found
+    }
+
+    fn finished(&self, store: &HistoryStore, newest: Generation) -> io::Result<Matches> {
+        match store.candidates(&self.request) {
+            _ if !self.wants(true) => Ok(Matches::default()),
+            Some(candidates) => self.read_candidates(store, candidates, newest),
+            None => self.scan(store, newest),
+        }
+    }
+
+    fn read_candidates(
+        &self,
+        store: &HistoryStore,
+        mut candidates: Candidates<'_>,
+        newest: Generation,
+    ) -> io::Result<Matches> {
+        let (mut found, mut next) = (Matches::default(), Some(newest));
+        while let Some(from) = next
+            && let Some(session) = candidates.skip_from(from)?
+        {
+            let is_candidate = session == from;
+            let summary = if is_candidate { store.get(&history::summary_key(session))? } else { None };
+            let continues = match summary {
+                Some(summary) => self.examine(store, decode(&summary)?, &mut found)?,
+                None => found.admits(session, self.limit),
+            };
+            next = session.0.checked_sub(u64::from(is_candidate)).map(Generation).filter(|_| continues);
+        }
+        Ok(found)
+    }
+
+    fn scan(&self, store: &HistoryStore, newest: Generation) -> io::Result<Matches> {
+        let (mut found, mut next) = (Matches::default(), Some(newest));
+        while let Some(from) = next.take() {
+            for (_, value) in store.scan(&history::summary_key(from), &SUMMARIES_END, SCAN_BATCH_SIZE)? {
+                let summary = decode(&value)?;
+                next = summary.generation.0.checked_sub(1).map(Generation);
+                if !self.examine(store, summary, &mut found)? {
+                    return Ok(found);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    /// Keeps a finished session if it matches, and returns whether the search continues.
+    fn examine(&self, store: &HistoryStore, summary: Summary, found: &mut Matches) -> io::Result<bool> {
+        if summary.started.0 < self.request.since_ms || !found.admits(summary.generation, self.limit) {
+            return Ok(false);
+        }
+        // The disk may be ahead of this copy of the state, and an earlier release may have left summaries of deleted sessions.
+        if self.matches(&summary.id, (&summary.app, &summary.extension.workflow), summary.status, &summary.labels)
+            && self.apps.session(summary.generation).is_none()
+            && store.find(&self.apps, &summary.id)?.is_some_and(|known| known.generation == summary.generation)
+        {
+            found.sessions.push(summary);
+        }
+        Ok(true)
+    }
+}
+
+fn decode(value: &[u8]) -> io::Result<Summary> {
+    history::decode(value).map_err(io::Error::other)
+}

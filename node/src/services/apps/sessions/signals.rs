@@ -1,0 +1,155 @@
+//! Delivers signals, requests and callbacks to roles that run code, and reads the values that those roles publish.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use rekindle_proto::convert::{apps as convert, request};
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::blobs::REFERENCE;
+use rekindle_statemachine::apps::command::{AppCommand, AppReply, Refusal};
+use rekindle_statemachine::apps::extensions::StartExtension;
+use rekindle_statemachine::apps::inbox::{Delivery, RequestKey, callback_name};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::session::Phase;
+use rekindle_statemachine::ids::{Generation, RequestId, SessionId};
+use tokio::time::{Instant, timeout_at};
+
+use super::follow::Follower;
+use super::lookup::{self, Found};
+use crate::services::apps::{AppsService, values};
+use crate::services::authorization::Caller;
+
+const MAX_QUERY_WAIT: Duration = Duration::from_mins(1);
+
+/// Converts and validates a payload that must fit in the log, because it is never moved to the blob store.
+fn inline(wire: Option<v1::Payload>, what: &str) -> Result<Payload, RequestError> {
+    let payload = convert::payload(wire);
+    payload.check_inline(what)?;
+    if payload.content_type == REFERENCE {
+        return Err(RequestError::invalid(format!("the content type `{REFERENCE}` of {what} is reserved")));
+    }
+    Ok(payload)
+}
+
+/// Extracts the signal and `reuse` option of a start request. With either, or with debouncing, the session id alone
+/// does not make a retry idempotent, so the request id is returned too.
+pub(crate) fn for_start(start: &v1::AppStartRequest) -> Result<(Option<RequestId>, StartExtension), RequestError> {
+    let mut extension = StartExtension { reuses_finished: start.reuse_finished, ..StartExtension::default() };
+    if !start.signal.is_empty() {
+        let (name, payload) = (start.signal.clone(), inline(start.signal_payload.clone(), "the signal")?);
+        extension.signal = Some(Box::new(Delivery { name, payload, ..Delivery::default() }));
+    }
+    let needs_id = extension.reuses_finished || extension.signal.is_some() || start.debounce_ms > 0;
+    Ok((needs_id.then(|| request::request_id(&start.request_id)).transpose()?, extension))
+}
+
+/// The deduplication key of a request: the same for each retry, and different for a later session with the same id.
+fn key_of(session: Generation, request: &v1::AppSendRequest) -> RequestKey {
+    let identity = format!("{} {:?} {:?}", session.0, request.name, request.idempotency_key);
+    blake3::hash(identity.as_bytes()).as_bytes().first_chunk().copied().unwrap_or_default()
+}
+
+async fn commit(
+    service: &AppsService,
+    caller: &Caller,
+    (request_id, key): (Option<RequestId>, Option<RequestKey>),
+    request: v1::AppSendRequest,
+) -> Result<AppReply, RequestError> {
+    let v1::AppSendRequest { id, role, name, payload, question, .. } = request;
+    let (id, question) = (SessionId(id), Some(question).filter(|number| *number > 0));
+    let commit = |payload| {
+        let delivery = Box::new(Delivery { role, name, payload, question, request: key });
+        service.commit(caller, request_id, AppCommand::Send { id: id.clone(), delivery })
+    };
+    values::commit_with(&service.cluster, (&id, "the signal"), convert::payload(payload), commit).await
+}
+
+pub(crate) async fn send(
+    service: &AppsService,
+    caller: &Caller,
+    mut request: v1::AppSendRequest,
+) -> Result<v1::AppSignalReply, RequestError> {
+    if !request.idempotency_key.is_empty() {
+        service.cluster.consensus.read_barrier().await?;
+        let session = lookup::generation(&service.cluster, &SessionId(request.id.clone()), None)?;
+        request.request_id = key_of(session, &request).to_vec();
+    }
+    let request_id = request::request_id(&request.request_id)?;
+    let reply = commit(service, caller, (Some(request_id), None), request).await?;
+    Ok(v1::AppSignalReply { buffered: reply == AppReply::Buffered })
+}
+
+pub(crate) async fn ask(
+    service: &AppsService,
+    caller: Caller,
+    request: v1::AppSendRequest,
+) -> Result<v1::Payload, RequestError> {
+    if request.idempotency_key.is_empty() {
+        return Err(RequestError::invalid("a request needs an `idempotency_key`"));
+    }
+    let id = SessionId(request.id.clone());
+    let mut follower = Follower::new(Arc::clone(&service.cluster), caller.clone(), id.0.clone(), true).await?;
+    let (key, mut unsent) = (key_of(follower.generation, &request), Some(request));
+    loop {
+        let (exchange, is_finished) = match follower.look().await? {
+            Found::Unfinished(session, _) => (session.exchange(&key).cloned(), false),
+            Found::Finished(record) => (record.1.exchange(&key).cloned(), true),
+        };
+        match (exchange.map(|exchange| exchange.reply), unsent.take()) {
+            (Some(Some(reply)), _) => return reply.map(Into::into).map_err(RequestError::invalid),
+            _ if is_finished => return Err(Refusal::Finished(id).into()),
+            (Some(None), _) => follower.changed().await?,
+            (None, Some(request)) => _ = commit(service, &caller, (None, Some(key)), request).await?,
+            (None, None) => {
+                return Err(Refusal::Limit("later requests have displaced the reply to this one".to_owned()).into());
+            }
+        }
+    }
+}
+
+pub(crate) async fn query(
+    service: &AppsService,
+    caller: Caller,
+    request: v1::AppQueryRequest,
+) -> Result<v1::AppQueryReply, RequestError> {
+    let deadline = Instant::now() + Duration::from_millis(request.wait_ms).min(MAX_QUERY_WAIT);
+    let mut follower = Follower::new(Arc::clone(&service.cluster), caller, request.id, true).await?;
+    loop {
+        let (reply, is_busy) = published(follower.look().await?, &request.role)?;
+        if reply.value.is_some() || !is_busy {
+            return Ok(reply);
+        }
+        match timeout_at(deadline, follower.changed()).await {
+            Ok(changed) => changed?,
+            Err(_) => return Ok(reply),
+        }
+    }
+}
+
+/// The role's published value, and whether the session is active and not waiting for input, so that it may publish one soon.
+fn published(found: Found, role: &str) -> Result<(v1::AppQueryReply, bool), RequestError> {
+    let is_active = found.unfinished().is_some_and(|it| matches!(it.phase, Phase::Ready | Phase::Running(_)));
+    let (named, details) = (found.role(role)?, found.into_details());
+    let values = &details.extension.published;
+    let id = values.keys().next().filter(|_| role.is_empty() && !values.contains_key(&named)).unwrap_or(&named);
+    let role = details.roles.get(id.index()).map(|role| role.name.clone()).unwrap_or_default();
+    let is_asking = !details.extension.waits.is_empty() || details.roles.iter().any(|role| role.question.is_some());
+    Ok((v1::AppQueryReply { value: values.get(id).cloned().map(Into::into), role }, is_active && !is_asking))
+}
+
+pub(crate) async fn call_back(
+    service: &AppsService,
+    caller: &Caller,
+    request: v1::AppCallbackRequest,
+) -> Result<(), RequestError> {
+    let (id, name) = (SessionId(request.id), callback_name(&request.token));
+    let (request_id, payload) = (request::request_id(&request.request_id)?, inline(request.payload, "the callback")?);
+    // The HTTP API forwards callbacks unauthenticated, so verify this one before it reaches the log.
+    service.cluster.consensus.read_barrier().await?;
+    let is_open = service.cluster.replica.state().apps().find(&id).is_some_and(|it| it.callback_role(&name).is_some());
+    if !is_open {
+        return Err(Refusal::UnknownCallback.into());
+    }
+    service.commit(caller, Some(request_id), AppCommand::Callback { id, name, payload }).await.map(drop)
+}

@@ -1,0 +1,153 @@
+//! Exports an app session, and starts one from an export. The export holds its large values, so it needs no particular blob store.
+
+use rekindle_proto::payload::Format;
+use rekindle_proto::status::{RequestError, VALUE_UNAVAILABLE};
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::blobs::{REFERENCE, Reference};
+use rekindle_statemachine::apps::command::Refusal;
+use rekindle_statemachine::apps::limits::{BLOB_BYTES, INLINE_BYTES, SAVED_BYTES, VALUE_BYTES};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::saved::{Restore, Saved};
+use rekindle_statemachine::ids::SessionId;
+
+use super::lookup;
+use crate::runtime::threads::run_blocking;
+use crate::services::apps::revisions::sizes;
+use crate::services::apps::values::{self, Uploads};
+use crate::services::cluster::ClusterService;
+
+/// The format of an exported session. The encoded bytes are followed by their BLAKE3 checksum.
+const STATE: Format = Format::file("snapshot of an app session", 1);
+/// An export is retried, because the session may replace a checkpoint and delete its blob before the blob is copied.
+const MAX_ATTEMPTS: usize = 10;
+
+pub(crate) async fn take(cluster: &ClusterService, id: &SessionId) -> Result<v1::AppSnapshot, RequestError> {
+    let mut saved = read(cluster, id).await?;
+    for _ in 1..MAX_ATTEMPTS {
+        match export(cluster, id, saved.clone()).await {
+            Err(error @ RequestError::Unfit { reason: VALUE_UNAVAILABLE, .. }) => {
+                let later = read(cluster, id).await?;
+                if later == saved {
+                    return Err(error);
+                }
+                saved = later;
+            }
+            outcome => return outcome,
+        }
+    }
+    export(cluster, id, saved).await
+}
+
+async fn read(cluster: &ClusterService, id: &SessionId) -> Result<Saved, RequestError> {
+    cluster.consensus.read_barrier().await?;
+    let shared = cluster.replica.state().apps().share(id);
+    let Some((session, revision)) = shared else {
+        lookup::generation(cluster, id, None)?;
+        return Err(Refusal::Finished(id.clone()).into());
+    };
+    Ok(run_blocking(|| Saved::of(&session, &revision.spec))?)
+}
+
+async fn export(cluster: &ClusterService, id: &SessionId, mut saved: Saved) -> Result<v1::AppSnapshot, RequestError> {
+    load_values(cluster, id, &mut saved).await?;
+    let positions = saved.positions().map(|(role, position)| (role.to_owned(), position)).collect();
+    Ok(v1::AppSnapshot { state: run_blocking(|| encode(&saved)), app: saved.app, positions })
+}
+
+/// Replaces the blob references in a saved session by their values.
+pub(crate) async fn load_values(
+    cluster: &ClusterService,
+    id: &SessionId,
+    saved: &mut Saved,
+) -> Result<(), RequestError> {
+    let own_bytes = run_blocking(|| STATE.encode(&*saved).len());
+    let small_bytes = own_bytes - bytes_of(&large(saved));
+    if small_bytes > SAVED_BYTES {
+        return Err(Refusal::Limit(format!(
+            "session `{id}` has {small_bytes} bytes of events and small values since its checkpoints, and a snapshot holds \
+             {SAVED_BYTES}\nhint: call `ctx.checkpoint` in each role's loop"
+        ))
+        .into());
+    }
+    let stored: Vec<_> = saved.values_mut().into_iter().filter_map(|it| Some((Reference::of(it)?, it))).collect();
+    let bytes = own_bytes as u64 + stored.iter().map(|(reference, _)| reference.bytes).sum::<u64>();
+    if bytes > BLOB_BYTES as u64 {
+        return Err(Refusal::Limit(format!(
+            "session `{id}` has {bytes} bytes, and a snapshot holds {} MiB\nhint: `rekindle cluster snapshot save` has no such limit",
+            BLOB_BYTES >> 20
+        ))
+        .into());
+    }
+    for (reference, value) in stored {
+        *value = values::load(cluster, &reference).await?;
+    }
+    Ok(())
+}
+
+pub(crate) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
+    cluster: &ClusterService,
+    request: v1::AppRestoreRequest,
+    commit: impl FnOnce(Restore) -> F,
+) -> Result<T, RequestError> {
+    let (id, saved) = (SessionId(request.id), run_blocking(|| decode(&request.state))?);
+    let app = saved.app.clone();
+    if app != request.app && saved.name() != request.app {
+        return Err(RequestError::invalid(format!(
+            "the snapshot is of app `{app}`\nhint: start it as a session of that app"
+        )));
+    }
+    cluster.consensus.read_barrier().await?;
+    let (revision, spec) = sizes::latest(cluster, &saved.name())?;
+    let network = sizes::network(cluster, &spec, &[saved.network.sizes()]).await?;
+    if network.renumbered(&saved.network) != *saved.network {
+        return Err(RequestError::invalid(format!(
+            "the latest revision of app `{app}` has another protocol than the snapshot\nhint: deploy the protocol that the session had"
+        )));
+    }
+    let (timeout_ms, labels) = (Some(request.timeout_ms).filter(|ms| *ms > 0), request.labels.into_iter().collect());
+    commit_with_values(cluster, Restore { id, revision, timeout_ms, labels, saved }, commit).await
+}
+
+/// Uploads the large values of a saved session to the blob store, and commits the start of a session from it.
+pub(crate) async fn commit_with_values<T, F: Future<Output = Result<T, RequestError>>>(
+    cluster: &ClusterService,
+    mut restore: Restore,
+    commit: impl FnOnce(Restore) -> F,
+) -> Result<T, RequestError> {
+    // Upload only if the session does not fit in the log, so that small ones work without a blob store.
+    let fits = run_blocking(|| STATE.encode(&restore.saved).len()) <= SAVED_BYTES;
+    let large = large(&mut restore.saved);
+    let uploads = if fits && large.iter().all(|value| value.data.len() <= VALUE_BYTES) {
+        Uploads::default()
+    } else {
+        Uploads::store(cluster, (&restore.id, "the snapshot"), large).await?
+    };
+    uploads.settle(cluster, commit(restore).await)
+}
+
+fn large(saved: &mut Saved) -> Vec<&mut Payload> {
+    saved.values_mut().into_iter().filter(|value| value.data.len() > INLINE_BYTES).collect()
+}
+
+fn bytes_of(values: &[&mut Payload]) -> usize {
+    values.iter().map(|value| value.data.len()).sum()
+}
+
+fn encode(saved: &Saved) -> Vec<u8> {
+    let mut bytes = STATE.encode(saved);
+    let checksum = blake3::hash(&bytes);
+    bytes.extend_from_slice(checksum.as_bytes());
+    bytes
+}
+
+fn decode(bytes: &[u8]) -> Result<Saved, RequestError> {
+    let whole = bytes.split_last_chunk::<{ blake3::OUT_LEN }>().filter(|(state, sum)| blake3::hash(state) == **sum);
+    let (state, _) =
+        whole.ok_or_else(|| RequestError::invalid("the snapshot is damaged: its checksum does not match"))?;
+    let mut saved: Saved = STATE.decode(state).map_err(|error| RequestError::invalid(error.to_string()))?;
+    // Reject blob references, which would let the session read another session's blob.
+    if saved.values_mut().iter().any(|value| value.content_type == REFERENCE) {
+        return Err(RequestError::invalid("the snapshot is damaged: it refers to a blob store"));
+    }
+    Ok(saved)
+}

@@ -1,0 +1,346 @@
+//! The stream between an agent and the leader.
+//!
+//! Invariants
+//! * only the leader has such streams, and it closes them when it loses leadership;
+//! * a lease is granted only while no other node can be leader;
+//! * a running lease can be taken over only with its holder's token, even after a change of leader;
+//! * an agent that attaches receives every outstanding directive, then every new one, in order.
+
+mod attached;
+pub(crate) mod exit;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::stream::BoxStream;
+use futures::{StreamExt, stream};
+use rekindle_net::log_throttle::LogThrottle;
+use rekindle_net::secret::same;
+use rekindle_os::load::Load;
+use rekindle_proto::convert::disk;
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_proto::v1::agent_message::Kind as FromAgent;
+use rekindle_proto::v1::agents_server;
+use rekindle_proto::v1::node_message::Kind as FromNode;
+use rekindle_statemachine::Outstanding;
+use rekindle_statemachine::access::TokenDigest;
+use rekindle_statemachine::agents::Agent;
+use rekindle_statemachine::command::{Command, Duty, Rejection, Reply};
+use rekindle_statemachine::ids::{AgentId, AgentInstance, SessionId, StoreId};
+use rekindle_statemachine::traits::AgentProfile;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tonic::{Code, Request, Response, Status, Streaming};
+
+use self::attached::Attached;
+use crate::leases::{Leases, millis};
+use crate::membership::feature_level::Levels;
+use crate::membership::participation::{ClusterIdentity, Participation};
+use crate::membership::peer_info::level_from_wire;
+use crate::raft::consensus::Consensus;
+use crate::state::hub::{AgentReceiver, AgentSender, Hub, Message, OrderUpdate, Outbound, dismissal};
+use crate::state::replica::Replica;
+
+/// How long a new stream may take to send its `hello`.
+const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
+/// Domain separation for the digest of an agent's token.
+const TOKEN_CONTEXT: &str = "rekindle local supervisor's token";
+const MAX_TOKEN_BYTES: usize = 64;
+/// Sessions that an agent may ask about with one renewal.
+const MAX_SESSIONS_PER_RENEWAL: usize = 64;
+
+/// Serves agents.
+#[derive(Clone)]
+pub(crate) struct AgentsService {
+    pub(crate) consensus: Consensus,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) hub: Arc<Hub>,
+    pub(crate) leases: Arc<Leases>,
+    pub(crate) levels: Arc<Levels>,
+    pub(crate) log_throttle: LogThrottle,
+    pub(crate) tasks: TaskTracker,
+    pub(crate) stop: CancellationToken,
+    pub(crate) participation: Arc<Participation>,
+}
+
+/// The sender for a newly attached agent, and what the agent receives, in this order.
+struct Opened {
+    sender: AgentSender,
+    granted: v1::Granted,
+    /// The directives outstanding when the agent attached, built lazily as it reads them.
+    outstanding: Outstanding,
+    later: AgentReceiver,
+}
+
+#[tonic::async_trait]
+impl agents_server::Agents for AgentsService {
+    type AttachStream = BoxStream<'static, Message>;
+
+    async fn attach(
+        &self,
+        request: Request<Streaming<v1::AgentMessage>>,
+    ) -> Result<Response<Self::AttachStream>, Status> {
+        let admitted = self.admit(request.into_inner()).await;
+        if let Err(status) = &admitted
+            && status.code() == Code::InvalidArgument
+            && self.log_throttle.is_due("agent")
+        {
+            tracing::warn!(reason = status.message(), "rejected an agent");
+        }
+        Ok(Response::new(admitted?))
+    }
+}
+
+async fn hello(inbound: &mut Streaming<v1::AgentMessage>) -> Result<v1::Hello, Status> {
+    let first = timeout(HELLO_TIMEOUT, inbound.message())
+        .await
+        .map_err(|_| RequestError::invalid("no hello came in time"))??;
+    match first.and_then(|message| message.kind) {
+        Some(FromAgent::Hello(hello)) if hello.token.len() > MAX_TOKEN_BYTES => {
+            Err(RequestError::invalid(format!("a token has at most {MAX_TOKEN_BYTES} bytes")).into())
+        }
+        Some(FromAgent::Hello(hello)) => Ok(hello),
+        _ => Err(RequestError::invalid("the first message of an agent is `hello`").into()),
+    }
+}
+
+impl AgentsService {
+    /// Handles an agent's hello, and returns the stream of messages to it.
+    async fn admit(&self, mut inbound: Streaming<v1::AgentMessage>) -> Result<BoxStream<'static, Message>, Status> {
+        let term = self.consensus.leading()?;
+        let hello = hello(&mut inbound).await?;
+        self.check_cluster(&hello.cluster)?;
+        let (agent, instance) = (AgentId(hello.agent), AgentInstance(hello.instance));
+        self.consensus.read_barrier().await?;
+        if let Some(newer) = self.successor(&agent, [instance, AgentInstance(hello.held_instance)]) {
+            return Ok(dismissed(Some(&newer)));
+        }
+        let revoked = self.leases.is_revoked(&(agent.clone(), instance));
+        if revoked || (hello.held_instance == hello.instance && !self.holds_lease(&agent, instance)) {
+            // The agent's workers are frozen and must not resume, because other agents may have their roles by now.
+            return Ok(dismissed(None));
+        }
+        let token = (!hello.token.is_empty()).then(|| TokenDigest(blake3::derive_key(TOKEN_CONTEXT, &hello.token)));
+        if hello.exiting {
+            self.may_hold(&agent, instance, token, StoreId(hello.store))?;
+            exit::end_lease(&self.consensus, &self.leases, (agent, instance)).await?;
+            return Ok(dismissed(None));
+        }
+        self.levels.admit_agent(&agent, instance, level_from_wire(hello.highest_level))?;
+        self.leases.learn(self.replica.state().lease_ttl_ms());
+        self.may_hold(&agent, instance, token, StoreId(hello.store))?;
+        if let Some(disk) = hello.on_disk
+            && self.is_older(&agent, StoreId(hello.store), disk)
+        {
+            return Ok(dismissed_with(v1::Dismissed { disk_is_older: true, ..dismissal(None) }));
+        }
+        let capacity = Some(hello.capacity).filter(|capacity| *capacity > 0);
+        let traits = AgentProfile { labels: hello.labels.into_iter().collect(), capacity };
+        let register = Command::RegisterAgent {
+            agent: agent.clone(),
+            instance,
+            address: hello.address,
+            store: StoreId(hello.store),
+            traits,
+        };
+        self.register(&agent, instance, register, token).await?;
+        if !self.leases.renew((agent.clone(), instance), Instant::now()) {
+            return Ok(dismissed(None));
+        }
+        self.leases.note_load(&(agent.clone(), instance), Load(hello.load));
+        self.leases.note_blobs(&(agent.clone(), instance), hello.blobs);
+        let Opened { sender, granted, outstanding, later } = self.open(&agent, instance)?;
+        let (replica, orders_of) = (Arc::clone(&self.replica), agent.clone());
+        let order_update = move |session: &SessionId| {
+            let (known, mut order) = {
+                let state = replica.state();
+                (state.session(session).is_some(), state.order(&orders_of, session))
+            };
+            // The directive is built here, after releasing the state, so that entries can be applied meanwhile.
+            match order.next() {
+                Some(order) => OrderUpdate::Order(Box::new(order)),
+                None if known => OrderUpdate::Nothing,
+                None => OrderUpdate::Forgotten,
+            }
+        };
+        let queue_key = Arc::from(agent.0.as_str());
+        let attached = Attached { service: self.clone(), agent, instance, queue_key, term, sender };
+        self.tasks.spawn(attached.serve(inbound));
+        let outstanding = outstanding.map(|order| Outbound::Order(Box::new(order)));
+        let first = [Outbound::Other(FromNode::Granted(granted))].into_iter().chain(outstanding);
+        Ok(later.after(stream::iter(first), order_update))
+    }
+
+    /// Refuses an agent of another cluster.
+    fn check_cluster(&self, cluster: &[u8]) -> Result<(), RequestError> {
+        let (theirs, own) = (ClusterIdentity::from_wire(cluster), self.participation.affiliation().identity());
+        let (Some(theirs), Some(own)) = (theirs, own) else { return Ok(()) };
+        if theirs == own {
+            return Ok(());
+        }
+        Err(RequestError::Invalid {
+            reason: "OTHER_CLUSTER",
+            message: format!(
+                "this agent belongs to cluster {theirs}, but this is cluster {own}, which was created separately or \
+                 restored from a snapshot\n\
+                 hint: if the other cluster no longer exists, stop this agent and start it with an empty --data-dir"
+            ),
+        })
+    }
+
+    /// Whether the agent's disk lacks data that the log says it had.
+    fn is_older(&self, agent: &AgentId, store: StoreId, disk: v1::OnDisk) -> bool {
+        let disk = disk::from_wire(disk);
+        let state = self.replica.state();
+        let missing = state.missing_on_disk(agent, store, &disk);
+        if let Some((session, role)) = missing {
+            tracing::warn!(%agent, %session, role = role.0, "an agent's disk is an outdated copy");
+        }
+        missing.is_some()
+    }
+
+    /// The agent process that took over the lease from the instance `held`, if any.
+    fn successor(&self, agent: &AgentId, [instance, held]: [AgentInstance; 2]) -> Option<Agent> {
+        let state = self.replica.state();
+        let holder = state.agent(agent).filter(|_| held != AgentInstance::NONE)?;
+        (holder.instance != instance && holder.instance != held).then(|| holder.clone())
+    }
+
+    /// Checks that this process may take a running lease: its own, or that of another process with the same data
+    /// directory. Any other process must wait for the lease to expire.
+    fn may_hold(
+        &self,
+        agent: &AgentId,
+        instance: AgentInstance,
+        token: Option<TokenDigest>,
+        store: StoreId,
+    ) -> Result<(), RequestError> {
+        let (known, shown) = {
+            let state = self.replica.state();
+            let Some(known) = state.agent(agent).cloned() else { return Ok(()) };
+            (known, state.agent_token(agent).copied())
+        };
+        let holder = (agent.clone(), known.instance);
+        let own = match shown {
+            Some(shown) => token.is_some_and(|token| same(&shown.0, &token.0)),
+            // A holder without a recorded token is identified by its instance or its data directory.
+            None => known.instance == instance || (store != StoreId::NONE && known.store == store),
+        };
+        // An expired lease is kept only until another process requests it.
+        if own || self.leases.is_over(&holder, Instant::now()) {
+            return Ok(());
+        }
+        Err(RequestError::Invalid {
+            reason: "NAME_IN_USE",
+            message: format!(
+                "another agent named `{agent}` holds a lease: this one waits for it to expire\n\
+                 hint: give each agent a unique name; to replace an agent, start with its --data-dir"
+            ),
+        })
+    }
+
+    /// Commits this agent instance as the lease holder, with its token, if it is not already. A registration that the
+    /// state would reject does not enter the log.
+    async fn register(
+        &self,
+        agent: &AgentId,
+        instance: AgentInstance,
+        register: Command,
+        token: Option<TokenDigest>,
+    ) -> Result<(), RequestError> {
+        let mut commands = Vec::new();
+        {
+            let state = self.replica.state();
+            if let Command::RegisterAgent { address, traits, .. } = &register {
+                state.admits(agent, instance, address, traits)?;
+            }
+            let holds = state.agent(agent).is_some_and(|known| known.instance == instance);
+            if !holds {
+                commands.push((None, register));
+            }
+            if let Some(token) = token.filter(|token| !holds || state.agent_token(agent) != Some(token)) {
+                commands.push((None, Command::RecordAgentToken { agent: agent.clone(), instance, token }));
+            }
+        }
+        if !commands.is_empty() {
+            let mut answers = self.consensus.submit(commands).await?;
+            while let Some(answer) = answers.next().await {
+                match answer? {
+                    // The agent has no lease yet, which is reported later.
+                    Reply::Rejected(Rejection::UnknownAgent(_)) => {}
+                    Reply::Rejected(rejection) => return Err(rejection.into()),
+                    _ => {}
+                }
+            }
+            if !self.holds_lease(agent, instance) {
+                let what = "the sessions of this agent's previous run are still being updated".to_owned();
+                return Err(RequestError::Overloaded { what });
+            }
+        }
+        if !self.consensus.is_confirmed().await {
+            return Err(RequestError::NotLeader { leader: None });
+        }
+        Ok(())
+    }
+
+    fn holds_lease(&self, agent: &AgentId, instance: AgentInstance) -> bool {
+        self.replica.state().agent(agent).is_some_and(|known| known.instance == instance)
+    }
+
+    /// Filters `sessions` down to those that were started and have since been deleted, according to the applied log.
+    fn forgotten(&self, mut sessions: Vec<v1::KeptSession>) -> Vec<v1::KeptSession> {
+        sessions.truncate(MAX_SESSIONS_PER_RENEWAL);
+        self.replica.with_state(|state, applied| {
+            let stands = |kept: &v1::KeptSession| {
+                let id = SessionId(kept.session.clone());
+                match state.session(&id) {
+                    Some(known) => known.generation.0 == kept.generation,
+                    // A read error does not prove deletion.
+                    None => self.consensus.history().find(state.apps(), &id).map_or(true, |archived| {
+                        archived.is_some_and(|finished| finished.generation.0 == kept.generation)
+                    }),
+                }
+            };
+            // A generation is the index of the session's first entry. Until that is applied, absence does not prove deletion.
+            sessions.retain(|kept| kept.generation <= applied && !stands(kept));
+        });
+        sessions
+    }
+
+    /// Grants the lease. Holds the state lock, so no directive is missed between the outstanding and the later ones.
+    fn open(&self, agent: &AgentId, instance: AgentInstance) -> Result<Opened, RequestError> {
+        let state = self.replica.state();
+        if state.agent(agent).is_none_or(|known| known.instance != instance) {
+            return Err(Rejection::UnknownAgent(agent.clone()).into());
+        }
+        let outstanding = state.outstanding(agent);
+        let (sender, later) = AgentSender::new(instance);
+        let granted = v1::Granted {
+            number: 0,
+            ttl_ms: millis(self.leases.ttl()),
+            node_id: self.consensus.id().0,
+            outstanding: u32::try_from(outstanding.len()).unwrap_or(u32::MAX),
+            settled: state.has_settled(agent),
+            forgotten: Vec::new(),
+            cluster: self.participation.affiliation().identity().map(ClusterIdentity::to_wire).unwrap_or_default(),
+            members: self.consensus.member_endpoints(),
+        };
+        if state.duty(agent) == Duty::Draining {
+            sender.assign(Duty::Draining);
+        }
+        self.hub.attach(agent, &sender);
+        Ok(Opened { sender, granted, outstanding, later })
+    }
+}
+
+/// The stream for an agent whose lease has ended: only a dismissal.
+fn dismissed(superseded_by: Option<&Agent>) -> BoxStream<'static, Message> {
+    dismissed_with(dismissal(superseded_by))
+}
+
+fn dismissed_with(dismissed: v1::Dismissed) -> BoxStream<'static, Message> {
+    let kind = Some(FromNode::Dismissed(dismissed));
+    stream::iter([Ok(v1::NodeMessage { kind })]).boxed()
+}

@@ -1,0 +1,52 @@
+//! `SaveCluster`: streams a backup of the whole state.
+
+use bytes::Bytes;
+use futures::stream::{self, BoxStream};
+use futures::{Stream, StreamExt, TryStreamExt};
+use rekindle_proto::v1;
+use tonic::{Request, Response, Status};
+
+use super::history::unreadable;
+use super::{ClusterService, stopping};
+use crate::backup::file::{FileWriter, Header};
+
+type Pieces = BoxStream<'static, Result<v1::SavedPiece, Status>>;
+
+const PIECE_BYTES: usize = 256 << 10;
+/// A history up to this size is measured before the header is written; a larger one is streamed.
+const LOOKAHEAD_BYTES: usize = 16 << 20;
+/// The lookahead for a client of an earlier release, which cannot verify a streamed file.
+const LEGACY_LOOKAHEAD_BYTES: usize = 2 << 30;
+
+pub(crate) async fn save(
+    service: &ClusterService,
+    request: Request<v1::SaveClusterRequest>,
+) -> Result<Response<Pieces>, Status> {
+    let (_, v1::SaveClusterRequest { streamed }) = service.admission.admit(request).await?;
+    service.before_reading(false).await?;
+    let pieces = pieces(service, if streamed { LOOKAHEAD_BYTES } else { LEGACY_LOOKAHEAD_BYTES })?;
+    Ok(Response::new(pieces.take_until(service.stop.clone().cancelled_owned()).boxed()))
+}
+
+/// Streams a backup of the current state. The history is read as fast as the client receives it, and entries are applied meanwhile.
+fn pieces(
+    service: &ClusterService,
+    lookahead_bytes: usize,
+) -> Result<impl Stream<Item = Result<v1::SavedPiece, Status>> + Send + use<>, Status> {
+    let history = service.consensus.history();
+    let (view, pages, index) = service.replica.with_state(|state, index| (state.view(), history.frozen_pages(), index));
+    let header = Header::new(service.cluster.clone(), service.members.participation.affiliation().identity(), index);
+    let pages = pages.map_err(unreadable)?;
+    let start = (FileWriter::new(header, view, pages, lookahead_bytes), service.saving.clone());
+    let parts = stream::try_unfold(start, |(mut writer, limiter)| async move {
+        let (parts, writer) = limiter.work(move || (writer.next_parts(), writer)).await.ok_or_else(stopping)?;
+        let parts = parts.map_err(unreadable)?;
+        Ok::<_, Status>((!parts.is_empty()).then_some((parts, (writer, limiter))))
+    });
+    Ok(parts.map_ok(|parts| stream::iter(parts.into_iter().flat_map(cut).map(Ok).collect::<Vec<_>>())).try_flatten())
+}
+
+fn cut(part: Bytes) -> impl Iterator<Item = v1::SavedPiece> {
+    let starts = (0..part.len()).step_by(PIECE_BYTES);
+    starts.map(move |start| v1::SavedPiece { data: part.slice(start..part.len().min(start + PIECE_BYTES)) })
+}

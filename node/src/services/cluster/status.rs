@@ -1,0 +1,126 @@
+//! `GetStatus` and `GetAgent`.
+
+use rekindle_proto::convert::closed::{NodeRole, WireEnum};
+use rekindle_proto::convert::view;
+use rekindle_proto::v1;
+use rekindle_statemachine::access::Access;
+use rekindle_statemachine::agents::Agent;
+use rekindle_statemachine::apps::command::Host;
+use rekindle_statemachine::apps::session::AppSession;
+use rekindle_statemachine::command::Rejection;
+use rekindle_statemachine::ids::{AgentId, Generation, NodeId, SessionId};
+use rekindle_statemachine::{StateMachine, View};
+use tokio::time::Instant;
+
+use super::ClusterService;
+use crate::leases::millis;
+use crate::membership::members::UNREACHABLE_AFTER;
+use crate::raft::consensus::{Leadership, Member, Progress};
+
+/// A member's role, as this node sees it.
+fn role(member: &Member, own: NodeId, leader: Option<NodeId>) -> NodeRole {
+    let unheard = member.heard.is_some_and(|heard| heard > UNREACHABLE_AFTER);
+    match leader {
+        Some(leader) if leader == member.id => NodeRole::Leader,
+        _ if !member.voter => NodeRole::Learner,
+        Some(_) if unheard && member.id != own => NodeRole::Unreachable,
+        Some(_) => NodeRole::Follower,
+        None if member.id == own => NodeRole::Candidate,
+        None => NodeRole::Unknown,
+    }
+}
+
+/// The cluster's status, as visible to a caller with `access`.
+pub(crate) fn status(service: &ClusterService, access: Access, digest: bool) -> v1::Status {
+    let ClusterService { cluster, started, consensus, replica, .. } = service;
+    let Progress { term, leader, last_log, snapshot, members, .. } = consensus.progress();
+    let leadership = consensus.leadership().borrow().clone();
+    let own = consensus.id();
+    let leads = matches!(leadership, Leadership::Leading { .. });
+    let leader = if leads { Some(own) } else { leader.filter(|leader| *leader != own) };
+    let own_role = match leader {
+        Some(leader) if leader == own => NodeRole::Leader,
+        Some(_) => NodeRole::Follower,
+        None if members.is_empty() => NodeRole::Empty,
+        None => NodeRole::Candidate,
+    };
+    let node = |member: &Member| v1::Node {
+        id: member.id.0,
+        endpoint: member.endpoint.clone(),
+        role: role(member, own, leader).to_wire(),
+        matched_index: member.matched,
+        heard_ms_ago: member.heard.filter(|_| member.id != own).map(millis),
+    };
+    let (applied_index, state) = replica.with_state(|state, applied| (applied, state.view()));
+    let now = Instant::now();
+    let agents = state.agents().map(|agent| known(service, &state, agent, now)).collect();
+    let digest = if digest { hex(&state.digest()) } else { String::new() };
+    v1::Status {
+        node_id: own.0,
+        leader_id: leader.map_or(0, |leader| leader.0),
+        term,
+        last_log_index: last_log,
+        applied_index,
+        snapshot_index: snapshot,
+        nodes: members.iter().map(node).collect(),
+        agents,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
+        digest,
+        cluster: cluster.clone(),
+        role: own_role.to_wire(),
+        up_ms: millis(started.elapsed()),
+        right: access.permission.to_wire(),
+        sessions: access.sessions,
+        level: service.levels.in_force().0,
+        highest_level: service.levels.highest().0,
+        level_waits_for: if leads { service.levels.waits_for() } else { Vec::new() },
+        not_ready: consensus.ready().err().unwrap_or_default(),
+    }
+}
+
+/// An agent and the roles that it runs, limited to the sessions that `shown` accepts.
+pub(crate) fn agent(
+    service: &ClusterService,
+    id: &AgentId,
+    shown: impl Fn(&SessionId) -> bool,
+) -> Result<v1::AgentDetails, Rejection> {
+    let state = service.replica.view();
+    let agent = state.agents().find(|agent| agent.id == *id).ok_or_else(|| Rejection::UnknownAgent(id.clone()))?;
+    let sessions = state.sessions().filter(|session| shown(&session.id));
+    let with_protocol = sessions.filter_map(|session| Some((session, state.protocol(&session.protocol)?)));
+    let mut roles: Vec<_> =
+        with_protocol.flat_map(|(session, image)| view::agent_roles(&state, session, image, id)).collect();
+    roles.extend(app_roles(service, &state, agent).filter(|(session, _)| shown(&session.id)).map(|(session, role)| {
+        v1::AgentRole { session: session.id.0.clone(), role: role.to_owned(), ..Default::default() }
+    }));
+    Ok(v1::AgentDetails { agent: Some(known(service, &state, agent, Instant::now())), roles })
+}
+
+/// The roles of app sessions that an agent runs.
+fn app_roles<'a>(
+    service: &ClusterService,
+    state: &'a View,
+    agent: &'a Agent,
+) -> impl Iterator<Item = (&'a AppSession, &'a str)> + use<'a> {
+    let (host, apps) = (Host { agent: agent.id.clone(), instance: agent.instance }, state.apps());
+    let involved = |state: &StateMachine, _| state.app_index().involving(&host).collect::<Vec<Generation>>();
+    let sessions = service.replica.with_state(involved).into_iter().filter_map(|session| apps.session(session));
+    sessions.flat_map(|session| session.roles_on(apps.spec_of(session), &agent.id).map(move |role| (session, role)))
+}
+
+fn known(service: &ClusterService, state: &View, agent: &Agent, now: Instant) -> v1::Agent {
+    // Only the leader tracks lease renewals.
+    let holder = (agent.id.clone(), agent.instance);
+    let live = !service.leases.is_over(&holder, now);
+    let roles = state.load(&agent.id) + app_roles(service, state, agent).count() as u64;
+    v1::Agent { blobs: service.leases.blobs(&holder), ..view::agent(agent, roles, live, state.duty(&agent.id)) }
+}
+
+fn hex(bytes: &[u8]) -> String {
+    use std::fmt::Write as _;
+    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
+        // Writing to a string cannot fail.
+        let _ = write!(text, "{byte:02x}");
+        text
+    })
+}

@@ -1,0 +1,8 @@
+//! The RPCs for the protocols and sessions of deployment files.
+
+pub(super) mod commands;
+mod describe;
+pub(super) mod logs;
+pub(super) mod prepare;
+pub(super) mod sessions;
+pub(super) mod watch;
