@@ -21,7 +21,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result};
 use rekindle_console::apps::{payload, views};
 use rekindle_console::exit;
-use rekindle_console::terminal::output::{Output, columns, shown};
+use rekindle_console::terminal::output::{Output, shown, tabulate};
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::limits::BLOB_BYTES;
 use serde_json::json;
@@ -49,8 +49,6 @@ fn table(apps: &[v1::AppInfo]) -> String {
     if apps.is_empty() {
         return "no apps".to_owned();
     }
-    let heading =
-        ["APP", "REVISION", "DEPLOYED", "SESSIONS", "QUEUED", "SCHEDULES", "WORKFLOWS"].map(str::to_owned).to_vec();
     let rows = apps.iter().map(|app| {
         let latest = app.revisions.last().filter(|_| !app.deleted);
         let times = app.schedules.iter().map(|it| format!("{} (next {})", it.cron, schedules::next(it)));
@@ -64,7 +62,7 @@ fn table(apps: &[v1::AppInfo]) -> String {
             latest.map(|latest| latest.workflows.join(", ")).unwrap_or_default(),
         ]
     });
-    columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
+    tabulate(&["APP", "REVISION", "DEPLOYED", "SESSIONS", "QUEUED", "SCHEDULES", "WORKFLOWS"], rows)
 }
 
 /// Reads `JSON`, `@FILE` or `@-`. `what` names the argument in errors.

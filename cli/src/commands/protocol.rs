@@ -15,7 +15,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 use rekindle_console::protocols;
 use rekindle_console::start::registration;
-use rekindle_console::terminal::output::{Output, columns};
+use rekindle_console::terminal::output::{Output, tabulate};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_proto::v1;
 use rekindle_protocol::Program;
@@ -97,11 +97,10 @@ fn list(stale: bool, global: &Global, output: &Output) -> Result<()> {
         if list.protocols.is_empty() {
             return "no protocols".to_owned();
         }
-        let heading = ["PROTOCOL", "NAME", "ROLES"].map(str::to_owned).to_vec();
         let rows = list
             .protocols
             .iter()
             .map(|row| vec![row.protocol_id.clone(), row.name.clone(), folded(&row.roles).replace(' ', "")]);
-        columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
+        tabulate(&["PROTOCOL", "NAME", "ROLES"], rows)
     })
 }

@@ -2,7 +2,6 @@
 //! further ones that tell its process supervisor whether a restart helps (`docs/reference/cli.md`).
 
 use std::ffi::OsString;
-use std::fmt;
 use std::io::{self, Write};
 use std::process::ExitCode;
 
@@ -23,35 +22,19 @@ const MAX_LINE_CHARS: usize = 2_000;
 const USAGE_EXIT_CODE: u8 = 2;
 
 /// A mistake on the command line that clap cannot see: exit status 2.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 struct UsageError(String);
 
-impl fmt::Display for UsageError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for UsageError {}
-
 /// The watcher of a session went away before the session ended: exit status 3.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "standard output was closed before session `{session}` ended, so its outcome is unknown\n\
+     hint: the session continues; `rekindle session show {session}` shows its status"
+)]
 struct WatchAbandoned {
     session: String,
 }
-
-impl fmt::Display for WatchAbandoned {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let session = &self.session;
-        write!(
-            f,
-            "standard output was closed before session `{session}` ended, so its outcome is unknown\n\
-             hint: the session continues; `rekindle session show {session}` shows its status"
-        )
-    }
-}
-
-impl std::error::Error for WatchAbandoned {}
 
 /// The error for a session whose watch was abandoned.
 pub(crate) fn unwatched(session: &str) -> anyhow::Error {

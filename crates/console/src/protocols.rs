@@ -1,6 +1,5 @@
 //! Reading protocol files for the front end, which itself does no I/O.
 
-use std::fmt;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
@@ -49,7 +48,8 @@ fn utf8(path: &Path) -> Result<String> {
 }
 
 /// The error for an invalid protocol. It displays every diagnostic.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{}", self.render(false))]
 pub struct InvalidProtocol(Report);
 
 impl InvalidProtocol {
@@ -63,14 +63,6 @@ impl InvalidProtocol {
         self.0.render(if colour { Colour::On } else { Colour::Off })
     }
 }
-
-impl fmt::Display for InvalidProtocol {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.render(false))
-    }
-}
-
-impl std::error::Error for InvalidProtocol {}
 
 /// A report as an error.
 pub fn invalid(report: Report) -> anyhow::Error {

@@ -12,7 +12,7 @@ use rekindle_proto::v1;
 use rekindle_statemachine::spec::Strategy;
 use serde::Serialize;
 
-use crate::terminal::output::columns;
+use crate::terminal::output::tabulate;
 
 const THIS_STRATEGY: &str = "this";
 const RESTART_ALL: &str = "restart-all";
@@ -109,14 +109,13 @@ fn restart_all(recovery: &v1::Recovery, session: &v1::Session, since_start_ms: u
 /// Formats the costs as a table.
 pub fn text(costs: &[Cost], took_ms: Option<u64>) -> String {
     let Some(all) = costs.last().map(|all| all.restarted.len()) else { return String::new() };
-    let heading = ["STRATEGY", "RESTARTS", "FROM", "WORK REPEATED", ""].map(str::to_owned).to_vec();
     let rows = costs.iter().map(|cost| {
         let restarts = if cost.restarted.len() == all { format!("all {all}") } else { cost.restarted.join(", ") };
         let work = format!("{:.1} s", seconds(cost.redone_ms));
         let waits = if cost.may_wait_for_ever { "may wait forever for messages that are not sent again" } else { "" };
         vec![cost.strategy.to_owned(), restarts, cost.from.to_owned(), work, waits.to_owned()]
     });
-    let mut text = columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>());
+    let mut text = tabulate(&["STRATEGY", "RESTARTS", "FROM", "WORK REPEATED", ""], rows);
     text.push_str(
         "work is the total time of all restarted roles, including their waits; from a common checkpoint it is a low \
          estimate\n",

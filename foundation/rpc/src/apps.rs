@@ -7,7 +7,6 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
-use rekindle_net::relaying::disable_relay;
 use rekindle_net::secret::Credential;
 use rekindle_statemachine::apps::limits::BLOB_BYTES;
 use rekindle_statemachine::ids::RequestId;
@@ -95,52 +94,46 @@ impl Client {
     }
 
     pub async fn list_apps(&self) -> Result<Vec<v1::AppInfo>, ClientError> {
-        let call =
-            self.call_apps(None, v1::ListAppsRequest {}, |mut it, request| async move { it.list_apps(request).await });
-        Ok(call.await?.apps)
+        Ok(self.call_apps(None, v1::ListAppsRequest {}, rpc!(list_apps)).await?.apps)
     }
 
     /// Stops an app's schedules and rejects new sessions. Its running sessions continue.
     pub async fn delete_app(&self, app: &str) -> Result<(), ClientError> {
         let (id, request) = (Some(new_request_id()), v1::DeleteAppRequest { app: app.to_owned() });
-        self.call_apps(id, request, |mut it, request| async move { it.delete_app(request).await }).await.map(drop)
+        self.call_apps(id, request, rpc!(delete_app)).await.map(drop)
     }
 
     /// Starts a session. `created` is false if one with this id existed, which an earlier attempt of this call may have started.
     pub async fn start_app_session(&self, mut request: v1::AppStartRequest) -> Result<v1::AppStartReply, ClientError> {
         let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.input.as_ref()));
-        self.upload(limit, id, request, |mut it, request| async move { it.start(request).await }).await
+        self.upload(limit, id, request, rpc!(start)).await
     }
 
     pub async fn get_app_session(&self, id: &str) -> Result<v1::AppSession, ClientError> {
         let request = v1::AppGetRequest { id: id.to_owned() };
-        self.call_apps_within(TRANSFER_TIMEOUT, None, request, |mut it, request| async move { it.get(request).await })
-            .await
+        self.call_apps_within(TRANSFER_TIMEOUT, None, request, rpc!(get)).await
     }
 
     pub async fn app_session_timeline(&self, id: &str) -> Result<v1::AppTimeline, ClientError> {
         let request = v1::AppGetRequest { id: id.to_owned() };
-        let attempt = |mut it: Service, request| async move { it.timeline(request).await };
-        self.call_apps_within(TRANSFER_TIMEOUT, None, request, attempt).await
+        self.call_apps_within(TRANSFER_TIMEOUT, None, request, rpc!(timeline)).await
     }
 
     /// A copy of an unfinished session's durable progress.
     pub async fn snapshot_app_session(&self, id: &str) -> Result<v1::AppSnapshot, ClientError> {
         let request = v1::AppGetRequest { id: id.to_owned() };
-        let attempt = |mut it: Service, request| async move { it.snapshot(request).await };
-        self.call_apps_within(TRANSFER_TIMEOUT, None, request, attempt).await
+        self.call_apps_within(TRANSFER_TIMEOUT, None, request, rpc!(snapshot)).await
     }
 
     /// Like [`Client::start_app_session`], from a snapshot.
     pub async fn restore_app_session(&self, request: v1::AppRestoreRequest) -> Result<bool, ClientError> {
         let extra = if request.state.len() > SMALL_VALUE_BYTES { TRANSFER_TIMEOUT } else { Duration::ZERO };
-        let attempt = |mut it: Service, request| async move { it.restore(request).await };
-        Ok(self.upload(extra, Some(new_request_id()), request, attempt).await?.created)
+        Ok(self.upload(extra, Some(new_request_id()), request, rpc!(restore)).await?.created)
     }
 
     /// Returns one page, newest first.
     pub async fn list_app_sessions(&self, request: v1::AppListRequest) -> Result<v1::AppListReply, ClientError> {
-        self.call_apps(None, request, |mut it, request| async move { it.list(request).await }).await
+        self.call_apps(None, request, rpc!(list)).await
     }
 
     /// Sends a message as an external role. Retries are deduplicated.
@@ -149,7 +142,7 @@ impl Client {
         mut request: v1::AppSignalRequest,
     ) -> Result<v1::AppSignalReply, ClientError> {
         let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.payload.as_ref()));
-        self.upload(limit, id, request, |mut it, request| async move { it.signal(request).await }).await
+        self.upload(limit, id, request, rpc!(signal)).await
     }
 
     /// Sends a signal. Retries are deduplicated.
@@ -158,7 +151,7 @@ impl Client {
         mut request: v1::AppSendRequest,
     ) -> Result<v1::AppSignalReply, ClientError> {
         let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.payload.as_ref()));
-        self.upload(limit, id, request, |mut it, request| async move { it.send(request).await }).await
+        self.upload(limit, id, request, rpc!(send)).await
     }
 
     /// Sends a request and waits for the reply. Retries are deduplicated.
@@ -175,7 +168,7 @@ impl Client {
 
     pub async fn use_app_callback(&self, mut request: v1::AppCallbackRequest) -> Result<(), ClientError> {
         let (id, limit) = (Some(fill(&mut request.request_id)), upload_time(request.payload.as_ref()));
-        self.upload(limit, id, request, |mut it, request| async move { it.callback(request).await }).await.map(drop)
+        self.upload(limit, id, request, rpc!(callback)).await.map(drop)
     }
 
     pub async fn control_app_session(
@@ -187,7 +180,7 @@ impl Client {
         if request.action() == v1::AppAction::Upgrade && !request.force {
             return Ok(self.persist(request).await?.1);
         }
-        self.call_apps(id, request, |mut it, request| async move { it.control(request).await }).await
+        self.call_apps(id, request, rpc!(control)).await
     }
 
     /// Rewinds or forks a session. Retries are deduplicated.
@@ -199,7 +192,7 @@ impl Client {
         if request.upgrade && !request.force && request.fork_as.is_empty() {
             return Ok(self.persist(request).await?.1);
         }
-        self.call_apps(id, request, |mut it, request| async move { it.rewind(request).await }).await
+        self.call_apps(id, request, rpc!(rewind)).await
     }
 
     /// Returns the session when it has finished.
@@ -282,10 +275,7 @@ impl Client {
                 .leader_node(deadline)
                 .await
                 .map_err(|failure| self.search_error(None, SideEffect::None, failure))?;
-            let mut wire = Request::new(request.clone());
-            if node.relays.is_none() {
-                disable_relay(&mut wire);
-            }
+            let wire = node.request(request.clone());
             let sent = Instant::now();
             let status = match Q::send(self.applications(node.channel.clone()), wire).await {
                 Ok(reply) => return Ok((node, reply.into_inner())),

@@ -5,6 +5,13 @@
 //! * `NoLeader` means that nothing was changed; once any attempt may have been applied, the error is `OutcomeUnknown`;
 //! * a mutating call uses the same request id for all attempts.
 
+/// One attempt of a call: invokes this method of a gRPC stub.
+macro_rules! rpc {
+    ($method:ident) => {
+        |mut stub, request| async move { stub.$method(request).await }
+    };
+}
+
 mod apps;
 mod changes;
 mod dial;
@@ -80,6 +87,15 @@ impl Node {
     /// A node that handles calls itself, without relaying them.
     fn new(endpoint: String, channel: Channel) -> Self {
         Node { endpoint, channel, relays: None }
+    }
+
+    fn request<Q>(&self, message: Q) -> Request<Q> {
+        let mut request = Request::new(message);
+        if self.relays.is_none() {
+            // Make a follower reply with a redirect to the leader instead of forwarding the call.
+            disable_relay(&mut request);
+        }
+        request
     }
 }
 
@@ -229,10 +245,7 @@ impl Client {
     ) -> Result<Streaming<v1::CommandReply>, ClientError> {
         let node = self.leader_node(Instant::now() + self.timeout).await;
         let node = node.map_err(|failure| self.search_error(None, SideEffect::None, failure))?;
-        let mut wire = Request::new(requests);
-        if node.relays.is_none() {
-            disable_relay(&mut wire);
-        }
+        let wire = node.request(requests);
         match self.dialer.cluster(node.channel.clone()).execute(wire).await {
             Ok(replies) => Ok(replies.into_inner()),
             Err(status) => {
@@ -291,12 +304,8 @@ impl Client {
             let node = if any { self.anyone(deadline).await } else { self.leader_node(deadline).await };
             let node = node.map_err(|failure| self.search_error(id, side_effect, failure))?;
             let span = attempt_timeout.min(deadline.saturating_duration_since(Instant::now()));
-            let mut wire = Request::new(request.clone());
+            let mut wire = node.request(request.clone());
             wire.set_timeout(span);
-            if node.relays.is_none() {
-                // Make a follower reply with a redirect to the leader instead of forwarding the call.
-                disable_relay(&mut wire);
-            }
             let answer = timeout(span, attempt(node.channel.clone(), wire)).await;
             if let (Ok(answer), Some(_), SideEffect::None) = (&answer, id, side_effect) {
                 self.note_revision(answer.as_ref().map_or_else(Status::metadata, Response::metadata));

@@ -15,8 +15,7 @@ impl Client {
     /// The summary of the session with this id. For an app session, a node older than 0.3.0 yields generation 0.
     pub async fn find_session(&self, id: &str, stale: bool) -> Result<v1::FoundSession, ClientError> {
         let request = v1::FindSessionRequest { session: id.to_owned(), stale };
-        let found =
-            self.read(stale, request, |mut node, request| async move { node.find_session(request).await }).await;
+        let found = self.read(stale, request, rpc!(find_session)).await;
         if has_code(&found, Code::Unimplemented) { self.find_at_older_node(id, stale).await } else { found }
     }
 
@@ -36,7 +35,7 @@ impl Client {
     /// A page of app sessions, and the sessions of deployment files unless the filter is only for apps.
     pub async fn list_sessions_with(&self, apps: v1::AppListRequest) -> Result<v1::ListSessionsReply, ClientError> {
         let request = v1::ListSessionsRequest { stale: false, apps: Some(apps.clone()) };
-        let reply = self.read(false, request, |mut node, request| async move { node.list_sessions(request).await });
+        let reply = self.read(false, request, rpc!(list_sessions));
         let mut reply = reply.await?;
         if reply.apps.is_none() {
             // An older node has ignored the field.

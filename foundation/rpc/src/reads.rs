@@ -17,8 +17,7 @@ impl Client {
     /// All protocols.
     pub async fn list_protocols(&self, stale: bool) -> Result<Vec<v1::Protocol>, ClientError> {
         let request = v1::ListProtocolsRequest { stale };
-        let reply = self.read(stale, request, |mut node, request| async move { node.list_protocols(request).await });
-        Ok(reply.await?.protocols)
+        Ok(self.read(stale, request, rpc!(list_protocols)).await?.protocols)
     }
 
     /// All sessions of deployment files.
@@ -29,7 +28,7 @@ impl Client {
     /// Like [`Client::list_sessions`], but the reply also identifies the cluster.
     pub async fn list_all_sessions(&self, stale: bool) -> Result<v1::ListSessionsReply, ClientError> {
         let request = v1::ListSessionsRequest { stale, apps: None };
-        self.read(stale, request, |mut node, request| async move { node.list_sessions(request).await }).await
+        self.read(stale, request, rpc!(list_sessions)).await
     }
 
     /// One session with its roles and recoveries.
@@ -40,58 +39,56 @@ impl Client {
     /// Like [`Client::get_session`], with as many recent events of the roles as the request specifies.
     pub async fn get_session_with(&self, request: v1::GetSessionRequest) -> Result<v1::Session, ClientError> {
         let stale = request.stale;
-        self.read(stale, request, |mut node, request| async move { node.get_session(request).await }).await
+        self.read(stale, request, rpc!(get_session)).await
     }
 
     /// A session's state at its stable line.
     pub async fn get_saved_session(&self, session: &str) -> Result<v1::SavedSession, ClientError> {
         let request = v1::GetSavedSessionRequest { session: session.to_owned() };
-        self.read(false, request, |mut node, request| async move { node.get_saved_session(request).await }).await
+        self.read(false, request, rpc!(get_saved_session)).await
     }
 
     /// The signals that were submitted for an external role to send.
     pub async fn list_sayings(&self, request: v1::ListSayingsRequest) -> Result<v1::ListSayingsReply, ClientError> {
-        let reply = self.read(false, request, |mut node, request| async move { node.list_sayings(request).await });
-        reply.await
+        self.read(false, request, rpc!(list_sayings)).await
     }
 
     /// The released outputs of a session's roles.
     pub async fn read_outputs(&self, request: v1::ReadOutputsRequest) -> Result<v1::ReadOutputsReply, ClientError> {
-        self.read(false, request, |mut node, request| async move { node.read_outputs(request).await }).await
+        self.read(false, request, rpc!(read_outputs)).await
     }
 
     /// The value that a role published most recently.
     pub async fn query_role(&self, request: v1::QueryRoleRequest) -> Result<Option<v1::Published>, ClientError> {
-        let reply = self.read(false, request, |mut node, request| async move { node.query_role(request).await });
-        Ok(reply.await?.published)
+        Ok(self.read(false, request, rpc!(query_role)).await?.published)
     }
 
     /// Lists a session's worker logs, and the agents that store them.
     pub async fn list_logs(&self, request: v1::ListLogsRequest) -> Result<v1::ListLogsReply, ClientError> {
-        self.read(false, request, |mut node, request| async move { node.list_logs(request).await }).await
+        self.read(false, request, rpc!(list_logs)).await
     }
 
     /// Reads a page of worker logs from the agent that stores them.
     pub async fn read_logs(&self, request: v1::ReadLogsRequest) -> Result<v1::AgentLogs, ClientError> {
-        self.read(false, request, |mut node, request| async move { node.read_logs(request).await }).await
+        self.read(false, request, rpc!(read_logs)).await
     }
 
     /// The cluster, as its leader sees it.
     pub async fn get_status(&self, request: v1::GetStatusRequest) -> Result<v1::Status, ClientError> {
         let stale = request.stale;
-        self.read(stale, request, |mut node, request| async move { node.get_status(request).await }).await
+        self.read(stale, request, rpc!(get_status)).await
     }
 
     /// An agent with the roles that it runs.
     pub async fn get_agent(&self, agent: &str, stale: bool) -> Result<v1::AgentDetails, ClientError> {
         let request = v1::GetAgentRequest { agent: agent.to_owned(), stale };
-        self.read(stale, request, |mut node, request| async move { node.get_agent(request).await }).await
+        self.read(stale, request, rpc!(get_agent)).await
     }
 
     /// Streams a backup of the whole cluster state, as consecutive chunks of a file.
     pub async fn save_cluster(&self) -> Result<Streaming<v1::SavedPiece>, ClientError> {
         let request = v1::SaveClusterRequest { streamed: true };
-        self.read(false, request, |mut node, request| async move { node.save_cluster(request).await }).await
+        self.read(false, request, rpc!(save_cluster)).await
     }
 
     /// Queries each seed endpoint for its own status. An unreachable endpoint is listed with its error.
@@ -117,7 +114,6 @@ impl Client {
     /// The metrics of one reachable node, in the Prometheus text format.
     pub async fn get_metrics(&self) -> Result<String, ClientError> {
         let request = v1::GetMetricsRequest {};
-        let reply = self.read(true, request, |mut node, request| async move { node.get_metrics(request).await });
-        Ok(reply.await?.text)
+        Ok(self.read(true, request, rpc!(get_metrics)).await?.text)
     }
 }

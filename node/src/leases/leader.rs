@@ -21,10 +21,11 @@ use tokio::time::{Instant, sleep};
 use crate::leases::expiry::LeaseExpiry;
 use crate::leases::pending_acks::{PendingAck, PendingAcks};
 use crate::leases::timer::LeaseTimer;
-use crate::leases::{Holder, Leases, millis};
+use crate::leases::{Holder, Leases};
 use crate::membership::feature_level::Levels;
 use crate::raft::consensus::{Consensus, Leadership};
 use crate::runtime;
+use crate::runtime::clock::millis;
 use crate::state::hub::Hub;
 use crate::state::replica::Replica;
 

@@ -20,6 +20,8 @@ use rekindle_os::load::Load;
 use rekindle_statemachine::ids::{AgentId, AgentInstance};
 use tokio::time::Instant;
 
+use crate::runtime::clock::millis;
+
 const MAX_URL_BYTES: usize = 4 << 10;
 
 /// One run of an agent process.
@@ -174,11 +176,6 @@ impl Leases {
     fn leases(&self) -> MutexGuard<'_, HashMap<Holder, Lease>> {
         self.leases.lock().unwrap_or_else(PoisonError::into_inner)
     }
-}
-
-/// Converts to milliseconds, saturating.
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -15,12 +15,12 @@ use rekindle_statemachine::session::Session;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::apps::sessions::relocation::NamedRole;
-use super::changes;
 use super::cluster::agents::exit::before_uncordon;
 use super::cluster::{ClusterService, accepted, backup, status, stopping, tokens};
 use super::deployment::commands::{self, registered, started};
 use super::deployment::prepare::{cancel_session, delete_protocol, delete_session};
 use super::deployment::{logs, sessions, watch};
+use super::{Answer, changes};
 use crate::membership::peer_info::level_from_wire;
 use crate::raft::consensus::submission::Committed;
 
@@ -36,10 +36,7 @@ impl v1::cluster_server::Cluster for ClusterService {
     type WatchSessionsStream = BoxStream<'static, Result<v1::Changes, Status>>;
     type SaveClusterStream = BoxStream<'static, Result<v1::SavedPiece, Status>>;
 
-    async fn execute(
-        &self,
-        request: Request<Streaming<v1::CommandRequest>>,
-    ) -> Result<Response<Self::ExecuteStream>, Status> {
+    async fn execute(&self, request: Request<Streaming<v1::CommandRequest>>) -> Answer<Self::ExecuteStream> {
         let caller = self.admission.look(&request)?;
         let caller = caller.known().await?;
         self.consensus.leading()?;
@@ -63,7 +60,7 @@ impl v1::cluster_server::Cluster for ClusterService {
     async fn register_protocol(
         &self,
         request: Request<v1::RegisterProtocolRequest>,
-    ) -> Result<Response<v1::RegisterProtocolReply>, Status> {
+    ) -> Answer<v1::RegisterProtocolReply> {
         let (caller, request) = self.admission.admit(request).await?;
         self.consensus.leading()?;
         let prepared = self.register_protocol(request).await;
@@ -71,53 +68,38 @@ impl v1::cluster_server::Cluster for ClusterService {
         Ok(Response::new(registered(reply)?))
     }
 
-    async fn start_session(
-        &self,
-        request: Request<v1::StartSessionRequest>,
-    ) -> Result<Response<v1::StartSessionReply>, Status> {
+    async fn start_session(&self, request: Request<v1::StartSessionRequest>) -> Answer<v1::StartSessionReply> {
         let (caller, request) = self.admission.admit(request).await?;
         self.consensus.leading()?;
         let prepared = self.start_session(&request).await;
         with_revision(self.commit(&caller, prepared).await?, started)
     }
 
-    async fn cancel_session(
-        &self,
-        request: Request<v1::CancelSessionRequest>,
-    ) -> Result<Response<v1::CancelSessionReply>, Status> {
+    async fn cancel_session(&self, request: Request<v1::CancelSessionRequest>) -> Answer<v1::CancelSessionReply> {
         let (caller, request) = self.admission.admit(request).await?;
         with_revision(self.commit(&caller, cancel_session(&request)).await?, |_| v1::CancelSessionReply {})
     }
 
-    async fn delete_session(
-        &self,
-        request: Request<v1::DeleteSessionRequest>,
-    ) -> Result<Response<v1::DeleteSessionReply>, Status> {
+    async fn delete_session(&self, request: Request<v1::DeleteSessionRequest>) -> Answer<v1::DeleteSessionReply> {
         let (caller, request) = self.admission.admit(request).await?;
         self.change(&caller, delete_session(&request)).await?;
         Ok(Response::new(v1::DeleteSessionReply {}))
     }
 
-    async fn delete_protocol(
-        &self,
-        request: Request<v1::DeleteProtocolRequest>,
-    ) -> Result<Response<v1::DeleteProtocolReply>, Status> {
+    async fn delete_protocol(&self, request: Request<v1::DeleteProtocolRequest>) -> Answer<v1::DeleteProtocolReply> {
         let (caller, request) = self.admission.admit(request).await?;
         self.change(&caller, delete_protocol(&request)).await?;
         Ok(Response::new(v1::DeleteProtocolReply {}))
     }
 
-    async fn lose_agent(&self, request: Request<v1::LoseAgentRequest>) -> Result<Response<v1::LoseAgentReply>, Status> {
+    async fn lose_agent(&self, request: Request<v1::LoseAgentRequest>) -> Answer<v1::LoseAgentReply> {
         let (caller, request) = self.admission.admit(request).await?;
         let id = request::request_id(&request.request_id);
         self.change(&caller, id.map(|id| (id, request::lose_agent(&request)))).await?;
         Ok(Response::new(v1::LoseAgentReply {}))
     }
 
-    async fn cordon_agent(
-        &self,
-        request: Request<v1::CordonAgentRequest>,
-    ) -> Result<Response<v1::CordonAgentReply>, Status> {
+    async fn cordon_agent(&self, request: Request<v1::CordonAgentRequest>) -> Answer<v1::CordonAgentReply> {
         let (caller, request) = self.admission.admit(request).await?;
         let id = request::request_id(&request.request_id)?;
         let command = request::cordon_agent(&request);
@@ -128,10 +110,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         Ok(Response::new(v1::CordonAgentReply {}))
     }
 
-    async fn resume_session(
-        &self,
-        request: Request<v1::ResumeSessionRequest>,
-    ) -> Result<Response<v1::ResumeSessionReply>, Status> {
+    async fn resume_session(&self, request: Request<v1::ResumeSessionRequest>) -> Answer<v1::ResumeSessionReply> {
         let (caller, request) = self.admission.admit(request).await?;
         let id = request::request_id(&request.request_id)?;
         self.before_reading(false).await?;
@@ -143,10 +122,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         Ok(Response::new(v1::ResumeSessionReply {}))
     }
 
-    async fn restart_role(
-        &self,
-        request: Request<v1::RestartRoleRequest>,
-    ) -> Result<Response<v1::RestartRoleReply>, Status> {
+    async fn restart_role(&self, request: Request<v1::RestartRoleRequest>) -> Answer<v1::RestartRoleReply> {
         let (caller, request) = self.admission.admit(request).await?;
         let id = request::request_id(&request.request_id)?;
         self.before_reading(false).await?;
@@ -161,7 +137,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         Ok(Response::new(v1::RestartRoleReply {}))
     }
 
-    async fn move_role(&self, request: Request<v1::MoveRoleRequest>) -> Result<Response<v1::MoveRoleReply>, Status> {
+    async fn move_role(&self, request: Request<v1::MoveRoleRequest>) -> Answer<v1::MoveRoleReply> {
         let (caller, request) = self.admission.admit(request).await?;
         let id = request::request_id(&request.request_id)?;
         self.before_reading(false).await?;
@@ -176,10 +152,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         Ok(Response::new(v1::MoveRoleReply {}))
     }
 
-    async fn save_session(
-        &self,
-        request: Request<v1::SaveSessionRequest>,
-    ) -> Result<Response<v1::SaveSessionReply>, Status> {
+    async fn save_session(&self, request: Request<v1::SaveSessionRequest>) -> Answer<v1::SaveSessionReply> {
         let (caller, request) = self.admission.admit(request).await?;
         let id = request::request_id(&request.request_id)?;
         self.before_reading(false).await?;
@@ -191,7 +164,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         Ok(Response::new(v1::SaveSessionReply {}))
     }
 
-    async fn say(&self, request: Request<v1::SayRequest>) -> Result<Response<v1::SayReply>, Status> {
+    async fn say(&self, request: Request<v1::SayRequest>) -> Answer<v1::SayReply> {
         let (caller, request) = self.admission.admit(request).await?;
         let id = request::request_id(&request.request_id)?;
         self.before_reading(false).await?;
@@ -203,18 +176,12 @@ impl v1::cluster_server::Cluster for ClusterService {
         Ok(Response::new(v1::SayReply {}))
     }
 
-    async fn list_sayings(
-        &self,
-        request: Request<v1::ListSayingsRequest>,
-    ) -> Result<Response<v1::ListSayingsReply>, Status> {
+    async fn list_sayings(&self, request: Request<v1::ListSayingsRequest>) -> Answer<v1::ListSayingsReply> {
         let (_, request) = self.admission.admit(request).await?;
         Ok(Response::new(sessions::signals(self, request).await?))
     }
 
-    async fn list_protocols(
-        &self,
-        request: Request<v1::ListProtocolsRequest>,
-    ) -> Result<Response<v1::ListProtocolsReply>, Status> {
+    async fn list_protocols(&self, request: Request<v1::ListProtocolsRequest>) -> Answer<v1::ListProtocolsReply> {
         let (caller, request) = self.admission.admit(request).await?;
         self.before_reading(request.stale).await?;
         let (access, state) = (caller.access()?, self.replica.view());
@@ -227,42 +194,30 @@ impl v1::cluster_server::Cluster for ClusterService {
         Ok(Response::new(v1::ListProtocolsReply { protocols }))
     }
 
-    async fn list_sessions(
-        &self,
-        request: Request<v1::ListSessionsRequest>,
-    ) -> Result<Response<v1::ListSessionsReply>, Status> {
+    async fn list_sessions(&self, request: Request<v1::ListSessionsRequest>) -> Answer<v1::ListSessionsReply> {
         let (caller, request) = self.admission.admit(request).await?;
         self.before_reading(request.stale).await?;
         let reply = lookup::list(self, caller.access()?, request.apps).await?;
         Ok(Response::new(v1::ListSessionsReply { cluster: self.identity(), ..reply }))
     }
 
-    async fn find_session(
-        &self,
-        request: Request<v1::FindSessionRequest>,
-    ) -> Result<Response<v1::FoundSession>, Status> {
+    async fn find_session(&self, request: Request<v1::FindSessionRequest>) -> Answer<v1::FoundSession> {
         let (_, request) = self.admission.admit(request).await?;
         self.before_reading(request.stale).await?;
         Ok(Response::new(lookup::find(self, &SessionId(request.session))?))
     }
 
-    async fn get_session(&self, request: Request<v1::GetSessionRequest>) -> Result<Response<v1::Session>, Status> {
+    async fn get_session(&self, request: Request<v1::GetSessionRequest>) -> Answer<v1::Session> {
         let (_, request) = self.admission.admit(request).await?;
         Ok(Response::new(sessions::get(self, request).await?))
     }
 
-    async fn get_saved_session(
-        &self,
-        request: Request<v1::GetSavedSessionRequest>,
-    ) -> Result<Response<v1::SavedSession>, Status> {
+    async fn get_saved_session(&self, request: Request<v1::GetSavedSessionRequest>) -> Answer<v1::SavedSession> {
         let (_, request) = self.admission.admit(request).await?;
         Ok(Response::new(sessions::saved(self, request).await?))
     }
 
-    async fn read_outputs(
-        &self,
-        request: Request<v1::ReadOutputsRequest>,
-    ) -> Result<Response<v1::ReadOutputsReply>, Status> {
+    async fn read_outputs(&self, request: Request<v1::ReadOutputsRequest>) -> Answer<v1::ReadOutputsReply> {
         let (_, request) = self.admission.admit(request).await?;
         self.before_reading(false).await?;
         let state = sessions::view_with(self, &request.session)?;
@@ -271,12 +226,12 @@ impl v1::cluster_server::Cluster for ClusterService {
         Ok(Response::new(outputs::outputs(session, image, &request)?))
     }
 
-    async fn query_role(&self, request: Request<v1::QueryRoleRequest>) -> Result<Response<v1::QueryRoleReply>, Status> {
+    async fn query_role(&self, request: Request<v1::QueryRoleRequest>) -> Answer<v1::QueryRoleReply> {
         let (_, request) = self.admission.admit(request).await?;
         Ok(Response::new(sessions::query(self, request).await?))
     }
 
-    async fn get_agent(&self, request: Request<v1::GetAgentRequest>) -> Result<Response<v1::AgentDetails>, Status> {
+    async fn get_agent(&self, request: Request<v1::GetAgentRequest>) -> Answer<v1::AgentDetails> {
         let (caller, request) = self.admission.admit(request).await?;
         self.before_reading(request.stale).await?;
         let access = caller.access()?;
@@ -285,7 +240,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         Ok(Response::new(details))
     }
 
-    async fn get_status(&self, request: Request<v1::GetStatusRequest>) -> Result<Response<v1::Status>, Status> {
+    async fn get_status(&self, request: Request<v1::GetStatusRequest>) -> Answer<v1::Status> {
         let (caller, request) = self.admission.admit(request).await?;
         self.before_reading(request.stale).await?;
         let access = caller.access()?;
@@ -296,10 +251,7 @@ impl v1::cluster_server::Cluster for ClusterService {
         Ok(Response::new(status))
     }
 
-    async fn watch_session(
-        &self,
-        request: Request<v1::WatchSessionRequest>,
-    ) -> Result<Response<Self::WatchSessionStream>, Status> {
+    async fn watch_session(&self, request: Request<v1::WatchSessionRequest>) -> Answer<Self::WatchSessionStream> {
         let (caller, request) = self.admission.admit(request).await?;
         let session = SessionId(request.session);
         let generation = Some(Generation(request.generation)).filter(|named| *named != Generation::UNNAMED);
@@ -313,128 +265,95 @@ impl v1::cluster_server::Cluster for ClusterService {
         Ok(Response::new(events.boxed()))
     }
 
-    async fn watch_sessions(
-        &self,
-        request: Request<v1::WatchSessionsRequest>,
-    ) -> Result<Response<Self::WatchSessionsStream>, Status> {
+    async fn watch_sessions(&self, request: Request<v1::WatchSessionsRequest>) -> Answer<Self::WatchSessionsStream> {
         let (caller, request) = self.admission.admit(request).await?;
         let changes = changes::watch(self, caller, request).await?;
         Ok(Response::new(changes.take_until(self.stop.clone().cancelled_owned()).boxed()))
     }
 
-    async fn get_metrics(
-        &self,
-        request: Request<v1::GetMetricsRequest>,
-    ) -> Result<Response<v1::GetMetricsReply>, Status> {
+    async fn get_metrics(&self, request: Request<v1::GetMetricsRequest>) -> Answer<v1::GetMetricsReply> {
         self.admission.admit(request).await?;
         Ok(Response::new(v1::GetMetricsReply { text: self.observer.metrics() }))
     }
 
-    async fn list_logs(&self, request: Request<v1::ListLogsRequest>) -> Result<Response<v1::ListLogsReply>, Status> {
+    async fn list_logs(&self, request: Request<v1::ListLogsRequest>) -> Answer<v1::ListLogsReply> {
         let (_, request) = self.admission.admit(request).await?;
         Ok(Response::new(logs::list(self, request).await?))
     }
 
-    async fn read_logs(&self, request: Request<v1::ReadLogsRequest>) -> Result<Response<v1::AgentLogs>, Status> {
+    async fn read_logs(&self, request: Request<v1::ReadLogsRequest>) -> Answer<v1::AgentLogs> {
         let (_, request) = self.admission.admit(request).await?;
         Ok(Response::new(logs::read(self, request).await?))
     }
 
-    async fn create_token(
-        &self,
-        request: Request<v1::CreateTokenRequest>,
-    ) -> Result<Response<v1::CreateTokenReply>, Status> {
+    async fn create_token(&self, request: Request<v1::CreateTokenRequest>) -> Answer<v1::CreateTokenReply> {
         tokens::create(self, request).await
     }
 
-    async fn revoke_token(
-        &self,
-        request: Request<v1::RevokeTokenRequest>,
-    ) -> Result<Response<v1::RevokeTokenReply>, Status> {
+    async fn revoke_token(&self, request: Request<v1::RevokeTokenRequest>) -> Answer<v1::RevokeTokenReply> {
         tokens::revoke(self, request).await
     }
 
-    async fn list_tokens(
-        &self,
-        request: Request<v1::ListTokensRequest>,
-    ) -> Result<Response<v1::ListTokensReply>, Status> {
+    async fn list_tokens(&self, request: Request<v1::ListTokensRequest>) -> Answer<v1::ListTokensReply> {
         tokens::list(self, request).await
     }
 
     /// Adding a node decides where the log and the cluster secret are sent, so it needs the highest permission.
-    async fn add_node(&self, request: Request<v1::AddNodeRequest>) -> Result<Response<v1::AddNodeReply>, Status> {
+    async fn add_node(&self, request: Request<v1::AddNodeRequest>) -> Answer<v1::AddNodeReply> {
         let (_, request) = self.admission.admit(request).await?;
         let node = self.members.add(&request.endpoint).await?;
         Ok(Response::new(v1::AddNodeReply { node: node.0 }))
     }
 
-    async fn join(&self, request: Request<v1::JoinRequest>) -> Result<Response<v1::JoinReply>, Status> {
+    async fn join(&self, request: Request<v1::JoinRequest>) -> Answer<v1::JoinReply> {
         let (_, request) = self.admission.admit(request).await?;
         let node =
             self.members.join(&request.endpoint, NodeId(request.node), level_from_wire(request.highest_level)).await?;
         Ok(Response::new(v1::JoinReply { node: node.0, cluster: self.cluster.clone(), identity: self.identity() }))
     }
 
-    async fn promote_node(
-        &self,
-        request: Request<v1::PromoteNodeRequest>,
-    ) -> Result<Response<v1::PromoteNodeReply>, Status> {
+    async fn promote_node(&self, request: Request<v1::PromoteNodeRequest>) -> Answer<v1::PromoteNodeReply> {
         let (_, request) = self.admission.admit(request).await?;
         self.members.promote(NodeId(request.node)).await?;
         Ok(Response::new(v1::PromoteNodeReply {}))
     }
 
-    async fn remove_node(
-        &self,
-        request: Request<v1::RemoveNodeRequest>,
-    ) -> Result<Response<v1::RemoveNodeReply>, Status> {
+    async fn remove_node(&self, request: Request<v1::RemoveNodeRequest>) -> Answer<v1::RemoveNodeReply> {
         let (_, request) = self.admission.admit(request).await?;
         self.members.remove(NodeId(request.node)).await?;
         Ok(Response::new(v1::RemoveNodeReply {}))
     }
 
-    async fn replace_node(
-        &self,
-        request: Request<v1::ReplaceNodeRequest>,
-    ) -> Result<Response<v1::AddNodeReply>, Status> {
+    async fn replace_node(&self, request: Request<v1::ReplaceNodeRequest>) -> Answer<v1::AddNodeReply> {
         let (_, request) = self.admission.admit(request).await?;
         let node = self.members.replace(NodeId(request.node), &request.endpoint).await?;
         Ok(Response::new(v1::AddNodeReply { node: node.0 }))
     }
 
-    async fn move_node(&self, request: Request<v1::MoveNodeRequest>) -> Result<Response<v1::MoveNodeReply>, Status> {
+    async fn move_node(&self, request: Request<v1::MoveNodeRequest>) -> Answer<v1::MoveNodeReply> {
         let (_, request) = self.admission.admit(request).await?;
         self.members.relocate(NodeId(request.node), &request.endpoint).await?;
         Ok(Response::new(v1::MoveNodeReply {}))
     }
 
-    async fn transfer_leader(
-        &self,
-        request: Request<v1::TransferLeaderRequest>,
-    ) -> Result<Response<v1::TransferLeaderReply>, Status> {
+    async fn transfer_leader(&self, request: Request<v1::TransferLeaderRequest>) -> Answer<v1::TransferLeaderReply> {
         let (_, request) = self.admission.admit(request).await?;
         let node = self.members.transfer(Some(NodeId(request.node)).filter(|node| node.0 != 0)).await?;
         Ok(Response::new(v1::TransferLeaderReply { node: node.0 }))
     }
 
-    async fn raise_level(
-        &self,
-        request: Request<v1::RaiseLevelRequest>,
-    ) -> Result<Response<v1::RaiseLevelReply>, Status> {
+    async fn raise_level(&self, request: Request<v1::RaiseLevelRequest>) -> Answer<v1::RaiseLevelReply> {
         self.admission.admit(request).await?;
         Ok(Response::new(v1::RaiseLevelReply { level: self.levels.raise_now().await?.0 }))
     }
 
-    async fn save_cluster(
-        &self,
-        request: Request<v1::SaveClusterRequest>,
-    ) -> Result<Response<Self::SaveClusterStream>, Status> {
+    async fn save_cluster(&self, request: Request<v1::SaveClusterRequest>) -> Answer<Self::SaveClusterStream> {
         backup::save(self, request).await
     }
 }
 
 /// Builds a response whose metadata carries the index of the entry that produced it.
-fn with_revision<T>(committed: Committed, answer: impl FnOnce(&Reply) -> T) -> Result<Response<T>, Status> {
+fn with_revision<T>(committed: Committed, answer: impl FnOnce(&Reply) -> T) -> Answer<T> {
     let mut answer = accepted(committed.reply).map(|reply| Response::new(answer(&reply))).map_err(Status::from);
     answer.as_mut().map_or_else(Status::metadata_mut, Response::metadata_mut).insert(REVISION, committed.index.into());
     answer

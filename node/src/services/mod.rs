@@ -16,3 +16,5 @@ pub(crate) mod server;
 /// The maximum message size in either direction. It fits a compiled protocol, a protocol's sources, or a directive with
 /// its checkpoint.
 pub(crate) const MESSAGE_LIMIT: usize = 16 << 20;
+
+type Answer<T> = Result<tonic::Response<T>, tonic::Status>;

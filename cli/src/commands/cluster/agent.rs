@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::{Result, bail};
 use rekindle_agent::{Agent as Supervisor, AgentConfig};
-use rekindle_console::terminal::output::{Output, columns, shown};
+use rekindle_console::terminal::output::{Output, shown, tabulate};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_console::views::agent::Row;
 use rekindle_local::workers;
@@ -79,26 +79,24 @@ fn show(agent: &str, stale: bool, global: &Global, output: &Output) -> Result<Ex
     let runs = details.roles.into_iter().map(run).collect();
     let shown = AgentView { agent: Row::try_from(details.agent.unwrap_or_default())?, runs };
     output.value(&shown, |AgentView { agent, runs }| {
-        let heading = ["SESSION", "ROLE", "INCARNATION", "WAITS FOR"].map(str::to_owned).to_vec();
         let rows = runs.iter().map(|run| {
             let Run { session, role, incarnation, waiting, .. } = run;
             vec![session.clone(), role.clone(), incarnation.to_string(), waiting.clone()]
         });
-        let runs = columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>());
+        let runs = tabulate(&["SESSION", "ROLE", "INCARNATION", "WAITS FOR"], rows);
         format!("{}\n\n{runs}", table(std::slice::from_ref(agent)))
     })?;
     Ok(ExitCode::SUCCESS)
 }
 
 pub(crate) fn table(agents: &[Row]) -> String {
-    let heading = ["AGENT", "ADDRESS", "LIVE", "ROLES", "DUTY", "LABELS"].map(str::to_owned).to_vec();
     let rows = agents.iter().map(|agent| {
         let live = if agent.live { "yes" } else { "no" };
         let Row { agent, address, roles, duty, labels, capacity, .. } = agent;
         let roles = capacity.map_or_else(|| roles.to_string(), |capacity| format!("{roles} of {capacity}"));
         vec![agent.clone(), address.clone(), live.to_owned(), roles, (*duty).to_owned(), labels.join(" ")]
     });
-    columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
+    tabulate(&["AGENT", "ADDRESS", "LIVE", "ROLES", "DUTY", "LABELS"], rows)
 }
 
 fn assign(agent: &str, duty: Duty, global: &Global, output: &Output) -> Result<ExitCode> {

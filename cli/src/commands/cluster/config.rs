@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use anyhow::Result;
-use rekindle_console::terminal::output::{Output, columns};
+use rekindle_console::terminal::output::{Output, tabulate};
 use serde::Serialize;
 
 use crate::args::settings::Setting;
@@ -14,10 +14,9 @@ pub(crate) fn show(settings: &[Setting], output: &Output) -> Result<ExitCode> {
         settings: &'a [Setting],
     }
     output.value(&Config { settings }, |config| {
-        let heading = ["KEY", "VALUE", "FROM"].map(str::to_owned).to_vec();
         let row =
             |setting: &Setting| vec![setting.key.clone(), setting.values.join(","), setting.from.word().to_owned()];
-        columns(&std::iter::once(heading).chain(config.settings.iter().map(row)).collect::<Vec<_>>())
+        tabulate(&["KEY", "VALUE", "FROM"], config.settings.iter().map(row))
     })?;
     Ok(ExitCode::SUCCESS)
 }

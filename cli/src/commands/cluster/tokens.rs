@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::{Result, bail};
-use rekindle_console::terminal::output::{Output, columns};
+use rekindle_console::terminal::output::{Output, tabulate};
 use rekindle_net::secret::Token;
 use rekindle_proto::convert::closed::{EnumError, WireEnum};
 use rekindle_proto::v1;
@@ -116,12 +116,11 @@ fn list(global: &Global, output: &Output) -> Result<ExitCode> {
     let tokens = block_on(async { Ok(client(global)?.list_tokens().await?) })?;
     let tokens = Tokens { tokens: tokens.into_iter().map(Row::try_from).collect::<Result<_, _>>()? };
     output.value(&tokens, |tokens| {
-        let heading = ["TOKEN", "RIGHT", "SESSIONS", "APPS"].map(str::to_owned).to_vec();
         let rows = tokens.tokens.iter().map(|token| {
             let scope = |prefix: &str| if prefix.is_empty() { "all".to_owned() } else { format!("{prefix}…") };
             vec![token.token.clone(), token.right.to_owned(), scope(&token.sessions), scope(&token.apps)]
         });
-        columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>())
+        tabulate(&["TOKEN", "RIGHT", "SESSIONS", "APPS"], rows)
     })?;
     Ok(ExitCode::SUCCESS)
 }

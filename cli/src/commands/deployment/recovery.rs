@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result};
 use rekindle_console::recovery_cost::{self, Cost};
-use rekindle_console::terminal::output::{Output, columns};
+use rekindle_console::terminal::output::{Output, tabulate};
 use rekindle_console::watch::{self, RecoverySummary};
 use rekindle_proto::convert::closed::WireEnum;
 use rekindle_proto::v1;
@@ -51,7 +51,6 @@ fn list(recoveries: &[v1::Recovery], output: &Output) -> Result<()> {
         if recoveries.is_empty() {
             return "no recoveries".to_owned();
         }
-        let heading = ["NUMBER", "PHASE", "FAILED", "RESTARTED", "UNAFFECTED", "CRASH TO RESUMED"];
         let rows = recoveries.iter().zip(&stages).map(|(recovery, stage)| {
             let names = |restarted| {
                 let lines = recovery.line.iter().filter(|line| line.restarted == restarted);
@@ -68,7 +67,7 @@ fn list(recoveries: &[v1::Recovery], output: &Output) -> Result<()> {
                 took.map_or_else(String::new, |ms| format!("{ms} ms")),
             ]
         });
-        columns(&std::iter::once(heading.map(str::to_owned).to_vec()).chain(rows).collect::<Vec<_>>())
+        tabulate(&["NUMBER", "PHASE", "FAILED", "RESTARTED", "UNAFFECTED", "CRASH TO RESUMED"], rows)
     })
 }
 

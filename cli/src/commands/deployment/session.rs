@@ -11,7 +11,7 @@ use rekindle_console::snapshot::Snapshot;
 use rekindle_console::start::{
     Prepared, REDEPLOY_HINT, Warning, is_name_in_use, is_name_taken, prepare_sized, random_session, report_existing,
 };
-use rekindle_console::terminal::output::{Output, Tone, columns, shown};
+use rekindle_console::terminal::output::{Output, Tone, shown, tabulate};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_console::views::session::{LiveStatus, SessionView};
 use rekindle_console::watch::{self, WatchOutcome};
@@ -269,7 +269,6 @@ fn text(session: &SessionView, output: &Output) -> String {
         text.push_str(&format!("because {}\n", shown(&summary.reason)));
     }
     let heading = ["ROLE", "AGENT", "PID", "INCARNATION", "MODE", "DONE", "AT", "STABLE", "CHECKPOINT", "IDLE", "NEXT"];
-    let heading = heading.map(str::to_owned).to_vec();
     let rows = session.roles.iter().map(|role| {
         let of_now = |what: fn(&LiveStatus) -> String| role.now.as_ref().map_or_else(|| "-".to_owned(), what);
         vec![
@@ -286,7 +285,7 @@ fn text(session: &SessionView, output: &Output) -> String {
             of_now(|now| now.next.join(" or ")),
         ]
     });
-    text.push_str(&columns(&std::iter::once(heading).chain(rows).collect::<Vec<_>>()));
+    text.push_str(&tabulate(&heading, rows));
     for role in session.roles.iter().filter(|role| !role.waiting.is_empty()) {
         let since = role.now.as_ref().and_then(|now| now.waits_ms).map(|waits| format!(", for {}", seconds(waits)));
         text.push_str(&format!(

@@ -50,16 +50,9 @@ impl Entry {
 }
 
 /// The error for files that work locally but cannot be bundled for another host.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 pub struct NotPortable(String);
-
-impl std::fmt::Display for NotPortable {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for NotPortable {}
 
 /// The files to bundle from a directory, sorted. Symlinks are followed.
 pub fn files(directory: &Path) -> Result<Vec<Entry>> {

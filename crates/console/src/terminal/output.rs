@@ -191,6 +191,12 @@ pub fn shell_word(path: &Path) -> String {
     format!("'{}'", text.replace('\'', r"'\''"))
 }
 
+/// Like [`columns`], with the headings given separately.
+pub fn tabulate(headings: &[&str], rows: impl Iterator<Item = Vec<String>>) -> String {
+    let headings = headings.iter().map(ToString::to_string).collect();
+    columns(&std::iter::once(headings).chain(rows).collect::<Vec<_>>())
+}
+
 /// Aligns rows in columns; the first row holds the headings. Cells are escaped as untrusted text, so they must not be
 /// coloured beforehand.
 pub fn columns(rows: &[Vec<String>]) -> String {

@@ -7,11 +7,10 @@
 //! * a restarted leader must be elected in a new term before it leads again;
 //! * a leader without a quorum stays silent for longer than the others need to elect a new one.
 
-use std::time::Duration;
-
 use openraft::{SnapshotPolicy, StepDownPolicy};
 
 use crate::config::NodeConfig;
+use crate::runtime::clock::millis;
 use crate::runtime::mutants::Mutant;
 
 /// How many maximum election timeouts a leader without a quorum stays silent before it probes again.
@@ -108,10 +107,6 @@ pub(crate) fn settings(config: &NodeConfig) -> Result<openraft::Config, Settings
         purge_batch_size: config.compaction.purge_batch,
     };
     settings.validate().map_err(|error| SettingsError(error.to_string()))
-}
-
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

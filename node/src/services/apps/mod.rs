@@ -30,7 +30,10 @@ use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{RequestId, SessionId};
 use tonic::{Request, Response, Status};
 
+use self::revisions::{compatibility, listing, manifest, sizes};
 use self::scheduler::placement::Placement;
+use self::sessions::{follow, interface, lookup, rewinds, search, signals, snapshots};
+use super::Answer;
 use super::authorization::Caller;
 use super::cluster::ClusterService;
 use crate::runtime::threads::run_blocking;
@@ -39,8 +42,6 @@ use crate::runtime::threads::run_blocking;
 pub(crate) struct AppsService {
     pub(crate) cluster: Arc<ClusterService>,
 }
-
-type Answer<T> = Result<Response<T>, Status>;
 
 fn started(reply: AppReply) -> v1::AppStartReply {
     match reply {

@@ -35,11 +35,12 @@ use tokio_util::task::TaskTracker;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::attached::Attached;
-use crate::leases::{Leases, millis};
+use crate::leases::Leases;
 use crate::membership::feature_level::Levels;
 use crate::membership::participation::{ClusterIdentity, Participation};
 use crate::membership::peer_info::level_from_wire;
 use crate::raft::consensus::Consensus;
+use crate::runtime::clock::millis;
 use crate::state::hub::{AgentReceiver, AgentSender, Hub, Message, OrderUpdate, Outbound, dismissal};
 use crate::state::replica::Replica;
 

@@ -13,9 +13,9 @@ use rekindle_statemachine::{StateMachine, View};
 use tokio::time::Instant;
 
 use super::ClusterService;
-use crate::leases::millis;
 use crate::membership::members::UNREACHABLE_AFTER;
 use crate::raft::consensus::{Leadership, Member, Progress};
+use crate::runtime::clock::millis;
 
 /// A member's role, as this node sees it.
 fn role(member: &Member, own: NodeId, leader: Option<NodeId>) -> NodeRole {
@@ -117,10 +117,5 @@ fn known(service: &ClusterService, state: &View, agent: &Agent, now: Instant) ->
 }
 
 fn hex(bytes: &[u8]) -> String {
-    use std::fmt::Write as _;
-    bytes.iter().fold(String::with_capacity(bytes.len() * 2), |mut text, byte| {
-        // Writing to a string cannot fail.
-        let _ = write!(text, "{byte:02x}");
-        text
-    })
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

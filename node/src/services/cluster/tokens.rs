@@ -3,11 +3,10 @@
 use rekindle_proto::convert::{request, token};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use tonic::{Request, Response, Status};
+use tonic::{Request, Response};
 
 use super::ClusterService;
-
-type Answer<T> = Result<Response<T>, Status>;
+use crate::services::Answer;
 
 pub(crate) async fn create(
     service: &ClusterService,

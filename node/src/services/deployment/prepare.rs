@@ -10,7 +10,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::image::Image;
 use rekindle_statemachine::command::{Command, Rejection};
-use rekindle_statemachine::ids::{ProtocolId, RequestId};
+use rekindle_statemachine::ids::ProtocolId;
 use rekindle_statemachine::protocols;
 
 use crate::admission::blocking_pool::{Demand, Key};

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 use rekindle_console::apps::views::{Summary, status_name};
-use rekindle_console::terminal::output::{Output, columns, shown};
+use rekindle_console::terminal::output::{Output, shown, tabulate};
 use rekindle_console::terminal::stderr_log::say;
 use rekindle_console::views::session::Row;
 use rekindle_proto::v1;
@@ -118,6 +118,5 @@ fn table(deployments: &[Row], apps: &[v1::AppSession]) -> String {
         let status = status_name(it.status()).to_owned();
         vec![it.id.clone(), it.name(), status, text::time(it.started_ms), it.reason.clone()]
     });
-    let heading = ["SESSION", "APP/PROTOCOL", "STATUS", "STARTED", "DETAILS"].map(str::to_owned).to_vec();
-    columns(&std::iter::once(heading).chain(deployments).chain(apps).collect::<Vec<_>>())
+    tabulate(&["SESSION", "APP/PROTOCOL", "STATUS", "STARTED", "DETAILS"], deployments.chain(apps))
 }

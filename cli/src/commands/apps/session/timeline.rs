@@ -4,7 +4,7 @@ use anyhow::Result;
 use rekindle_console::apps::timeline::{kind_name, outcome_name, view};
 use rekindle_console::apps::views;
 use rekindle_console::families::fold_names;
-use rekindle_console::terminal::output::{Output, columns, shown};
+use rekindle_console::terminal::output::{Output, shown, tabulate};
 use rekindle_proto::v1::{self, AppTimelineKind as Kind};
 use rekindle_rpc::Client;
 use rekindle_statemachine::printable::printable;
@@ -60,8 +60,7 @@ fn table(timeline: &v1::AppTimeline, started_ms: u64) -> String {
         let time = format!("+{}", duration(it.time_ms.saturating_sub(started_ms)));
         vec![time, role, kind_name(it.kind()), name, outcome, it.duration_ms.map(duration).unwrap_or_default()]
     };
-    let heading = ["TIME", "ROLE", "KIND", "NAME", "OUTCOME", "DURATION"].map(str::to_owned).to_vec();
-    let rows = columns(&[heading].into_iter().chain(timeline.entries.iter().map(cells)).collect::<Vec<_>>());
+    let rows = tabulate(&["TIME", "ROLE", "KIND", "NAME", "OUTCOME", "DURATION"], timeline.entries.iter().map(cells));
     let details = [Vec::new()].into_iter().chain(timeline.entries.iter().map(details));
     let mut lines = Vec::new();
     for (row, details) in rows.lines().zip(details) {

@@ -19,8 +19,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tonic::Streaming;
 
 use super::AgentsService;
-use crate::leases::millis;
 use crate::raft::consensus::{Consensus, Leadership};
+use crate::runtime::clock::millis;
 use crate::state::hub::AgentSender;
 
 /// The most reports of one agent that are submitted together; small enough not to delay other callers.
