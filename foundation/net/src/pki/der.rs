@@ -1,37 +1,84 @@
-//! Reads fields of X.509 certificates.
+//! Reads fields of X.509 certificates (RFC 5280, section 4.1).
+#![expect(
+    clippy::redundant_closure_for_method_calls,
+    reason = "yasna's methods are not general enough in their lifetimes"
+)]
 
-use chrono::NaiveDateTime;
+use std::net::IpAddr;
 
-const VERSION: u8 = 0xa0;
-const UTC_TIME: u8 = 0x17;
+use yasna::tags::TAG_UTCTIME;
+use yasna::{Tag, parse_ber};
+
+const SUBJECT_ALT_NAME: [u64; 4] = [2, 5, 29, 17];
+/// The numbers of context-specific tags.
+const VERSION: u64 = 0;
+const EXTENSIONS: u64 = 3;
+const DNS_NAME: u64 = 2;
+const IP_ADDRESS: u64 = 7;
 
 /// The end of a certificate's validity, in seconds of Unix time.
 pub fn not_after(certificate: &[u8]) -> Option<i64> {
-    let (_, mut fields, _) = element(element(certificate)?.1)?;
+    let fields = sequence(sequence(certificate)?.first()?)?;
     // The optional version, the serial number, the algorithm and the issuer precede the validity.
-    for _ in 0..3 + usize::from(fields.first() == Some(&VERSION)) {
-        (_, _, fields) = element(fields)?;
-    }
-    let (_, _, after_start) = element(element(fields)?.1)?;
-    let (tag, time, _) = element(after_start)?;
-    let century = match (tag, time.first()?) {
-        (UTC_TIME, ..b'5') => "20",
-        (UTC_TIME, _) => "19",
-        _ => "",
-    };
-    let time = format!("{century}{}", str::from_utf8(time).ok()?);
-    Some(NaiveDateTime::parse_from_str(&time, "%Y%m%d%H%M%SZ").ok()?.and_utc().timestamp())
+    let has_version = tagged(VERSION, fields.first()?).is_some();
+    let validity = sequence(fields.get(3 + usize::from(has_version))?)?;
+    let end = parse_ber(validity.get(1)?, |reader| match reader.lookahead_tag()? {
+        TAG_UTCTIME => Ok(*reader.read_utctime()?.datetime()),
+        _ => Ok(*reader.read_generalized_time()?.datetime()),
+    });
+    Some(end.ok()?.unix_timestamp())
 }
 
-/// Splits the first DER element off: its tag, its content, and what follows it.
-pub(super) fn element(bytes: &[u8]) -> Option<(u8, &[u8], &[u8])> {
-    let ([tag, first], rest) = bytes.split_first_chunk()?;
-    let (length, rest) = if *first < 0x80 {
-        (usize::from(*first), rest)
-    } else {
-        let (digits, rest) = rest.split_at_checked(usize::from(first & 0x7f))?;
-        (digits.iter().fold(0, |length: usize, digit| length << 8 | usize::from(*digit)), rest)
-    };
-    let (content, rest) = rest.split_at_checked(length)?;
-    Some((*tag, content, rest))
+/// The host names and addresses of a certificate, in their order.
+pub(super) fn alternative_names(certificate: &[u8]) -> Option<Vec<String>> {
+    let mut names = Vec::new();
+    for name in sequence(&extension(certificate, &SUBJECT_ALT_NAME)?)? {
+        if let Some(host) = tagged(DNS_NAME, &name) {
+            names.push(String::from_utf8(host).ok()?);
+        } else if let Some(address) = tagged(IP_ADDRESS, &name) {
+            let v4 = <[u8; 4]>::try_from(address).map(IpAddr::from);
+            names.push(v4.or_else(|address| <[u8; 16]>::try_from(address).map(IpAddr::from)).ok()?.to_string());
+        }
+    }
+    Some(names)
+}
+
+fn extension(certificate: &[u8], id: &[u64]) -> Option<Vec<u8>> {
+    let fields = sequence(sequence(certificate)?.first()?)?;
+    sequence(&tagged(EXTENSIONS, fields.last()?)?)?.iter().find_map(|extension| {
+        let parts = sequence(extension)?;
+        let found = parse_ber(parts.first()?, |reader| reader.read_oid()).ok()?;
+        parse_ber(parts.last()?, |reader| reader.read_bytes()).ok().filter(|_| found.components() == id)
+    })
+}
+
+/// The encoded elements of a sequence.
+fn sequence(encoded: &[u8]) -> Option<Vec<Vec<u8>>> {
+    parse_ber(encoded, |reader| reader.collect_sequence_of(|element| element.read_der())).ok()
+}
+
+/// The content of an element, if it has this context-specific tag.
+fn tagged(number: u64, encoded: &[u8]) -> Option<Vec<u8>> {
+    let element = parse_ber(encoded, |reader| reader.read_tagged_der()).ok()?;
+    (element.tag() == Tag::context(number)).then(|| element.value().to_vec())
+}
+
+#[cfg(test)]
+mod tests {
+    use rcgen::{CertificateParams, KeyPair, date_time_ymd};
+
+    use super::*;
+
+    #[test]
+    fn hosts_and_both_encodings_of_time_are_read() {
+        let hosts = ["node.example", "127.0.0.1", "::1", "*.example"].map(str::to_owned).to_vec();
+        for year in [1999, 2049, 2050, 9999] {
+            let mut params = CertificateParams::new(hosts.clone()).expect("valid hosts");
+            params.not_after = date_time_ymd(year, 12, 31);
+            let certificate = params.self_signed(&KeyPair::generate().expect("a key")).expect("a certificate");
+            assert_eq!(not_after(certificate.der()), Some(params.not_after.unix_timestamp()));
+            assert_eq!(alternative_names(certificate.der()), Some(hosts.clone()));
+            assert_eq!(not_after(&certificate.der()[..100]), None);
+        }
+    }
 }
