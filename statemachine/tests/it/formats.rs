@@ -1,7 +1,7 @@
 //! Backward compatibility: reads recorded logs and snapshots of earlier releases.
 //!
-//! `formats/v5` holds this release's encoding of the same data. `REWRITE=1` re-records it, which is only safe while no
-//! release has written that version. `formats/v1` and `formats/v2` were recorded by running scripts from `testdata/` on
+//! `formats/v5` holds this release's encoding of the same data. `REWRITE=1` records only missing files, so the bytes of
+//! a release never change. `formats/v1` and `formats/v2` were recorded by running scripts from `testdata/` on
 //! the releases that wrote those versions. Each script has its length-prefixed entries, and snapshots taken after a
 //! given number of entries. `formats/v3` and `formats/v4` hold the same scripts in formats 3 and 4.
 
@@ -143,7 +143,7 @@ fn agent_tokens_are_the_last_part_of_a_snapshot() {
 
 fn is_recorded(name: &str, bytes: &[u8]) {
     let path = folder(CURRENT_VERSION).join(name);
-    if std::env::var_os("REWRITE").is_some() {
+    if std::env::var_os("REWRITE").is_some() && !path.exists() {
         fs::create_dir_all(folder(CURRENT_VERSION)).expect("a folder");
         fs::write(&path, bytes).expect("the folder is writable");
     }

@@ -4,7 +4,7 @@
 //! `formats/levels/LEVEL` holds the log of each script in `testdata/`, as applied at that level. While a level is in
 //! force, nodes of the previous build apply the same entries by the same rules. A failure here therefore means that a
 //! rule changed without being gated on a level ([`features`](rekindle_statemachine::features)). `REWRITE=1` re-records
-//! only the newest level, which is only safe while no release supports it.
+//! only the newest level, and only while no release supports it.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -22,6 +22,13 @@ use crate::fixture::machine_at;
 /// Maximum size of a recorded log. Longer logs only repeat the same cases.
 const MAX_LOG_BYTES: usize = 16 << 10;
 
+/// The highest level that a release supports. Its logs and those of lower levels are never recorded again.
+const RELEASED: Level = Level(6);
+
+fn is_being_recorded(level: Level) -> bool {
+    level > RELEASED && std::env::var_os("REWRITE").is_some()
+}
+
 fn folder(level: Level) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/formats/levels/{level}"))
 }
@@ -38,9 +45,9 @@ fn digests(level: Level, log: &[Entry]) -> String {
     text
 }
 
-/// Records a script's log if `REWRITE` is set.
+/// Records a script's log if `REWRITE` is set and the newest level is unreleased.
 pub(crate) fn record(script: &str, log: &[Entry]) {
-    if std::env::var_os("REWRITE").is_none() {
+    if !is_being_recorded(Level::HIGHEST) {
         return;
     }
     let mut bytes = Vec::new();
@@ -70,11 +77,7 @@ fn read(mut bytes: &[u8]) -> Vec<Entry> {
 
 #[test]
 fn recorded_logs_produce_the_recorded_digests() {
-    if std::env::var_os("REWRITE").is_some() {
-        // The logs are being re-recorded.
-        return;
-    }
-    for level in (Level::FIRST.0..=Level::HIGHEST.0).map(Level) {
+    for level in (Level::FIRST.0..=Level::HIGHEST.0).map(Level).filter(|level| !is_being_recorded(*level)) {
         let files = fs::read_dir(folder(level)).expect("recorded logs").map(|file| file.expect("a file").path());
         let logs: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|end| end == "entries")).collect();
         assert!(logs.len() > 50, "the logs of level {level} are missing");

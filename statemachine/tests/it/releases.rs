@@ -2,7 +2,8 @@
 //!
 //! `python -m tools.compat write-log` records `formats/releases/COMMIT` from a node that ran every app command. Each file is a list of
 //! key-value pairs, each part preceded by its length in 4 big-endian bytes. `entries` has the log by index. `INDEX.snapshot` is instead the
-//! raw snapshot after that entry, and `INDEX.history` has the history records at that time. Never change the files of a release.
+//! raw snapshot after that entry, and `INDEX.history` has the history records at that time. `segments` has the archive's segments by
+//! file name, uncompressed. `make bless` adds `digests`, if it is missing, with a line for each entry. Never change the files of a release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -10,7 +11,8 @@ use std::path::{Path, PathBuf};
 
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite};
-use rekindle_statemachine::apps::history;
+use rekindle_statemachine::apps::directive::Assignment;
+use rekindle_statemachine::apps::history::{self, Finished, Kind, Segment};
 use rekindle_statemachine::apps::session::Outputs;
 use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::codec::{decode_entry, encode_entry};
@@ -18,10 +20,19 @@ use rekindle_statemachine::command::{Command, Entry};
 use rekindle_statemachine::ids::NodeId;
 
 /// Each release, with the app commands that it has.
-const RELEASES: [(&str, &str); 1] = [(
-    "9339f13e",
-    "Control Delegation DeleteApp Deploy Expire Place Report Reshape Restore Signal Start StartChild Tick Wake",
-)];
+const RELEASES: [(&str, &str); 2] = [
+    (
+        "9339f13e",
+        "Control Delegation DeleteApp Deploy Expire Place Report Reshape Restore Signal Start StartChild Tick Wake",
+    ),
+    (
+        "be91d4be",
+        "Archive Callback Control Delegation DeleteApp Deploy Expire Place Relocate Report Reshape Restore Rewind \
+         Schedule Send Signal Start StartChild Tick Vacated Wake",
+    ),
+];
+/// The releases that have `segments`, `digests`, and the history's index in the store.
+const SINCE_LEVEL_6: &[(&str, &str)] = RELEASES.split_at(1).1;
 
 type Pairs = BTreeMap<Vec<u8>, Vec<u8>>;
 
@@ -57,6 +68,41 @@ fn snapshots(release: &str) -> BTreeSet<u64> {
     files.filter_map(|name| name.to_str()?.strip_suffix(".snapshot")?.parse().ok()).collect()
 }
 
+/// The history records at the time of each snapshot.
+fn histories(release: &str) -> impl Iterator<Item = Pairs> {
+    snapshots(release).into_iter().map(move |index| pairs(&directory(release).join(format!("{index}.history"))))
+}
+
+/// The segment that a stored value refers to in place of a session's details. Checks that it encodes to its recorded bytes.
+fn segment(release: &str, details: &[u8]) -> Option<Segment> {
+    let path = history::segment_of(details)?.name.to_string();
+    let (_, name) = path.split_once('/').expect("a directory and a file");
+    let bytes = &pairs(&directory(release).join("segments"))[name.as_bytes()];
+    let segment: Segment = history::decode(bytes).expect("a segment");
+    assert!(segment.encode() == *bytes, "{release}: other bytes are written for {path}");
+    Some(segment)
+}
+
+/// For each entry, digests of the state after it and of the assignments that agents may receive because of it.
+fn digests(release: &str) -> Vec<String> {
+    let mut machine = StateMachine::default();
+    machine.note_nodes([NodeId(1)]);
+    let mut lines = Vec::new();
+    for (index, entry) in log(release) {
+        let mut assignments = blake3::Hasher::new();
+        for effect in machine.apply(index, &entry).app_effects {
+            if let AppEffect::Direct { session, .. } = effect
+                && let Some(session) = machine.apps().session(session)
+            {
+                assignments.update(&postcard::to_allocvec(&Assignment::from(session)).expect("an assignment"));
+            }
+        }
+        let state = blake3::Hash::from(machine.digest()).to_hex();
+        lines.push(format!("{index} state {state:.8} assignments {:.8}", assignments.finalize().to_hex()));
+    }
+    lines
+}
+
 /// The history records that replaying the log produces.
 #[derive(Default)]
 struct Store {
@@ -78,7 +124,7 @@ impl Store {
 
     /// A node deletes records in batches, so it may still have some that are deleted here.
     fn matches(&self, mut recorded: Pairs) -> bool {
-        recorded.retain(|key, value| self.deleted.get(key) != Some(&*value));
+        recorded.retain(|key, value| self.kept.contains_key(key) || self.deleted.get(key) != Some(&*value));
         recorded == self.kept
     }
 }
@@ -121,21 +167,66 @@ fn the_log_of_a_release_yields_its_snapshots_and_history_records() {
 #[test]
 fn the_history_records_of_a_release_are_read() {
     for (release, _) in RELEASES {
-        let last = snapshots(release).pop_last().expect("a snapshot");
-        let store = pairs(&directory(release).join(format!("{last}.history")));
+        let store = histories(release).last().expect("a snapshot");
         let (mut statuses, mut chunks) = (BTreeSet::new(), 0);
         for (key, value) in &store {
             let Some(generation) = history::summary_generation(key) else { continue };
             let summary: Summary = history::decode(value).expect("a summary");
             let details_key = history::details_key(generation);
-            let details: Details = history::decode(&store[&details_key]).expect("details");
+            let details: Details = match segment(release, &store[&details_key]) {
+                Some(segment) => segment.details(generation).expect("details").expect("a session of the segment"),
+                None => history::decode(&store[&details_key]).expect("details"),
+            };
             assert_eq!((summary.generation, details.roles.is_empty()), (generation, false));
             statuses.insert(summary.status.name());
-            for (_, chunk) in store.iter().filter(|(key, _)| key.starts_with(&details_key) && **key != details_key) {
+            for (_, chunk) in store.range(details_key..history::journals_key(generation)).skip(1) {
                 chunks += history::decode::<Outputs>(chunk).expect("outputs").recent.len().min(1);
             }
         }
         assert_eq!(Vec::from_iter(statuses), ["cancelled", "completed", "failed", "terminated", "timed_out"]);
         assert!(chunks > 0, "{release} has no outputs outside the details");
+    }
+}
+
+#[test]
+fn each_entry_of_a_release_yields_its_golden_state_and_assignments() {
+    for (release, _) in SINCE_LEVEL_6 {
+        let path = directory(release).join("digests");
+        let lines = digests(release);
+        if std::env::var_os("REWRITE").is_some() && !path.exists() {
+            fs::write(&path, lines.join("\n") + "\n").expect("the directory is writable");
+        }
+        let recorded = fs::read_to_string(path).expect("recorded digests");
+        assert_eq!(recorded.lines().count(), lines.len(), "{release}");
+        for (line, recorded) in lines.iter().zip(recorded.lines()) {
+            assert_eq!(line, recorded, "{release}");
+        }
+    }
+}
+
+#[test]
+fn the_index_of_a_release_leads_to_segments_with_the_records_that_they_replaced() {
+    for (release, _) in SINCE_LEVEL_6 {
+        let stores: Vec<Pairs> = histories(release).collect();
+        let [.., before, after] = &stores[..] else { panic!("the snapshots of {release} are missing") };
+        let mut with_journals = 0;
+        for (key, value) in before.iter().filter(|(key, _)| after.contains_key(*key)) {
+            let Some(generation) = history::summary_generation(key) else { continue };
+            let summary: Summary = history::decode(value).expect("a summary");
+            let finished: Finished =
+                history::decode(&after[&history::finished_key(&summary.id)]).expect("an index entry");
+            assert_eq!(finished.generation, generation);
+            assert!(matches!(finished.kind, Kind::Archived { .. }), "{release}: {finished:?}");
+
+            let details_key = history::details_key(generation);
+            let segment = segment(release, &after[&details_key]).expect("a reference");
+            let details = history::decode(&before[&details_key]).expect("details");
+            assert_eq!(segment.details(generation), Ok(Some(details)));
+            let journals =
+                before.get(&history::journals_key(generation)).map(|bytes| history::decode(bytes).expect("journals"));
+            with_journals += usize::from(journals.is_some());
+            assert_eq!(segment.journals(generation), Ok(journals));
+        }
+        assert!(with_journals > 0, "{release} has no archived journals");
     }
 }
