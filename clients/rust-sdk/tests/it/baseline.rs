@@ -1,4 +1,4 @@
-//! The public items of release 9339f13e. A change that stops this file from compiling breaks programs.
+//! The public items of releases 9339f13e and be91d4be. A change that stops this file from compiling breaks programs.
 //!
 //! Add the items of a new release; never change or remove one. Struct patterns are exhaustive where a program's may be.
 
@@ -14,12 +14,12 @@ use futures::Stream;
 use futures::stream::BoxStream;
 use rand::RngCore;
 use rekindle_sdk::client::{
-    ClientBuilder, Filter, Handle, Items, LogLine, Question, Recovery, SessionInfo, StartOptions, Status, StepInfo,
-    StreamEvent,
+    AffectedStep, ClientBuilder, Cut, Filter, Handle, Items, LogLine, Question, Recovery, Rewind, Rollback,
+    SessionInfo, StartOptions, Status, StepInfo, StreamEvent,
 };
 use rekindle_sdk::{
-    App, BoxError, Child, ChildCall, Client, Context, Decode, Encode, Error, ErrorKind, Family, Message, Payload,
-    Restart, Retry, RoleFn, RoleSettings, Schedule, Step, attempt, idempotency_key,
+    App, BoxError, Callback, Child, ChildCall, Client, Context, Decode, Encode, Error, ErrorKind, Family, Limit,
+    Message, Payload, Request, Restart, Retry, RoleFn, RoleSettings, Schedule, Signal, Step, attempt, idempotency_key,
 };
 
 type Res<T> = Result<T, Error>;
@@ -309,4 +309,90 @@ const _: fn(StreamEvent<u8>, LogLine) = |event, line| {
         Status: [Copy + Debug + Eq + Hash];
         (SessionInfo, StepInfo, Recovery, Question, StreamEvent<u8>, LogLine): [Clone + Debug + Eq];
     }
+};
+
+// The items that be91d4be added.
+
+const _: fn(App) = |app| {
+    types! {
+        App::without_protocol => fn(&str) -> App;
+        App::workflow => fn(App, &str, WithInput) -> App;
+        App::add_workflow => fn(App, App) -> App;
+        App::max_concurrent_per_key => fn(App, u32) -> App;
+        App::limit => fn(App, &str, Limit) -> App;
+        App::stall_timeout => fn(App, Duration) -> App;
+        App::record_arguments => fn(App, bool) -> App;
+        Limit::rate => fn(Limit, u32, Duration) -> Limit;
+        [Limit::burst, Limit::concurrent] => [fn(Limit, u32) -> Limit; 2];
+        [Settings::memory, Settings::cpu_thousandths] => [fn(Settings, u64) -> Settings; 2];
+        [Settings::max_processes, Settings::open_files] => [fn(Settings, u64) -> Settings; 2];
+        [Settings::secret_from_env, Settings::secret_from_file] => [fn(Settings, &str, &str) -> Settings; 2];
+        [Settings::nondeterministic, Settings::roll_back_on_divergence] => [fn(Settings) -> Settings; 2];
+    }
+    futures! { app.work() => ExitCode; }
+    implements! { Limit: [Copy + Debug + Default]; }
+};
+
+const _: fn(&Context, Request<u8>, [Callback<u8>; 2]) = |ctx, request, [first, second]| {
+    types! {
+        ctx.trace_context() => Option<(&str, &str)>;
+        ctx.signal("").about("unsized") => Signal<'_>;
+        Context::callback => fn(&Context) -> Res<Callback<u8>>;
+        Context::label => fn(&Context, &str, &str) -> Res<()>;
+        request.payload => u8;
+        [request.reply("unsized"), request.reject("")] => [Res<()>; 2];
+        first.url() => Res<String>;
+        Step::arguments => fn(Step<u8>, &u8) -> Step<u8>;
+        Step::limit => fn(Step<u8>, &str) -> Step<u8>;
+        Step::limit_per_key => fn(Step<u8>, &str, &str) -> Step<u8>;
+        ChildCall::priority => fn(ChildCall, i32) -> ChildCall;
+        Message::item => fn(&Message) -> Option<usize>;
+        Error::not_executed => fn() -> Error;
+        [ErrorKind::NotExecuted, ErrorKind::UnknownWorkflow] => [ErrorKind; 2];
+    }
+    futures! {
+        ctx.publish("unsized") => Res<()>;
+        ctx.signal("").receive::<u8>() => Res<u8>;
+        ctx.signal("").receive_within::<u8>(Duration::ZERO) => Res<Option<u8>>;
+        ctx.signal("").request::<u8>() => Res<Request<u8>>;
+        ctx.signal("").request_within::<u8>(Duration::ZERO) => Res<Option<Request<u8>>>;
+        first.receive() => Res<u8>;
+        second.receive_within(Duration::ZERO) => Res<Option<u8>>;
+    }
+    implements! { Request<u8>: [Debug]; }
+};
+
+const _: fn(&Handle) = |handle| {
+    types! {
+        StartOptions::trace_context => fn(StartOptions, &str, &str) -> StartOptions;
+        StartOptions::signal::<str> => fn(StartOptions, &str, &str) -> Res<StartOptions>;
+        StartOptions::reuse_finished => fn(StartOptions) -> StartOptions;
+        StartOptions::key => fn(StartOptions, &str) -> StartOptions;
+        StartOptions::priority => fn(StartOptions, i32) -> StartOptions;
+        StartOptions::debounce => fn(StartOptions, Duration) -> StartOptions;
+        Handle::input_differs => fn(&Handle) -> bool;
+        [Rewind::role, Rewind::step] => [fn(Rewind, &str) -> Rewind; 2];
+        [Rewind::upgrade, Rewind::force, Rewind::dry_run] => [fn(Rewind) -> Rewind; 3];
+    }
+    futures! {
+        handle.send("", "unsized") => Res<()>;
+        handle.request::<u8, str>("", "unsized") => Res<u8>;
+        handle.request_with_key::<u8, str>("", "unsized", "") => Res<u8>;
+        handle.query::<u8>() => Res<Option<u8>>;
+        handle.resume_with_rollback() => Res<()>;
+        handle.rewind(Rewind::default()) => Res<Rollback>;
+        handle.fork("", Rewind::default()) => Res<Rollback>;
+        handle.upgrade_and_report() => Res<Option<String>>;
+    }
+    implements! { Rewind: [Clone + Debug + Default]; }
+};
+
+const _: fn(SessionInfo, Rollback, Cut, AffectedStep) = |info, rollback, cut, step| {
+    types! {
+        (info.workflow, info.key, info.priority) => (Option<String>, Option<String>, i32);
+        (rollback.cuts, rollback.unaffected, rollback.steps) => (Vec<Cut>, Vec<String>, Vec<AffectedStep>);
+        [cut.role, cut.reason, step.role, step.key, step.name, step.fate] => [String; 6];
+        [cut.from_position, cut.to_position] => [u64; 2];
+    }
+    implements! { (Rollback, Cut, AffectedStep): [Clone + Debug + Eq]; }
 };
