@@ -84,7 +84,8 @@ def check(commit: str, binary: Path) -> list[str]:
             archive.extractall(cluster.directory)
         cluster.write("finish", "")
         web = cluster.free_address()
-        cluster.start_node("--web", web, LONG_LEASE)
+        # The long lease protects the count of app steps. Older data may have to wait until the killed agent's lease expires.
+        cluster.start_node("--web", web, *([] if commit in _WITHOUT_APPS else [LONG_LEASE]))
         cluster.start_agent("west", *([] if commit in _WITHOUT_WORKFLOWS else [workflow_sessions.blob_store(cluster)]))
         cluster.query("session", "watch", "running")
 
