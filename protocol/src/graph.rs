@@ -82,6 +82,18 @@ enum ArrowKind {
     Wrap,
 }
 
+impl ArrowKind {
+    fn word(self) -> &'static str {
+        match self {
+            ArrowKind::Message => "message",
+            ArrowKind::Crash => "crash",
+            ArrowKind::Connect => "connect",
+            ArrowKind::Disconnect => "disconnect",
+            ArrowKind::Wrap => "wrap",
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 struct Interaction {
     number: u32,

@@ -3,7 +3,7 @@
 use serde::ser::SerializeMap;
 use serde::{Serialize, Serializer};
 
-use super::{Arrow, ArrowKind, Frame, FrameKind, Graph, Step};
+use super::{Arrow, Frame, FrameKind, Graph, Step};
 
 impl Serialize for Graph {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -11,23 +11,16 @@ impl Serialize for Graph {
         object.serialize_entry("protocol", &self.protocol)?;
         object.serialize_entry("explicit", &self.explicit)?;
         object.serialize_entry("roles", &self.roles)?;
-        object.serialize_entry("steps", &Steps { graph: self, steps: &self.steps })?;
+        object.serialize_entry("steps", &named(self, &self.steps))?;
         object.end()
     }
 }
 
-/// Steps with names in place of numbers.
-struct Steps<'a> {
-    graph: &'a Graph,
-    steps: &'a [Step],
+fn named<'a>(graph: &'a Graph, steps: &'a [Step]) -> Vec<Named<'a>> {
+    steps.iter().map(|step| Named { graph, step }).collect()
 }
 
-impl Serialize for Steps<'_> {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(self.steps.iter().map(|step| Named { graph: self.graph, step }))
-    }
-}
-
+/// A step with names in place of numbers.
 struct Named<'a> {
     graph: &'a Graph,
     step: &'a Step,
@@ -50,14 +43,7 @@ impl Serialize for Named<'_> {
 
 impl Named<'_> {
     fn arrow<M: SerializeMap>(&self, arrow: &Arrow, object: &mut M) -> Result<(), M::Error> {
-        let kind = match arrow.kind {
-            ArrowKind::Message => "message",
-            ArrowKind::Crash => "crash",
-            ArrowKind::Connect => "connect",
-            ArrowKind::Disconnect => "disconnect",
-            ArrowKind::Wrap => "wrap",
-        };
-        object.serialize_entry("kind", kind)?;
+        object.serialize_entry("kind", arrow.kind.word())?;
         if let Some(interaction) = &arrow.interaction {
             object.serialize_entry("number", &interaction.number)?;
         }
@@ -74,7 +60,7 @@ impl Named<'_> {
     }
 
     fn frame<M: SerializeMap>(&self, frame: &Frame, object: &mut M) -> Result<(), M::Error> {
-        let steps = |steps| Steps { graph: self.graph, steps };
+        let steps = |steps| named(self.graph, steps);
         match frame.kind {
             FrameKind::Choice(at) => {
                 object.serialize_entry("kind", "choice")?;
@@ -91,7 +77,7 @@ impl Named<'_> {
                 return object.serialize_entry("steps", &steps(frame.branches.first().map_or(&[][..], Vec::as_slice)));
             }
         }
-        let branches: Vec<Steps<'_>> = frame.branches.iter().map(|branch| steps(branch)).collect();
+        let branches: Vec<_> = frame.branches.iter().map(|branch| steps(branch)).collect();
         object.serialize_entry("branches", &branches)
     }
 }

@@ -18,7 +18,7 @@ pub(super) fn document(picture: &Picture) -> String {
         escaped(&picture.heading.full)
     );
     for kind in [ArrowKind::Message, ArrowKind::Crash, ArrowKind::Connect, ArrowKind::Wrap] {
-        marker(&mut out, class(kind));
+        marker(&mut out, kind.word());
     }
     marker(&mut out, "jump");
     let _ = writeln!(out, "</defs>\n<rect class=\"ground\" width=\"{width}\" height=\"{height}\"/>");
@@ -111,19 +111,9 @@ fn tag(out: &mut String, jump: &Jump) {
     );
 }
 
-fn class(kind: ArrowKind) -> &'static str {
-    match kind {
-        ArrowKind::Message => "message",
-        ArrowKind::Crash => "crash",
-        ArrowKind::Connect => "connect",
-        ArrowKind::Disconnect => "disconnect",
-        ArrowKind::Wrap => "wrap",
-    }
-}
-
 fn arrow(out: &mut String, line: &ArrowLine) {
     let ArrowLine { from, to, y, badge, .. } = line;
-    let class = class(line.kind);
+    let class = line.kind.word();
     let _ = write!(out, "<g class=\"{class}\"><title>{}</title>", escaped(&line.tooltip));
     let end = match line.kind {
         ArrowKind::Disconnect => String::new(),

@@ -104,17 +104,11 @@ impl Parser<'_> {
     }
 
     fn expect_word(&mut self, word: &str, after: &str) -> Parsed<Span> {
-        match self.eat_word(word) {
-            Some(span) => Ok(span),
-            None => Err(self.expected(&format!("`{word}`"), after)),
-        }
+        self.eat_word(word).ok_or_else(|| self.expected(&format!("`{word}`"), after))
     }
 
     fn expect_mark(&mut self, mark: u8, after: &str) -> Parsed<Span> {
-        match self.eat_mark(mark) {
-            Some(span) => Ok(span),
-            None => Err(self.expected(&format!("`{}`", char::from(mark)), after)),
-        }
+        self.eat_mark(mark).ok_or_else(|| self.expected(&format!("`{}`", char::from(mark)), after))
     }
 
     fn ident(&mut self, what: &str) -> Parsed<Ident> {

@@ -86,10 +86,7 @@ impl Parser<'_> {
     fn import(&mut self) -> Parsed<Import> {
         self.advance();
         let module = self.qname("the name of a module")?;
-        let alias = match self.eat_word("as") {
-            Some(_) => Some(self.ident("a name after `as`")?),
-            None => None,
-        };
+        let alias = self.eat_word("as").map(|_| self.ident("a name after `as`")).transpose()?;
         self.expect_mark(b';', "after an import")?;
         Ok(Import { module, alias })
     }

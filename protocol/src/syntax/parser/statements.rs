@@ -154,10 +154,8 @@ impl Parser<'_> {
 
     fn role_argument(&mut self) -> Parsed<RoleArgument> {
         let role = self.role("the name of a role")?;
-        let parameter = match self.eat_word("as") {
-            Some(_) => Some(self.ident("the name of a role of the called protocol")?),
-            None => None,
-        };
+        let parameter =
+            self.eat_word("as").map(|_| self.ident("the name of a role of the called protocol")).transpose()?;
         Ok(RoleArgument { role, parameter })
     }
 
