@@ -53,13 +53,10 @@ pub struct DeploymentFile {
     /// Path of the protocol, relative to the file.
     pub protocol: PathBuf,
     /// Runs it as an app of this name.
-    #[serde(default)]
     pub(crate) app: Option<String>,
     /// If unset, the engine is inferred from the other keys and the protocol.
-    #[serde(default)]
     pub(crate) engine: Option<Engine>,
     /// The global protocol to use from the module.
-    #[serde(default)]
     pub name: Option<String>,
     /// Directories in which imported modules are looked up, relative to the file.
     #[serde(default)]
@@ -83,10 +80,8 @@ pub struct DeploymentFile {
     #[serde(default)]
     pub checkpoint_every: CheckpointEvery,
     /// The most checkpoints that a failure may undo for a role.
-    #[serde(default)]
     pub(crate) max_rollback: Option<NonZeroU32>,
     /// The label across whose values the roles are spread. If unset, they are spread across hosts.
-    #[serde(default)]
     pub spread: Option<String>,
     /// The maximum size of a worker's line, and thus of a message.
     #[serde(default = "default_max_line", with = "bytes_text")]
@@ -195,17 +190,20 @@ impl From<&PlaceTable> for LabelConstraint {
 
 /// The restart delays for a role that makes no progress.
 #[derive(Clone, Copy, Debug, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
+#[serde(default, deny_unknown_fields)]
 pub struct BackoffTable {
-    #[serde(default = "default_initial", with = "duration_text", alias = "first")]
+    #[serde(with = "duration_text", alias = "first")]
     pub initial: Duration,
-    #[serde(default = "default_max", with = "duration_text", alias = "most")]
+    #[serde(with = "duration_text", alias = "most")]
     pub max: Duration,
 }
 
 impl Default for BackoffTable {
     fn default() -> Self {
-        BackoffTable { initial: default_initial(), max: default_max() }
+        BackoffTable {
+            initial: Duration::from_millis(DEFAULT_BACKOFF.initial_ms),
+            max: Duration::from_millis(DEFAULT_BACKOFF.max_ms),
+        }
     }
 }
 
@@ -263,14 +261,6 @@ fn yes() -> bool {
 
 fn default_grace() -> Duration {
     Duration::from_secs(1)
-}
-
-fn default_initial() -> Duration {
-    Duration::from_millis(DEFAULT_BACKOFF.initial_ms)
-}
-
-fn default_max() -> Duration {
-    Duration::from_millis(DEFAULT_BACKOFF.max_ms)
 }
 
 fn default_lost_after() -> Duration {

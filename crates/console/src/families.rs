@@ -2,20 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The family and index of a member.
-fn member(role: &str) -> Option<(&str, u32)> {
-    let (family, index) = role.strip_suffix(']')?.split_once('[')?;
-    Some((family, index.parse().ok()?))
-}
+use rekindle_protocol::network::split_member;
 
 /// Joins rows that are equal apart from a family member's index in the first cell, which becomes `trainer[1..6,8]`.
 ///
 /// Returns each row with the number of rows that it stands for, in the order of first occurrence.
 pub fn fold_rows(rows: impl IntoIterator<Item = Vec<String>>) -> Vec<(Vec<String>, usize)> {
-    let mut folded: Vec<(Vec<String>, BTreeSet<u32>, usize)> = Vec::new();
+    let mut folded: Vec<(Vec<String>, BTreeSet<usize>, usize)> = Vec::new();
     let mut places: BTreeMap<Vec<String>, usize> = BTreeMap::new();
     for mut row in rows {
-        let index = row.first().and_then(|role| member(role)).map(|(family, index)| (family.len(), index));
+        let index = row.first().and_then(|role| split_member(role)).map(|(family, index)| (family.len(), index));
         if let Some((length, _)) = index {
             row[0].truncate(length);
         }
@@ -27,7 +23,7 @@ pub fn fold_rows(rows: impl IntoIterator<Item = Vec<String>>) -> Vec<(Vec<String
         indices.extend(index.map(|(_, index)| index));
         *count += 1;
     }
-    let name = |(mut row, indices, count): (Vec<String>, BTreeSet<u32>, usize)| {
+    let name = |(mut row, indices, count): (Vec<String>, BTreeSet<usize>, usize)| {
         if !indices.is_empty() {
             row[0] = format!("{}[{}]", row[0], ranges(&indices));
         }
@@ -42,8 +38,8 @@ pub fn fold_names(roles: &[String]) -> String {
     rows.into_iter().flat_map(|(row, _)| row).collect::<Vec<_>>().join(", ")
 }
 
-fn ranges(indices: &BTreeSet<u32>) -> String {
-    let indices: Vec<u32> = indices.iter().copied().collect();
+fn ranges(indices: &BTreeSet<usize>) -> String {
+    let indices: Vec<usize> = indices.iter().copied().collect();
     let runs = indices.chunk_by(|one, next| one + 1 == *next).map(|run| match run {
         [first, .., last] => format!("{first}..{last}"),
         _ => run[0].to_string(),

@@ -1,6 +1,5 @@
 //! The async runtime and the signal handlers of a command.
 
-use std::future::Future;
 use std::process::ExitCode;
 use std::time::Duration;
 

@@ -26,6 +26,7 @@ use crate::terminal::output::{Output, Tone, shown};
 use crate::terminal::stderr_log::say;
 
 pub use self::cause::cause;
+pub use self::text::{recovery as recovery_text, summary as summary_text};
 
 /// The JSON object that a watched session ends with.
 #[derive(Debug, Serialize)]
@@ -198,6 +199,7 @@ fn scope(recovery: &v1::Recovery) -> Result<Option<Scope>, EnumError> {
 }
 
 /// Collects the events of one session.
+#[derive(Default)]
 pub struct Watcher {
     session: String,
     recoveries: BTreeMap<u32, RecoverySummary>,
@@ -212,15 +214,7 @@ pub struct Watcher {
 
 impl Watcher {
     pub fn new(session: &str) -> Self {
-        Watcher {
-            session: session.to_owned(),
-            recoveries: BTreeMap::new(),
-            running_ms: None,
-            done: BTreeMap::new(),
-            last_ms: 0,
-            paused: None,
-            unstartable: None,
-        }
+        Watcher { session: session.to_owned(), ..Watcher::default() }
     }
 
     /// For a session on this host, where no other host can take over a role.
@@ -426,7 +420,7 @@ pub fn change_line(change: &v1::Change, output: &Output) -> anyhow::Result<Optio
             return Ok(Some(serde_json::to_string(&Line { revision: *revision, session, generation, event })?));
         }
         (Some(event), _) => match Watcher::new(session).take(event)? {
-            Some(end) => Some(text::summary(&end, output)),
+            Some(end) => Some(summary_text(&end, output)),
             None => text::event(event, output)?,
         },
         (None, Some(event)) if !output.is_text() => return Ok(Some(app_event::json(change, event).to_string())),
@@ -558,16 +552,6 @@ impl EventLine {
         };
         Ok(EventLine { number: event.number, at_ms: event.at_ms, kind })
     }
-}
-
-/// The line that a watched session ends with, as text.
-pub fn summary_text(summary: &Summary, output: &Output) -> String {
-    text::summary(summary, output)
-}
-
-/// One recovery as text, with the reason for every role.
-pub fn recovery_text(recovery: &v1::Recovery, output: &Output) -> Result<String, EnumError> {
-    text::recovery(recovery, output)
 }
 
 /// A line for each role of a recovery: whether it is restarted, from where, and why.

@@ -352,36 +352,30 @@ impl<IO: Connected> Connected for AcceptedStream<IO> {
 
 macro_rules! either {
     ($secured:expr, $io:ident => $call:expr) => {
-        match $secured.get_mut() {
-            AcceptedStream::Plain($io) => {
-                let $io = Pin::new($io);
-                $call
-            }
-            AcceptedStream::Tls($io) => {
-                let $io = Pin::new(&mut **$io);
-                $call
-            }
+        match $secured {
+            AcceptedStream::Plain($io) => $call,
+            AcceptedStream::Tls($io) => $call,
         }
     };
 }
 
 impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncRead for AcceptedStream<IO> {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        either!(self, io => io.poll_read(cx, buffer))
+        either!(self.get_mut(), io => Pin::new(io).poll_read(cx, buffer))
     }
 }
 
 impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for AcceptedStream<IO> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        either!(self, io => io.poll_write(cx, bytes))
+        either!(self.get_mut(), io => Pin::new(io).poll_write(cx, bytes))
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        either!(self, io => io.poll_flush(cx))
+        either!(self.get_mut(), io => Pin::new(io).poll_flush(cx))
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        either!(self, io => io.poll_shutdown(cx))
+        either!(self.get_mut(), io => Pin::new(io).poll_shutdown(cx))
     }
 
     fn poll_write_vectored(
@@ -389,14 +383,11 @@ impl<IO: AsyncRead + AsyncWrite + Unpin> AsyncWrite for AcceptedStream<IO> {
         cx: &mut Context<'_>,
         bytes: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        either!(self, io => io.poll_write_vectored(cx, bytes))
+        either!(self.get_mut(), io => Pin::new(io).poll_write_vectored(cx, bytes))
     }
 
     fn is_write_vectored(&self) -> bool {
-        match self {
-            AcceptedStream::Plain(io) => io.is_write_vectored(),
-            AcceptedStream::Tls(stream) => stream.is_write_vectored(),
-        }
+        either!(self, io => io.is_write_vectored())
     }
 }
 

@@ -1,7 +1,6 @@
 //! The `Applications` service. Waits and streams have no deadline of their own: they resume on the next leader, and fail only if no
 //! leader is reachable for the client's timeout.
 
-use std::future::Future;
 use std::time::Duration;
 
 use futures::future::BoxFuture;

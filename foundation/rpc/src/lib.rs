@@ -25,7 +25,6 @@ mod tokens;
 mod watch;
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
@@ -261,7 +260,8 @@ impl Client {
         F: Fn(ClusterStub, Request<Q>) -> A,
         A: Future<Output = Result<Response<R>, Status>>,
     {
-        self.call(Some(id), false, request, attempt).await
+        let attempt = move |channel, request| attempt(self.dialer.cluster(channel), request);
+        self.call_node(Some(id), false, ATTEMPT_TIMEOUT, request, attempt).await
     }
 
     async fn read<Q, R, F, A>(&self, stale: bool, request: Q, attempt: F) -> Result<R, ClientError>
@@ -270,17 +270,8 @@ impl Client {
         F: Fn(ClusterStub, Request<Q>) -> A,
         A: Future<Output = Result<Response<R>, Status>>,
     {
-        self.call(None, stale, request, attempt).await
-    }
-
-    async fn call<Q, R, F, A>(&self, id: Option<RequestId>, any: bool, request: Q, attempt: F) -> Result<R, ClientError>
-    where
-        Q: Clone,
-        F: Fn(ClusterStub, Request<Q>) -> A,
-        A: Future<Output = Result<Response<R>, Status>>,
-    {
         let attempt = move |channel, request| attempt(self.dialer.cluster(channel), request);
-        self.call_node(id, any, ATTEMPT_TIMEOUT, request, attempt).await
+        self.call_node(None, stale, ATTEMPT_TIMEOUT, request, attempt).await
     }
 
     /// Retries a call of any service. `attempt_timeout` bounds each attempt.

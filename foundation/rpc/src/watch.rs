@@ -115,10 +115,7 @@ pub(crate) fn follow<S: WatchRequest>(
             return None;
         }
         let event = watch.next().await;
-        watch.over = match &event {
-            Ok(event) => S::is_last(event),
-            Err(_) => true,
-        };
+        watch.over = event.as_ref().map_or(true, S::is_last);
         Some((event, watch))
     })
 }

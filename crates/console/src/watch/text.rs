@@ -131,7 +131,7 @@ pub(super) fn lines(recovery: &v1::Recovery, indent: &str, output: &Output) -> S
 }
 
 /// How a session ended.
-pub(super) fn summary(summary: &Summary, output: &Output) -> String {
+pub fn summary(summary: &Summary, output: &Output) -> String {
     let tone = if summary.is_completed() { Tone::Good } else { Tone::Bad };
     let mut text = format!("{}  {}", output.paint(Tone::Dim, seconds(summary.duration_ms)), {
         output.paint(tone, summary.outcome.word())
@@ -149,7 +149,7 @@ pub(super) fn summary(summary: &Summary, output: &Output) -> String {
 }
 
 /// The full description of one recovery.
-pub(super) fn recovery(recovery: &v1::Recovery, output: &Output) -> Result<String, EnumError> {
+pub fn recovery(recovery: &v1::Recovery, output: &Output) -> Result<String, EnumError> {
     let time = |ms: Option<u64>, by: u64| match ms {
         Some(ms) if by > 0 => format!("{ms} ms, node {by}"),
         Some(ms) => format!("{ms} ms"),
