@@ -9,7 +9,6 @@
 mod pacing;
 mod transfer;
 
-use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 

@@ -3,8 +3,6 @@
 //! Elections are spread by random timeouts. A simulation runs all nodes on one thread and seeds that thread; then the
 //! same seed gives the same elections. An unseeded thread draws from the operating system.
 
-use std::fmt;
-use std::future::Future;
 use std::time::Duration;
 
 use openraft::OptionalSend;
@@ -15,13 +13,8 @@ use rand::rngs::SmallRng;
 
 use crate::runtime::simulation::SEEDED_RNG;
 
+#[derive(Debug)]
 pub(crate) struct NodeRuntime(TokioRuntime);
-
-impl fmt::Debug for NodeRuntime {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("NodeRuntime")
-    }
-}
 
 impl AsyncRuntime for NodeRuntime {
     type JoinError = <TokioRuntime as AsyncRuntime>::JoinError;

@@ -302,10 +302,8 @@ fn message<T: Serialize>(value: &T) -> RaftMessage {
 
 /// Converts Raft's result to a response. An error means that Raft has stopped.
 fn answer<T: Serialize, E: Display>(result: Result<T, E>) -> Result<Response<RaftMessage>, Status> {
-    match result {
-        Ok(value) => Ok(Response::new(message(&value))),
-        Err(fatal) => Err(stopping(&fatal)),
-    }
+    let value = result.map_err(|fatal| stopping(&fatal))?;
+    Ok(Response::new(message(&value)))
 }
 
 fn stopping(fatal: &impl Display) -> Status {

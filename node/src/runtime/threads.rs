@@ -5,7 +5,6 @@
 //! Invariant: apart from applying an entry, nothing runs on them whose cost grows with a client's request. While a
 //! large entry is applied, another thread takes over that thread's other tasks.
 
-use std::future::Future;
 use std::time::{Duration, Instant};
 use std::{io, thread};
 

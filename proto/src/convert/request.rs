@@ -6,7 +6,6 @@ use std::num::NonZeroU32;
 use rand::RngCore;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
-use rekindle_protocol::recovery::table::recovery_table;
 pub use rekindle_protocol::recovery::table::{Policy, RecoveryTable};
 use rekindle_protocol::{image::Image, load};
 use rekindle_statemachine::command::{Command, Duty, ExternalMessage, ResumeFrom};
@@ -72,11 +71,6 @@ pub fn spec(request: &v1::StartSessionRequest, image: &Image) -> Result<SessionS
 /// The settings that determine a protocol's recovery table.
 pub fn policy(spec: &SessionSpec) -> Policy {
     Policy { retention: spec.retention, modes: spec.roles.iter().map(|role| role.mode).collect() }
-}
-
-/// Computes a recovery table. Takes longer the larger the protocol is.
-pub fn table(image: &Image, policy: &Policy) -> RecoveryTable {
-    recovery_table(image, policy)
 }
 
 /// The command that starts a session, from the request's validated parts and a newly generated secret.
@@ -241,7 +235,8 @@ pub fn cordon_agent(request: &v1::CordonAgentRequest) -> Result<Command, Request
 
 pub(super) fn unknown_role(image: &Image, role: &str) -> RequestError {
     let shown = printable::excerpt(role, MAX_NAME_CHARS);
-    RequestError::invalid(format!("protocol `{}` has no role `{shown}`: its roles are {}", image.name, names(image)))
+    let roles = image.roles.join(", ");
+    RequestError::invalid(format!("protocol `{}` has no role `{shown}`: its roles are {roles}", image.name))
 }
 
 /// Declares an agent and its disk permanently lost.
@@ -356,12 +351,10 @@ fn limit(most: u64) -> Option<u64> {
     Some(most).filter(|most| *most > 0)
 }
 
-fn names(image: &Image) -> String {
-    image.roles.join(", ")
-}
-
 #[cfg(test)]
 mod tests {
+    use rekindle_protocol::recovery::table::recovery_table;
+
     use super::*;
 
     const PING: &str =
@@ -397,7 +390,7 @@ mod tests {
         let spec = v1::SessionSpec { retention, roles, max_restarts: 3, window_ms: 1000, folder, ..Default::default() };
         let request = v1::StartSessionRequest { session: "s".into(), spec: Some(spec), ..Default::default() };
         let spec = super::spec(&request, &image())?;
-        let table = super::table(&image(), &policy(&spec));
+        let table = recovery_table(&image(), &policy(&spec));
         Ok(start_session(&request, spec, table, InitialState::default()))
     }
 

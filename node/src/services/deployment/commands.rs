@@ -4,11 +4,12 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_proto::v1::command_reply::Outcome;
 use rekindle_proto::v1::command_request::Command;
-use rekindle_statemachine::command::Reply;
+use rekindle_statemachine::command::{self, Reply};
+use rekindle_statemachine::ids::RequestId;
 
 use super::prepare::{cancel_session, delete_protocol, delete_session};
 use crate::services::authorization::Caller;
-use crate::services::cluster::{ADMISSION_TIMEOUT, ClusterService, Prepared};
+use crate::services::cluster::{ADMISSION_TIMEOUT, ClusterService};
 
 pub(crate) async fn execute(
     service: &ClusterService,
@@ -19,9 +20,9 @@ pub(crate) async fn execute(
     let mut commands = Vec::with_capacity(batch.len());
     let mut asked = Vec::with_capacity(batch.len());
     for request in batch {
-        let CommandRequest { id, kind, prepared } = prepare(service, caller, request).await;
-        match prepared {
-            Ok((request, command)) => {
+        let id = request.request_id;
+        match prepare(service, caller, id.clone(), request.command).await {
+            Ok((kind, (request, command))) => {
                 commands.push((Some(request), command));
                 asked.push((id, kind));
             }
@@ -39,47 +40,39 @@ pub(crate) async fn execute(
 }
 
 /// Converts a request to a command. Uses the id of the outer request; the one inside the command may be empty.
-async fn prepare(service: &ClusterService, caller: &Caller, request: v1::CommandRequest) -> CommandRequest {
-    let id = request.request_id;
-    let (kind, prepared) = match request.command {
-        Some(Command::RegisterProtocol(inner)) => {
-            let inner = v1::RegisterProtocolRequest { request_id: id.clone(), ..inner };
-            let prepared = match caller.authorize(&inner) {
-                Ok(()) => service.register_protocol(inner).await,
-                Err(error) => Err(error),
-            };
-            (Kind::Register, prepared)
+async fn prepare(
+    service: &ClusterService,
+    caller: &Caller,
+    request_id: Vec<u8>,
+    command: Option<Command>,
+) -> Result<(Kind, (RequestId, command::Command)), RequestError> {
+    match command.ok_or_else(|| RequestError::invalid("the request has no command that this release knows"))? {
+        Command::RegisterProtocol(inner) => {
+            let inner = v1::RegisterProtocolRequest { request_id, ..inner };
+            caller.authorize(&inner)?;
+            Ok((Kind::Register, service.register_protocol(inner).await?))
         }
-        Some(Command::StartSession(inner)) => {
-            let inner = v1::StartSessionRequest { request_id: id.clone(), ..*inner };
-            let prepared = match caller.authorize(&inner) {
-                Ok(()) => service.start_session(&inner).await,
-                Err(error) => Err(error),
-            };
-            (Kind::Start, prepared)
+        Command::StartSession(inner) => {
+            let inner = v1::StartSessionRequest { request_id, ..*inner };
+            caller.authorize(&inner)?;
+            Ok((Kind::Start, service.start_session(&inner).await?))
         }
-        Some(Command::CancelSession(inner)) => {
-            let inner = v1::CancelSessionRequest { request_id: id.clone(), ..inner };
-            (Kind::Cancel, caller.authorize(&inner).and_then(|()| cancel_session(&inner)))
+        Command::CancelSession(inner) => {
+            let inner = v1::CancelSessionRequest { request_id, ..inner };
+            caller.authorize(&inner)?;
+            Ok((Kind::Cancel, cancel_session(&inner)?))
         }
-        Some(Command::DeleteSession(inner)) => {
-            let inner = v1::DeleteSessionRequest { request_id: id.clone(), ..inner };
-            (Kind::DeleteSession, caller.authorize(&inner).and_then(|()| delete_session(&inner)))
+        Command::DeleteSession(inner) => {
+            let inner = v1::DeleteSessionRequest { request_id, ..inner };
+            caller.authorize(&inner)?;
+            Ok((Kind::DeleteSession, delete_session(&inner)?))
         }
-        Some(Command::DeleteProtocol(inner)) => {
-            let inner = v1::DeleteProtocolRequest { request_id: id.clone(), ..inner };
-            (Kind::DeleteProtocol, caller.authorize(&inner).and_then(|()| delete_protocol(&inner)))
+        Command::DeleteProtocol(inner) => {
+            let inner = v1::DeleteProtocolRequest { request_id, ..inner };
+            caller.authorize(&inner)?;
+            Ok((Kind::DeleteProtocol, delete_protocol(&inner)?))
         }
-        None => (Kind::Cancel, Err(RequestError::invalid("the request has no command that this release knows"))),
-    };
-    CommandRequest { id, kind, prepared }
-}
-
-/// One request of a stream.
-struct CommandRequest {
-    id: Vec<u8>,
-    kind: Kind,
-    prepared: Prepared,
+    }
 }
 
 #[derive(Clone, Copy)]

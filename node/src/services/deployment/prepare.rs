@@ -8,7 +8,7 @@ use rekindle_proto::convert::request;
 use rekindle_proto::payload::Format;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
-use rekindle_protocol::image::Image;
+use rekindle_protocol::recovery::table::recovery_table;
 use rekindle_statemachine::command::{Command, Rejection};
 use rekindle_statemachine::ids::ProtocolId;
 use rekindle_statemachine::protocols;
@@ -23,16 +23,10 @@ impl ClusterService {
     pub(crate) async fn register_protocol(&self, mut request: v1::RegisterProtocolRequest) -> Prepared {
         let id = request::request_id(&request.request_id)?;
         request.request_id.clear();
-        Ok((id, Command::RegisterProtocol { image: self.compile(request).await? }))
-    }
-
-    async fn compile(&self, request: v1::RegisterProtocolRequest) -> Result<Image, RequestError> {
         let key = key(&request.encode_to_vec());
         let compiled = self.compilers.result(key, move |demand| compile(&request, Arc::clone(demand)).map(Arc::new));
-        match &*compiled.await.ok_or_else(stopping)?? {
-            Command::RegisterProtocol { image } => Ok(image.clone()),
-            _ => unreachable!("compiling gives a registration"),
-        }
+        let command = compiled.await.ok_or_else(stopping)??;
+        Ok((id, Command::clone(&command)))
     }
 
     pub(crate) async fn start_session(&self, request: &v1::StartSessionRequest) -> Prepared {
@@ -52,7 +46,7 @@ impl ClusterService {
         let from = request::beginning(request, &image)?;
         let policy = request::policy(&spec);
         let key = key(&TABLE_INPUT.encode(&(&protocol, policy.retention, &policy.modes)));
-        let table = self.tables.result(key, move |_| Arc::new(request::table(&image, &policy)));
+        let table = self.tables.result(key, move |_| Arc::new(recovery_table(&image, &policy)));
         let table = table.await.ok_or_else(stopping)?;
         Ok((id, request::start_session(request, spec, request::RecoveryTable::clone(&table), from)))
     }
