@@ -35,7 +35,7 @@ build: setup
 
 # The inner loop: lints and tests the pure crates, which need no RocksDB. `make quick CRATES=app-core` narrows it.
 # Randomized tests use fewer seeds than in `make test`, and a test binary that passed is skipped until its inputs change.
-CRATES ?= protocol statemachine app-core deployment-core
+CRATES ?= protocol statemachine wire app-core deployment-core
 quick:
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --locked $(CRATES:%=-p rekindle-%) --all-targets -- -D warnings

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use futures::Stream;
 use rekindle_blobs::{Blobs, Janitor};
-use rekindle_deployment_core::{CrashAt, Limits, Setup};
+use rekindle_deployment_core::{CrashAt, Setup};
 use rekindle_files::Links;
 use rekindle_net::secret::{ClusterSecret, Credential, Guard, SecretError};
 use rekindle_net::server::incoming::{Connection, ConnectionLimits, incoming};
@@ -28,6 +28,7 @@ use rekindle_statemachine::agents::check_agent;
 use rekindle_statemachine::apps::resources::Resources;
 use rekindle_statemachine::ids::{AgentId, NodeId};
 use rekindle_statemachine::traits::AgentProfile;
+use rekindle_wire::limits::Limits;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

@@ -29,5 +29,6 @@ pub use error::{AgentError, StartError};
 pub use local_event::{EventHook, LocalEvent};
 pub use log::{LogSink, WorkerLog};
 pub use rekindle_blobs::{BlobError, BlobOwner, BlobStore};
-pub use rekindle_deployment_core::{CrashAt, Limits};
+pub use rekindle_deployment_core::CrashAt;
 pub use rekindle_launch::python;
+pub use rekindle_wire::limits::Limits;

@@ -21,13 +21,13 @@ use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::roles::Hosting;
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, Restart, RestartKind, ToWorker};
 
 use self::copies::Copies;
 use self::remnants::Remnants;
 pub use self::remote::Remote;
 use self::remote::{Location, NO_PROCESS, Spread};
 use self::stalls::Stalls;
-use crate::frames::{Frame, FromWorker, InstanceId, Restart, RestartKind, ToWorker};
 use crate::handover::{Mark, WorkerId};
 use crate::pools::{Change, Group, Pools, ProcessId};
 use crate::session::{Failure, Output, Session};

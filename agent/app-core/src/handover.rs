@@ -12,11 +12,11 @@ mod survivor;
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use serde::{Deserialize, Serialize};
 
 pub use self::custody::{Custody, WorkerId};
 pub(crate) use self::survivor::Survivor;
-use crate::frames::{Frame, FromWorker, InstanceId, ToWorker};
 
 /// A message from the home agent to the agent that runs an instance, which relates the instance's transcript to its journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,9 +12,7 @@
 //! * a role's next instance starts only after the previous one has confirmed `abort`, or its process has exited.
 
 mod engine;
-pub mod frames;
 pub mod handover;
-pub mod machine;
 mod pools;
 mod session;
 mod voting;

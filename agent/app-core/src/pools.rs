@@ -14,10 +14,10 @@ use std::sync::Arc;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::roles::{Hosting, RoleSettings};
 use rekindle_statemachine::ids::{EntryTime, Generation};
+use rekindle_wire::frames::InstanceId;
 
 use self::spares::Spares;
 use self::wear::Usage;
-use crate::frames::InstanceId;
 
 /// The pools of a revision end after this long without an instance. Its standbys stay.
 const IDLE_TIMEOUT_MS: u64 = 600_000;

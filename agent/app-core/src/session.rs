@@ -52,6 +52,7 @@ use rekindle_statemachine::apps::rollback::rewind::Rewind;
 
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{FromWorker, Restart, RestartKind, ToWorker};
 
 use self::channels::Channels;
 use self::checkpoints::Candidate;
@@ -68,7 +69,6 @@ use self::slot::Slot;
 use self::timeline::Recorder;
 use self::track::Track;
 use self::trial::Trial;
-use crate::frames::{FromWorker, Restart, RestartKind, ToWorker};
 use crate::handover::{Expected, Mark, Stamp};
 
 /// An external role checkpoints after this many events.

@@ -14,13 +14,13 @@ mod vote;
 use bytes::Bytes;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{FromWorker, Restart, RestartKind, ToWorker, credit_cost};
 
 use self::replica::Replica;
 use self::seat::{Seat, State};
 use self::steps::Steps;
 use self::transcript::Transcript;
 use self::vote::{Ballot, Vote, request_number, requests_of};
-use crate::frames::{FromWorker, Restart, RestartKind, ToWorker, credit_cost};
 use crate::session::Failure;
 
 /// A majority that has returned waits this long for the other copies, so that a disagreement in a short session is reported too.

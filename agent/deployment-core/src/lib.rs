@@ -2,13 +2,12 @@
 //!
 //! A [`Session`] is all roles of one session that run on one agent. Orders, lines, exits, messages and the time go in,
 //! [`Effect`]s come out, and messages go out through a [`Wire`]. Processes, disks, streams and the worker's pipes are
-//! around it, in `rekindle-supervisor`; the simulation in `jepsen-tests/src/sim` puts others there.
+//! around it, in `rekindle-agent`; the simulation in `jepsen-tests/src/sim` puts others there.
 //!
 //! * `session`: obeys orders, carries messages, reports.
 //! * `role`: one role's monitor, replay, borders and checkpoints.
 //! * `channel`: messages between roles: inboxes, outboxes, fencing.
 //! * [`store`]: what is kept on disk of sessions with retention `durable`, and what waits for that.
-//! * [`worker_api`]: lines of JSON from and to workers, see `docs/reference/worker-api.md`.
 //!
 //! Invariants
 //! * no I/O, no clock, no randomness: the same inputs give the same effects;
@@ -16,16 +15,13 @@
 
 mod channel;
 mod faults;
-mod limits;
 mod role;
 mod session;
 pub mod store;
-pub mod worker_api;
 
 pub use channel::message::{Acknowledgement, Message, RoutedMessage};
 pub use channel::outbox::{LOCAL, Route};
 pub use faults::CrashAt;
-pub use limits::Limits;
 pub use rekindle_statemachine::saved::{BlobCleanup, SaveError, Source};
 pub use role::recent::RoleEvent;
 pub use role::{Exit, Published};

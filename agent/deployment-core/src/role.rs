@@ -32,11 +32,12 @@ use crate::channel::digest::Digests;
 use crate::channel::inbox::Inbox;
 use crate::channel::message::Message;
 use crate::channel::outbox::Outbox;
-use crate::worker_api::WorkerLine;
 use borders::Borders;
 use checkpoints::{Checkpoint, Checkpoints, Data};
 use monitor::{Monitor, Move};
 use outputs::Outputs;
+use rekindle_wire::json_lines::WorkerLine;
+use rekindle_wire::json_lines::WorkerLine;
 use replay::Replay;
 use steps::Steps;
 

@@ -33,6 +33,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::effect::Restore;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::spec::SessionSpec;
+use rekindle_wire::limits::Limits;
 
 use self::config::Config;
 pub use self::config::Setup;
@@ -48,7 +49,6 @@ use self::router::{Links, Router};
 use self::rules::{Roles, Scope};
 use crate::channel::message::{Acknowledgement, RoutedMessage};
 use crate::faults::Faults;
-use crate::limits::Limits;
 use crate::role::recent::RoleEvent;
 use crate::role::{Published, Wait};
 use crate::store::StoredSession;

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, SystemTime};
 
-use rekindle_app_core::frames::{Frame, FromWorker, ToWorker};
 use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_proto::v1::WorkerLaunch;
 use rekindle_statemachine::apps::command::Host;
@@ -13,6 +12,7 @@ use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::spread::Stage;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{Frame, FromWorker, ToWorker};
 use tokio::sync::{mpsc, watch};
 
 use tokio::time::{Instant, sleep};

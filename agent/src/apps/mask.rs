@@ -6,12 +6,12 @@ use std::ops::Range;
 use std::path::Path;
 
 use bytes::Bytes;
-use rekindle_app_core::frames::{Frame, FromWorker};
 use rekindle_launch::python::Variables;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::payload::JSON;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::roles::RoleSettings;
+use rekindle_wire::frames::{Frame, FromWorker};
 use serde_json::Value;
 
 use crate::launcher::secrets;
@@ -193,7 +193,7 @@ impl JsonScanner {
 
 #[cfg(test)]
 mod tests {
-    use rekindle_app_core::frames::InstanceId;
+    use rekindle_wire::frames::InstanceId;
     use serde_json::json;
 
     use super::*;

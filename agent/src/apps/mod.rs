@@ -23,10 +23,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use rekindle_blobs::Blobs;
-use rekindle_deployment_core::Limits;
 use rekindle_net::secret::Credential;
 use rekindle_net::transport::Dialer;
 use rekindle_statemachine::apps::command::Host;
+use rekindle_wire::limits::Limits;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;

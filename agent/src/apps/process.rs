@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rekindle_app_core::ProcessId;
-use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, STALL_LEVEL};
 use rekindle_keeper::messages::End;
 use rekindle_statemachine::command::signal_name;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, STALL_LEVEL};
 use tokio::io::AsyncReadExt;
 use tokio::net::UnixStream;
 use tokio::net::unix::pipe;

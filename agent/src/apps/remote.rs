@@ -5,13 +5,13 @@ use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt, stream};
-use rekindle_app_core::frames::{Frame, InstanceId, ToWorker};
 use rekindle_app_core::handover::{Item, Mark};
 use rekindle_app_core::{ProcessId, Remote};
 use rekindle_net::secret::Credential;
 use rekindle_net::transport::Dialer;
 use rekindle_proto::v1::remote_workers_client::RemoteWorkersClient;
 use rekindle_proto::v1::{InstanceMark, WorkerInput, WorkerLaunch, WorkerOutput, worker_input, worker_output};
+use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::mpsc;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use rekindle_app_core::ProcessId;
-use rekindle_app_core::frames::{self, Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_statemachine::apps::limits::MESSAGE_BYTES;
+use rekindle_wire::frames::{self, Frame, FromWorker, InstanceId, ToWorker};
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 
 use futures::future::try_join_all;
 use rekindle_app_core::ProcessId;
-use rekindle_app_core::frames::{Frame, InstanceId, ToWorker};
 use rekindle_statemachine::apps::blobs::{Lifetime, Name, Reference};
 use rekindle_statemachine::apps::directive::ToAgent;
 use rekindle_statemachine::apps::journal::{Record, Release, Report};
 use rekindle_statemachine::apps::limits::VALUE_BYTES;
 use rekindle_statemachine::apps::payload::{Payload, truncated, without_store};
 use rekindle_statemachine::ids::{Epoch, Generation};
+use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 use tokio::task::JoinSet;
 
 use super::store::Store;

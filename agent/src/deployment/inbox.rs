@@ -1,7 +1,6 @@
 //! What comes to a session's actor.
 
 use rekindle_deployment_core::store::StoredRole;
-use rekindle_deployment_core::worker_api::WorkerLine;
 use rekindle_deployment_core::{Exit, Launch, SaveError};
 use rekindle_keeper::messages::SpawnError;
 use rekindle_proto::v1;
@@ -10,6 +9,7 @@ use rekindle_statemachine::command::{Rejection, Reply, Version};
 use rekindle_statemachine::effect::Order;
 use rekindle_statemachine::ids::Incarnation;
 use rekindle_statemachine::saved::{Blob, BlobName};
+use rekindle_wire::json_lines::WorkerLine;
 use tokio::sync::oneshot;
 
 /// From the link to the cluster.

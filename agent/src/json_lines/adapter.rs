@@ -8,14 +8,14 @@ use std::collections::{BTreeMap, VecDeque};
 use std::path::PathBuf;
 
 use bytes::Bytes;
-use rekindle_app_core::frames::{CREDIT_BYTES, FamilyInfo, FromWorker, Take, ToWorker, credit_cost};
-use rekindle_deployment_core::worker_api::{ACCEPTS, AgentLine, OfferedState, Start, WorkerLimits, WorkerLine};
 use rekindle_launch::json_lines::Spec;
 use rekindle_protocol::image::{Direction, Edge, State, StateId};
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::apps::limits::{BLOB_BYTES, VALUE_BYTES};
 use rekindle_statemachine::apps::payload::JSON;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
+use rekindle_wire::frames::{CREDIT_BYTES, FamilyInfo, FromWorker, Take, ToWorker, credit_cost};
+use rekindle_wire::json_lines::{ACCEPTS, AgentLine, OfferedState, Start, WorkerLimits, WorkerLine};
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 

@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use rekindle_deployment_core::worker_api::WorkerLine;
 use rekindle_launch::json_lines::Stall;
+use rekindle_wire::json_lines::WorkerLine;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 const TICKS_PER_TIMEOUT: u32 = 10;

@@ -12,8 +12,8 @@ use std::io;
 use std::os::fd::AsFd;
 
 use bytes::{Bytes, BytesMut};
-use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 use rekindle_launch::json_lines::Spec;
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};

@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 use self::line::millis;
 use self::logs::{Capacity, Logs};
 use self::medium::Medium;
-use rekindle_deployment_core::Limits;
+use rekindle_wire::limits::Limits;
 
 /// Maximum size of the lines that wait for the disk.
 const MAX_QUEUE_BYTES: usize = 4 << 20;

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use self::archive::{Archive, Process};
 use self::rate_limit::LogRateLimiter;
 use self::secrets::Secrets;
-use rekindle_deployment_core::Limits;
+use rekindle_wire::limits::Limits;
 
 /// One line of a worker's log, without its line break.
 #[derive(Clone, Copy, Debug)]

@@ -11,6 +11,7 @@ const CRATES: &[&str] = &[
     "agent/app-core",
     "agent/deployment-core",
     "agent/keeper",
+    "agent/wire",
     "cli",
     "clients/rust",
     "clients/rust-sdk",

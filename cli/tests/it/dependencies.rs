@@ -40,13 +40,15 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("rekindle-launch", &["rekindle-files", "rekindle-keeper", "rekindle-protocol"]),
-    ("rekindle-app-core", &["rekindle-protocol", "rekindle-statemachine"]),
-    ("rekindle-deployment-core", &["rekindle-protocol", "rekindle-statemachine"]),
+    ("rekindle-wire", &["rekindle-protocol", "rekindle-statemachine"]),
+    ("rekindle-app-core", &["rekindle-protocol", "rekindle-statemachine", "rekindle-wire"]),
+    ("rekindle-deployment-core", &["rekindle-protocol", "rekindle-statemachine", "rekindle-wire"]),
     (
         "rekindle-agent",
         &[
             "rekindle-os",
             "rekindle-app-core",
+            "rekindle-wire",
             "rekindle-blobs",
             "rekindle-launch",
             "rekindle-files",
@@ -78,6 +80,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "rekindle-local",
         &[
             "rekindle-app-core",
+            "rekindle-wire",
             "rekindle-files",
             "rekindle-keeper",
             "rekindle-protocol",
@@ -147,6 +150,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         "rekindle-jepsen",
         &[
             "rekindle-app-core",
+            "rekindle-wire",
             "rekindle-sdk",
             "rekindle-net",
             "rekindle-node",
@@ -163,7 +167,8 @@ const ALLOWED: &[(&str, &[&str])] = &[
 ];
 
 /// Crates that must not depend on anything in `IMPURE`.
-const PURE: [&str; 3] = ["rekindle-protocol", "rekindle-statemachine", "rekindle-deployment-core"];
+const PURE: [&str; 5] =
+    ["rekindle-wire", "rekindle-app-core", "rekindle-protocol", "rekindle-statemachine", "rekindle-deployment-core"];
 const IMPURE: [&str; 5] = ["tokio", "openraft", "tonic", "rocksdb", "tracing"];
 
 /// The direct dependencies of every workspace crate, excluding dev-dependencies.
@@ -274,7 +279,9 @@ fn the_agent_uses_only_the_types_of_the_state_machine() {
         "waiting",
     ];
     let built = |path: &Path| {
-        ["agent/deployment-core/src", "agent/src", "foundation/blobs/src"].iter().any(|root| path.starts_with(root))
+        ["agent/deployment-core/src", "agent/src", "agent/wire/src", "foundation/blobs/src"]
+            .iter()
+            .any(|root| path.starts_with(root))
     };
     for (path, code) in sources().into_iter().filter(|(path, _)| built(path)) {
         for (at, name) in code.match_indices("rekindle_statemachine::") {

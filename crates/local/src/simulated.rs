@@ -14,10 +14,10 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
 use bytes::{Bytes, BytesMut};
-use rekindle_app_core::frames::{Frame, InstanceId};
 use rekindle_console::protocols;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_wire::frames::{Frame, InstanceId};
 use serde_json::value::RawValue;
 
 use self::messages::{Notice, Outbox, Request};

@@ -1,10 +1,11 @@
 //! An agent's link to the cluster: a non-blocking model of `agent/src/link/mod.rs` and `node/src/services/cluster/agents.rs`.
 
-use rekindle_deployment_core::{Limits, ReplyHandling, Session, Setup};
+use rekindle_deployment_core::{ReplyHandling, Session, Setup};
 use rekindle_protocol::recovery::policy::Retention;
 use rekindle_statemachine::command::{AgentReport, Command, Duty, Reply};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::ids::RequestId;
+use rekindle_wire::limits::Limits;
 
 use super::agent::{Agent, LeaderMessage};
 use super::disk::Disk;

@@ -4,8 +4,8 @@
 
 use std::collections::BTreeMap;
 
-use rekindle_deployment_core::worker_api::WorkerLine;
 use rekindle_protocol::image::RoleId;
+use rekindle_wire::json_lines::WorkerLine;
 use serde_json::value::RawValue;
 
 use super::invariants::steps;

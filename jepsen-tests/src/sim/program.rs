@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use rekindle_deployment_core::worker_api::{OfferedState, WorkerLine};
 use rekindle_protocol::image::{Direction, Edge, Image, RoleId, StateId};
 use rekindle_protocol::recovery::policy::Mode;
+use rekindle_wire::json_lines::{OfferedState, WorkerLine};
 use serde::Deserialize;
 use serde_json::value::RawValue;
 

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::num::NonZeroU32;
 
-use rekindle_deployment_core::Limits;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::ids::AgentId;
@@ -13,6 +12,7 @@ use rekindle_statemachine::spec::{
     Sizes, Strategy,
 };
 use rekindle_statemachine::traits::AgentProfile;
+use rekindle_wire::limits::Limits;
 
 use super::program::{CheckpointPolicy, RoleBehaviour};
 use super::protocols::Protocol;

@@ -4,9 +4,9 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::Release;
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::ids::{EntryTime, Generation};
+use rekindle_wire::frames::InstanceId;
 
 use super::{Effect, Engine};
-use crate::frames::InstanceId;
 use crate::pools::ProcessId;
 use crate::session::Failure;
 use crate::voting::{Action, Voter};

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use rekindle_statemachine::apps::spread::DelegationId;
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
+use rekindle_wire::frames::{Frame, InstanceId};
 
 use super::remote::NO_PROCESS;
 use super::{Effect, Engine, PlacedInstance};
-use crate::frames::{Frame, InstanceId};
 use crate::handover::{self, Heir, Item, Line, Survivor, WorkerInfo};
 use crate::pools::{Group, ProcessId};
 

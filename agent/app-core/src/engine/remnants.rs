@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_statemachine::apps::directive::ToLeader;
 use rekindle_statemachine::ids::Generation;
+use rekindle_wire::frames::InstanceId;
 
-use crate::frames::InstanceId;
 use crate::pools::ProcessId;
 
 #[derive(Debug, Default)]

@@ -8,9 +8,9 @@ use bytes::Bytes;
 use rekindle_statemachine::apps::directive::{Notices, ToLeader};
 use rekindle_statemachine::apps::spread::{Delegation, DelegationId, Layout, Seat, Stage};
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
+use rekindle_wire::frames::{InstanceId, Restart, RestartKind, ToWorker};
 
 use super::{Effect, Engine, PlacedInstance};
-use crate::frames::{InstanceId, Restart, RestartKind, ToWorker};
 use crate::handover::{Mark, Survivor};
 use crate::pools::{ProcessId, SiteId};
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, STALL_LEVEL, ToWorker};
 
 use super::{Effect, Engine};
-use crate::frames::{Frame, FromWorker, InstanceId, STALL_LEVEL, ToWorker};
 use crate::pools::ProcessId;
 
 const CHECK_INTERVAL_MS: u64 = 500;

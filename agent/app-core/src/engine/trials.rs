@@ -2,9 +2,9 @@
 
 use rekindle_statemachine::apps::directive::{Assignment, Notices, ToLeader};
 use rekindle_statemachine::ids::{EntryTime, Generation};
+use rekindle_wire::frames::ToWorker;
 
 use super::{Effect, Engine, HostedSession};
-use crate::frames::ToWorker;
 use crate::session::Output;
 
 impl Engine {

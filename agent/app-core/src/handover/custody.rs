@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use rekindle_statemachine::apps::limits;
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker, credit_cost};
 use serde::{Deserialize, Serialize};
 
 use super::{Item, Ledger, Line, Mark, Segment, WorkerInfo, answered_request, checksum};
-use crate::frames::{Frame, FromWorker, InstanceId, ToWorker, credit_cost};
 
 /// Identifies a worker within a delegation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::blobs::Reference;
+use rekindle_wire::frames::{FromWorker, ToWorker, credit_cost};
 
 use super::{Expected, Ledger, Line, answered_request, checksum};
-use crate::frames::{FromWorker, ToWorker, credit_cost};
 
 /// Replays an inherited instance's transcript to the session, and afterwards only adjusts frame counts and credit.
 #[derive(Debug)]

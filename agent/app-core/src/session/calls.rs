@@ -8,13 +8,13 @@ use rekindle_statemachine::apps::rollback::Change;
 use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced};
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::printable::excerpt;
+use rekindle_wire::frames::FromWorker;
 
 use super::context::Context;
 use super::digests::digest;
 use super::instance::Step;
 use super::requests::shortened;
 use super::track::Track;
-use crate::frames::FromWorker;
 
 /// The maximum length of a call's arguments in the reason for a pause.
 const SHOWN_BYTES: usize = 256;

@@ -9,13 +9,13 @@ use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::Change;
 use rekindle_statemachine::apps::rollback::effects::Displaced;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{FromWorker, ToWorker};
 
 use super::context::Context;
 use super::failures::Failure;
 use super::role::{Lifecycle, NEVER, Role, backoff};
 use super::slot::Slot;
 use super::track::Track;
-use crate::frames::{FromWorker, ToWorker};
 
 /// Which instances may start.
 #[derive(Debug)]

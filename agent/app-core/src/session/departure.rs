@@ -3,12 +3,12 @@
 //! No new step starts in the meantime, and the session leaves at a deadline whatever its roles do.
 
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{Restart, RestartKind};
 
 use super::context::Context;
 use super::relocation::{self, Relocation};
 use super::role::Lifecycle;
 use super::slot::Slot;
-use crate::frames::{Restart, RestartKind};
 
 /// The maximum number of extra rounds that stopped roles run, for peers that need their messages to reach a checkpoint.
 const MAX_EXTRA_ROUNDS: u8 = 2;

@@ -9,12 +9,12 @@ use rekindle_protocol::network::{Network, declared_name};
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{FromWorker, Restart, RestartKind};
 
 use super::context::Context;
 use super::instance::Instance;
 use super::role::{Lifecycle, Role};
 use super::slot::Slot;
-use crate::frames::{FromWorker, Restart, RestartKind};
 
 /// A step can detect the crash of a provider this much sooner than the agent does.
 const OUTAGE_DETECTION_MS: u64 = 250;

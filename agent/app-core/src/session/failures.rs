@@ -4,6 +4,7 @@ use rekindle_statemachine::apps::journal::{Event, Record, Release, Retry};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::Policy;
+use rekindle_wire::frames::{Restart, RestartKind};
 
 use super::context::Context;
 use super::instance::Cancel;
@@ -12,7 +13,6 @@ use super::rollback::Setback;
 use super::runner::Violation;
 use super::slot::Slot;
 use super::{branches, compensation, dependencies};
-use crate::frames::{Restart, RestartKind};
 
 const STEP_NOT_REPEATED_HINT: &str = "restarts replay the failure of this step, because running it again could repeat its effect; give it \
                             `retry=` or more attempts, or make it idempotent and without a compensation";

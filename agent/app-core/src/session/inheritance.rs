@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use rekindle_statemachine::apps::journal::Event;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{Restart, RestartKind};
 
 use super::context::Context;
 use super::instance::Instance;
@@ -12,7 +13,6 @@ use super::role::{Lifecycle, Role};
 use super::slot::Slot;
 use super::track::Track;
 use super::{Output, compensation};
-use crate::frames::{Restart, RestartKind};
 use crate::handover::{Expected, Mark, Stamp};
 
 /// The marks of one instance.

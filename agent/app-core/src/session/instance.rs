@@ -8,6 +8,7 @@ use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, ToWorker};
 
 use super::compensation::Compensation;
 use super::dependencies::OutageState;
@@ -16,7 +17,6 @@ use super::permits::Limited;
 use super::receives::Receive;
 use super::relocation::Relocation;
 use super::reporter::{Reporter, Ticket};
-use crate::frames::{CREDIT_BYTES, CallInfo, ToWorker};
 use crate::handover::Expected;
 
 #[derive(Debug, Default)]

@@ -4,6 +4,8 @@ use rekindle_protocol::network::Family;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::{EntryTime, Generation};
+use rekindle_wire::frames::{FamilyInfo, Restart, ToWorker, Trace, Undo};
+use rekindle_wire::machine::Machine;
 
 use super::Output;
 use super::compensation::{self, Gate};
@@ -11,8 +13,6 @@ use super::context::Context;
 use super::inheritance::Marks;
 use super::role::Lifecycle;
 use super::slot::Slot;
-use crate::frames::{FamilyInfo, Restart, ToWorker, Trace, Undo};
-use crate::machine::Machine;
 
 /// The session's parameters that every `start` frame carries.
 #[derive(Debug)]

@@ -6,12 +6,12 @@ use rekindle_protocol::image::{Direction, Edge, RoleId, StateId};
 use rekindle_protocol::network::{CRASH, Network, declared_name};
 use rekindle_statemachine::apps::journal::Event;
 use rekindle_statemachine::apps::revision::unknown_role;
+use rekindle_wire::frames::{Take, ToWorker};
 
 use super::context::Context;
 use super::draining;
 use super::instance::Instance;
 use super::track::Track;
-use crate::frames::{Take, ToWorker};
 
 const MAX_BATCH_MESSAGES: usize = 256;
 

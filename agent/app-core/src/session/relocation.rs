@@ -1,13 +1,13 @@
 //! Moves an instance to another process at its next checkpoint. That is not a failure, and repeats no work.
 
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{Restart, RestartKind};
 
 use super::context::Context;
 use super::role::{Lifecycle, NEVER, Role};
 use super::slot::Slot;
 use super::stability;
 use super::track::Track;
-use crate::frames::{Restart, RestartKind};
 
 /// A worker that does not support `stop` is moved after this many checkpoints since the request.
 const MAX_CHECKPOINTS_BEFORE_MOVE: u8 = 8;

@@ -10,6 +10,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::printable::excerpt;
+use rekindle_wire::frames::FromWorker;
 
 use super::context::Context;
 use super::digests::digest;
@@ -18,7 +19,6 @@ use super::permits::{Limited, bounded_key};
 use super::receives::{Receive, family_named};
 use super::signals;
 use super::track::Track;
-use crate::frames::FromWorker;
 
 const MAX_PENDING_REQUESTS: usize = 10_000;
 /// The length of the hash that replaces the end of an overlong child id.

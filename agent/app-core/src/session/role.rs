@@ -7,6 +7,7 @@ use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{CREDIT_BYTES, FromWorker, Restart, ToWorker, credit_cost};
 
 use super::checkpoints::Candidate;
 use super::compensation::Compensation;
@@ -17,7 +18,6 @@ use super::runner::{RunOutcome, Runner, Violation};
 use super::steps::StepLog;
 use super::track::Track;
 use super::{calls, receives, requests, signals};
-use crate::frames::{CREDIT_BYTES, FromWorker, Restart, ToWorker, credit_cost};
 
 /// A checkpoint is requested after this many events, bytes of messages, or milliseconds.
 const CHECKPOINT_EVENTS: usize = 2_048;

@@ -17,6 +17,7 @@ use rekindle_statemachine::apps::rollback::{
     Change, Cut, Origin, Policy, Reason, Rollback, Rollbacks, Timeline, Trace, repeat_signals, withdraw_answers,
 };
 use rekindle_statemachine::ids::Generation;
+use rekindle_wire::frames::{Restart, RestartKind};
 
 use super::branches;
 use super::channels::Channels;
@@ -24,7 +25,6 @@ use super::context::Context;
 use super::role::{Lifecycle, NEVER, Role};
 use super::slot::Slot;
 use super::stability::{self, Schedule};
-use crate::frames::{Restart, RestartKind};
 
 /// A session's state for rollbacks on its agent.
 #[derive(Debug)]

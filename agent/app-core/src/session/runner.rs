@@ -6,6 +6,7 @@ use rekindle_statemachine::apps::journal::{Checkpoint, ChildOutcome, Event, Fire
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::printable::excerpt;
+use rekindle_wire::frames::ToWorker;
 
 use super::checkpoints::{Candidate, MAX_IMMEDIATE_BYTES};
 use super::context::{CheckpointDemand, Context};
@@ -14,7 +15,6 @@ use super::receives::{Receiver, request_for};
 use super::steps::StepLog;
 use super::track::{Track, describe};
 use super::{branches, calls, digests, prompts, signals};
-use crate::frames::ToWorker;
 use crate::handover::Expected;
 
 const NONDETERMINISM_HINT: &str = "use ctx.now(), ctx.random and ctx.uuid(), and put other inputs in steps";

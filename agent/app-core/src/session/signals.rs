@@ -7,12 +7,12 @@ use rekindle_statemachine::apps::journal::{Event, FiredTimer, Record, Signal};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::printable::excerpt;
+use rekindle_wire::frames::{FromWorker, ToWorker};
 
 use super::context::Context;
 use super::instance::{Action, Cause, Instance, Listen, Sleep};
 use super::reporter::Ticket;
 use super::track::Track;
-use crate::frames::{FromWorker, ToWorker};
 
 /// Handles a signal-related frame and its body.
 pub(super) fn accept(

@@ -6,6 +6,7 @@ use rekindle_statemachine::apps::journal::{Attempt, Event, Record, StepOutcome, 
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::rollback::Change;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::ToWorker;
 
 use super::calls::{self, Admission};
 use super::context::Context;
@@ -13,7 +14,6 @@ use super::instance::{Action, Cancel, FailedStep, Grant, Instance, Step};
 use super::permits;
 use super::reporter::Ticket;
 use super::track::Track;
-use crate::frames::ToWorker;
 
 /// The state of a role's steps that outlives its instances.
 #[derive(Debug)]

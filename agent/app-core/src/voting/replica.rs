@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use rekindle_wire::frames::{FromWorker, ToWorker};
 
 use super::transcript::{Base, Entry, Transcript};
 use super::vote::{Ballot, Vote, answer_of, request_number};
-use crate::frames::{FromWorker, ToWorker};
 
 /// Further `log` frames before the next vote are dropped.
 const MAX_LOG_FRAMES: usize = 1_024;

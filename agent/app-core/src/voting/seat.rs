@@ -1,9 +1,9 @@
 //! A seat: the state of one copy that outlives its instances.
 
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::Restart;
 
 use super::replica::Replica;
-use crate::frames::Restart;
 
 /// The first restart is immediate; the pause before later ones doubles from here.
 const INITIAL_BACKOFF_MS: u64 = 50;

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rekindle_statemachine::apps::journal::Verdict;
+use rekindle_wire::frames::{FromWorker, ToWorker};
 
 use super::replica::Replica;
-use crate::frames::{FromWorker, ToWorker};
 
 /// The steps that a majority has asked for and that have no result yet, by the session's request number.
 #[derive(Debug, Default)]

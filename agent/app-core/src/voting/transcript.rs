@@ -3,9 +3,9 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use rekindle_wire::frames::{CREDIT_BYTES, FromWorker, ToWorker};
 
 use super::vote::{Vote, answer_of};
-use crate::frames::{CREDIT_BYTES, FromWorker, ToWorker};
 
 #[derive(Debug)]
 pub(super) enum Entry {

@@ -2,8 +2,7 @@
 
 use bytes::Bytes;
 use rekindle_statemachine::printable::excerpt;
-
-use crate::frames::{FromWorker, ToWorker};
+use rekindle_wire::frames::{FromWorker, ToWorker};
 
 /// A larger body is compared by its digest, so that the transcript does not retain it.
 const MAX_RETAINED_BYTES: usize = 1 << 10;

@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
-use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader};
 use rekindle_statemachine::apps::journal::Report;
 use rekindle_statemachine::apps::spread::{DelegationId, Stage};
 use rekindle_statemachine::ids::Generation;
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 
 use crate::world::Cluster;
 

@@ -11,11 +11,11 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 use rand::Rng;
-use rekindle_app_core::frames::Take;
 use rekindle_statemachine::apps::command::{Action, AppCommand, SignalRequest};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::summary::Status;
+use rekindle_wire::frames::Take;
 use serde_json::{Value, json};
 
 use self::run::{Run, SESSION, for_seeds};

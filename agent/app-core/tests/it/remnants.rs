@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_statemachine::apps::command::Start;
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::apps::roles::Hosting;
 use rekindle_statemachine::ids::{EntryTime, Generation};
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 
 use crate::world::{Cluster, id, spec_of, start};
 

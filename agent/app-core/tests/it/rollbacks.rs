@@ -11,7 +11,6 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 use rekindle_app_core::ProcessId;
-use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand};
@@ -20,6 +19,7 @@ use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::rollback::effects::Fate;
 use rekindle_statemachine::apps::rollback::{Policy, Rollback, Trace};
 use rekindle_statemachine::apps::summary::{Details, Status};
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 
 use self::model::{Instance, Outside};
 use self::sites::Sites;

@@ -7,7 +7,6 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 use rekindle_app_core::ProcessId;
-use rekindle_app_core::frames::{Frame, InstanceId, ToWorker};
 use rekindle_protocol::mutants::{self, Mutant};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
@@ -16,6 +15,7 @@ use rekindle_statemachine::apps::journal::{Event, Record, Report};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::ids::Generation;
+use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 
 use crate::agent::{Agent, Workers, send_directives};
 use crate::audit;

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 use rekindle_app_core::handover::{Custody, WorkerId};
 use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, Host, Refusal, Start};
@@ -11,6 +10,7 @@ use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::session::{AppSession, Phase};
 use rekindle_statemachine::apps::spread::{self, DelegationId, Place, Seat, Share, Stage};
 use rekindle_statemachine::ids::SessionSecret;
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 use serde_json::{Value, json};
 
 use crate::seeds::seeds;

@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
-use rekindle_app_core::frames::{FromWorker, ToWorker};
 use rekindle_statemachine::apps::flow::permits::StepLimit;
 use rekindle_statemachine::apps::journal::Verdict;
+use rekindle_wire::frames::{FromWorker, ToWorker};
 use serde::{Deserialize, Serialize};
 
 pub(crate) const PROTOCOL: &str = "global protocol Orders(role shop, role bank, role manager) {

@@ -12,10 +12,10 @@ use rekindle_statemachine::effect::{Place, RestartOrder, Restore};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{AgentId, Generation, Incarnation, RecoveryNumber, SessionId};
 use rekindle_statemachine::spec::{RoleSpec, SessionSpec};
+use rekindle_wire::json_lines::WorkerLimits;
+use rekindle_wire::limits::Limits;
 
 use crate::faults::CrashAt;
-use crate::limits::Limits;
-use crate::worker_api::WorkerLimits;
 
 /// What an agent gives each of its sessions.
 #[derive(Clone, Debug)]

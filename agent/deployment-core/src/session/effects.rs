@@ -8,10 +8,10 @@ use rekindle_statemachine::command::{AgentReport, Version};
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::saved::{Blob, BlobCleanup, BlobName, Source};
 use rekindle_statemachine::spec::ProcessSpec;
+use rekindle_wire::json_lines::Start;
 
 use crate::store::ledger::ChangeTracker;
 use crate::store::{Change, PendingSync};
-use crate::worker_api::Start;
 
 /// What the owner of a session has to do.
 #[derive(Debug)]

@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::command::{Reply, Step};
 use rekindle_statemachine::ids::Incarnation;
+use rekindle_wire::json_lines::{AgentLine, StepState, WorkerLine};
 
 use super::config::Config;
 use super::effects::{Effect, Effects, Launch};
 use super::rules::{Roles, Scope, steps};
 use crate::role::Stage;
 use crate::role::steps::{ClusterRequest, Guarded};
-use crate::worker_api::{AgentLine, StepState, WorkerLine};
 
 /// How long a recovery waits for a step, unless the role's `stall_timeout` is less.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);

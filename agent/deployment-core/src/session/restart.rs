@@ -10,6 +10,7 @@ use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::effect::{RestartOrder, RoleOrder};
 use rekindle_statemachine::ids::Incarnation;
 use rekindle_statemachine::saved::SavedState;
+use rekindle_wire::json_lines::{ACCEPTS, Start};
 use serde_json::value::RawValue;
 
 use super::config::Config;
@@ -30,7 +31,6 @@ use crate::role::replay::Replay;
 use crate::role::steps::Steps;
 use crate::role::{Departure, Migration, Pressure, Role, Stage, StdoutState, Warned};
 use crate::store::{StoredRole, StoredSession};
-use crate::worker_api::{ACCEPTS, Start};
 
 pub(super) struct Restart<'a> {
     pub(super) config: &'a Config,

@@ -17,11 +17,11 @@ use std::collections::BTreeMap;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::command::{AgentReport, FailureCause, Hold, Warning};
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
+use rekindle_wire::json_lines::WorkerLine;
 
 use super::config::Config;
 use super::effects::{Effect, Effects, ReplyHandling};
 use crate::role::{Role, Wait};
-use crate::worker_api::WorkerLine;
 
 /// The roles that run on this agent.
 pub(super) type Roles = BTreeMap<RoleId, Role>;

@@ -17,14 +17,14 @@ use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::command::{AgentReport, FailureCause, Hold, Rejection, Reply, Warning};
 use rekindle_statemachine::effect::{Goal, Order, Place};
 use rekindle_statemachine::ids::{AgentId, Generation, Incarnation};
+use rekindle_wire::json_lines::WorkerLine;
+use rekindle_wire::limits::Limits;
 
 use super::testing::{GENERATION, Plan, image, session_id};
 use super::{Effect, Session, Setup, Wire};
 use crate::channel::message::{Acknowledgement, RoutedMessage};
 use crate::channel::outbox::Route;
-use crate::limits::Limits;
 use crate::role::Exit;
-use crate::worker_api::WorkerLine;
 
 pub(super) const ONE: Incarnation = Incarnation(1);
 pub(super) const A: RoleId = RoleId(0);

@@ -7,13 +7,13 @@ use rekindle_statemachine::command::{AgentReport, FailureCause, Hold, Version, W
 use rekindle_statemachine::ids::Incarnation;
 use rekindle_statemachine::printable;
 use rekindle_statemachine::saved::{Blob, BlobName, SaveError};
+use rekindle_wire::json_lines::WorkerLine;
 
 use super::Session;
 use super::effects::{Effect, Launch, ReplyHandling};
 use super::rules::messages::Event;
 use super::rules::{Halt, Scope, checkpoints, departure, lines, reports, steps};
 use crate::role::{Exit, Stage, StdoutState, Wait};
-use crate::worker_api::WorkerLine;
 
 /// Failed starts after which a transient obstacle is reported.
 const START_ATTEMPTS: u32 = 3;

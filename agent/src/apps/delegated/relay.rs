@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rekindle_app_core::frames::{Frame, InstanceId};
 use rekindle_app_core::handover::{Custody, Item, WorkerId};
 use rekindle_proto::v1::{WorkerInput, WorkerLaunch, worker_input, worker_output};
+use rekindle_wire::frames::{Frame, InstanceId};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;

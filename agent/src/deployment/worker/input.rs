@@ -1,8 +1,8 @@
 //! A worker's standard input.
 
-use rekindle_deployment_core::worker_api::{self, END_OF_INPUT};
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::ids::Incarnation;
+use rekindle_wire::json_lines::{self, END_OF_INPUT};
 use tokio::io::AsyncWriteExt;
 use tokio::net::unix::pipe;
 use tokio::sync::mpsc;
@@ -30,7 +30,7 @@ impl Writer {
         while let Some(mut text) = next.filter(|text| *text != END_OF_INPUT) {
             unreported += 1;
             let mut ends = false;
-            let mut asked = worker_api::is_answer(&text);
+            let mut asked = json_lines::is_answer(&text);
             while text.len() < CHUNK_BYTES
                 && let Ok(line) = unread.try_recv()
             {
@@ -39,7 +39,7 @@ impl Writer {
                     break;
                 }
                 unreported += 1;
-                asked |= worker_api::is_answer(&line);
+                asked |= json_lines::is_answer(&line);
                 text.extend(line);
             }
             tokio::select! {

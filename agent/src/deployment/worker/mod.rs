@@ -19,8 +19,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rekindle_blobs::{Blobs, FetchError, FetchedFile};
-use rekindle_deployment_core::worker_api::AgentLine;
-use rekindle_deployment_core::{Launch, Limits};
+use rekindle_deployment_core::Launch;
 use rekindle_files::blocking;
 use rekindle_keeper::messages::SpawnError;
 use rekindle_keeper::process_tree;
@@ -30,6 +29,8 @@ use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::command::Version;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::saved::Content;
+use rekindle_wire::json_lines::AgentLine;
+use rekindle_wire::limits::Limits;
 use serde_json::value::RawValue;
 use tokio::net::unix::pipe;
 use tokio::sync::{Semaphore, mpsc, oneshot};

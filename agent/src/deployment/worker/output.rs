@@ -5,8 +5,8 @@ use std::io::{self, Read};
 use std::time::Duration;
 
 use bytes::BytesMut;
-use rekindle_deployment_core::Limits;
-use rekindle_deployment_core::worker_api::{LineSplitter, WorkerLine};
+use rekindle_wire::json_lines::{LineSplitter, WorkerLine};
+use rekindle_wire::limits::Limits;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
 use tokio::time::timeout;

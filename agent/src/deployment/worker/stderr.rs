@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 use super::CHUNK_BYTES;
 use super::output::drain;
 use crate::log::{LogLines, LogSource, SessionLogs};
-use rekindle_deployment_core::Limits;
+use rekindle_wire::limits::Limits;
 
 /// Reads a worker's standard error line by line.
 pub(super) struct Stderr {

@@ -7,12 +7,12 @@
 
 use std::collections::BTreeMap;
 
-use rekindle_app_core::frames::{CallInfo, FromWorker};
-use rekindle_deployment_core::worker_api::{AgentLine, StepState};
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::JSON;
 use rekindle_statemachine::printable::excerpt;
+use rekindle_wire::frames::{CallInfo, FromWorker};
+use rekindle_wire::json_lines::{AgentLine, StepState};
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
 

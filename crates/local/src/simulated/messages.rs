@@ -1,10 +1,10 @@
 //! The frames of instance 0, with which a test controls and observes the simulated cluster.
 
 use bytes::{Bytes, BytesMut};
-use rekindle_app_core::frames::{Frame, InstanceId};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{Frame, InstanceId};
 use serde::{Deserialize, Serialize};
 
 #[derive(Deserialize)]

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use bytes::Bytes;
-use rekindle_app_core::frames::{self, Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_node::apps::{Directives, child_starts, wakes};
 use rekindle_protocol::network::PROMPT;
@@ -24,6 +23,7 @@ use rekindle_statemachine::apps::summary::{Details, Summary};
 use rekindle_statemachine::command::{Command, Entry, Rejection, Reply};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, Generation, NodeId, SessionId, StoreId};
+use rekindle_wire::frames::{self, Frame, FromWorker, InstanceId, ToWorker};
 
 use super::messages::{Notice, Outbox};
 use super::retractions::Retractions;

@@ -11,7 +11,6 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use futures::channel::mpsc::{UnboundedSender, unbounded};
-use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_net::secret::Credential;
 use rekindle_proto::batches::{self, Assembler};
@@ -22,6 +21,7 @@ use rekindle_statemachine::apps::command::Host;
 use rekindle_statemachine::apps::directive::{ToAgent, ToLeader};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime};
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 use serde_json::Value;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tonic::Streaming;

@@ -1,7 +1,7 @@
 //! `crash` branches: a role stays down, and its peers continue without it.
 
-use rekindle_app_core::frames::Take;
 use rekindle_statemachine::apps::summary::Status;
+use rekindle_wire::frames::Take;
 use serde_json::{Value, json};
 
 use super::patient;

@@ -6,7 +6,6 @@ use rand::rngs::StdRng;
 use rand::seq::IteratorRandom;
 use rand::{Rng, SeedableRng};
 use rekindle_app_core::ProcessId;
-use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
 use rekindle_statemachine::apps::journal::Report;
@@ -15,6 +14,7 @@ use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::session::Phase;
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::ids::Generation;
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use serde_json::Value;
 
 use super::sdk::{Instance, Program};

@@ -8,10 +8,10 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use rekindle_app_core::frames::{FromWorker, Take, ToWorker};
 use rekindle_protocol::network::split_member;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::payload::JSON;
+use rekindle_wire::frames::{FromWorker, Take, ToWorker};
 use serde_json::{Value, json};
 
 /// An error is an uncaught exception.

@@ -5,12 +5,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use bytes::Bytes;
 use rand::Rng;
 use rand::rngs::StdRng;
-use rekindle_app_core::frames::{CallInfo, FromWorker, Take, ToWorker, Undo};
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::network::Cursor;
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::rollback::Policy;
+use rekindle_wire::frames::{CallInfo, FromWorker, Take, ToWorker, Undo};
 use serde::{Deserialize, Serialize};
 
 /// A role chooses `stop` once it has sent this many messages to the receiver.

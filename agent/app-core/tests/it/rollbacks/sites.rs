@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rand::Rng;
 use rand::seq::IteratorRandom;
-use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 use rekindle_app_core::handover::{Custody, Mark, WorkerId};
 use rekindle_app_core::{Effect, ProcessId, Remote};
 use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::spread::{self, DelegationId, Place, Share, Stage};
 use rekindle_statemachine::ids::{Epoch, SessionSecret};
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 
 use super::model::Instance;
 use super::{Faults, Process, SESSION, World};

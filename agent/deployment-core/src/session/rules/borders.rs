@@ -8,12 +8,12 @@ use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::command::Warning;
 use rekindle_statemachine::features::Feature;
+use rekindle_wire::json_lines::{AgentLine, WorkerLine};
 
 use super::{Halt, Scope, checkpoints};
 use crate::role::checkpoints::Checkpoint;
 use crate::role::{Role, Wait};
 use crate::session::config::Config;
-use crate::worker_api::{AgentLine, WorkerLine};
 
 /// A role that has waited this long at a border checkpoints there, or reports its progress. A failure then costs it nothing, and
 /// the other roles need not retain earlier messages.

@@ -11,13 +11,13 @@ use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::command::{AgentReport, Hold, Rejection, Reply, Warning};
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::saved::{Blob, BlobCleanup, BlobName, SaveError, Source};
+use rekindle_wire::json_lines::{AgentLine, OfferedState, WorkerLine};
 
 use super::{Halt, Scope};
 use crate::role::checkpoints::{Checkpoint, Data};
 use crate::role::{Role, Stage, Wait};
 use crate::session::config::Config;
 use crate::session::effects::{Effect, ReplyHandling};
-use crate::worker_api::{AgentLine, OfferedState, WorkerLine};
 
 /// Whether a size is near enough to its limit for a warning.
 pub(super) fn is_near(bytes: u64, limit: u64) -> bool {

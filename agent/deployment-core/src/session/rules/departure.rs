@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_statemachine::command::AgentReport;
+use rekindle_wire::json_lines::WorkerLine;
 
 use super::Scope;
 use crate::role::{Departure, Migration, Role, Stage, Wait};
 use crate::session::effects::ReplyHandling;
-use crate::worker_api::WorkerLine;
 
 /// A role that has waited this long for a message in the middle of its round leaves from there, if its mode allows that.
 const BLOCKED_TIMEOUT: Duration = Duration::from_secs(1);

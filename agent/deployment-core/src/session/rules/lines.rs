@@ -4,13 +4,13 @@ use std::time::Instant;
 
 use rekindle_statemachine::command::{FailureCause, Hold, Warning};
 use rekindle_statemachine::printable;
+use rekindle_wire::json_lines::{InvalidLine, WorkerLine};
 
 use super::messages::{self, Event};
 use super::{Halt, Scope, borders, checkpoints, outputs, pressure, steps, waits};
 use crate::role::Wait;
 use crate::session::disk::Disk;
 use crate::session::effects::Effect;
-use crate::worker_api::{InvalidLine, WorkerLine};
 
 /// How much of stray output a failure report quotes.
 const EXCERPT_CHARACTERS: usize = 200;

@@ -4,13 +4,13 @@ use std::time::Instant;
 
 use rekindle_protocol::image::{Direction, RoleId};
 use rekindle_protocol::recovery::policy::Mode;
+use rekindle_wire::json_lines::{END_OF_INPUT, WorkerLine};
 use serde_json::value::RawValue;
 
 use super::{Halt, Scope, borders, outputs, pressure, replay, steps};
 use crate::channel::inbox::Inbox;
 use crate::role::{Role, Wait};
 use crate::session::disk::Disk;
-use crate::worker_api::{END_OF_INPUT, WorkerLine};
 
 /// A new event, with its peer.
 #[derive(Clone, Copy)]

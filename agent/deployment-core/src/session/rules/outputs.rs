@@ -5,13 +5,13 @@ use std::time::Instant;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::limits::OUTPUT_BYTES;
+use rekindle_wire::json_lines::WorkerLine;
 use serde_json::value::RawValue;
 
 use super::{Halt, Scope};
 use crate::role::load::Load;
 use crate::role::{Published, Wait};
 use crate::session::effects::ReplyHandling;
-use crate::worker_api::WorkerLine;
 
 /// A worker emits an output.
 ///

@@ -13,13 +13,13 @@ use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::spec::Strategy;
 use rekindle_statemachine::waiting::{Limit, WaitReason};
+use rekindle_wire::json_lines::WorkerLine;
 
 use super::Scope;
 use crate::role::load::Load;
 use crate::role::{Role, Wait};
 use crate::session::config::Config;
 use crate::session::effects::ReplyHandling;
-use crate::worker_api::WorkerLine;
 
 /// At a raised load, the requested interval is at most this fraction of the borders that it took to get there.
 const INTERVAL_DIVISOR: u64 = 4;

@@ -5,13 +5,13 @@ use std::time::Instant;
 
 use rekindle_protocol::image::{Direction, Edge, RoleId};
 use rekindle_statemachine::command::FailureCause;
+use rekindle_wire::json_lines::{AgentLine, WorkerLine};
 use serde_json::value::RawValue;
 
 use super::{Halt, Scope, reports};
 use crate::channel::digest::ReplayMatch;
 use crate::channel::message::Message;
 use crate::role::{Role, Wait};
-use crate::worker_api::{AgentLine, WorkerLine};
 
 /// Compares a send with the recorded one. It is not sent again.
 pub(super) fn send(scope: &mut Scope, to: &str, label: &str, payload: &RawValue, now: Instant) -> Result<(), Halt> {

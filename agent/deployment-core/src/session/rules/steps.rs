@@ -7,6 +7,7 @@ use rekindle_statemachine::command::{AgentReport, Reply, Step};
 use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_statemachine::limits::{STEP_KEY_BYTES, STEP_RESULT_BYTES};
+use rekindle_wire::json_lines::{AgentLine, StepState, WorkerLine};
 use serde_json::value::RawValue;
 
 use super::{Halt, Scope};
@@ -14,7 +15,6 @@ use crate::channel::message::Message;
 use crate::role::Wait;
 use crate::role::steps::ClusterRequest;
 use crate::session::effects::{Effects, ReplyHandling};
-use crate::worker_api::{AgentLine, StepState, WorkerLine};
 
 pub(super) fn begin(scope: &mut Scope, key: &str, idempotent: bool, thread: Option<u64>) -> Result<(), Halt> {
     if key.len() > STEP_KEY_BYTES {

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::command::{AgentReport, Hold};
 use rekindle_statemachine::waiting::{Blocked, WaitReason};
+use rekindle_wire::json_lines::WorkerLine;
 
 use super::{Scope, pressure};
 use crate::channel::inbox::Inbox;
 use crate::role::{Role, Wait};
 use crate::session::config::Config;
 use crate::session::effects::ReplyHandling;
-use crate::worker_api::WorkerLine;
 
 /// How long a role waits before that is reported.
 pub(in crate::session) const REPORT_DELAY: Duration = Duration::from_secs(5);

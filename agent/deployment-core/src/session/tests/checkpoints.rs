@@ -6,9 +6,9 @@ use std::time::{Duration, Instant};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::command::{AgentReport, Reply, Warning};
 use rekindle_statemachine::effect::{Goal, Order};
+use rekindle_wire::limits::Limits;
 
 use super::{A, B, ONE, messages, reports, rounds, running, write};
-use crate::limits::Limits;
 use crate::session::Session;
 use crate::session::testing::{Plan, image};
 

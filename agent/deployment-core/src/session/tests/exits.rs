@@ -7,9 +7,9 @@ use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::command::AgentReport;
 use rekindle_statemachine::effect::{Goal, Order, Place};
 use rekindle_statemachine::waiting::WaitReason;
+use rekindle_wire::limits::Limits;
 
 use super::{A, B, CountingWire, ONE, held_by, reports, running, write};
-use crate::limits::Limits;
 use crate::role::Exit;
 use crate::session::Effect;
 use crate::session::testing::{Plan, image};

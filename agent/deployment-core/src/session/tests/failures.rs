@@ -6,9 +6,9 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::command::{AgentReport, FailureCause};
 use rekindle_statemachine::ids::Incarnation;
+use rekindle_wire::limits::Limits;
 
 use super::{reports, running, write};
-use crate::limits::Limits;
 use crate::role::Exit;
 use crate::session::testing::{Plan, ping_pong};
 use crate::session::{Effect, Session};

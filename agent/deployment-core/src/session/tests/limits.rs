@@ -10,9 +10,9 @@ use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_statemachine::command::{AgentReport, FailureCause, Hold, Rejection, Reply, Warning};
 use rekindle_statemachine::effect::{Goal, Order};
 use rekindle_statemachine::limits::history_of;
+use rekindle_wire::limits::Limits;
 
 use super::{A, B, ONE, messages, reports, rounds, running, write};
-use crate::limits::Limits;
 use crate::role::Exit;
 use crate::session::testing::{Plan, image};
 use crate::session::{Effect, Session};
@@ -154,7 +154,7 @@ fn a_line_that_is_too_long_is_nothing_to_try_again() {
     let now = Instant::now();
     let plan = Plan::launch(stream(), Mode::Restart, Retention::Retained, &["here"; 2]);
     let mut session = running(plan, Limits::default(), now);
-    session.lines(A, ONE, vec![(crate::worker_api::WorkerLine::TooLong { longest: 100 }, 101)], now);
+    session.lines(A, ONE, vec![(rekindle_wire::json_lines::WorkerLine::TooLong { longest: 100 }, 101)], now);
     match reports(&mut session).as_slice() {
         [.., AgentReport::ReportFailure { role: A, cause: FailureCause::CannotRun { message }, .. }] => {
             assert!(message.contains("`max_line`"), "{message}");

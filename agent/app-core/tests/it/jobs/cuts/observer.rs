@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use rekindle_app_core::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::directive::Assignment;
 use rekindle_statemachine::apps::journal::{Journal, Record, Report};
 use rekindle_statemachine::ids::Epoch;
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use serde::de::IgnoredAny;
 
 use super::log::{Cut, Log, MessageId, position};

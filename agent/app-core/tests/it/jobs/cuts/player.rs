@@ -6,10 +6,10 @@ use std::cell::{Cell, RefCell};
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
-use rekindle_app_core::frames::Take;
 use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{CRASH, Cursor, Network, Transition, split_member};
 use rekindle_statemachine::shared::Shared;
+use rekindle_wire::frames::Take;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 

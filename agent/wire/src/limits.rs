@@ -1,4 +1,4 @@
-//! How much of everything a local supervisor takes.
+//! The limits of an agent.
 
 /// Limits of one agent. All of them bound memory; past one, a worker waits, is refused, or fails with a clear reason.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -354,7 +354,7 @@ pub enum FromWorker {
 impl FromWorker {
     /// Whether the frame reports that a step's late success was compensated. Such a frame is processed even if the instance's other frames
     /// are ignored.
-    pub(crate) fn is_undo_notice(&self) -> bool {
+    pub fn is_undo_notice(&self) -> bool {
         matches!(self, FromWorker::Log { undone: Some(_), .. })
     }
 }
@@ -371,7 +371,7 @@ pub struct FamilyInfo {
 }
 
 impl FamilyInfo {
-    pub(crate) fn new(size: usize, mut pools: Vec<Pool>) -> Self {
+    pub fn new(size: usize, mut pools: Vec<Pool>) -> Self {
         FamilyInfo { size, pool: if pools.len() == 1 { pools.pop() } else { None }, pools }
     }
 }
@@ -444,7 +444,7 @@ pub enum RestartKind {
 }
 
 impl Restart {
-    pub(crate) fn new(reason: RestartKind, cause: &str) -> Self {
+    pub fn new(reason: RestartKind, cause: &str) -> Self {
         Restart { reason, cause: truncated(cause.to_owned()), replay: 0 }
     }
 }

@@ -22,7 +22,7 @@ pub struct Machine {
 type MachineEdge = (StateId, bool, String, String, Vec<String>, StateId);
 
 impl Machine {
-    pub(crate) fn of(network: &Network, role: &Participant) -> Option<Box<Self>> {
+    pub fn of(network: &Network, role: &Participant) -> Option<Box<Self>> {
         let mut machine = Machine::default();
         let (mut pending, mut seen) = (vec![role.initial], BTreeSet::new());
         while let Some(state) = pending.pop() {
