@@ -6,16 +6,18 @@
 //! A deterministic role replays its journal, so its failure affects no other role. A nondeterministic role resumes at a checkpoint, and the
 //! roles that depend on its later work roll back to a recovery line.
 //!
+//! Each layer imports only those before it: `journal`, `channels`, `interactions`, `recovery`, `session`, `hosting`.
+//!
 //! Invariants
 //! * no message is delivered before the monitor has checked it;
 //! * a step runs only after every choice that led to it is durable, and a role sees an outcome only after that is durable;
 //! * a role's next instance starts only after the previous one has confirmed `abort`, or its process has exited.
 
-mod engine;
-pub mod handover;
-mod pools;
+mod channels;
+mod hosting;
+mod interactions;
+mod journal;
+mod recovery;
 mod session;
-mod voting;
 
-pub use engine::{Effect, Engine, Remote};
-pub use pools::ProcessId;
+pub use hosting::{Effect, Engine, ProcessId, Remote, handover};

@@ -5,10 +5,10 @@
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{Restart, RestartKind};
 
-use super::context::Context;
-use super::relocation::{self, Relocation};
-use super::role::Lifecycle;
-use super::slot::Slot;
+use super::relocation;
+use crate::interactions::Relocation;
+use crate::journal::{Env, Reporter};
+use crate::recovery::{Lifecycle, Slot};
 
 /// The maximum number of extra rounds that stopped roles run, for peers that need their messages to reach a checkpoint.
 const MAX_EXTRA_ROUNDS: u8 = 2;
@@ -21,47 +21,46 @@ pub(super) struct Departure {
 
 impl Departure {
     /// Asks each running instance to stop at its next checkpoint.
-    pub(super) fn request_checkpoints(&mut self, slots: &mut [Slot], context: &Context) {
-        let since = *self.since.get_or_insert(context.now);
+    pub(super) fn request_checkpoints(&mut self, slots: &mut [Slot], env: &Env) {
+        let since = *self.since.get_or_insert(env.now);
         for Slot { track, role, .. } in slots {
             let Some(role) = role.as_mut().filter(|role| role.lifecycle == Lifecycle::Running) else { continue };
-            let deadline = relocation::deadline(track, context, since);
+            let deadline = relocation::deadline(track, env, since);
             let restart = || Restart::new(RestartKind::Agent, "its agent is draining");
             role.instance.evacuate(|| Relocation::new(restart()), deadline);
         }
     }
 
     /// Whether the session can leave now. Otherwise it may restart the roles that have stopped.
-    pub(super) fn is_ready(&mut self, slots: &mut [Slot], context: &mut Context) -> bool {
-        if context.stop.is_some() {
+    pub(super) fn is_ready(&mut self, slots: &mut [Slot], env: &Env, reporter: &mut Reporter) -> bool {
+        if env.stop.is_some() {
             return true;
         }
         let is_settled = |slot: &Slot| {
             slot.role.as_ref().is_none_or(|role| match role.lifecycle {
-                Lifecycle::Running => role.has_returned() || relocation::may_leave(slot, context.now),
+                Lifecycle::Running => role.has_returned() || relocation::may_leave(slot, env.now),
                 Lifecycle::Absent(_) | Lifecycle::Finished => true,
-                Lifecycle::Draining(at) | Lifecycle::Aborting(at) => at > context.now,
+                Lifecycle::Draining(at) | Lifecycle::Aborting(at) => at > env.now,
             })
         };
         if !slots.iter().all(is_settled) {
             return false;
         }
-        let has_stopped = |slot: &Slot| slot.role.as_ref().is_some_and(|role| role.instance.has_stopped());
         let has_unsaved_work = |slot: &Slot| {
-            !has_stopped(slot)
+            !slot.has_stopped()
                 && slot.track.len() > 0
                 && slot.role.as_ref().is_some_and(|role| role.instance.only_receives())
-                && relocation::saves(&slot.track, context)
+                && relocation::saves(&slot.track, env)
         };
         if self.extra_rounds == MAX_EXTRA_ROUNDS
-            || !slots.iter().any(has_stopped)
+            || !slots.iter().any(Slot::has_stopped)
             || !slots.iter().any(has_unsaved_work)
         {
             return true;
         }
         self.extra_rounds += 1;
-        for slot in slots.iter_mut().filter(|slot| has_stopped(slot)) {
-            relocation::complete(slot, context);
+        for slot in slots.iter_mut().filter(|slot| slot.has_stopped()) {
+            relocation::complete(slot, env, reporter);
         }
         false
     }

@@ -4,23 +4,22 @@ use rekindle_protocol::network::{Network, Transition};
 use rekindle_statemachine::apps::journal::{Event, Question, Record, Signal};
 use rekindle_statemachine::apps::payload::Payload;
 
-use super::branches;
-use super::context::Context;
-use super::slot::Slot;
-use super::track::Track;
+use crate::channels::Channels;
+use crate::journal::{Env, Reporter, Track};
+use crate::recovery::{Slot, Stores, branches};
 
 /// A larger payload is left out of a question.
 const MAX_QUESTION_BYTES: usize = 64 << 10;
 
 /// Advances the role until it is blocked.
-pub(super) fn advance(slot: &mut Slot, network: &Network, context: &mut Context) {
+pub(super) fn advance(slot: &mut Slot, env: &Env, stores: &mut Stores) {
     loop {
-        branches::advance(slot, network, context);
+        branches::advance(slot, env, stores);
         let track = &mut slot.track;
         let moved = match track.recorded().cloned() {
-            Some(event) => replay(track, network, context, &event),
-            None if context.stop.is_some() || track.progress.down => None,
-            None => receive(track, network, context).or_else(|| signal(track, network, context)),
+            Some(event) => replay(track, env, &mut stores.reporter, &mut stores.channels, &event),
+            None if env.stop.is_some() || track.progress.down => None,
+            None => receive(track, &env.network, stores).or_else(|| signal(track, env, stores)),
         };
         if moved.is_none() {
             return;
@@ -28,14 +27,9 @@ pub(super) fn advance(slot: &mut Slot, network: &Network, context: &mut Context)
     }
 }
 
-/// The sends that clients can make now.
-fn answers<'a>(track: &Track, network: &'a Network) -> impl Iterator<Item = Transition<'a>> {
-    track.progress.cursor.answers(track.machine(network))
-}
-
 /// Whether a client could let the role continue.
 pub(super) fn awaits_signal(track: &Track, network: &Network) -> bool {
-    answers(track, network).next().is_some()
+    track.answers(network).next().is_some()
 }
 
 /// Whether the role is external and a quorum has been reached without it, so that its next message would be discarded.
@@ -45,93 +39,87 @@ pub(super) fn is_outvoted(slot: &Slot, slots: &[Slot], network: &Network) -> boo
         let to = it.edge.action.peer;
         slots[to.index()].track.progress.received.get(track.role) > track.progress.sent.get(to)
     };
-    slot.role.is_none() && awaits_signal(track, network) && answers(track, network).all(is_discarded)
+    slot.role.is_none() && awaits_signal(track, network) && track.answers(network).all(is_discarded)
 }
 
 /// Closes the question of each outvoted member to which a peer has already sent the next message. Returns whether there were any.
 ///
 /// Otherwise a member's answer to the next question would be discarded in place of the missing one.
-pub(super) fn skip_outvoted(slots: &mut [Slot], network: &Network, context: &mut Context) -> bool {
+pub(super) fn skip_outvoted(slots: &mut [Slot], env: &Env, reporter: &mut Reporter, channels: &mut Channels) -> bool {
     let mut any = false;
     for at in 0..slots.len() {
         let track = &slots[at].track;
-        if context.stop.is_some() || track.recorded().is_some() || !is_outvoted(&slots[at], slots, network) {
+        if env.stop.is_some() || track.recorded().is_some() || !is_outvoted(&slots[at], slots, &env.network) {
             continue;
         }
         let has_sent_more =
             |peer: &Slot| peer.track.progress.sent.get(track.role) > track.progress.received.get(peer.track.role);
-        let Some(answer) = answers(track, network).next().filter(|_| slots.iter().any(has_sent_more)) else { continue };
+        let Some(answer) = track.answers(&env.network).next().filter(|_| slots.iter().any(has_sent_more)) else {
+            continue;
+        };
         // Signals are numbered from 1.
         let (role, label, time) = (track.role, answer.edge.action.label.clone(), track.progress.now);
         let placeholder = Signal { number: 0, role, label, payload: Payload::default(), time, question: None };
-        perform(&mut slots[at].track, network, context, &placeholder);
+        perform(&mut slots[at].track, env, reporter, channels, &placeholder);
         any = true;
     }
     any
 }
 
-/// The oldest buffered signal that the protocol allows now.
-pub(super) fn next_answer<'a>(track: &Track, network: &Network, context: &'a Context) -> Option<&'a Signal> {
-    let mut own = context.signals.iter().filter(|signal| {
-        signal.role == track.role && signal.question.is_none_or(|number| number == context.question_number(track))
-    });
-    own.find(|signal| answers(track, network).any(|it| it.edge.action.label == signal.label))
-}
-
 /// Sends a signal's message. One signal performs all sends of a multicast.
-fn send(track: &mut Track, network: &Network, context: &mut Context, signal: &Signal) {
+fn send(track: &mut Track, env: &Env, reporter: &mut Reporter, channels: &mut Channels, signal: &Signal) {
     track.advance_clock(signal.time);
-    let fitting = track.progress.cursor.answers_with(track.machine(network), &signal.label);
+    let fitting = track.progress.cursor.answers_with(track.machine(&env.network), &signal.label);
     let copies = fitting.len();
     for transition in fitting {
-        context.send(track, network, transition, signal.payload.clone(), copies);
+        channels.send(track, transition, signal.payload.clone(), copies, env, reporter);
     }
 }
 
-fn replay(track: &mut Track, network: &Network, context: &mut Context, event: &Event) -> Option<()> {
+fn replay(track: &mut Track, env: &Env, reporter: &mut Reporter, channels: &mut Channels, event: &Event) -> Option<()> {
     match event {
         Event::Received { from, .. } => {
-            drop(context.receive(track, network, context.receivable(track, network, *from)?));
+            drop(channels.receive(track, &env.network, channels.receivable(track, &env.network, *from)?));
         }
-        Event::Signal(signal) => send(track, network, context, signal),
-        Event::Taken(taken) => branches::perform(track, network, context, taken),
+        Event::Signal(signal) => send(track, env, reporter, channels, signal),
+        Event::Taken(taken) => branches::perform(track, env, reporter, channels, taken),
         _ => return None,
     }
     track.pass(None);
     Some(())
 }
 
-fn receive(track: &mut Track, network: &Network, context: &mut Context) -> Option<()> {
+fn receive(track: &mut Track, network: &Network, stores: &mut Stores) -> Option<()> {
     let transitions = track.progress.cursor.transitions(track.machine(network));
-    let arrived = transitions.filter_map(|it| context.productive_receive(track, network, it.edge.action.peer));
+    let arrived = transitions.filter_map(|it| stores.channels.productive_receive(track, network, it.edge.action.peer));
     let transition = arrived.min_by_key(|it| track.progress.crashed.contains(&it.edge.action.peer))?;
     let from = transition.edge.action.peer;
-    let (message, ..) = context.receive(track, network, transition);
-    context.record(track, Event::Received { from, more: false });
-    context.reporter.mark_choice();
-    let mut answers: Vec<String> = answers(track, network).map(|it| it.edge.action.label.clone()).collect();
+    let (message, ..) = stores.channels.receive(track, network, transition);
+    stores.reporter.record(track, Event::Received { from, more: false });
+    stores.reporter.mark_choice();
+    let mut answers: Vec<String> = track.answers(network).map(|it| it.edge.action.label.clone()).collect();
     answers.dedup();
     if !answers.is_empty() {
         // A client sees a question only once it and the events that caused it are durable, so only a rollback can withdraw it.
         let payload = if message.payload.size() > MAX_QUESTION_BYTES { Payload::default() } else { message.payload };
         let question =
-            Question { number: context.question_number(track), from, label: message.label, payload, answers };
-        context.reporter.push_now(Record::Question { role: track.role, question: Box::new(question) });
+            Question { number: stores.calls.question_number(track), from, label: message.label, payload, answers };
+        stores.reporter.push_now(Record::Question { role: track.role, question: Box::new(question) });
     }
     Some(())
 }
 
-fn signal(track: &mut Track, network: &Network, context: &mut Context) -> Option<()> {
-    let signal = next_answer(track, network, context)?.clone();
-    context.signals.retain(|other| other.number != signal.number);
-    perform(track, network, context, &signal);
+fn signal(track: &mut Track, env: &Env, stores: &mut Stores) -> Option<()> {
+    let signal = stores.inbox.next_answer(track, &env.network, &stores.calls)?.clone();
+    stores.inbox.signals.retain(|other| other.number != signal.number);
+    perform(track, env, &mut stores.reporter, &mut stores.channels, &signal);
     Some(())
 }
 
-fn perform(track: &mut Track, network: &Network, context: &mut Context, signal: &Signal) {
+fn perform(track: &mut Track, env: &Env, reporter: &mut Reporter, channels: &mut Channels, signal: &Signal) {
     let event = Event::Signal(Box::new(signal.clone()));
-    context.reporter.push_now(Record::Event { role: track.role, event: event.clone() });
-    context.reporter.mark_choice();
-    send(track, network, context, signal);
+    reporter.push_now(Record::Event { role: track.role, event: event.clone() });
+    reporter.mark_choice();
+    send(track, env, reporter, channels, signal);
     track.pass(Some(event));
 }

@@ -3,21 +3,17 @@
 use rekindle_protocol::network::Family;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::trace::TraceContext;
-use rekindle_statemachine::ids::{EntryTime, Generation};
+use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{FamilyInfo, Restart, ToWorker, Trace, Undo};
 use rekindle_wire::machine::Machine;
 
 use super::Output;
-use super::compensation::{self, Gate};
-use super::context::Context;
-use super::inheritance::Marks;
-use super::role::Lifecycle;
-use super::slot::Slot;
+use crate::journal::{Env, Marks};
+use crate::recovery::{Gate, Lifecycle, Slot, Stores, compensation};
 
 /// The session's parameters that every `start` frame carries.
 #[derive(Debug)]
 pub(super) struct Identity {
-    pub(super) generation: Generation,
     pub(super) seed: String,
     pub(super) input: Payload,
     pub(super) stable_keys: bool,
@@ -26,20 +22,20 @@ pub(super) struct Identity {
     pub(super) trace: Option<TraceContext>,
 }
 
-pub(super) fn launch(slots: &mut [Slot], identity: &Identity, context: &Context, out: &mut Vec<Output>) {
-    let gate = compensation::gate(slots, context);
-    let network = &*context.network;
+pub(super) fn launch(slots: &mut [Slot], identity: &Identity, env: &Env, stores: &Stores, out: &mut Vec<Output>) {
+    let gate = compensation::gate(slots, &stores.calls);
+    let network = &*env.network;
     for Slot { track, role, incarnation, candidate, .. } in slots {
         let Some(role) = role else { continue };
         let (machine, has_run) = (track.machine(network), track.len() > 0 || track.saved().is_some());
-        if role.is_dormant() && context.stop.is_some() {
+        if role.is_dormant() && env.stop.is_some() {
             // A role that has run may have compensations.
             let may_compensate = if track.progress.down { track.describes_undo() } else { has_run };
-            role.lifecycle = if may_compensate { Lifecycle::Absent(context.now) } else { Lifecycle::Finished };
-        } else if role.is_dormant() && !track.progress.down && context.has_message_for(track) {
-            role.lifecycle = Lifecycle::Absent(context.now);
+            role.lifecycle = if may_compensate { Lifecycle::Absent(env.now) } else { Lifecycle::Finished };
+        } else if role.is_dormant() && !track.progress.down && stores.channels.has_message_for(track, env) {
+            role.lifecycle = Lifecycle::Absent(env.now);
         }
-        let is_due = role.start_time().is_some_and(|at| at <= context.now);
+        let is_due = role.start_time().is_some_and(|at| at <= env.now);
         let has_ended = role.is_dormant() || role.lifecycle == Lifecycle::Finished;
         let compensation = match &gate {
             // The role's next instance must not start before its journal is cut.
@@ -57,14 +53,14 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, context: &Context,
         let info = |family: &Family| FamilyInfo::new(family.members.len(), machine.pools(family));
         let joined = track.base().joined;
         let start = ToWorker::Start {
-            session: context.id.0.clone(),
-            generation: identity.generation.0,
+            session: env.id.0.clone(),
+            generation: env.generation.0,
             role: machine.name.clone(),
             incarnation: *incarnation,
             // A member that rejoins must not reuse the idempotency keys from before it left.
             seed: if joined == 0 { identity.seed.clone() } else { format!("{}{joined:016x}", identity.seed) },
             now: track.progress.now.0,
-            stopping: context.stop.is_some() || compensation.is_some(),
+            stopping: env.stop.is_some() || compensation.is_some(),
             content_type: identity.input.content_type.clone(),
             families: network.families.iter().map(|family| (family.name.clone(), info(family))).collect(),
             joined: joined > 0,
@@ -75,7 +71,7 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, context: &Context,
             replay: track.remaining(),
             replica: None,
             stable_keys: identity.stable_keys,
-            undo: context.has_extensions.then_some(if only_compensates {
+            undo: env.has_extensions.then_some(if only_compensates {
                 Undo::Only
             } else if track.may_lose_steps(machine) {
                 Undo::Describe
@@ -83,8 +79,8 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, context: &Context,
                 Undo::Try
             }),
             exposed: track.is_exposed,
-            workflow: context.spec.extension.workflow.clone(),
-            signals: context.has_extensions,
+            workflow: env.spec.extension.workflow.clone(),
+            signals: env.has_extensions,
             public_url: identity.public_url.clone(),
             machine: Machine::of(network, machine),
             state: track.progress.cursor.node(),
@@ -98,8 +94,8 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, context: &Context,
             Some(step) => role.start_compensation(step, start, identity.input.data.clone()),
             None => role.start(track, start, identity.input.data.clone()),
         }
-        if context.has_extensions && context.spec.survives_its_home() {
-            role.instance.marks = Some(Box::new(Marks::start(track, context, only_compensates)));
+        if env.has_extensions && env.spec.survives_its_home() {
+            role.instance.marks = Some(Box::new(Marks::start(track, stores.calls.state.count, only_compensates)));
         }
         out.push(Output::Launch(track.role));
     }

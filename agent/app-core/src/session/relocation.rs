@@ -3,48 +3,22 @@
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{Restart, RestartKind};
 
-use super::context::Context;
-use super::role::{Lifecycle, NEVER, Role};
-use super::slot::Slot;
-use super::stability;
-use super::track::Track;
+use crate::interactions::Relocation;
+use crate::journal::{Env, Reporter, Track};
+use crate::recovery::{Lifecycle, NEVER, Role, Slot, Stores, stability};
 
-/// A worker that does not support `stop` is moved after this many checkpoints since the request.
-const MAX_CHECKPOINTS_BEFORE_MOVE: u8 = 8;
 /// How long a draining agent waits for a role that may have no checkpoints.
 const FIRST_CHECKPOINT_TIMEOUT_MS: u64 = 2_000;
 
-#[derive(Debug)]
-pub(super) struct Relocation {
-    restart: Restart,
-    checkpoints: u8,
-    /// Set if the agent is draining. The instance then starts no step, and leaves without a checkpoint once it is idle or at this time.
-    pub(super) deadline: Option<EntryTime>,
-}
-
-impl Relocation {
-    pub(super) fn new(restart: Restart) -> Self {
-        Relocation { restart, checkpoints: 0, deadline: None }
-    }
-
-    pub(super) fn note_checkpoint(&mut self, stopped: bool) {
-        self.checkpoints = if stopped { MAX_CHECKPOINTS_BEFORE_MOVE } else { self.checkpoints.saturating_add(1) };
-    }
-
-    pub(super) fn has_stopped(&self) -> bool {
-        self.checkpoints >= MAX_CHECKPOINTS_BEFORE_MOVE
-    }
-}
-
 /// Whether the role is known to have checkpoints.
-pub(super) fn saves(track: &Track, context: &Context) -> bool {
-    let settings = context.spec.settings(context.network.role_name(track.role));
+pub(super) fn saves(track: &Track, env: &Env) -> bool {
+    let settings = env.spec.settings(env.network.role_name(track.role));
     track.saved().is_some() || settings.is_some_and(|settings| settings.checkpoint_interval_ms.is_some())
 }
 
 /// The time until which an agent that began draining at `since` waits for the role's checkpoint.
-pub(super) fn deadline(track: &Track, context: &Context, since: EntryTime) -> EntryTime {
-    let timeout_ms = if saves(track, context) { context.spec.abort_timeout_ms } else { FIRST_CHECKPOINT_TIMEOUT_MS };
+pub(super) fn deadline(track: &Track, env: &Env, since: EntryTime) -> EntryTime {
+    let timeout_ms = if saves(track, env) { env.spec.abort_timeout_ms } else { FIRST_CHECKPOINT_TIMEOUT_MS };
     EntryTime(since.0.saturating_add(timeout_ms))
 }
 
@@ -59,16 +33,16 @@ pub(super) fn may_leave(slot: &Slot, now: EntryTime) -> bool {
 }
 
 /// Ends an instance that may leave.
-pub(super) fn complete(slot: &mut Slot, context: &mut Context) {
-    let may_leave = may_leave(slot, context.now);
+pub(super) fn complete(slot: &mut Slot, env: &Env, reporter: &mut Reporter) {
+    let may_leave = may_leave(slot, env.now);
     let Some(role) = slot.role.as_mut().filter(|role| role.lifecycle == Lifecycle::Running) else { return };
-    let (instance, is_stopping) = (&mut role.instance, context.stop.is_some());
+    let (instance, is_stopping) = (&mut role.instance, env.stop.is_some());
     if is_stopping && instance.has_stopped() && instance.evacuation_deadline().is_none() {
         instance.relocation = None;
     }
     let must_leave = is_stopping && instance.evacuation_deadline().is_some();
     if let Some(Relocation { restart, .. }) = instance.relocation.take_if(|_| may_leave || must_leave) {
-        replace(role, &slot.track, context, restart);
+        replace(role, &slot.track, env, reporter, restart);
     }
 }
 
@@ -80,20 +54,20 @@ pub(super) fn requested() -> Restart {
 /// Ends the instance of a nondeterministic role for a requested restart, if that rolls nothing back.
 ///
 /// A session that is about to leave its agent gets new instances anyway.
-pub(super) fn restart_at_checkpoint(slot: &mut Slot, context: &mut Context) {
+pub(super) fn restart_at_checkpoint(slot: &mut Slot, env: &Env, stores: &mut Stores) {
     let is_due = slot.role.as_ref().is_some_and(|role| role.instance.awaits_restart && !role.has_returned())
-        && context.stop.is_none()
-        && context.borders.is_empty()
-        && !context.rollback.is_leaving
-        && stability::is_at_checkpoint(slot, context);
+        && env.stop.is_none()
+        && env.borders.is_empty()
+        && !stores.checkpointer.is_leaving
+        && stability::is_at_checkpoint(slot, &stores.calls);
     if let Some(role) = slot.role.as_mut().filter(|role| is_due && role.lifecycle == Lifecycle::Running) {
         role.instance.held = false;
-        replace(role, &slot.track, context, requested());
+        replace(role, &slot.track, env, &mut stores.reporter, requested());
     }
 }
 
-fn replace(role: &mut Role, track: &Track, context: &mut Context, restart: Restart) {
-    context.log(track.role, "info", format!("moves to a new process: {}", restart.cause));
+fn replace(role: &mut Role, track: &Track, env: &Env, reporter: &mut Reporter, restart: Restart) {
+    reporter.log(track.role, "info", format!("moves to a new process: {}", restart.cause), env);
     role.restart = Some(restart);
-    role.restart_at(if track.was_ended() && context.stop.is_none() { NEVER } else { context.now });
+    role.restart_at(if track.was_ended() && env.stop.is_none() { NEVER } else { env.now });
 }

@@ -9,49 +9,47 @@ use std::collections::BTreeSet;
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Network, Participant};
-use rekindle_statemachine::apps::journal::{Checkpoint, Release};
+use rekindle_statemachine::apps::journal::Release;
 use rekindle_statemachine::apps::session::Reshape;
 
-use super::checkpoints::Candidate;
-use super::context::Context;
-use super::role::Lifecycle;
-use super::slot::Slot;
-use super::{checkpoints, draining, external, receives};
+use super::external;
+use crate::channels::{Channels, receives};
+use crate::journal::{Env, Reporter};
+use crate::recovery::{Candidate, Lifecycle, Slot, Stores, checkpoints, coded_roles};
 
 /// Holds the roles whose round the runtime has just ended, instead of restarting them.
 ///
 /// A role that fails in every round restarts from the same checkpoint each time, and saves no other. A role on which others rely is
 /// not held, because they could not reach the border while it is down.
-pub(super) fn hold_instead_of_restarts(slots: &mut [Slot], network: &Network, context: &Context) {
-    if context.borders.is_empty() {
+pub(super) fn hold_instead_of_restarts(slots: &mut [Slot], env: &Env) {
+    if env.borders.is_empty() {
         return;
     }
-    let roles = slots.iter().filter_map(|slot| slot.role.as_ref());
-    let providers: BTreeSet<RoleId> = roles.flat_map(|role| &role.providers).copied().collect();
+    let providers: BTreeSet<RoleId> = coded_roles(slots).flat_map(|role| &role.providers).copied().collect();
     for slot in slots.iter_mut().filter(|slot| !providers.contains(&slot.track.role)) {
-        hold_instead_of_restart(slot, network, context);
+        hold_instead_of_restart(slot, env);
     }
 }
 
-fn hold_instead_of_restart(slot: &mut Slot, network: &Network, context: &Context) {
-    let is_at_border = context.borders.iter().any(|border| stands_at(slot, slot.track.machine(network), border));
+fn hold_instead_of_restart(slot: &mut Slot, env: &Env) {
+    let is_at_border = env.borders.iter().any(|border| stands_at(slot, slot.track.machine(&env.network), border));
     let Slot { track, candidate, role: Some(role), .. } = slot else { return };
     let position = Some(track.progress.position);
     let restarts = matches!(role.lifecycle, Lifecycle::Absent(_)) && !role.is_dormant();
     if is_at_border && restarts && role.held_at != position && track.has_only_hidden_rounds() {
         (role.held_at, role.instance.held) = (position, true);
-        let checkpoint =
-            Checkpoint { progress: track.progress.clone(), state: track.saved().cloned().unwrap_or_default() };
-        *candidate = Some(Candidate::new(checkpoint, None, context.now));
+        let checkpoint = track.checkpoint(track.saved().cloned().unwrap_or_default());
+        *candidate = Some(Candidate::new(checkpoint, None, env.now));
     }
 }
 
 /// Releases the held roles that lag behind the others, or all held roles if no change is pending. Returns whether there were any.
-pub(super) fn release_laggards(slots: &mut [Slot], network: &Network, context: &Context) -> bool {
-    if !slots.iter().any(Slot::is_held) || (context.borders.is_empty() && context.rollback.is_leaving) {
+pub(super) fn release_laggards(slots: &mut [Slot], env: &Env, stores: &Stores) -> bool {
+    let network = &*env.network;
+    if !slots.iter().any(Slot::is_held) || (env.borders.is_empty() && stores.checkpointer.is_leaving) {
         return false;
     }
-    let mut behind = vec![context.borders.is_empty(); slots.len()];
+    let mut behind = vec![env.borders.is_empty(); slots.len()];
     for slot in slots.iter() {
         for (to, sent) in slot.track.progress.sent.iter() {
             behind[to.index()] |= sent > slots[to.index()].track.progress.received.get(slot.track.role);
@@ -60,51 +58,53 @@ pub(super) fn release_laggards(slots: &mut [Slot], network: &Network, context: &
             behind[from.index()] |= received > slots[from.index()].track.progress.sent.get(slot.track.role);
         }
         let needs_no_checkpoint =
-            |border| context.reshape.as_ref().is_some_and(|it| needs_no_checkpoint(slot, network, it, border));
+            |border| env.reshape.as_ref().is_some_and(|it| needs_no_checkpoint(slot, network, it, border));
         if let Some(role) = slot
             .role
             .as_ref()
-            .filter(|_| !slot.is_held() && !context.borders.iter().map(String::as_str).any(needs_no_checkpoint))
+            .filter(|_| !slot.is_held() && !env.borders.iter().map(String::as_str).any(needs_no_checkpoint))
         {
             // A role that waits for a busy member of a pool needs nothing from the free ones.
-            let awaited = receives::awaited(&slot.track, &role.instance, network);
-            let busy = draining::busy(&slot.track, network, context, &awaited);
+            let awaited = receives::awaited(&slot.track, &role.instance.receives, network);
+            let busy = stores.channels.drain.busy(&slot.track, env, &awaited);
             for peer in if busy.is_empty() { awaited } else { busy } {
-                behind[peer.index()] |= context.receivable(&slot.track, network, peer).is_none();
+                behind[peer.index()] |= stores.channels.receivable(&slot.track, network, peer).is_none();
             }
         }
         // Its checkpoint cannot be committed, so holding it would block the session permanently.
-        behind[slot.track.role.index()] |= slot.candidate.as_ref().is_some_and(|it| it.is_stuck(context.now));
+        behind[slot.track.role.index()] |= slot.candidate.as_ref().is_some_and(|it| it.is_stuck(env.now));
     }
     let held = slots.iter_mut().zip(behind).filter(|(slot, behind)| *behind && slot.is_held());
     held.filter_map(|(slot, _)| slot.role.as_mut()).map(|role| role.instance.held = false).count() > 0
 }
 
 /// Suspends the draining of a pool if it has stopped every role, because one lane depends on another. Returns whether it did.
-pub(super) fn suspend_stuck_drain(slots: &[Slot], network: &Network, context: &mut Context) -> bool {
+pub(super) fn suspend_stuck_drain(slots: &[Slot], env: &Env, reporter: &mut Reporter, channels: &mut Channels) -> bool {
     let is_stopped = |slot: &Slot| match &slot.role {
         Some(role) => slot.is_held() || (role.is_blocked() && role.instance.sleeps.is_empty()),
-        None => !external::awaits_signal(&slot.track, network),
+        None => !external::awaits_signal(&slot.track, &env.network),
     };
-    if context.borders.is_empty() || !slots.iter().all(is_stopped) {
+    if env.borders.is_empty() || !slots.iter().all(is_stopped) {
         return false;
     }
     let is_waiting = |slot: &&Slot| {
         let role = slot.role.as_ref().filter(|_| !slot.is_held());
-        let awaited = role.map(|role| receives::awaited(&slot.track, &role.instance, network)).unwrap_or_default();
-        !draining::busy(&slot.track, network, context, &awaited).is_empty()
+        let awaited =
+            role.map(|role| receives::awaited(&slot.track, &role.instance.receives, &env.network)).unwrap_or_default();
+        !channels.drain.busy(&slot.track, env, &awaited).is_empty()
     };
     let Some(slot) = slots.iter().find(is_waiting) else { return false };
-    draining::suspend(slot.track.role, context);
+    channels.drain.suspend(slot.track.role, env, reporter);
     true
 }
 
 /// The record that applies the change, once all roles are at the same border and their checkpoints are queued for the log.
-pub(super) fn complete(slots: &mut [Slot], network: &Network, context: &mut Context) -> Option<Release> {
-    let reshape = context.reshape.clone()?;
-    let result_role = context.spec.result_role_in(network);
+pub(super) fn complete(slots: &mut [Slot], env: &Env, stores: &mut Stores) -> Option<Release> {
+    let network = &*env.network;
+    let reshape = env.reshape.clone()?;
+    let result_role = env.spec.result_role_in(network);
     let all_at = |border: &&String| slots.iter().all(|slot| is_at(slot, network, &reshape, (border, result_role)));
-    let border = context.borders.iter().find(all_at)?.clone();
+    let border = env.borders.iter().find(all_at)?.clone();
     let is_delivered = |slot: &Slot| {
         let (own, progress) = (slot.track.role, &slot.track.progress);
         let of = |peer: RoleId| Some(&slots[peer.index()].track.progress).filter(|it| !it.down);
@@ -121,13 +121,13 @@ pub(super) fn complete(slots: &mut [Slot], network: &Network, context: &mut Cont
         .filter(|slot| slot.track.len() > 0 && !slot.track.progress.down && !is_unchanged(slot, network, &reshape))
     {
         if needs_no_checkpoint(slot, network, &reshape, &border) {
-            context.store_sent(slot.track.role, &slot.track.progress);
+            stores.channels.store_sent(slot.track.role, &slot.track.progress, &mut stores.reporter);
             leaving.push((slot.track.role, slot.track.progress.clone()));
             continue;
         }
         // Roles that are not held: an external one, which has no state, or one that has returned.
         slot.track.progress.down = slot.role.is_some();
-        checkpoints::commit_stateless(&mut slot.track, context);
+        checkpoints::commit_stateless(&mut slot.track, stores);
     }
     Some(Release::Reshaped { number: reshape.number, border, leaving })
 }

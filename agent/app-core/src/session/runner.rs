@@ -2,50 +2,88 @@
 
 use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{Network, Transition, declared_name};
-use rekindle_statemachine::apps::journal::{Checkpoint, ChildOutcome, Event, FiredTimer, Progress, Record};
+use rekindle_statemachine::apps::inbox::Note;
+use rekindle_statemachine::apps::journal::{Checkpoint, Event, Progress, Record};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::printable::excerpt;
-use rekindle_wire::frames::ToWorker;
+use rekindle_wire::frames::{CREDIT_BYTES, ToWorker};
 
-use super::checkpoints::{Candidate, MAX_IMMEDIATE_BYTES};
-use super::context::{CheckpointDemand, Context};
-use super::instance::{Action, Cancel, Cause, Instance, Sleep};
-use super::receives::{Receiver, request_for};
-use super::steps::StepLog;
-use super::track::{Track, describe};
-use super::{branches, calls, digests, prompts, signals};
-use crate::handover::Expected;
+use crate::channels::{Receiver, receives, request_for};
+use crate::interactions::{Action, Cancel, Expected, Instance, StepLog, prompts, signals, timers};
+use crate::journal::{Env, Track, describe, digests};
+use crate::recovery::{Candidate, CheckpointDemand, Lifecycle, MAX_IMMEDIATE_BYTES, Role, Slot, Stores, branches};
 
 const NONDETERMINISM_HINT: &str = "use ctx.now(), ctx.random and ctx.uuid(), and put other inputs in steps";
 
 /// How the instance broke the protocol or differs from its journal, as the end of a sentence about the role.
 pub(super) type Violation = String;
 
-pub(super) struct Runner<'a> {
-    pub(super) track: &'a mut Track,
-    pub(super) instance: &'a mut Instance,
-    pub(super) steps: &'a mut StepLog,
-    pub(super) repeats_logs: &'a mut bool,
-    pub(super) candidate: &'a mut Option<Candidate>,
-    pub(super) context: &'a mut Context,
+struct Runner<'a> {
+    track: &'a mut Track,
+    instance: &'a mut Instance,
+    steps: &'a mut StepLog,
+    repeats_logs: &'a mut bool,
+    candidate: &'a mut Option<Candidate>,
+    env: &'a mut Env,
+    stores: &'a mut Stores,
 }
 
 /// The state in which [`Runner::run`] left the instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RunOutcome {
+enum RunOutcome {
     Blocked,
     Done { compensations: bool },
 }
 
+/// Advances a running instance until it is blocked or has ended.
+pub(super) fn advance(slot: &mut Slot, env: &mut Env, stores: &mut Stores, turn: Option<u64>) -> Result<(), Violation> {
+    let Slot { track, candidate, role: Some(role), .. } = slot else { return Ok(()) };
+    while role.lifecycle == Lifecycle::Running {
+        if role.needs_checkpoint(track, candidate, env, &stores.channels, &mut stores.checkpointer) {
+            role.instance.checkpoint_requested = true;
+            role.instance.outbox.write(ToWorker::Due { stop: role.instance.relocation.is_some() });
+        }
+        let Role { instance, steps, repeats_logs, .. } = role;
+        match (Runner { track, instance, steps, repeats_logs, candidate, env, stores }).run(turn)? {
+            RunOutcome::Blocked => break,
+            RunOutcome::Done { compensations: true } => role.instance.has_returned = true,
+            RunOutcome::Done { compensations: false } => role.lifecycle = Lifecycle::Finished,
+        }
+    }
+    let backlog = || stores.channels.backlog(track.role) + stores.reporter.queued_bytes();
+    if role.instance.spent >= CREDIT_BYTES / 4 && !role.instance.held && (backlog() as u64) < CREDIT_BYTES {
+        role.return_credit();
+    }
+    let instance = &role.instance;
+    let only_receives = instance.pending() == instance.receives.len() && !instance.is_out_of_credit();
+    if role.lifecycle == Lifecycle::Running && instance.is_idle() && only_receives {
+        return receives::impossible_receive(track, &instance.receives, &env.network).map_or(Ok(()), Err);
+    }
+    Ok(())
+}
+
+/// Performs the actions that a lost instance had already sent, without answering its requests.
+pub(super) fn drain(slot: &mut Slot, env: &mut Env, stores: &mut Stores) -> Result<(), Violation> {
+    let Slot { track, candidate, role: Some(role), .. } = slot else { return Ok(()) };
+    let Role { instance, steps, repeats_logs, .. } = role;
+    if role.lifecycle == Lifecycle::Running
+        && (Runner { track, instance, steps, repeats_logs, candidate, env, stores }).drain()?
+            == (RunOutcome::Done { compensations: false })
+    {
+        role.lifecycle = Lifecycle::Finished;
+    }
+    Ok(())
+}
+
 impl Runner<'_> {
     /// Advances the instance until it is blocked or has ended. `turn` is the `order` of the compensation that may run.
-    pub(super) fn run(&mut self, turn: Option<u64>) -> Result<RunOutcome, Violation> {
-        let network = &self.context.network.clone();
+    fn run(&mut self, turn: Option<u64>) -> Result<RunOutcome, Violation> {
+        let network = &self.env.network.clone();
         while !self.instance.held {
             self.drop_late_actions();
             self.retract_stream();
-            prompts::queue(self.track, self.instance, self.context);
+            prompts::queue(self.track, self.instance, self.env);
             let moved = match self.instance.actions.front() {
                 Some(action) if action.is_unrecorded() => self.act(network)?,
                 Some(Action::Done { .. }) if self.may_return() => return self.finish(network),
@@ -60,27 +98,30 @@ impl Runner<'_> {
         let is_muted = self.instance.held
             || self.instance.awaits_provider
             || self.instance.has_stopped()
-            || (self.track.was_ended() && self.context.stop.is_none());
+            || (self.track.was_ended() && self.env.stop.is_none());
         if self.track.recorded().is_none() && !is_muted {
             if self.instance.evacuation_deadline().is_none() {
-                self.steps.grant(self.track, self.instance, self.context, turn);
+                let Stores { reporter, calls, permits, .. } = &mut *self.stores;
+                self.steps.grant((self.track, self.instance), self.env, reporter, calls, permits, turn);
                 *self.repeats_logs &= !self.instance.runs_a_step();
             }
-            self.register_timers();
+            timers::register(self.track, self.instance, &mut self.stores.reporter, &self.stores.calls);
             self.check_claims()?;
         }
         Ok(RunOutcome::Blocked)
     }
 
     fn answer(&mut self, network: &Network) -> bool {
-        self.admit_children();
+        if self.env.has_extensions {
+            timers::admit_children(self.track, self.instance, &mut self.stores.reporter, &mut self.stores.calls);
+        }
         !self.instance.has_stopped() && self.deliver(network)
     }
 
     /// Detects an idle instance that requests a new step instead of an interrupted one. It will not request the interrupted step any more,
     /// and must not run another in its place.
     fn check_claims(&self) -> Result<(), Violation> {
-        let is_settled = self.instance.is_idle() && !self.instance.is_out_of_credit() && self.context.stop.is_none();
+        let is_settled = self.instance.is_idle() && !self.instance.is_out_of_credit() && self.env.stop.is_none();
         let new = self.instance.steps.iter().find(|step| is_settled && !self.steps.is_open(&step.attempt.key));
         match new.and_then(|new| Some((&new.attempt.name, self.steps.unclaimed(self.instance)?))) {
             Some((new, open)) => Err(format!(
@@ -92,8 +133,8 @@ impl Runner<'_> {
     }
 
     /// Performs the actions of an instance that is gone, and answers none of its requests.
-    pub(super) fn drain(&mut self) -> Result<RunOutcome, Violation> {
-        let network = &self.context.network.clone();
+    fn drain(&mut self) -> Result<RunOutcome, Violation> {
+        let network = &self.env.network.clone();
         loop {
             self.drop_late_actions();
             let moved = match (self.track.recorded(), self.instance.actions.front()) {
@@ -114,17 +155,7 @@ impl Runner<'_> {
     fn retract_stream(&mut self) {
         if self.instance.retracts_stream && self.track.recorded().is_none() {
             self.instance.retracts_stream = false;
-            self.context.stream(self.track.role, "", self.track.progress.streamed, None);
-        }
-    }
-
-    fn admit_children(&mut self) {
-        let is_recorded = self.context.has_extensions;
-        for Sleep { key, cause, .. } in self.instance.sleeps.iter_mut().filter(|_| is_recorded) {
-            if let Some(Cause::Child(request, _)) = cause {
-                let key = if request.detached { key.strip_suffix("/started").unwrap_or(key) } else { key };
-                calls::admit_child(self.track, key, request, self.context);
-            }
+            self.stores.reporter.stream(self.track.role, "", self.track.progress.streamed, None, self.env);
         }
     }
 
@@ -144,28 +175,29 @@ impl Runner<'_> {
             return Ok(RunOutcome::Blocked);
         };
         let counts = !self.track.was_ended();
-        let is_result = counts && self.track.role == self.context.spec.result_role_in(network);
-        let is_at_end =
-            self.track.progress.cursor.is_final(self.track.machine(network)) || self.context.is_stranded(self.track);
+        let is_result = counts && self.track.role == self.env.spec.result_role_in(network);
+        let is_at_end = self.track.progress.cursor.is_final(self.track.machine(network))
+            || self.stores.channels.is_stranded(self.track, self.env);
         let error = error.filter(|_| counts);
         let error = error.or_else(|| result.check("its result").err().filter(|_| is_result).map(|it| it.to_string()));
         if let Some(error) = error {
-            self.context.fail(truncated(format!("role `{}` failed: {error}", network.role_name(self.track.role))));
-        } else if self.context.stop.is_none() && !is_at_end {
+            let reason = format!("role `{}` failed: {error}", network.role_name(self.track.role));
+            self.env.fail(truncated(reason), &mut self.stores.reporter);
+        } else if self.env.stop.is_none() && !is_at_end {
             return Err(format!("it returned, but the protocol requires it to {}", self.track.expected(network)));
         } else if is_result {
-            self.context.result = result.clone();
+            self.stores.reporter.result = result.clone();
         }
         // The return of a nondeterministic role counts as a checkpoint, unless the result needs the blob store, where it would not outlive
         // that checkpoint.
         let state = if is_result { result } else { Payload::default() };
-        let is_final = self.track.is_nondeterministic() && self.context.stop.is_none() && counts && !compensations;
+        let is_final = self.track.is_nondeterministic() && self.env.stop.is_none() && counts && !compensations;
         if is_final && state.size() <= limits::INLINE_BYTES {
             let progress = Progress { down: true, ..self.track.progress.clone() };
-            self.context.keep_tentative(self.track, Checkpoint { progress, state });
+            self.stores.checkpointer.keep_tentative(self.track, Checkpoint { progress, state });
         }
         let abandoned = std::mem::take(&mut self.instance.sleeps);
-        self.drop_timers(abandoned);
+        timers::abandon(self.track, self.instance, abandoned, &mut self.stores.reporter);
         self.instance.forget_requests();
         Ok(RunOutcome::Done { compensations: compensations && self.instance.cancel != Cancel::Confirmed })
     }
@@ -179,44 +211,44 @@ impl Runner<'_> {
         if let (Some(Action::Checkpoint { .. } | Action::LocalCheckpoint(_)), Some(marks)) =
             (&action, &mut self.instance.marks)
         {
-            marks.note_checkpoint(self.track, self.context);
+            marks.note_checkpoint(self.track, self.stores.calls.state.count);
         }
         match action {
             Some(Action::Send { to, label, payload, digest, copies, .. }) => {
                 let (edge, transition) = self.transition(network, &to, &label)?;
-                if self.context.spec.durable_messages {
+                if self.env.spec.durable_messages {
                     payload.check("a durable message").map_err(|refusal| refusal.to_string())?;
                 }
                 let to = transition.edge.action.peer;
                 if self.instance.checkpoint_requested && payload.size() > MAX_IMMEDIATE_BYTES {
-                    self.context.needs.entry(to).or_insert(CheckpointDemand::Expected);
+                    self.stores.checkpointer.needs.entry(to).or_insert(CheckpointDemand::Expected);
                 }
                 let event = Event::Sent { to, edge, digest };
-                self.context.reporter.push(Record::Event { role, event: event.clone() });
+                self.stores.reporter.push(Record::Event { role, event: event.clone() });
                 // If this send were lost, the runtime could take another branch in its place.
                 let machine = self.track.machine(network);
                 if machine.may_crash || !self.track.progress.cursor.fallbacks(machine).is_empty() {
-                    self.context.reporter.mark_choice();
+                    self.stores.reporter.mark_choice();
                 }
-                self.context.send(self.track, network, transition, payload, copies);
+                self.stores.channels.send(self.track, transition, payload, copies, self.env, &mut self.stores.reporter);
                 self.track.pass(Some(event));
             }
             Some(Action::Output(payload)) => {
-                self.context.reporter.push_now(Record::Output { role, payload });
-                if self.context.spec.has_nondeterministic_role() {
-                    self.context.rollback.schedule.note_output(role, self.track.progress.position);
+                self.stores.reporter.push_now(Record::Output { role, payload });
+                if self.env.spec.has_nondeterministic_role() {
+                    self.stores.checkpointer.schedule.note_output(role, self.track.progress.position);
                 }
                 self.track.progress.outputs += 1;
                 self.track.pass(Some(Event::Output));
             }
             Some(Action::Stream(payload)) => {
                 if is_live {
-                    self.context.stream(role, "", self.track.progress.streamed, Some(payload));
+                    self.stores.reporter.stream(role, "", self.track.progress.streamed, Some(payload), self.env);
                 }
                 self.track.progress.streamed += 1;
             }
             Some(Action::Checkpoint { state, abandoned }) => {
-                self.drop_timers(abandoned);
+                timers::abandon(self.track, self.instance, abandoned, &mut self.stores.reporter);
                 self.save(network, state);
             }
             Some(Action::LocalCheckpoint(state)) if self.track.is_nondeterministic() => self.save(network, state),
@@ -227,40 +259,49 @@ impl Runner<'_> {
             }
             Some(Action::Log { level, text }) => {
                 if is_live && !*self.repeats_logs {
-                    self.context.log_for_worker(role, &level, text);
+                    self.stores.reporter.log_for_worker(role, &level, text, self.env);
                 }
             }
-            Some(Action::Note(note)) => signals::report(self.context, self.track, note, is_live),
+            Some(Action::Note(mut note)) => {
+                if let Note::Reply { held_for, .. } = &mut *note {
+                    *held_for =
+                        held_for.and(self.track.progress.position.checked_sub(1)).filter(|_| self.track.is_exposed);
+                    if let Some(position) = *held_for {
+                        self.stores.checkpointer.schedule.note_output(role, position);
+                    }
+                }
+                signals::report(role, note, is_live, self.env, &mut self.stores.reporter);
+            }
             Some(Action::Done { .. }) | None => return Ok(false),
         }
         Ok(true)
     }
 
     fn save(&mut self, network: &Network, state: Payload) {
-        let (machine, context) = (self.track.machine(network), &*self.context);
+        let machine = self.track.machine(network);
         let was_requested = std::mem::take(&mut self.instance.checkpoint_requested);
         if !self.track.may_checkpoint(machine) {
             return;
         }
-        if !context.borders.is_empty() && self.track.is_at_hidden_end() {
+        if !self.env.borders.is_empty() && self.track.is_at_hidden_end() {
             self.track.keep_local(state.clone());
         }
         if self.track.recorded().is_some() {
             // An inherited instance's checkpoints are replayed from its transcript, and a nondeterministic role needs them.
             if self.track.is_nondeterministic() && self.instance.marks.is_some() {
-                self.context.keep_tentative(self.track, Checkpoint { progress: self.track.progress.clone(), state });
+                self.stores.checkpointer.keep_tentative(self.track, self.track.checkpoint(state));
             }
             return;
         }
         let node = self.track.progress.cursor.head(machine);
-        self.instance.held = context.borders.iter().any(|border| machine.loops.get(border).copied() == node);
-        if context.rollback.has_stable_line {
-            self.instance.held |= context.rollback.is_leaving && self.track.is_nondeterministic();
-            self.instance.held |= self.instance.awaits_restart && context.borders.is_empty();
-            self.context.keep_tentative(self.track, Checkpoint { progress: self.track.progress.clone(), state });
+        self.instance.held = self.env.borders.iter().any(|border| machine.loops.get(border).copied() == node);
+        if self.stores.checkpointer.has_stable_line {
+            self.instance.held |= self.stores.checkpointer.is_leaving && self.track.is_nondeterministic();
+            self.instance.held |= self.instance.awaits_restart && self.env.borders.is_empty();
+            self.stores.checkpointer.keep_tentative(self.track, self.track.checkpoint(state));
         } else if self.candidate.is_none() || was_requested || self.instance.held || self.instance.has_stopped() {
-            let checkpoint = Checkpoint { progress: self.track.progress.clone(), state };
-            let candidate = Candidate::new(checkpoint, self.candidate.as_ref(), context.now);
+            let checkpoint = self.track.checkpoint(state);
+            let candidate = Candidate::new(checkpoint, self.candidate.as_ref(), self.env.now);
             *self.candidate = Some(if self.instance.has_stopped() { candidate.urgent() } else { candidate });
         }
     }
@@ -286,7 +327,7 @@ impl Runner<'_> {
     /// Replays the next recorded event, if the instance has reached it.
     fn replay(&mut self, network: &Network) -> Result<bool, Violation> {
         let Some(event) = self.track.recorded().cloned() else { return Ok(false) };
-        let queued = self.instance.queued();
+        let queued = self.instance.outbox.queued();
         let repeated = match (event, self.instance.actions.front()) {
             (
                 Event::Sent { to: peer, edge, digest: recorded },
@@ -303,7 +344,8 @@ impl Runner<'_> {
                         at.unwrap_or_default()
                     ));
                 }
-                self.context.send(self.track, network, transition, payload.clone(), *copies);
+                let Stores { reporter, channels, .. } = &mut *self.stores;
+                channels.send(self.track, transition, payload.clone(), *copies, self.env, reporter);
                 self.instance.actions.pop_front().is_some()
             }
             (Event::Output, Some(Action::Output(_))) => {
@@ -313,9 +355,9 @@ impl Runner<'_> {
             (Event::Sent { .. } | Event::Output, Some(_)) => return Err(self.divergence(network)),
             (Event::Sent { .. } | Event::Output, _) => false,
             (Event::Signal(signal), _) => signals::hand_over(self.track, self.instance, &signal),
-            (Event::Received { from, more }, _) => self.receiver(network).repeat(from, more),
+            (Event::Received { from, more }, _) => self.receiver().repeat(from, more),
             (Event::Taken(taken), _) => {
-                branches::perform(self.track, network, self.context, &taken);
+                branches::perform(self.track, self.env, &mut self.stores.reporter, &mut self.stores.channels, &taken);
                 true
             }
             (Event::Step(outcome), _) => {
@@ -324,7 +366,9 @@ impl Runner<'_> {
                 step.map(|step| self.steps.answer(self.track, self.instance, &step, *outcome)).is_some()
             }
             // The recorded run may not have checkpointed where this one abandoned the timer.
-            (Event::Fired(timer), _) => self.fire(&timer) || self.instance.abandoned.contains(&timer.key),
+            (Event::Fired(timer), _) => {
+                timers::fire(self.track, self.instance, &timer) || self.instance.abandoned.contains(&timer.key)
+            }
             (Event::Cancelled, _) => {
                 self.send_cancel();
                 true
@@ -333,9 +377,11 @@ impl Runner<'_> {
         if repeated {
             self.track.pass(None);
             // The role may fail in every round. Then the checkpoint that follows this answer is its last chance to save for a resize.
-            if !self.context.borders.is_empty() && self.instance.queued() > queued && self.track.approaches_hidden_end()
+            if !self.env.borders.is_empty()
+                && self.instance.outbox.queued() > queued
+                && self.track.approaches_hidden_end()
             {
-                self.instance.write_ahead(queued, ToWorker::Due { stop: false });
+                self.instance.outbox.write_ahead(queued, ToWorker::Due { stop: false });
             }
         } else if matches!(self.instance.actions.front(), Some(Action::Done { .. })) || self.is_stuck_in_replay() {
             return Err(self.divergence(network));
@@ -347,7 +393,9 @@ impl Runner<'_> {
     /// count.
     fn is_stuck_in_replay(&self) -> bool {
         let awaits_sender = match self.track.recorded() {
-            Some(Event::Received { from, .. }) => request_for(self.instance, &self.context.network, *from).is_some(),
+            Some(Event::Received { from, .. }) => {
+                request_for(&self.instance.receives, &self.env.network, *from).is_some()
+            }
             _ => false,
         };
         self.instance.is_idle() && !awaits_sender && !self.instance.is_out_of_credit()
@@ -382,112 +430,52 @@ impl Runner<'_> {
         format!("its replay differs at event {position}: it has to {before}, but it {instead}; {NONDETERMINISM_HINT}")
     }
 
-    fn receiver<'r>(&'r mut self, network: &'r Network) -> Receiver<'r> {
-        Receiver { network, track: self.track, instance: self.instance, context: self.context }
-    }
-
-    fn fire(&mut self, timer: &FiredTimer) -> bool {
-        let Some(at) = self.instance.sleeps.iter().position(|sleep| sleep.key == timer.key) else { return false };
-        let (request, now) = (self.instance.sleeps.remove(at).request, self.track.advance_clock(timer.time));
-        match timer.outcome.as_deref().cloned() {
-            None => self.instance.write(ToWorker::Fired { request, now }),
-            Some(ChildOutcome { id, status, reason, result: Payload { content_type, data } }) => {
-                let header =
-                    ToWorker::Child { request, id: id.0, status: status.name().to_owned(), reason, content_type, now };
-                self.instance.write_after(<_>::default(), header, data);
-            }
-        }
-        true
+    fn receiver(&mut self) -> Receiver<'_> {
+        let Instance { receives, outbox, .. } = &mut *self.instance;
+        let Stores { channels, reporter, .. } = &mut *self.stores;
+        Receiver { env: self.env, track: self.track, receives, outbox, channels, reporter }
     }
 
     /// Answers one request of a live instance.
     fn deliver(&mut self, network: &Network) -> bool {
-        if (self.context.stop.is_some() || self.track.was_ended()) && self.instance.cancel != Cancel::Confirmed {
+        if (self.env.stop.is_some() || self.track.was_ended()) && self.instance.cancel != Cancel::Confirmed {
             return false;
         }
         let only = match self.instance.expects.clone() {
             None => None,
             // The engine sets the next expected answer once the queued one has been sent.
-            Some(_) if self.instance.queued() > 0 => return false,
+            Some(_) if self.instance.outbox.queued() > 0 => return false,
             Some(Expected::Request(request)) => Some(request),
             Some(Expected::Message { from, more }) => {
-                return network.role(&from).is_some_and(|from| self.receiver(network).deliver_from(from, more));
+                return network.role(&from).is_some_and(|from| self.receiver().deliver_from(from, more));
             }
         };
-        if signals::deliver(self.track, self.instance, self.context) {
-            *self.repeats_logs = false;
-            return true;
-        }
-        let (role, is_race) = (self.track.role, self.instance.pending() > 1);
-        let is_asked = |timer: &FiredTimer| {
-            self.instance.sleeps.iter().any(|it| it.key == timer.key && only.is_none_or(|only| only == it.request))
-                && !calls::is_of_dropped_child(timer, self.context)
-        };
-        let Some(at) = self.context.fired.iter().position(|(its, timer)| *its == role && is_asked(timer)) else {
-            let is_delivered = only.is_none() && self.receiver(network).deliver();
-            *self.repeats_logs &= !is_delivered;
-            return is_delivered;
-        };
-        *self.repeats_logs = false;
-        let (_, timer) = self.context.fired.remove(at);
-        // Without its record, a signal that arrives later could take the place of the timeout.
-        let is_race = is_race || self.instance.sleeps.iter().any(|sleep| sleep.listen.is_some());
-        self.fire(&timer);
-        self.context.record(self.track, Event::Fired(Box::new(timer)));
-        if is_race {
-            self.context.reporter.mark_choice();
-        }
-        true
+        let is_race = self.instance.pending() > 1;
+        let Stores { reporter, calls, inbox, .. } = &mut *self.stores;
+        let is_delivered = inbox.deliver_signal(self.track, self.instance, reporter)
+            || timers::deliver(self.track, self.instance, only, reporter, calls, inbox)
+            || (only.is_none() && self.receiver().deliver(is_race));
+        *self.repeats_logs &= !is_delivered;
+        is_delivered
     }
 
     /// Cancels a live instance of a stopping session, once no step of it is open.
     fn cancel(&mut self) -> bool {
         let has_open_step = self.instance.runs_a_step()
             || (self.steps.has_open_attempts() && !self.instance.has_returned && !self.instance.is_idle());
-        if self.context.stop.is_none() || self.instance.cancel != Cancel::NotSent || has_open_step {
+        if self.env.stop.is_none() || self.instance.cancel != Cancel::NotSent || has_open_step {
             return false;
         }
         if self.instance.steps.iter().any(|step| self.steps.is_open(&step.attempt.key)) {
             return false;
         }
         self.send_cancel();
-        self.context.record(self.track, Event::Cancelled);
-        self.context.reporter.mark_choice();
+        self.stores.reporter.record(self.track, Event::Cancelled);
+        self.stores.reporter.mark_choice();
         true
     }
 
     fn send_cancel(&mut self) {
-        self.instance.send_cancel(self.context.stop.clone().unwrap_or_default());
-    }
-
-    fn register_timers(&mut self) {
-        let role = self.track.role;
-        for sleep in &mut self.instance.sleeps {
-            let Some(cause) = sleep.cause.take() else { continue };
-            if sleep.is_child && self.context.requested.contains(&(role, sleep.key.clone())) {
-                continue;
-            }
-            let record = match cause {
-                Cause::Timer { duration_ms } => Record::SetTimer { role, key: sleep.key.clone(), duration_ms },
-                Cause::Signal(note) => Record::Note { role, note },
-                Cause::Child(request, None) => Record::Child { role, request },
-                Cause::Child(request, Some(context)) => {
-                    let id = request.id.clone();
-                    self.context.reporter.push(Record::Child { role, request });
-                    Record::ChildTrace { id, context }
-                }
-            };
-            self.context.reporter.push_now(record);
-        }
-    }
-
-    /// Drops timers that the role has stopped waiting for.
-    fn drop_timers(&mut self, abandoned: Vec<Sleep>) {
-        for sleep in abandoned {
-            if self.track.recorded().is_some() {
-                self.instance.abandoned.push(sleep.key.clone());
-            }
-            self.context.reporter.push(Record::DropTimer { role: self.track.role, key: sleep.key });
-        }
+        self.instance.send_cancel(self.env.stop.clone().unwrap_or_default());
     }
 }

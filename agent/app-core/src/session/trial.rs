@@ -9,10 +9,8 @@ use rekindle_statemachine::apps::directive::Finding;
 use rekindle_statemachine::apps::payload::truncated;
 use rekindle_statemachine::apps::rollback::Policy;
 
-use super::context::Context;
-use super::failures::Failure;
-use super::role::{Lifecycle, NEVER};
-use super::slot::Slot;
+use crate::journal::Env;
+use crate::recovery::{Failure, Lifecycle, NEVER, Slot};
 
 #[derive(Debug, Default)]
 pub(super) struct Trial {
@@ -24,14 +22,14 @@ pub(super) struct Trial {
 }
 
 impl Trial {
-    pub(super) fn note_failure(&mut self, slot: &mut Slot, context: &Context, failure: Failure) {
+    pub(super) fn note_failure(&mut self, slot: &mut Slot, env: &Env, failure: Failure) {
         let Slot { track, role: Some(role), .. } = slot else { return };
         role.restart_at(NEVER);
         if track.recorded().is_none() && (role.failures.count > 0 || track.was_ended()) {
             self.failing.insert(track.role);
             return;
         }
-        let (name, event) = (context.network.role_name(track.role), track.progress.position);
+        let (name, event) = (env.network.role_name(track.role), track.progress.position);
         let rolls_back = track.policy == Policy::ReplayOrRollBack && matches!(failure, Failure::Violation(_));
         let difference = truncated(match failure {
             Failure::Exception { error, .. } => format!("role `{name}` raises {error} after event {event}"),

@@ -1,0 +1,434 @@
+//! The entry point: routes directives and frames to the sessions of one agent, and carries out what the sessions request.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::directive::{Assignment, Notices, ToAgent, ToLeader};
+use rekindle_statemachine::apps::journal::{Release, Report};
+use rekindle_statemachine::apps::relocation::Relocations;
+use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
+use rekindle_statemachine::apps::spread::DelegationId;
+use rekindle_statemachine::features::Feature;
+use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
+use rekindle_wire::frames::{Frame, FromWorker, InstanceId};
+
+use super::handover::{Heir, Item, WorkerInfo};
+use super::host::Host;
+use super::hosted::{Copies, HostedSession, Placement};
+use super::spread::Spread;
+use super::{Effect, ProcessId, copies, handover, inheritance, remote, stalls};
+use crate::recovery::Failure;
+use crate::session::{Output, Session};
+
+#[derive(Debug, Default)]
+pub struct Engine {
+    host: Host,
+    deadlines: BTreeSet<(EntryTime, Generation)>,
+    draining: bool,
+    has_blob_store: bool,
+}
+
+impl Engine {
+    /// An engine whose owner moves the large values of reports to a blob store.
+    pub fn with_blob_store() -> Self {
+        Engine { has_blob_store: true, ..Engine::default() }
+    }
+
+    /// Called when a report's large values are in the blob store and have been replaced by references. Later replays use the references.
+    pub fn stored(&mut self, report: &Report) {
+        self.change(report.session, report.epoch, |session| session.use_references(&report.records));
+    }
+
+    /// Sets the agent's name, which appears in reports.
+    #[must_use]
+    pub fn on_agent(self, agent: &str) -> Self {
+        Engine { host: Host { agent: agent.to_owned(), ..self.host }, ..self }
+    }
+
+    pub fn session_count(&self) -> usize {
+        self.host.sessions.len()
+    }
+
+    pub fn spec(&self, revision: RevisionId) -> Option<&Arc<RevisionSpec>> {
+        self.host.pools.spec(revision)
+    }
+
+    pub fn handle_directive(&mut self, directive: ToAgent, now: EntryTime) {
+        match directive {
+            ToAgent::Revisions(live) => self.host.pools.retain_revisions(&live),
+            ToAgent::Assign(assignment) => self.assign(*assignment, now),
+            ToAgent::Revision(id, spec) | ToAgent::TrialCode(id, spec) => self.host.pools.add_revision(id, spec),
+            ToAgent::Vacate(session) => self.host.remnants.await_end(session),
+            ToAgent::Trial(assignment) => self.begin_trial(*assignment, now),
+            ToAgent::Notify { session, epoch, notices } => self.notify((session, epoch), notices, now),
+            ToAgent::Relocate { session, epoch, relocations } => {
+                self.follow_relocations((session, epoch), &relocations, now);
+            }
+            // Workers for the sessions of other agents do not pass through the engine.
+            ToAgent::Delegation(..) => {}
+            ToAgent::Acknowledge { session, epoch, sequence } => {
+                self.change(session, epoch, |it| it.acknowledge(sequence));
+            }
+            ToAgent::Revoke { session, epoch } => {
+                let hosted = self.host.sessions.get(&session);
+                if hosted.is_some_and(|hosted| epoch.is_none_or(|epoch| epoch == hosted.epoch)) {
+                    self.remove(session, now);
+                }
+            }
+            ToAgent::Synchronized(assigned) => {
+                let others: Vec<_> = self.host.sessions.keys().filter(|it| !assigned.contains(it)).copied().collect();
+                for generation in others {
+                    self.remove(generation, now);
+                }
+                let Host { sessions, effects, .. } = &mut self.host;
+                effects.push(Effect::SendToLeader(ToLeader::Draining(self.draining)));
+                let unanswered = sessions.values().filter_map(|hosted| hosted.session.report_in_flight());
+                effects.extend(unanswered.map(|report| Effect::SendToLeader(ToLeader::Report(report.clone()))));
+                effects.extend(sessions.iter().flat_map(|(session, it)| it.spread.closing(*session)));
+            }
+        }
+    }
+
+    /// A repeated assignment only updates the notices.
+    fn assign(&mut self, assignment: Assignment, now: EntryTime) {
+        let Assignment { generation, epoch, revision, .. } = assignment;
+        if self.host.sessions.get(&generation).is_some_and(|hosted| hosted.epoch >= epoch) {
+            if let Some(rewind) = assignment.extension.rollbacks.and_then(|rollbacks| rollbacks.request) {
+                self.change(generation, epoch, |session| session.rewind(rewind));
+            }
+            return self.notify((generation, epoch), assignment.notices, now);
+        }
+        self.remove(generation, now);
+        let Some(spec) =
+            self.host.pools.spec(revision).and_then(|it| it.workflow(&assignment.extension.workflow)).cloned()
+        else {
+            return;
+        };
+        let (version, layout) = (assignment.notices.version, assignment.notices.layout.clone());
+        let keeps_transcripts = assignment.extension.level.has(Feature::Extensions) && spec.survives_its_home();
+        let inherits = keeps_transcripts && assignment.loss.is_some();
+        let mut session = Session::new(assignment, Arc::clone(&spec), now);
+        if self.has_blob_store {
+            session.use_blob_store();
+        }
+        if self.draining {
+            session.residence.release(Release::Moved);
+        }
+        let roles = vec![Placement::default(); session.network().roles.len()];
+        let (copies, spread) = (BTreeMap::new(), Spread::new(keeps_transcripts));
+        let hosted = HostedSession { session, epoch, revision, spec, roles, copies, spread, deadline: None };
+        self.host.sessions.insert(generation, hosted);
+        remote::follow_layout(&mut self.host, (generation, epoch), version, layout, now);
+        if inherits {
+            remote::ask_sites(&mut self.host, generation);
+        }
+        self.host.dirty.insert(generation);
+    }
+
+    fn change(&mut self, generation: Generation, epoch: Epoch, change: impl FnOnce(&mut Session)) {
+        if let Some(hosted) = self.host.sessions.get_mut(&generation).filter(|hosted| hosted.epoch == epoch) {
+            change(&mut hosted.session);
+            self.host.dirty.insert(generation);
+        }
+    }
+
+    /// While draining, the agent releases each session as soon as its running steps have ended and its roles have checkpointed.
+    pub fn set_draining(&mut self, draining: bool) {
+        self.draining = draining;
+        self.host.effects.push(Effect::SendToLeader(ToLeader::Draining(draining)));
+        for (generation, hosted) in self.host.sessions.iter_mut().filter(|_| draining) {
+            hosted.session.depart();
+            self.host.dirty.insert(*generation);
+        }
+    }
+
+    /// Pauses the session of an instance that cannot be given one of its frames.
+    pub fn pause(&mut self, instance: InstanceId, reason: String) {
+        let Some(placed) = self.host.instances.get(&instance).filter(|placed| placed.abort_deadline.is_none()) else {
+            return;
+        };
+        if let Some(hosted) = self.host.sessions.get_mut(&placed.session) {
+            hosted.session.residence.release(Release::Paused { reason, retry: None });
+            self.host.dirty.insert(placed.session);
+        }
+    }
+
+    /// Whether some instance has not confirmed its `abort`, and so may not have read its earlier frames.
+    pub fn is_aborting(&self) -> bool {
+        self.host.instances.values().any(|placed| placed.abort_deadline.is_some())
+    }
+
+    fn remove(&mut self, generation: Generation, now: EntryTime) {
+        let Some(hosted) = self.host.sessions.remove(&generation) else { return };
+        if let Some(deadline) = hosted.deadline {
+            self.deadlines.remove(&(deadline, generation));
+        }
+        let copies = hosted.copies.into_values().flat_map(|copies| copies.instances);
+        for instance in hosted.roles.iter().map(|role| role.instance).chain(copies).flatten() {
+            self.host.abort(instance, hosted.spec.abort_timeout_ms, now);
+        }
+        remote::end_sites(&mut self.host, generation, hosted.spread.sites, now);
+    }
+
+    /// Records that a process has started with this pid.
+    pub fn started(&mut self, process: ProcessId, pid: u32) {
+        self.host.pools.mark_started(process, pid);
+    }
+
+    /// Answers [`Effect::Measure`] with resident memory.
+    pub fn measured(&mut self, process: ProcessId, bytes: u64) {
+        self.host.pools.note_memory(process, bytes);
+    }
+
+    /// Handles a frame from a worker. Call [`Engine::poll`] after each batch of frames.
+    pub fn accept(&mut self, process: ProcessId, frame: Frame<FromWorker>, now: EntryTime) {
+        let Frame { instance, header, body } = frame;
+        if matches!(header, FromWorker::Hello { .. }) {
+            return self.host.pools.mark_ready(process);
+        }
+        if self.host.stalls.accept(process, instance, &header) {
+            return;
+        }
+        if matches!(header, FromWorker::Aborted) {
+            self.host.remnants.note_aborted(process, instance);
+        }
+        let Some(placed) = self.host.instances.get(&instance).filter(|placed| placed.process == process) else {
+            return;
+        };
+        let is_aborted = placed.abort_deadline.is_some();
+        match header {
+            FromWorker::Aborted if is_aborted => self.host.lose(instance, None, now),
+            FromWorker::Failed { error, crashed: true, .. } if placed.seat.is_none() => {
+                self.host.lose(instance, Some(Failure::Process { cause: error, charged: true }), now);
+            }
+            FromWorker::Failed { error, diverged: true, .. } if placed.seat.is_none() => {
+                self.host.lose(instance, Some(Failure::Violation(format!("its replay differs: {error}"))), now);
+            }
+            FromWorker::Failed { error, traceback, .. } if placed.seat.is_none() => {
+                let traceback = traceback.unwrap_or_default();
+                self.host.lose(instance, Some(Failure::Exception { error, traceback }), now);
+            }
+            // Ignore an aborted instance's frames, except notices that it compensated a late success: it sends those before it confirms
+            // `abort`.
+            _ if is_aborted && !header.is_undo_notice() && !Mutant::AbortedInstanceHeard.is_injected() => {}
+            header => {
+                let Some(hosted) = self.host.sessions.get_mut(&placed.session) else { return };
+                match (placed.seat, hosted.copies.get_mut(&placed.role)) {
+                    (None, _) => match hosted.spread.survivors.get_mut(&instance).filter(|_| !is_aborted) {
+                        Some(survivor) => survivor.accept(header, body),
+                        None => hosted.session.accept(placed.role, header, body, now),
+                    },
+                    (Some(seat), Some(copies)) => copies.voter.accept(seat, header, body),
+                    (Some(_), None) => {}
+                }
+                self.host.dirty.insert(placed.session);
+            }
+        }
+    }
+
+    /// Handles the exit of a process. `cause` completes the sentence "the worker …".
+    pub fn exited(&mut self, id: ProcessId, cause: &str, now: EntryTime) {
+        self.host.exited(id, cause, now);
+    }
+
+    /// Replaces an instance that a test has stopped. That is no failure of its role, so no limit or branch counts it.
+    pub fn restart(&mut self, id: InstanceId, now: EntryTime) {
+        self.host.lose(id, None, now);
+    }
+
+    /// The earliest deadline of any session. Unlike the result of [`Engine::poll`], it ignores pool maintenance.
+    pub fn session_deadline(&self) -> Option<EntryTime> {
+        self.deadlines.first().map(|(at, _)| *at)
+    }
+
+    /// The name of each role of a session, with the events that the protocol allows next.
+    pub fn expectations(&self, session: Generation) -> Vec<(String, String)> {
+        self.host.sessions.get(&session).map(|hosted| hosted.session.expectations()).unwrap_or_default()
+    }
+
+    /// Does everything that can be done now. Returns the effects, and when to call it again if nothing else happens.
+    pub fn poll(&mut self, now: EntryTime) -> (Vec<Effect>, Option<EntryTime>) {
+        while let Some(&(_, generation)) = self.deadlines.first().filter(|(at, _)| *at <= now) {
+            self.deadlines.pop_first();
+            self.host.dirty.insert(generation);
+        }
+        while let Some(&(_, instance)) = self.host.abort_deadlines.first().filter(|(at, _)| *at <= now) {
+            self.host.abort_deadlines.pop_first();
+            self.host.end_overdue(instance, now);
+        }
+        stalls::check_stalls(&mut self.host, now);
+        let mut outputs = Vec::new();
+        let maintenance = loop {
+            while let Some(generation) = self.host.dirty.pop_first() {
+                self.advance(generation, &mut outputs, now);
+            }
+            let maintenance = self.host.pools.maintain(now);
+            self.host.change_pools(now);
+            if self.host.dirty.is_empty() {
+                break maintenance;
+            }
+        };
+        let vacated = self.host.remnants.answers(self.host.instances.values().map(|placed| placed.session));
+        self.host.effects.extend(vacated.into_iter().map(Effect::SendToLeader));
+        let firsts =
+            [self.deadlines.first().map(|it| it.0), self.host.abort_deadlines.first().map(|it| it.0), maintenance];
+        let next = firsts.into_iter().flatten().chain(self.host.stalls.next_check(now)).min();
+        (std::mem::take(&mut self.host.effects), next)
+    }
+
+    fn advance(&mut self, generation: Generation, outputs: &mut Vec<Output>, now: EntryTime) {
+        if self.host.sessions.get(&generation).is_some_and(|hosted| !hosted.spread.awaited.is_empty()) {
+            return;
+        }
+        inheritance::serve_survivors(&mut self.host, generation, now);
+        let (spreading, voting) =
+            (remote::maintain_sites(&mut self.host, generation, now), copies::vote(&mut self.host, generation, now));
+        let Some(hosted) = self.host.sessions.get_mut(&generation) else { return };
+        let deadline = hosted.session.advance(now, outputs).into_iter().chain(voting).chain(spreading).min();
+        if let Some(old) = std::mem::replace(&mut hosted.deadline, deadline) {
+            self.deadlines.remove(&(old, generation));
+        }
+        self.deadlines.extend(deadline.map(|at| (at, generation)));
+        let is_over = hosted.conclude_trial(generation, outputs, &mut self.host.effects) || hosted.session.is_over();
+        for output in outputs.drain(..) {
+            self.apply_output(generation, output, now);
+        }
+        if is_over {
+            self.remove(generation, now);
+        } else if inheritance::serve_survivors(&mut self.host, generation, now) {
+            self.host.dirty.insert(generation);
+        }
+    }
+
+    fn apply_output(&mut self, generation: Generation, output: Output, now: EntryTime) -> Option<()> {
+        let hosted = self.host.sessions.get_mut(&generation)?;
+        let timeout_ms = hosted.spec.abort_timeout_ms;
+        match output {
+            Output::Launch(role) => {
+                let placement = &mut hosted.roles[role.index()];
+                placement.new_process =
+                    std::mem::take(&mut placement.needs_new_process).then(|| self.host.pools.new_isolation());
+                let settings = hosted.spec.settings(hosted.session.network().role_name(role))?;
+                if let Some(replicas @ 2..) = settings.replicas.filter(|_| !hosted.session.is_trial()) {
+                    hosted.copies.insert(role, Copies::new(usize::from(replicas)));
+                } else {
+                    let (id, _) = self.host.place(generation, role, None, now)?;
+                    self.host.sessions.get_mut(&generation)?.roles[role.index()].instance = Some(id);
+                }
+            }
+            Output::Write(role, header, body) if hosted.copies.contains_key(&role) => {
+                hosted.copies.get_mut(&role)?.voter.write(header, body);
+                self.host.dirty.insert(generation);
+            }
+            Output::Abort(role, abort) if hosted.copies.contains_key(&role) => {
+                hosted.copies.get_mut(&role)?.voter.write(abort, Bytes::new());
+                self.host.dirty.insert(generation);
+            }
+            Output::Ended(role) if hosted.copies.contains_key(&role) => {
+                for id in hosted.copies.remove(&role)?.instances.into_iter().flatten() {
+                    self.host.abort(id, timeout_ms, now);
+                }
+            }
+            Output::Write(role, header, body) => {
+                let id = hosted.roles[role.index()].instance?;
+                self.host.write(id, header, body);
+            }
+            Output::Abort(role, abort) => {
+                let id = hosted.roles[role.index()].instance?;
+                if Mutant::AbortedInstanceHeard.is_injected() {
+                    hosted.session.lose_instance(role, None, now);
+                    self.host.dirty.insert(generation);
+                }
+                self.host.abort_with(id, (timeout_ms, abort), now);
+            }
+            Output::Ended(role) => {
+                let id = hosted.roles[role.index()].instance?;
+                self.host.forget(id);
+            }
+            Output::Mark(role, mark) => {
+                let id = hosted.roles[role.index()].instance?;
+                self.host.mark(id, mark);
+            }
+            Output::Report(report) => self.host.effects.push(Effect::SendToLeader(ToLeader::Report(report))),
+            Output::Stream(event) => self.host.effects.push(Effect::SendToLeader(ToLeader::Stream(generation, event))),
+        }
+        Some(())
+    }
+
+    /// Answers [`Effect::Inherit`].
+    pub fn inherit(
+        &mut self,
+        (id, epoch): (&DelegationId, Epoch),
+        handover: Result<Vec<Frame<Item>>, String>,
+        now: EntryTime,
+    ) {
+        let Some(hosted) = self.host.sessions.get_mut(&id.session).filter(|hosted| hosted.epoch == epoch) else {
+            return;
+        };
+        let Some(site) = hosted.spread.awaited_site(id) else { return };
+        let (roles, pools) =
+            (hosted.roles.len(), self.host.pools.spec(hosted.revision).map_or(0, |spec| spec.roles.len()));
+        let is_valid = |(info, heirs): &(Option<WorkerInfo>, Vec<Heir>)| {
+            info.is_none_or(|info| info.pool < pools) && heirs.iter().all(|heir| heir.ledger.role.index() < roles)
+        };
+        let parse = |frames| handover::parse(frames).filter(|workers| workers.iter().all(is_valid));
+        match handover.and_then(|frames| parse(frames).ok_or_else(|| "its handover is malformed".to_owned())) {
+            Err(error) => remote::close_site(&mut self.host, (id.session, site), &error),
+            Ok(workers) => {
+                hosted.spread.awaited.remove(&site);
+                for (info, heirs) in workers {
+                    inheritance::inherit_worker(&mut self.host, (id.session, site), info, heirs, now);
+                }
+                self.host.dirty.insert(id.session);
+            }
+        }
+    }
+
+    /// Applies restart and move requests. It is idempotent, because the leader repeats them for as long as the assignment lasts.
+    fn follow_relocations(&mut self, (session, epoch): (Generation, Epoch), relocations: &Relocations, now: EntryTime) {
+        let Some(hosted) = self.host.sessions.get_mut(&session).filter(|hosted| hosted.epoch == epoch) else { return };
+        for (&role, &request) in &relocations.restarts {
+            if let Some(placement) = hosted.roles.get_mut(role.index()).filter(|it| it.last_restart < request) {
+                (placement.last_restart, placement.needs_new_process) = (request, true);
+                hosted.session.restart(role, now);
+            }
+        }
+        if !relocations.destinations.is_empty() {
+            hosted.session.depart();
+        }
+        self.host.dirty.insert(session);
+    }
+
+    /// Handles a broken stream to a remote process, which may still be running. The leader directs the process's agent to kill it.
+    pub fn unreachable(&mut self, process: ProcessId, error: &str) {
+        if let Some(site) = self.host.pools.get(process).and_then(|process| process.site) {
+            remote::close_site(&mut self.host, site, error);
+        }
+    }
+
+    /// Passes notices to a session, and places its instances according to the layout in them.
+    fn notify(&mut self, (session, epoch): (Generation, Epoch), mut notices: Notices, now: EntryTime) {
+        remote::follow_layout(&mut self.host, (session, epoch), notices.version, notices.layout.take(), now);
+        self.change(session, epoch, |session| session.notify(notices));
+    }
+
+    /// Enables stall probes. The engine's owner must then deliver `abort` frames for unknown instances, and run in real time.
+    #[must_use]
+    pub fn with_probes(mut self) -> Self {
+        self.host.stalls.is_enabled = true;
+        self
+    }
+
+    /// An engine that runs trials hosts no real session.
+    fn begin_trial(&mut self, assignment: Assignment, now: EntryTime) {
+        // A trial only replays the session's journals: it gets no signal or timer, runs no recovery hook, and stays on this agent.
+        let notices = Notices { stop: assignment.notices.stop.clone(), ..Notices::default() };
+        let generation = assignment.generation;
+        self.assign(Assignment { notices, loss: None, ..assignment }, now);
+        if let Some(hosted) = self.host.sessions.get_mut(&generation) {
+            hosted.session.begin_trial();
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! The agent's state for one instance of a role: its pending requests, and its queued frames in both directions.
+
+use std::collections::VecDeque;
+
+use rekindle_statemachine::apps::inbox::{Listener, Note};
+use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::trace::TraceContext;
+use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, Restart, ToWorker};
+
+use super::permits::Limited;
+use crate::channels::Receive;
+use crate::journal::{Marks, Outbox};
+
+/// A worker that does not support `stop` is moved after this many checkpoints since the request.
+const MAX_CHECKPOINTS_BEFORE_MOVE: u8 = 8;
+
+#[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
+pub(crate) struct Instance {
+    /// The instance's actions that need no answer, in order.
+    pub(crate) actions: VecDeque<Action>,
+    pub(crate) receives: Vec<Receive>,
+    pub(crate) sleeps: Vec<Sleep>,
+    pub(crate) steps: Vec<Step>,
+    /// The steps that failed since the instance last requested or sent anything. They are the likely cause if it raises an exception next.
+    pub(crate) failed_steps: Vec<FailedStep>,
+    /// Keys of the timers that it abandoned during replay.
+    pub(crate) abandoned: Vec<String>,
+    pub(crate) outbox: Outbox,
+    /// The credit that the instance has used and that has not been returned.
+    pub(crate) spent: u64,
+    pub(crate) checkpoint_requested: bool,
+    pub(crate) cancel: Cancel,
+    /// Since when its session has been stopping.
+    pub(crate) stopping_since: Option<EntryTime>,
+    /// The role has returned, and the instance stays for its compensations.
+    pub(crate) has_returned: bool,
+    /// The instance has checkpointed at a border, and its later actions wait for a resize or upgrade.
+    pub(crate) held: bool,
+    /// The runtime has ended its round, or interrupted its steps.
+    pub(crate) is_abandoned: bool,
+    /// Set if it has to leave its process.
+    pub(crate) relocation: Option<Relocation>,
+    /// An operator has asked to restart its role, which is nondeterministic. It is held at its next checkpoint for that.
+    pub(crate) awaits_restart: bool,
+    /// A role that it relies on is down, so neither it nor its steps start.
+    pub(crate) awaits_provider: bool,
+    /// The role's journal has been truncated, so the outcomes of the instance's running steps are not recorded as events.
+    pub(crate) is_rolled_back: bool,
+    /// An earlier instance may have streamed items past the position where this one's replay ends. They have to be retracted.
+    pub(crate) retracts_stream: bool,
+    /// Set if it may outlive the session's agent.
+    pub(crate) marks: Option<Box<Marks>>,
+    /// The answer that an inherited instance must get next, while it catches up.
+    pub(crate) expects: Option<Expected>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Cancel {
+    #[default]
+    NotSent,
+    Sent,
+    Confirmed,
+}
+
+#[derive(Debug)]
+pub(crate) enum Action {
+    Send {
+        to: String,
+        label: String,
+        payload: Payload,
+        digest: u64,
+        /// The number of receivers. A multicast is queued as one action per member.
+        copies: usize,
+        /// The line of the app that sends, if the worker has named it.
+        place: Option<String>,
+    },
+    Output(Payload),
+    Stream(Payload),
+    /// `abandoned` are the timers that the role had stopped waiting for.
+    Checkpoint {
+        state: Payload,
+        abandoned: Vec<Sleep>,
+    },
+    LocalCheckpoint(Payload),
+    Note(Box<Note>),
+    Log {
+        level: String,
+        text: String,
+    },
+    Done {
+        result: Payload,
+        compensations: bool,
+        error: Option<String>,
+    },
+}
+
+impl Action {
+    /// Whether the journal has no event for it.
+    pub(crate) fn is_unrecorded(&self) -> bool {
+        matches!(
+            self,
+            Action::Stream(_)
+                | Action::Checkpoint { .. }
+                | Action::LocalCheckpoint(_)
+                | Action::Log { .. }
+                | Action::Note(_)
+        )
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct Sleep {
+    pub(crate) request: u64,
+    pub(crate) key: String,
+    /// `None` once the wait is registered with the cluster, or if another request registers it.
+    pub(crate) cause: Option<Cause>,
+    pub(crate) is_child: bool,
+    /// Set if a signal ends it too.
+    pub(crate) listen: Option<Box<Listen>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Listen {
+    pub(crate) listener: Listener,
+    /// The role has stopped waiting for the signal.
+    pub(super) is_withdrawn: bool,
+}
+
+/// The event that ends a [`Sleep`].
+#[derive(Debug)]
+pub(crate) enum Cause {
+    Timer { duration_ms: u64 },
+    Child(Box<ChildRequest>, Option<TraceContext>),
+    Signal(Box<Note>),
+}
+
+#[derive(Debug)]
+pub(crate) struct Step {
+    pub(crate) request: u64,
+    pub(crate) attempt: Attempt,
+    pub(crate) begin: bool,
+    pub(crate) compensates: Option<u64>,
+    pub(super) grace_ms: Option<u64>,
+    pub(crate) timeout_ms: Option<u64>,
+    pub(crate) call: Option<Box<CallInfo>>,
+    /// Its arguments, for display.
+    pub(super) shown: String,
+    pub(crate) limited: Option<Limited>,
+    /// Set once it may run.
+    pub(super) granted: Option<Grant>,
+    pub(crate) streamed: u64,
+    /// When its `run` frame left the agent.
+    pub(crate) started: Option<EntryTime>,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FailedStep {
+    pub(crate) order: u64,
+    /// Whether running it again needs no operator's consent.
+    pub(crate) is_repeatable: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Grant {
+    pub(crate) unknown: bool,
+    pub(crate) time: EntryTime,
+}
+
+impl Instance {
+    pub(crate) fn pending(&self) -> usize {
+        self.receives.len() + self.sleeps.len() + self.steps.len()
+    }
+
+    /// Whether it waits for messages and for nothing else.
+    pub(crate) fn only_receives(&self) -> bool {
+        !self.receives.is_empty() && self.pending() == self.receives.len() && self.actions.is_empty()
+    }
+
+    /// Whether it has saved the checkpoint at which it leaves its process.
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.relocation.as_ref().is_some_and(Relocation::has_stopped)
+    }
+
+    /// Makes the instance leave its process by `deadline`, because its agent is draining.
+    pub(crate) fn evacuate(&mut self, relocation: impl FnOnce() -> Relocation, deadline: EntryTime) {
+        self.checkpoint_requested &= self.relocation.is_some();
+        self.relocation.get_or_insert_with(relocation).deadline.get_or_insert(deadline);
+    }
+
+    pub(crate) fn evacuation_deadline(&self) -> Option<EntryTime> {
+        self.relocation.as_ref()?.deadline
+    }
+
+    pub(crate) fn is_out_of_credit(&self) -> bool {
+        self.spent >= CREDIT_BYTES
+    }
+
+    pub(crate) fn awaits_permit(&self) -> bool {
+        self.steps.iter().any(|step| step.limited.is_some() && step.granted.is_none())
+    }
+
+    pub(crate) fn runs_a_step(&self) -> bool {
+        self.steps.iter().any(|step| step.granted.is_some())
+    }
+
+    /// When the steps that delay its `cancel` are interrupted. `None` if there are none, or if one has to finish.
+    pub(crate) fn interruption_time(&self) -> Option<EntryTime> {
+        let since = self.stopping_since.filter(|_| self.cancel == Cancel::NotSent && self.runs_a_step())?;
+        let mut running = self.steps.iter().filter(|step| step.granted.is_some());
+        let grace_ms = running.try_fold(0, |longest, step| Some(step.grace_ms?.max(longest)))?;
+        Some(EntryTime(since.0.saturating_add(grace_ms)))
+    }
+
+    pub(crate) fn forget_requests(&mut self) {
+        self.receives.clear();
+        self.sleeps.clear();
+        self.steps.clear();
+    }
+
+    pub(crate) fn send_cancel(&mut self, reason: String) {
+        self.forget_requests();
+        self.actions.retain(|action| matches!(action, Action::Done { compensations: false, .. }));
+        (self.cancel, self.has_returned) = (Cancel::Sent, false);
+        self.outbox.write(ToWorker::Cancel { reason });
+    }
+
+    pub(crate) fn note_start(&mut self, request: u64, now: EntryTime) {
+        if let Some(step) = self.steps.iter_mut().find(|step| step.request == request) {
+            step.started = Some(now);
+        }
+    }
+
+    /// Whether the instance can make no progress until the agent sends it a frame.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.outbox.idle && !self.held && !self.has_stopped() && !self.runs_a_step()
+    }
+}
+
+/// The next answer in an inherited instance's transcript, which the session has to repeat.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Expected {
+    Message { from: String, more: bool },
+    Request(u64),
+}
+
+/// A request to move an instance to another process at its next checkpoint.
+#[derive(Debug)]
+pub(crate) struct Relocation {
+    pub(crate) restart: Restart,
+    checkpoints: u8,
+    /// Set if the agent is draining. The instance then starts no step, and leaves without a checkpoint once it is idle or at this time.
+    pub(crate) deadline: Option<EntryTime>,
+}
+
+impl Relocation {
+    pub(crate) fn new(restart: Restart) -> Self {
+        Relocation { restart, checkpoints: 0, deadline: None }
+    }
+
+    pub(crate) fn note_checkpoint(&mut self, stopped: bool) {
+        self.checkpoints = if stopped { MAX_CHECKPOINTS_BEFORE_MOVE } else { self.checkpoints.saturating_add(1) };
+    }
+
+    pub(crate) fn has_stopped(&self) -> bool {
+        self.checkpoints >= MAX_CHECKPOINTS_BEFORE_MOVE
+    }
+}

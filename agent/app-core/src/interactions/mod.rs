@@ -1,0 +1,17 @@
+//! Everything that a role does outside its session: steps, timers, children, signals and permits. [`CallLog`] is the session's record
+//! of these calls, which outlives rollbacks.
+
+mod calls;
+mod instance;
+mod permits;
+pub(crate) mod prompts;
+pub(crate) mod requests;
+pub(crate) mod signals;
+mod steps;
+pub(crate) mod timers;
+
+pub(crate) use self::calls::CallLog;
+pub(crate) use self::instance::{Action, Cancel, Expected, FailedStep, Instance, Relocation, Sleep};
+pub(crate) use self::permits::Permits;
+pub(crate) use self::signals::Inbox;
+pub(crate) use self::steps::StepLog;

@@ -1,0 +1,165 @@
+//! Checks an instance's sends and requests as they arrive, and queues them.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::extensions::ChildExtension;
+use rekindle_statemachine::apps::flow::Flow;
+use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::trace::TraceContext;
+use rekindle_statemachine::ids::SessionId;
+use rekindle_statemachine::printable::excerpt;
+use rekindle_wire::frames::FromWorker;
+
+use super::instance::{Cause, Step};
+use super::permits::{Limited, bounded_key};
+use super::{Action, Instance, Sleep, signals};
+use crate::channels::{Receive, family_named};
+use crate::journal::{Env, Recorder, Track, digest};
+
+const MAX_PENDING_REQUESTS: usize = 10_000;
+/// The length of the hash that replaces the end of an overlong child id.
+const HASH_CHARACTERS: usize = 32;
+
+/// The members that `W`, `W[*]` or `W[2..5]` stands for.
+fn members_named<'a>(network: &'a Network, name: &str) -> Option<&'a [RoleId]> {
+    if let Some(at) = family_named(network, name) {
+        return Some(&network.families[at].members);
+    }
+    let (family, range) = name.strip_suffix(']')?.split_once('[')?;
+    let (first, last) = range.split_once("..")?;
+    network.family(family)?.members.get(first.parse::<usize>().ok()?.checked_sub(1)?..last.parse().ok()?)
+}
+
+/// A send to a family or a range becomes one for each member except the sender.
+pub(crate) fn send(
+    (from, instance): (RoleId, &mut Instance),
+    env: &Env,
+    (to, label, place): (String, String, Option<String>),
+    payload: Payload,
+) {
+    let (network, digest) = (&*env.network, digest(&payload, env.has_extensions));
+    let Some(members) = members_named(network, &to) else {
+        return instance.actions.push_back(Action::Send { to, label, payload, digest, copies: 1, place });
+    };
+    let copies = members.len() - usize::from(members.contains(&from));
+    instance.actions.extend(members.iter().filter(|member| **member != from).map(|member| Action::Send {
+        to: network.role_name(*member).to_owned(),
+        label: label.clone(),
+        payload: payload.clone(),
+        digest,
+        copies,
+        place: place.clone(),
+    }));
+}
+
+/// Queues an instance's request. `input` is the body of a `call` or `listen`.
+pub(crate) fn accept(
+    (track, instance): (&Track, &mut Instance),
+    env: &Env,
+    timeline: &Recorder,
+    request: FromWorker,
+    input: Payload,
+) -> Result<(), String> {
+    if instance.pending() >= MAX_PENDING_REQUESTS {
+        return Err(format!(
+            "it has {MAX_PENDING_REQUESTS} steps, timers, calls and receives pending, which is the limit"
+        ));
+    }
+    match request {
+        FromWorker::Step { key, name, .. } | FromWorker::Call { key, name, .. }
+            if key.len().max(name.len()) > limits::KEY_BYTES =>
+        {
+            return Err(long_key());
+        }
+        FromWorker::Sleep { key, .. } | FromWorker::Listen { key, .. } if key.len() > limits::KEY_BYTES => {
+            return Err(long_key());
+        }
+        FromWorker::Call { sizes, .. }
+            if sizes.keys().map(|family| family.len() + 1).sum::<usize>() > limits::KEY_BYTES =>
+        {
+            return Err(format!("the family names in the sizes of a child session exceed {} bytes", limits::KEY_BYTES));
+        }
+        listen @ FromWorker::Listen { .. } => signals::accept(instance, env, listen, input)?,
+        FromWorker::Receive { request, from, take } => {
+            instance.receives.push(Receive::new(&env.network, request, from.as_deref(), take)?);
+        }
+        FromWorker::Sleep { request, key, ms } => {
+            let cause = Some(Cause::Timer { duration_ms: ms });
+            instance.sleeps.push(Sleep { request, key, cause, is_child: false, listen: None });
+        }
+        FromWorker::Step {
+            request,
+            key,
+            name,
+            attempt,
+            begin,
+            compensates,
+            grace_ms,
+            timeout_ms,
+            call,
+            preview,
+            limit,
+        } => {
+            let limited = limit.map(|limit| Limited::new(*limit, &env.spec)).transpose()?;
+            let attempt = Attempt { key, name, number: attempt };
+            instance.steps.push(Step {
+                request,
+                attempt,
+                begin,
+                compensates,
+                grace_ms,
+                timeout_ms,
+                call,
+                shown: timeline.arguments(preview.as_deref()),
+                limited,
+                granted: None,
+                streamed: 0,
+                started: None,
+            });
+        }
+        FromWorker::Call { started, request, key, name, app, timeout_ms, sizes, trace, flow, .. } => {
+            let span = trace.and_then(|it| TraceContext::parse(&it.traceparent, &it.tracestate));
+            let span = span.filter(|_| timeline.is_enabled());
+            let waits = [started.map(|it| (it, format!("{key}/started"))), request.map(|it| (it, key))];
+            let [on_start, on_finish] = waits.clone().map(|wait| wait.map(|(_, key)| key));
+            let (id, app) = (child_id(track, env, &name), excerpt(&app, limits::LABEL_BYTES));
+            let detached = on_finish.is_none();
+            // Earlier releases used `key` to name children, not to order them, so it is ignored until the cluster's upgrade is complete.
+            let flow = Some(Flow { key: bounded_key(&flow.key), ..flow }).filter(|_| env.has_extensions);
+            let extension = ChildExtension { flow: flow.unwrap_or_default() };
+            let child = ChildRequest { app, id, input, timeout_ms, on_start, on_finish, detached, sizes, extension };
+            // The request that is answered last registers the child, so that a replay does so for as long as it waits.
+            let mut cause = Some(Cause::Child(Box::new(child), span));
+            for (request, key) in waits.into_iter().flatten().rev() {
+                instance.sleeps.push(Sleep { request, key, cause: cause.take(), is_child: true, listen: None });
+            }
+        }
+        _ => {}
+    }
+    Ok(())
+}
+
+/// The id of a child session. It begins with the parent's id, so that both are in the same namespace.
+fn child_id(track: &Track, env: &Env, name: &str) -> SessionId {
+    let mut id = format!("{}:{}:{name}", env.id, env.network.role_name(track.role));
+    if track.progress.joined > 0 {
+        id += &format!("~{}", track.progress.joined);
+    }
+    shortened(id)
+}
+
+/// The end of an id that is too long is replaced by a hash.
+pub(super) fn shortened(mut id: String) -> SessionId {
+    if id.len() > limits::ID_BYTES {
+        let hash = blake3::hash(id.as_bytes()).to_hex();
+        id.truncate(id.floor_char_boundary(limits::ID_BYTES - HASH_CHARACTERS));
+        id += &hash[..HASH_CHARACTERS];
+    }
+    SessionId(id)
+}
+
+fn long_key() -> String {
+    format!("the key of a step, timer or call exceeds {} bytes", limits::KEY_BYTES)
+}

@@ -1,0 +1,169 @@
+//! Delivers signals to a role with code, and reports the role's replies and published values for clients.
+//!
+//! A wait for a signal is a timer that a signal can end first. The times in the log settle that race.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::inbox::{Listener, Note, callback_name, check_name};
+use rekindle_statemachine::apps::journal::{Event, FiredTimer, Record, Signal};
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::printable::excerpt;
+use rekindle_wire::frames::{FromWorker, ToWorker};
+
+use super::instance::{Cause, Listen};
+use super::{Action, CallLog, Instance, Sleep};
+use crate::journal::{Env, Reporter, Ticket, Track};
+
+/// The signals and fired timers that no role has consumed.
+#[derive(Debug, Default)]
+pub(crate) struct Inbox {
+    /// The version of the last notices.
+    pub(crate) version: u64,
+    pub(crate) fired: Vec<(RoleId, FiredTimer)>,
+    pub(crate) signals: Vec<Signal>,
+    /// The number of the last signal that the session has seen.
+    last_signal: u64,
+}
+
+impl Inbox {
+    pub(crate) fn notify(&mut self, version: u64, signals: Vec<Signal>, fired: Vec<(RoleId, FiredTimer)>) {
+        self.version = version;
+        let newest = signals.last().map_or(0, |signal| signal.number);
+        self.signals.extend(signals.into_iter().filter(|signal| signal.number > self.last_signal));
+        self.last_signal = newest.max(self.last_signal);
+        self.fired = fired;
+        self.fired.sort_by_key(|(_, timer)| timer.time);
+    }
+
+    /// Counts journaled signals as seen. A rollback returns them to the buffer, here and on the leader, whose notices then list them.
+    pub(crate) fn skip_journaled(&mut self, track: &Track) {
+        let number = |event: &Event| match event {
+            Event::Signal(signal) => Some(signal.number),
+            Event::Taken(taken) => taken.signal,
+            _ => None,
+        };
+        self.last_signal = track.events().iter().filter_map(number).fold(self.last_signal, u64::max);
+    }
+
+    /// The oldest buffered signal that the protocol allows now.
+    pub(crate) fn next_answer(&self, track: &Track, network: &Network, calls: &CallLog) -> Option<&Signal> {
+        let mut own = self.signals.iter().filter(|signal| {
+            signal.role == track.role && signal.question.is_none_or(|number| number == calls.question_number(track))
+        });
+        own.find(|signal| track.answers(network).any(|it| it.edge.action.label == signal.label))
+    }
+
+    /// Ends one wait of a live instance, because it is withdrawn or its signal has come in time. Returns whether it did.
+    pub(crate) fn deliver_signal(
+        &mut self,
+        track: &mut Track,
+        instance: &mut Instance,
+        reporter: &mut Reporter,
+    ) -> bool {
+        if instance.sleeps.iter().all(|sleep| sleep.listen.is_none()) {
+            return false;
+        }
+        let is_withdrawn = |sleep: &Sleep| sleep.listen.as_ref().is_some_and(|listen| listen.is_withdrawn);
+        let event = if let Some(at) = instance.sleeps.iter().position(is_withdrawn) {
+            let (Sleep { request, key, .. }, time) = (instance.sleeps.remove(at), track.progress.now);
+            instance.outbox.write(ToWorker::Fired { request, now: time.0 });
+            Event::Fired(Box::new(FiredTimer { key, time, outcome: None }))
+        } else {
+            let mut own = self.signals.iter().enumerate().filter(|(_, signal)| signal.role == track.role);
+            let Some((at, wait)) =
+                own.find_map(|(at, signal)| Some((at, oldest_wait(instance, |it| it.accepts(signal))?)))
+            else {
+                return false;
+            };
+            let (key, time) = (&instance.sleeps[wait].key, self.signals[at].time);
+            if self.fired.iter().any(|(role, timer)| *role == track.role && timer.key == *key && timer.time < time) {
+                return false;
+            }
+            let signal = self.signals.remove(at);
+            hand_over(track, instance, &signal);
+            Event::Signal(Box::new(signal))
+        };
+        reporter.record(track, event);
+        reporter.mark_choice();
+        reporter.flush();
+        true
+    }
+}
+
+/// Handles a signal-related frame and its body.
+pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body: Payload) -> Result<(), String> {
+    if !env.has_extensions {
+        return Err("it uses signals, which need feature level 6".to_owned());
+    }
+    if body.size() > limits::INLINE_BYTES {
+        let (size, limit) = (body.size(), limits::INLINE_BYTES);
+        return Err(format!("a published value, reply or question has {size} bytes, and the limit is {limit}"));
+    }
+    let note = match frame {
+        FromWorker::Listen { request, key, name, callback, timeout_ms, type_name, exclusive, .. } => {
+            if !callback {
+                check_name(&name).map_err(|refusal| refusal.to_string())?;
+            }
+            let name = if callback { callback_name(&name) } else { name };
+            let (type_name, about) = (excerpt(&type_name, limits::LABEL_BYTES), exclusive.then_some(body));
+            let listener = Listener { key: key.clone(), name, type_name, about };
+            let cause = Some(Cause::Signal(Box::new(Note::Listen { listener: listener.clone(), timeout_ms })));
+            let listen = Some(Box::new(Listen { listener, is_withdrawn: false }));
+            instance.sleeps.push(Sleep { request, key, cause, is_child: false, listen });
+            return Ok(());
+        }
+        FromWorker::Withdraw { key } => {
+            let listens = instance.sleeps.iter_mut().filter(|sleep| sleep.key == key);
+            listens.filter_map(|sleep| sleep.listen.as_mut()).for_each(|listen| listen.is_withdrawn = true);
+            return Ok(());
+        }
+        FromWorker::Label { key, value } if key.len().max(value.len()) > limits::LABEL_BYTES => {
+            return Err(format!("the key or value of a label exceeds {} bytes", limits::LABEL_BYTES));
+        }
+        FromWorker::Label { key, value } => Note::Label { key, value },
+        FromWorker::Publish { .. } => Note::Publish(body),
+        FromWorker::Reply { signal, error, mistyped, .. } => {
+            // The position is a placeholder that the runner fills in.
+            let held_for = (env.spec.has_nondeterministic_role() && !mistyped).then_some(0);
+            Note::Reply { signal, reply: error.map(truncated).map_or(Ok(body), Err), held_for }
+        }
+        FromWorker::DeadLetters { total } => Note::DeadLetters(total),
+        FromWorker::Callback { token, closed: true, .. } => Note::CloseCallback { name: callback_name(&token) },
+        FromWorker::Callback { token, public_url, .. } => {
+            Note::OpenCallback { name: callback_name(&token), public_url: truncated(public_url) }
+        }
+        _ => return Ok(()),
+    };
+    instance.actions.push_back(Action::Note(Box::new(note)));
+    Ok(())
+}
+
+/// Reports a note. During replay only replies are reported again, because other notes could overwrite newer ones.
+pub(crate) fn report(role: RoleId, note: Box<Note>, is_live: bool, env: &Env, reporter: &mut Reporter) {
+    match *note {
+        Note::Reply { .. } if is_live => _ = reporter.push_now(Record::Note { role, note }),
+        Note::Reply { .. } => reporter.push_soon(Record::Note { role, note }, env.now),
+        _ if !is_live => {}
+        Note::OpenCallback { .. } | Note::CloseCallback { .. } => {
+            reporter.push_now(Record::Note { role, note });
+            // The next step may hand out the URL.
+            reporter.mark_choice();
+        }
+        _ => reporter.push_soon(Record::Note { role, note }, env.now),
+    }
+}
+
+fn oldest_wait(instance: &Instance, matches: impl Fn(&Listener) -> bool) -> Option<usize> {
+    instance.sleeps.iter().position(|sleep| sleep.listen.as_ref().is_some_and(|it| matches(&it.listener)))
+}
+
+/// Delivers a signal to the oldest wait that matches it. Returns whether there is one.
+pub(crate) fn hand_over(track: &mut Track, instance: &mut Instance, signal: &Signal) -> bool {
+    let Some(at) = oldest_wait(instance, |it| it.has_received(signal)) else { return false };
+    let (request, now) = (instance.sleeps.remove(at).request, track.advance_clock(signal.time));
+    let Payload { content_type, data } = signal.payload.clone();
+    let header = ToWorker::Signal { request, number: signal.number, content_type, now };
+    instance.outbox.write_after(Ticket::default(), header, data);
+    true
+}

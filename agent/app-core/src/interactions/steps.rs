@@ -1,0 +1,244 @@
+//! Lets a role's steps run and records their outcomes.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::journal::{Attempt, Event, Record, StepOutcome, Verdict};
+use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::apps::rollback::Change;
+use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::ToWorker;
+
+use super::calls::Admission;
+use super::instance::{Grant, Step};
+use super::{Action, CallLog, Cancel, FailedStep, Instance, Permits, permits};
+use crate::journal::{Env, Reporter, Ticket, Track};
+
+/// The state of a role's steps that outlives its instances.
+#[derive(Debug, Default)]
+pub(crate) struct StepLog {
+    /// Attempts whose beginning is recorded and whose outcome is not.
+    begun: Vec<OpenAttempt>,
+    /// The keys of attempts whose process was killed because they outlasted their timeouts.
+    timed_out: Vec<String>,
+    /// The ticket that covers the record of the last outcome.
+    recorded: Ticket,
+}
+
+#[derive(Debug)]
+struct OpenAttempt {
+    attempt: Attempt,
+    /// False if no instance was ever told to run it.
+    may_have_run: bool,
+    /// An earlier instance began it.
+    is_inherited: bool,
+}
+
+impl OpenAttempt {
+    fn new(attempt: Attempt) -> Self {
+        OpenAttempt { attempt, may_have_run: true, is_inherited: true }
+    }
+}
+
+impl StepLog {
+    pub(crate) fn new(begun: Vec<Attempt>) -> Self {
+        let begun = begun.into_iter().map(OpenAttempt::new).collect();
+        StepLog { begun, timed_out: Vec::new(), recorded: Ticket::default() }
+    }
+
+    /// Drops the open attempts, because the runtime has ended the round in which they began.
+    pub(crate) fn forget_open_attempts(&mut self, role: RoleId, env: &Env, reporter: &mut Reporter) {
+        self.timed_out.clear();
+        for OpenAttempt { attempt: Attempt { name, .. }, .. } in self.begun.drain(..).filter(|begun| begun.may_have_run)
+        {
+            let text =
+                format!("step `{name}` was interrupted, and the role does not return to it; its outcome is unknown");
+            reporter.log(role, "warning", text, env);
+        }
+    }
+
+    /// The name of an attempt that may have had its effect, and that the instance has not asked for.
+    pub(crate) fn unclaimed(&self, instance: &Instance) -> Option<&str> {
+        let is_claimed = |begun: &OpenAttempt| instance.steps.iter().any(|step| step.attempt.key == begun.attempt.key);
+        let mut inherited = self.begun.iter().filter(|begun| begun.is_inherited && begun.may_have_run);
+        inherited.find(|begun| !is_claimed(begun)).map(|begun| begun.attempt.name.as_str())
+    }
+
+    /// Notes the running steps whose timeouts had passed at `due`. Returns the name of one.
+    pub(crate) fn time_out(&mut self, instance: &Instance, due: EntryTime) -> Option<String> {
+        let deadline = |step: &Step| Some(step.granted?.time.0.saturating_add(step.timeout_ms?));
+        let overdue = || instance.steps.iter().filter(|step| deadline(step).is_some_and(|at| at <= due.0));
+        self.timed_out.extend(overdue().map(|step| step.attempt.key.clone()));
+        overdue().next().map(|step| step.attempt.name.clone())
+    }
+
+    /// Removes the open attempts, which a rollback has displaced. Returns each with whether it may have run.
+    pub(crate) fn take_open_attempts(&mut self) -> Vec<(Attempt, bool)> {
+        self.timed_out.clear();
+        self.begun.drain(..).map(|begun| (begun.attempt, begun.may_have_run)).collect()
+    }
+
+    pub(crate) fn has_begun(&self, step: &str) -> bool {
+        self.begun.iter().any(|begun| begun.attempt.step() == step)
+    }
+
+    pub(crate) fn has_open_attempts(&self) -> bool {
+        !self.begun.is_empty()
+    }
+
+    pub(crate) fn is_open(&self, key: &str) -> bool {
+        self.begun.iter().any(|begun| begun.attempt.key == key)
+    }
+
+    /// Grants the requested steps. Of compensations, only the one with this `order` may run.
+    pub(crate) fn grant(
+        &mut self,
+        (track, instance): (&mut Track, &mut Instance),
+        env: &Env,
+        reporter: &mut Reporter,
+        calls: &mut CallLog,
+        permits: &mut Permits,
+        turn: Option<u64>,
+    ) {
+        // An attempt that was interrupted by a crash is resolved even in a stopping session: it may need to be compensated.
+        let awaits_cancel = env.stop.is_some() && instance.cancel == Cancel::NotSent;
+        // The role may be asking for the interrupted step under another key, which would repeat its effect.
+        let awaits_claim = env.stop.is_none() && self.unclaimed(instance).is_some();
+        let (mut at, mut requests) = (0, permits::Requests::default());
+        while let Some(step) = instance.steps.get_mut(at) {
+            at += 1;
+            let begun = self.begun.iter().position(|begun| begun.attempt.key == step.attempt.key);
+            let has_to_wait = begun.is_none() && (awaits_cancel || awaits_claim);
+            if step.granted.is_some() || (step.compensates.is_some() && step.compensates != turn) || has_to_wait {
+                continue;
+            }
+            if !permits.acquire(track.role, step, &mut requests, env, reporter) {
+                continue;
+            }
+            let (execution, was_open) = match calls.admit(track, step, env, reporter) {
+                Admission::Run { execution, was_open } => (execution, was_open),
+                Admission::Blocked => return,
+                Admission::Answer(outcome, change) => {
+                    at -= 1;
+                    let step = instance.steps.remove(at);
+                    self.reuse((track, instance), reporter, calls, &step, (*outcome, change));
+                    continue;
+                }
+            };
+            reporter.timeline.step_started(track, &step.attempt, &step.shown, env.now);
+            let (unknown, ticket) = match begun {
+                Some(begun) => (std::mem::replace(&mut self.begun[begun].may_have_run, true), reporter.flush()),
+                // A rollback has to know of every step that may have run.
+                None if step.begin || track.is_exposed => {
+                    self.begun.push(OpenAttempt { is_inherited: false, ..OpenAttempt::new(step.attempt.clone()) });
+                    let record = Record::Begin { role: track.role, attempt: step.attempt.clone() };
+                    (was_open, reporter.push_now(record))
+                }
+                None => (false, reporter.flush_choices()),
+            };
+            step.granted = Some(Grant { unknown, time: env.now });
+            let timed_out = self.timed_out.contains(&step.attempt.key);
+            let run = ToWorker::Run { request: step.request, unknown, timed_out, execution };
+            instance.outbox.write_after(ticket, run, bytes::Bytes::new());
+        }
+    }
+
+    /// Answers a step with a known outcome, without running it.
+    fn reuse(
+        &mut self,
+        (track, instance): (&mut Track, &mut Instance),
+        reporter: &mut Reporter,
+        calls: &mut CallLog,
+        step: &Step,
+        (outcome, change): (StepOutcome, Option<Change>),
+    ) {
+        let outcome = StepOutcome { order: calls.next_order(), ..outcome };
+        reporter.record(track, Event::Step(Box::new(outcome.clone())));
+        if let Some(change) = change {
+            calls.change(change, reporter);
+        }
+        self.recorded = reporter.flush();
+        self.answer(track, instance, step, outcome);
+    }
+
+    pub(crate) fn complete(
+        &mut self,
+        (track, instance): (&mut Track, &mut Instance),
+        env: &Env,
+        reporter: &mut Reporter,
+        calls: &mut CallLog,
+        request: u64,
+        (verdict, value, error, preview): (Verdict, Payload, String, Option<String>),
+    ) -> Result<(), String> {
+        let running = instance.steps.iter().position(|step| step.request == request && step.granted.is_some());
+        let step = instance.steps.remove(running.ok_or("it completed a step that it was not told to run")?);
+        value.check("the outcome of a step").map_err(|refusal| refusal.to_string())?;
+        if verdict != Verdict::Ok && step.streamed > 0 {
+            reporter.stream(track.role, &step.attempt.key, 0, None, env);
+        }
+        self.begun.retain(|begun| begun.attempt.key != step.attempt.key);
+        self.timed_out.retain(|key| *key != step.attempt.key);
+        let (error, order, time) = (truncated(error), calls.next_order(), env.now);
+        // The step's own log lines come before the line about its outcome.
+        while let Some(Action::Log { level, text }) =
+            instance.actions.pop_front_if(|it| matches!(it, Action::Log { .. }))
+        {
+            reporter.log_for_worker(track.role, &level, text, env);
+        }
+        let Attempt { name, number, .. } = &step.attempt;
+        if verdict != Verdict::Ok {
+            reporter.log(track.role, "warning", format!("step `{name}` failed in attempt {number}: {error}"), env);
+        } else if *number > 1 {
+            reporter.log(track.role, "info", format!("step `{name}` succeeded in attempt {number}"), env);
+        }
+        let outcome = StepOutcome { attempt: step.attempt.clone(), verdict, value, error, order, time };
+        reporter.timeline.step_ended(track, step.started, &outcome, preview.as_deref());
+        if instance.is_rolled_back {
+            calls.change(Change::Late { role: track.role, outcome }, reporter);
+            if Mutant::CompensationLost.is_injected() {
+                calls.change(Change::Forget { role: track.role, key: step.attempt.step().to_owned() }, reporter);
+            }
+            reporter.flush();
+            return Ok(());
+        }
+        reporter.record(track, Event::Step(Box::new(outcome.clone())));
+        self.recorded = reporter.flush();
+        self.answer(track, instance, &step, outcome);
+        Ok(())
+    }
+
+    /// Sends an outcome to the instance once it is durable.
+    pub(crate) fn answer(&self, track: &mut Track, instance: &mut Instance, step: &Step, outcome: StepOutcome) {
+        let StepOutcome { verdict, value: Payload { content_type, data }, order, time, .. } = outcome;
+        if verdict != Verdict::Ok {
+            instance.failed_steps.push(FailedStep { order, is_repeatable: verdict == Verdict::Error && !step.begin });
+        }
+        let (request, now) = (step.request, track.advance_clock(time));
+        let header = ToWorker::Result { request, outcome: verdict, order, content_type, now };
+        instance.outbox.write_after(self.recorded, header, data);
+    }
+
+    /// Gives up the running steps. The next instance is cancelled where it requests them.
+    pub(crate) fn interrupt(&mut self, role: RoleId, instance: &Instance, env: &Env, reporter: &mut Reporter) {
+        self.abandon(role, instance, env, reporter);
+        for Step { attempt, .. } in instance.steps.iter().filter(|step| step.granted.is_some()) {
+            self.begun.retain(|begun| begun.attempt.key != attempt.key);
+            let name = &attempt.name;
+            let text = format!("step `{name}` was interrupted because the session is stopping; its outcome is unknown");
+            reporter.log(role, "warning", text, env);
+        }
+    }
+
+    /// Cleans up after the steps that were running when the instance ended.
+    pub(crate) fn abandon(&mut self, role: RoleId, instance: &Instance, env: &Env, reporter: &mut Reporter) {
+        for step in &instance.steps {
+            let Some(Grant { unknown, .. }) = step.granted else { continue };
+            if step.streamed > 0 {
+                reporter.stream(role, &step.attempt.key, 0, None, env);
+            }
+            if let Some(begun) = self.begun.iter_mut().find(|begun| begun.attempt.key == step.attempt.key) {
+                begun.is_inherited = true;
+                begun.may_have_run = unknown || !instance.outbox.withholds_run(step.request);
+            }
+        }
+    }
+}

@@ -1,0 +1,41 @@
+//! A session's parameters, its clock, and the leader's standing instructions. The layers below `session` only read them.
+
+use std::sync::Arc;
+
+use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::journal::Record;
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::session::Reshape;
+use rekindle_statemachine::ids::{EntryTime, Generation, SessionId};
+use rekindle_statemachine::shared::Shared;
+
+use super::Reporter;
+
+#[derive(Debug)]
+pub(crate) struct Env {
+    pub(crate) generation: Generation,
+    pub(crate) spec: Arc<RevisionSpec>,
+    pub(crate) id: SessionId,
+    pub(crate) network: Shared<Network>,
+    pub(crate) now: EntryTime,
+    /// Why the session is stopping.
+    pub(crate) stop: Option<String>,
+    /// Whether a role that cannot repeat its journal is cancelled where its replay ends.
+    pub(crate) cuts_replay: bool,
+    /// Whether the assignment has feature level 6.
+    pub(crate) has_extensions: bool,
+    /// A pending resize or upgrade, and the loops at whose head it can take effect.
+    pub(crate) reshape: Option<Box<Reshape>>,
+    pub(crate) borders: Vec<String>,
+}
+
+impl Env {
+    /// Fails the session, unless it is already stopping.
+    pub(crate) fn fail(&mut self, reason: String, reporter: &mut Reporter) {
+        if self.stop.is_none() {
+            reporter.push_now(Record::Fail { reason: reason.clone() });
+            self.stop = Some(reason);
+            self.borders.clear();
+        }
+    }
+}

@@ -1,0 +1,18 @@
+//! Each role's recorded events, and the reports that make them durable.
+
+pub(crate) mod digests;
+mod env;
+mod marks;
+mod outbox;
+mod reporter;
+mod timeline;
+mod track;
+
+pub(crate) use self::digests::digest;
+pub(crate) use self::env::Env;
+pub(crate) use self::marks::Marks;
+pub use self::marks::{Mark, Stamp};
+pub(crate) use self::outbox::Outbox;
+pub(crate) use self::reporter::{Reporter, Ticket};
+pub(crate) use self::timeline::Recorder;
+pub(crate) use self::track::{Track, describe};

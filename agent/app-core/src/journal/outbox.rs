@@ -1,0 +1,53 @@
+//! The frames for one instance, in order. Each waits until the records that it depends on are durable.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use rekindle_wire::frames::ToWorker;
+
+use super::{Reporter, Ticket};
+
+#[derive(Debug, Default)]
+pub(crate) struct Outbox {
+    frames: VecDeque<(Ticket, ToWorker, Bytes)>,
+    written: u64,
+    pub(crate) idle: bool,
+}
+
+impl Outbox {
+    pub(crate) fn write(&mut self, header: ToWorker) {
+        self.write_after(Ticket::default(), header, Bytes::new());
+    }
+
+    pub(crate) fn write_after(&mut self, ticket: Ticket, header: ToWorker, body: Bytes) {
+        self.idle = false;
+        self.frames.push_back((ticket, header, body));
+    }
+
+    /// The number of frames that wait to be written.
+    pub(crate) fn queued(&self) -> usize {
+        self.frames.len()
+    }
+
+    /// Writes a frame ahead of all but the first `queued` of the waiting ones.
+    pub(crate) fn write_ahead(&mut self, queued: usize, header: ToWorker) {
+        self.frames.insert(queued, (Ticket::default(), header, Bytes::new()));
+    }
+
+    /// The next frame that may be written.
+    pub(crate) fn next_frame(&mut self, reporter: &Reporter) -> Option<(ToWorker, Bytes)> {
+        let (_, header, body) = self.frames.pop_front_if(|(ticket, ..)| reporter.is_durable(*ticket))?;
+        self.written += 1;
+        Some((header, body))
+    }
+
+    /// Whether the `run` frame of a step has not left the agent.
+    pub(crate) fn withholds_run(&self, step: u64) -> bool {
+        self.frames.iter().any(|(_, header, _)| matches!(header, ToWorker::Run { request, .. } if *request == step))
+    }
+
+    /// Updates the idle flag. `seen` is the frame count of an `idle` frame, or `None` for any other frame.
+    pub(crate) fn set_idle(&mut self, seen: Option<u64>) {
+        self.idle = self.frames.is_empty() && seen == Some(self.written);
+    }
+}

@@ -1,0 +1,197 @@
+//! Batches a session's records into reports for the log. One report is in flight at a time, and records are queued until something needs
+//! them to be durable, so that a short session costs few entries.
+
+use std::collections::VecDeque;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::directive::StreamEvent;
+use rekindle_statemachine::apps::journal::{Event, LogLine, Record, Recovery, Report};
+use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
+use rekindle_statemachine::printable::excerpt;
+
+use super::{Env, Recorder, Track};
+
+/// Records are reported once they have this size, and a report is cut at about this size.
+const REPORT_BYTES: usize = 256 << 10;
+/// With this many bytes queued, roles wait for the log or the blob store.
+const BACKPRESSURE_BYTES: usize = 8 << 20;
+/// Workers' log lines are dropped while this many bytes of records wait to be reported.
+const MAX_LOG_BACKLOG_BYTES: usize = 4 << 20;
+/// How long a record that is only for display may wait.
+const DISPLAY_DELAY_MS: u64 = 100;
+
+/// A position in the sequence of records, which covers all records up to it. The default covers none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ticket(u64);
+
+#[derive(Debug, Default)]
+pub(crate) struct Reporter {
+    epoch: Epoch,
+    sequence: u64,
+    queue: VecDeque<Record>,
+    queued_bytes: usize,
+    in_flight: Option<Report>,
+    pushed: Ticket,
+    durable: Ticket,
+    /// The records that something is waiting to become durable.
+    needed: Ticket,
+    /// The last record that replay could not reproduce.
+    choice: Ticket,
+    flush_at: Option<EntryTime>,
+    pub(crate) timeline: Recorder,
+    /// Stream items, which go to the leader without being logged.
+    pub(crate) streams: Vec<StreamEvent>,
+    /// The return value of the result role, for the last record.
+    pub(crate) result: Payload,
+}
+
+impl Reporter {
+    pub(crate) fn new(epoch: Epoch, sequence: u64, timeline: Recorder, result: Payload) -> Self {
+        Reporter { epoch, sequence, timeline, result, ..Reporter::default() }
+    }
+
+    /// Adds a record that goes with the next report.
+    pub(crate) fn push(&mut self, record: Record) {
+        if !matches!(record, Record::Event { event: Event::Sent { .. } | Event::Received { .. }, .. }) {
+            self.enqueue_timeline();
+        }
+        self.enqueue(record);
+    }
+
+    fn enqueue_timeline(&mut self) {
+        if let Some(record) = self.timeline.take() {
+            self.enqueue(record);
+        }
+    }
+
+    fn enqueue(&mut self, record: Record) {
+        self.queued_bytes += record.bytes();
+        self.queue.push_back(record);
+        self.pushed.0 += 1;
+    }
+
+    /// Adds a record and reports it without delay.
+    pub(crate) fn push_now(&mut self, record: Record) -> Ticket {
+        self.push(record);
+        self.flush()
+    }
+
+    /// Adds a record that is only for display, and reports it within [`DISPLAY_DELAY_MS`].
+    pub(crate) fn push_soon(&mut self, record: Record, now: EntryTime) {
+        self.push(record);
+        self.flush_at.get_or_insert(EntryTime(now.0 + DISPLAY_DELAY_MS));
+    }
+
+    pub(crate) fn flush(&mut self) -> Ticket {
+        self.needed = self.pushed;
+        self.pushed
+    }
+
+    /// Marks the last record as a choice: if it were lost, a replay might decide differently.
+    pub(crate) fn mark_choice(&mut self) {
+        self.choice = self.pushed;
+    }
+
+    /// Reports every choice so far.
+    pub(crate) fn flush_choices(&mut self) -> Ticket {
+        self.needed = self.needed.max(self.choice);
+        self.choice
+    }
+
+    /// The ticket that covers all records so far.
+    pub(crate) fn last(&self) -> Ticket {
+        self.pushed
+    }
+
+    pub(super) fn is_durable(&self, ticket: Ticket) -> bool {
+        ticket <= self.durable
+    }
+
+    pub(crate) fn is_drained(&self) -> bool {
+        self.durable == self.pushed
+    }
+
+    pub(crate) fn is_behind(&self) -> bool {
+        self.in_flight.is_some() && self.queued_bytes >= BACKPRESSURE_BYTES
+    }
+
+    pub(crate) fn queued_bytes(&self) -> usize {
+        self.queued_bytes
+    }
+
+    pub(crate) fn deadline(&self) -> Option<EntryTime> {
+        self.flush_at
+    }
+
+    pub(crate) fn in_flight(&self) -> Option<&Report> {
+        self.in_flight.as_ref()
+    }
+
+    /// The next report, if one is due and none is in flight.
+    pub(crate) fn next(&mut self, session: Generation, now: EntryTime) -> Option<Report> {
+        if self.flush_at.take_if(|at| *at <= now).is_some() {
+            self.flush();
+        }
+        if self.in_flight.is_some() || (self.needed <= self.durable && self.queued_bytes < REPORT_BYTES) {
+            return None;
+        }
+        // Nothing may follow the last record.
+        if !matches!(self.queue.back(), Some(Record::Release(_) | Record::Finish { .. })) {
+            self.enqueue_timeline();
+        }
+        // Checkpoints that rely on each other, and a question with its receive, are applied together or not at all.
+        let continues = |last: Option<&Record>, next: &Record| {
+            matches!(
+                (last, next),
+                (Some(Record::Checkpoint { .. }), Record::Checkpoint { .. })
+                    | (_, Record::Question { .. } | Record::Timeline { .. })
+            )
+        };
+        let (mut records, mut bytes) = (Vec::new(), 0);
+        while let Some(record) = self.queue.pop_front_if(|next| bytes < REPORT_BYTES || continues(records.last(), next))
+        {
+            bytes += record.bytes();
+            records.push(record);
+        }
+        self.queued_bytes -= bytes;
+        self.flush_at = self.flush_at.filter(|_| !self.queue.is_empty());
+        self.sequence += 1;
+        self.in_flight = Some(Report { session, epoch: self.epoch, sequence: self.sequence, records });
+        self.in_flight.clone()
+    }
+
+    pub(crate) fn acknowledge(&mut self, sequence: u64) {
+        if let Some(report) = self.in_flight.take_if(|report| report.sequence == sequence) {
+            self.durable.0 += report.records.len() as u64;
+        }
+    }
+
+    /// Appends a new event to a role's journal.
+    pub(crate) fn record(&mut self, track: &mut Track, event: Event) {
+        self.push(Record::Event { role: track.role, event: event.clone() });
+        track.pass(Some(event));
+    }
+
+    pub(crate) fn stream(&mut self, role: RoleId, scope: &str, index: u64, payload: Option<Payload>, env: &Env) {
+        let role = env.network.role_name(role).to_owned();
+        self.streams.push(StreamEvent { role, scope: scope.to_owned(), index, payload });
+    }
+
+    /// Adds a line from the agent itself to the session's log.
+    pub(crate) fn log(&mut self, role: RoleId, level: &str, text: String, env: &Env) {
+        let line = LogLine { time: env.now, role, level: level.to_owned(), text: truncated(text) };
+        self.push_soon(Record::Log(line), env.now);
+    }
+
+    pub(crate) fn log_for_worker(&mut self, role: RoleId, level: &str, text: String, env: &Env) {
+        if self.queued_bytes() < MAX_LOG_BACKLOG_BYTES {
+            self.log(role, &excerpt(level, 16), text, env);
+        }
+    }
+
+    pub(crate) fn report_recovery(&mut self, role: RoleId, cause: String, stays_down: bool, env: &Env) {
+        let recovery = Recovery { time: env.now, cause: truncated(cause), role: Some(role), stays_down };
+        self.push_soon(Record::Recovery(recovery), env.now);
+    }
+}

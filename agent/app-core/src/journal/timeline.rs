@@ -1,0 +1,126 @@
+//! Collects the timeline entries of steps and messages until they are included in a report.
+
+use std::collections::VecDeque;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::journal::{Attempt, Message, Record, StepOutcome, Verdict};
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::timeline::{Entry, Kind, cut, preview};
+use rekindle_statemachine::features::{Feature, Level};
+use rekindle_statemachine::ids::EntryTime;
+
+use super::Track;
+
+/// Of consecutive messages with no other record between them, only this many of the latest are reported, so that a fast exchange of
+/// messages stays out of the log.
+const MAX_PENDING_MESSAGES: usize = 256;
+
+/// The default records nothing.
+#[derive(Debug, Default)]
+pub(crate) struct Recorder {
+    is_enabled: bool,
+    records_arguments: bool,
+    pending: VecDeque<Entry>,
+    omitted: u64,
+}
+
+impl Recorder {
+    pub(crate) fn new(level: Level, spec: &RevisionSpec) -> Self {
+        let (is_enabled, records_arguments) = (level.has(Feature::Extensions), !spec.extension.omits_arguments);
+        Recorder { is_enabled, records_arguments, ..Recorder::default() }
+    }
+
+    /// Whether the cluster's feature level has timelines and trace context.
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled
+    }
+
+    /// A worker's description of a step's arguments in parentheses, or nothing if it is not recorded.
+    pub(crate) fn arguments(&self, preview: Option<&str>) -> String {
+        let recorded = preview.filter(|_| self.records_arguments);
+        recorded.map(|text| format!("({})", cut(text, limits::PREVIEW_BYTES))).unwrap_or_default()
+    }
+
+    pub(crate) fn step_started(&mut self, track: &Track, attempt: &Attempt, shown: &str, now: EntryTime) {
+        let arguments = shown.strip_prefix('(').and_then(|it| it.strip_suffix(')')).unwrap_or_default().to_owned();
+        self.add(track, now, Kind::StepStarted { attempt: attempt.clone(), arguments });
+    }
+
+    /// `result` is the worker's description of a value that only its SDK can decode.
+    pub(crate) fn step_ended(
+        &mut self,
+        track: &Track,
+        started: Option<EntryTime>,
+        outcome: &StepOutcome,
+        result: Option<&str>,
+    ) {
+        let value = match (outcome.verdict, result) {
+            (Verdict::Ok, None) => preview(&outcome.value, limits::PREVIEW_BYTES),
+            (Verdict::Ok, Some(result)) => cut(result, limits::PREVIEW_BYTES),
+            _ => cut(&outcome.error, limits::PREVIEW_BYTES),
+        };
+        let duration_ms = started.map_or(0, |started| outcome.time.0.saturating_sub(started.0));
+        let kind = Kind::StepEnded { attempt: outcome.attempt.clone(), verdict: outcome.verdict, duration_ms, value };
+        self.add(track, outcome.time, kind);
+    }
+
+    /// Records the start of a rollback's compensation, which runs outside the journal. Pass the result to [`Recorder::compensation_ended`].
+    pub(crate) fn compensation_started(
+        &mut self,
+        track: &Track,
+        attempt: Attempt,
+        preview: Option<&str>,
+        now: EntryTime,
+    ) -> (Attempt, EntryTime) {
+        let arguments = cut(preview.filter(|_| self.records_arguments).unwrap_or_default(), limits::PREVIEW_BYTES);
+        self.add(track, now, Kind::StepStarted { attempt: attempt.clone(), arguments });
+        (attempt, now)
+    }
+
+    pub(crate) fn compensation_ended(
+        &mut self,
+        track: &Track,
+        (attempt, started): (Attempt, EntryTime),
+        (verdict, error): (Verdict, Option<&str>),
+        now: EntryTime,
+    ) {
+        let (duration_ms, value) =
+            (now.0.saturating_sub(started.0), cut(error.unwrap_or_default(), limits::PREVIEW_BYTES));
+        self.add(track, now, Kind::StepEnded { attempt, verdict, duration_ms, value });
+    }
+
+    /// The `copies` of a multicast share one entry.
+    pub(crate) fn message(&mut self, track: &Track, to: RoleId, message: &Message, copies: usize, now: EntryTime) {
+        let last = self.pending.back_mut().filter(|last| copies > 1 && last.role == track.role);
+        if let Some(Entry { kind: Kind::Message { to: receivers, label, .. }, .. }) = last
+            && *label == message.label
+            && receivers.len() < copies
+            && receivers.last() < Some(&to)
+        {
+            receivers.push(to);
+            return;
+        }
+        if self.pending.len() >= MAX_PENDING_MESSAGES
+            && let Some(oldest) = self.pending.iter().position(|entry| matches!(entry.kind, Kind::Message { .. }))
+        {
+            self.pending.remove(oldest);
+            self.omitted += 1;
+        }
+        let payload = self.records_arguments.then(|| preview(&message.payload, limits::MESSAGE_PREVIEW_BYTES));
+        let (label, payload) = (message.label.clone(), payload.unwrap_or_default());
+        self.add(track, now, Kind::Message { to: vec![to], label, payload });
+    }
+
+    fn add(&mut self, track: &Track, time: EntryTime, kind: Kind) {
+        if self.is_enabled {
+            self.pending.push_back(Entry { time, role: track.role, position: track.progress.position, kind });
+        }
+    }
+
+    /// The entries since the last call.
+    pub(crate) fn take(&mut self) -> Option<Record> {
+        self.pending.front()?;
+        Some(Record::Timeline { entries: self.pending.drain(..).collect(), omitted: std::mem::take(&mut self.omitted) })
+    }
+}

@@ -1,0 +1,180 @@
+//! Handles the failure of a role's instance: with a restart, a branch of the protocol, or a pause.
+
+use rekindle_statemachine::apps::journal::{Event, Record, Release, Retry};
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::payload::truncated;
+use rekindle_statemachine::apps::rollback::Policy;
+use rekindle_wire::frames::{Restart, RestartKind};
+
+use super::role::Setback;
+use super::{Lifecycle, NEVER, Slot, Stores, branches, compensation, dependencies};
+use crate::channels::Channels;
+use crate::interactions::Cancel;
+use crate::journal::{Env, Reporter};
+
+const STEP_NOT_REPEATED_HINT: &str = "restarts replay the failure of this step, because running it again could repeat its effect; give it \
+                            `retry=` or more attempts, or make it idempotent and without a compensation";
+
+#[derive(Debug)]
+pub(crate) enum Failure {
+    Exception {
+        error: String,
+        traceback: String,
+    },
+    Violation(String),
+    /// The instance's process died. The failure is `charged` to the role if no other instance can be the cause.
+    Process {
+        cause: String,
+        charged: bool,
+    },
+}
+
+impl Failure {
+    fn kind(&self) -> RestartKind {
+        match self {
+            Failure::Exception { .. } => RestartKind::Exception,
+            Failure::Violation(_) => RestartKind::Violation,
+            Failure::Process { .. } => RestartKind::Crash,
+        }
+    }
+}
+
+/// Handles a failure. Returns a pause if the session cannot continue.
+pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: Failure) -> Option<Release> {
+    let role = slot.role.as_mut().filter(|role| role.lifecycle == Lifecycle::Running)?;
+    let (network, track, id, now) = (&env.network, &slot.track, slot.track.role, env.now);
+    let (name, is_running) = (network.role_name(id), env.stop.is_none());
+    if role.compensation.is_some() {
+        let (Failure::Exception { error, .. } | Failure::Violation(error) | Failure::Process { cause: error, .. }) =
+            &failure;
+        return compensation::fail(role, id, env, &mut stores.reporter, error);
+    }
+    if track.was_ended() && is_running {
+        role.restart_at(NEVER);
+        return None;
+    }
+    let (error, cause, charged, allowed) = match &failure {
+        Failure::Exception { error, .. } => (error.clone(), format!("role `{name}` raised {error}"), true, u32::MAX),
+        Failure::Process { cause, charged } => {
+            (format!("the worker {cause}"), format!("the worker of role `{name}` {cause}"), *charged, u32::MAX)
+        }
+        // The same code would repeat the violation, so one retry is enough.
+        Failure::Violation(what) => (what.clone(), format!("role `{name}` was stopped: {what}"), true, 1),
+    };
+    let kind = failure.kind();
+    let failed_steps = if kind == RestartKind::Exception { role.blame_steps(track) } else { Vec::new() };
+    let text = match failure {
+        Failure::Exception { traceback, .. } if !traceback.is_empty() => tail(&traceback),
+        _ => truncated(cause.clone()),
+    };
+    stores.reporter.log(id, "error", text, env);
+    if let Some(provider) = role.outage_state.outage.filter(|_| kind != RestartKind::Violation) {
+        dependencies::restart_uncharged((id, role), provider, &cause, env, &mut stores.reporter, &stores.channels);
+        return None;
+    }
+    let accepts_divergence = track.policy == Policy::ReplayOrRollBack || stores.calls.state.accepts_divergence;
+    let was_replaying = track.recorded().is_some() || role.steps.has_open_attempts();
+    if kind == RestartKind::Violation && accepts_divergence && was_replaying && !env.cuts_replay {
+        (role.restart, role.setback) =
+            (Some(Restart::new(kind, &cause)), Some(Setback::Diverged(track.progress.position, cause.clone())));
+        role.restart_at(now);
+        stores.reporter.report_recovery(id, cause, stores.channels.is_closed(id), env);
+        return None;
+    }
+    let failures = role.count_failure(track, charged, now);
+    role.restart = Some(Restart::new(kind, &cause));
+
+    let on_failure = branches::on_failure(track, env);
+    let mut cause = cause;
+    if track.machine(network).may_crash && on_failure.is_none() && charged && is_running && track.recorded().is_none() {
+        role.restart_at(NEVER);
+        if track.is_exposed {
+            role.setback = Some(Setback::StaysDown);
+        } else {
+            branches::stop_permanently(slot, env, stores);
+        }
+        cause += "; it stays down, and its peers take their `crash` branches";
+    } else if let Some((branch, _)) = on_failure.filter(|(_, count)| failures >= *count)
+        && branches::give_up(slot, env, stores, branch, (&truncated(error), failures))
+    {
+        if let Some(role) = slot.role.as_mut().filter(|_| slot.track.was_ended()) {
+            role.restart_at(NEVER);
+        }
+        cause += "; the runtime took its `on failure` branch";
+    } else if failures > allowed.min(env.spec.max_restarts) && on_failure.is_none_or(|(_, count)| failures >= count) {
+        let handling = stores.channels.last_message(&slot.track).map(|(from, number, message)| {
+            format!("; its last message was `{}`, number {number} from `{}`", message.label, network.role_name(from))
+        });
+        let reason = format!("{cause} (failure {failures} at the same place){}", handling.unwrap_or_default());
+        let retry = Retry { role: id, steps: slot.track.retractable(failed_steps.iter().map(|step| step.order)) };
+        slot.role.iter_mut().for_each(|role| role.failures.is_violation = kind == RestartKind::Violation);
+        record(slot, &mut stores.reporter, Vec::new());
+        return Some(Release::Paused { reason: truncated(reason), retry: Some(retry) });
+    } else {
+        let repeatable = failed_steps.iter().filter(|step| step.is_repeatable && is_running);
+        let retried = slot.track.retractable(repeatable.map(|step| step.order));
+        if is_running && failures == 1 && failed_steps.iter().any(|step| !step.is_repeatable) {
+            stores.reporter.log(id, "warning", STEP_NOT_REPEATED_HINT.to_owned(), env);
+        }
+        record(slot, &mut stores.reporter, retried);
+    }
+    stores.reporter.report_recovery(id, cause, stores.channels.is_closed(id), env);
+    None
+}
+
+/// Stores the role's failure count, and deletes the outcomes of the steps that its next instance runs again.
+fn record(slot: &mut Slot, reporter: &mut Reporter, retried: Vec<u64>) {
+    let Some(failures) = slot.role.as_ref().map(|role| role.failures) else { return };
+    slot.track.retract(&retried);
+    reporter.push(Record::Failed { role: slot.track.role, failures, retried });
+}
+
+/// Cancels an instance whose replay cannot continue, if the session was stopped with `cuts_replay`. Returns whether it did.
+///
+/// The instance has registered the compensations of the steps that it has replayed, and of no later ones.
+pub(crate) fn cut_replay(
+    slot: &mut Slot,
+    env: &Env,
+    reporter: &mut Reporter,
+    channels: &Channels,
+    violation: &str,
+) -> bool {
+    let Slot { track, role: Some(role), .. } = slot else { return false };
+    if !env.cuts_replay || role.lifecycle != Lifecycle::Running || role.instance.cancel != Cancel::NotSent {
+        return false;
+    }
+    let skipped = track.skip_to_cancellation();
+    role.instance.send_cancel(env.stop.clone().unwrap_or_default());
+    if track.recorded().is_some() {
+        track.pass(None);
+        return true;
+    }
+    reporter.record(track, Event::Cancelled);
+    reporter.mark_choice();
+    let name = env.network.role_name(track.role);
+    let steps =
+        if skipped.is_empty() { String::new() } else { format!(", without compensating `{}`", skipped.join("`, `")) };
+    let cause = format!("role `{name}` was cancelled where its replay ended{steps}: {violation}");
+    reporter.log(track.role, "error", cause.clone(), env);
+    reporter.report_recovery(track.role, cause, channels.is_closed(track.role), env);
+    true
+}
+
+/// Cancels the roles that wait in replay for messages which a cancelled role no longer repeats. Returns whether there were any.
+pub(crate) fn cut_starved_replays(slots: &mut [Slot], env: &Env, reporter: &mut Reporter, channels: &Channels) -> bool {
+    let is_settled =
+        |slot: &Slot| slot.is_blocked() && slot.role.as_ref().is_none_or(|it| !it.instance.is_out_of_credit());
+    if !env.cuts_replay || !slots.iter().all(is_settled) {
+        return false;
+    }
+    let mut any = false;
+    for slot in slots.iter_mut().filter(|slot| slot.track.recorded().is_some()) {
+        any |= cut_replay(slot, env, reporter, channels, "its next message was not sent again");
+    }
+    any
+}
+
+/// Keeps the end of a traceback, which is the informative part.
+fn tail(text: &str) -> String {
+    text[text.ceil_char_boundary(text.len().saturating_sub(limits::TEXT_BYTES))..].to_owned()
+}

@@ -1,0 +1,21 @@
+//! Checkpoints, and the responses to a failure: restarts, branches of the protocol, rollbacks and compensations.
+
+pub(crate) mod branches;
+mod checkpointer;
+pub(crate) mod checkpoints;
+pub(crate) mod compensation;
+pub(crate) mod dependencies;
+pub(crate) mod failures;
+mod role;
+pub(crate) mod rollback;
+mod slot;
+pub(crate) mod stability;
+mod stores;
+
+pub(crate) use self::checkpointer::{Candidate, CheckpointDemand, Checkpointer};
+pub(crate) use self::checkpoints::MAX_IMMEDIATE_BYTES;
+pub(crate) use self::compensation::Gate;
+pub(crate) use self::failures::Failure;
+pub(crate) use self::role::{Lifecycle, NEVER, Role};
+pub(crate) use self::slot::{Slot, coded_roles};
+pub(crate) use self::stores::Stores;

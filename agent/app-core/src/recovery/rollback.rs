@@ -1,0 +1,199 @@
+//! Rolls roles back to a recovery line: after the loss of a nondeterministic role, a replay that diverges, or a rewind.
+//!
+//! The line is computed and applied at once, so no role consumes an orphan in the meantime, and unaffected roles never stop. Its record is
+//! ordered with the events, so a later agent finds the journals either before the cut or after it.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::image::{Direction, RoleId};
+use rekindle_protocol::mutants::Mutant;
+use rekindle_protocol::network::Network;
+use rekindle_statemachine::apps::journal::{Attempt, Event, Record};
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::rollback::plan::Bound;
+use rekindle_statemachine::apps::rollback::{
+    Change, Cut, Origin, Policy, Reason, Rollback, Timeline, Trace, repeat_signals, withdraw_answers,
+};
+use rekindle_wire::frames::{Restart, RestartKind};
+
+use super::role::Setback;
+use super::{Lifecycle, NEVER, Role, Slot, Stores, branches, stability};
+use crate::channels::Channels;
+use crate::interactions::CallLog;
+use crate::journal::Env;
+
+/// The roles that a failure can roll back: the union of the recovery table's rows for the roles that do not simply replay, at the session's
+/// family sizes. A row has the roles that the failed role's messages reach, directly or through others.
+pub(crate) fn exposed_roles(spec: &RevisionSpec, network: &Network) -> BTreeSet<RoleId> {
+    let mut open: Vec<RoleId> =
+        network.role_ids().filter(|id| spec.policy(network.role_name(*id)) != Policy::Replay).collect();
+    let mut exposed: BTreeSet<RoleId> = open.iter().copied().collect();
+    while let Some(role) = open.pop() {
+        let actions = network.roles[role.index()].nodes.iter().flat_map(|node| &node.edges).map(|edge| &edge.action);
+        let receivers = actions.filter(|action| action.direction == Direction::Send).map(|action| action.peer);
+        open.extend(receivers.filter(|peer| exposed.insert(*peer)));
+    }
+    exposed
+}
+
+pub(crate) fn trace<'a>(slots: &'a [Slot], network: &'a Network, channels: &'a Channels) -> Trace<'a> {
+    let timelines = slots.iter().map(|Slot { track, role, .. }| Timeline {
+        base: Cow::Borrowed(track.base()),
+        events: track.events(),
+        is_external: role.is_none(),
+    });
+    let label = |from, to, index| Some(channels.get(from, to)?.message(index)?.0.label.as_str());
+    Trace::new(network, timelines.collect(), label)
+}
+
+/// Performs the rollbacks that are due.
+pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
+    if stores.calls.state.request.is_some() && !stores.calls.awaits_upgrade() {
+        rewind(slots, env, stores);
+    }
+    for at in 0..slots.len() {
+        match slots[at].role.as_mut().and_then(|role| role.setback.take()) {
+            Some(Setback::Diverged(position, cause)) => diverge(slots, env, stores, at, (position, cause)),
+            Some(Setback::StaysDown) => stay_down(slots, env, stores, at),
+            None => {}
+        }
+    }
+    let lost = if stores.checkpointer.has_stable_line { take_lost(slots, &stores.calls) } else { Vec::new() };
+    if let Some(first) = lost.first() {
+        let restart = slots[first.role.index()].role.as_ref().and_then(|role| role.restart.as_ref());
+        let cause = restart.map_or("the session has left its agent", |restart| &restart.cause).to_owned();
+        // Only a rewind or a divergence can require an unreachable line, so this cannot fail.
+        drop(roll_back(slots, env, stores, &lost, (Origin::Failure, cause)));
+    }
+}
+
+/// The rollback bounds of the nondeterministic roles that have lost work since their last checkpoint.
+fn take_lost(slots: &mut [Slot], calls: &CallLog) -> Vec<Bound> {
+    let mut lost = Vec::new();
+    for Slot { track, role, .. } in slots.iter_mut().filter(|slot| slot.track.is_nondeterministic()) {
+        let is_due = |role: &&mut Role| role.has_run && matches!(role.lifecycle, Lifecycle::Absent(at) if at != NEVER);
+        let Some(role) = role.as_mut().filter(is_due).filter(|_| !track.base().down) else { continue };
+        (role.has_run, role.retracts_stream) = (false, true);
+        if calls.has_unsaved_calls(track.role, track.resume_position()) || track.resume_position() < track.end() {
+            lost.push(Bound { role: track.role, position: track.end(), reason: Reason::Lost });
+        }
+    }
+    lost
+}
+
+fn rewind(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
+    let Some(request) = stores.calls.state.request.clone() else { return };
+    let is_open =
+        |role: RoleId, key: &str| slots[role.index()].role.as_ref().is_some_and(|role| role.steps.has_begun(key));
+    let bounds = match env.stop {
+        Some(_) => Err("the session is stopping".to_owned()),
+        None => request.bounds(&trace(slots, &env.network, &stores.channels), is_open),
+    };
+    let outcome = bounds.and_then(|mut bounds| {
+        bounds.extend(take_lost(slots, &stores.calls));
+        roll_back(slots, env, stores, &bounds, request.describe())
+    });
+    if let Err(why) = outcome {
+        // The roles that `take_lost` has found still have to roll back.
+        let roles = slots.iter_mut().filter_map(|slot| slot.role.as_mut());
+        roles.filter(|role| role.start_time().is_some()).for_each(|role| role.has_run = true);
+        stores.calls.change(Change::Refused, &mut stores.reporter);
+        stores.calls.pause = request.is_fork.then(|| format!("the fork could not go back: {why}"));
+        let role = request.target.map_or(RoleId(0), |it| it.role);
+        stores.reporter.log(role, "error", format!("the rewind was dropped: {why}"), env);
+    }
+}
+
+fn diverge(slots: &mut [Slot], env: &Env, stores: &mut Stores, at: usize, (position, cause): (u64, String)) {
+    let role = slots[at].track.role;
+    let bound = Bound { role, position: position.min(slots[at].track.end()), reason: Reason::Diverged };
+    if let Err(why) = roll_back(slots, env, stores, &[bound], (Origin::Divergence, cause.clone()))
+        && let Some(own) = &mut slots[at].role
+    {
+        own.failures.is_violation = true;
+        stores.reporter.push(Record::Failed { role, failures: own.failures, retried: Vec::new() });
+        stores.calls.pause = Some(format!("{cause}; no rollback is possible: {why}"));
+    }
+}
+
+/// Stops a role permanently. A role that is down cannot be rolled back later, so it first rolls back to the stable line.
+fn stay_down(slots: &mut [Slot], env: &Env, stores: &mut Stores, at: usize) {
+    stability::commit(slots, env, stores, true);
+    let (role, position) = (slots[at].track.role, stability::line(slots, env, &stores.channels)[at]);
+    let cause = format!("role `{}` stays down", env.network.role_name(role));
+    let bound = Bound { role, position, reason: Reason::StaysDown };
+    let cuts = roll_back(slots, env, stores, &[bound], (Origin::Failure, cause)).unwrap_or_default();
+    let slot = &mut slots[at];
+    if let Some(cut) = cuts.into_iter().find(|cut| cut.role == role) {
+        (slot.track.progress.position, slot.track.progress.sent) = (cut.to, cut.sent);
+    }
+    slot.role.iter_mut().for_each(|role| role.restart_at(NEVER));
+    branches::stop_permanently(slot, env, stores);
+}
+
+fn roll_back(
+    slots: &mut [Slot],
+    env: &Env,
+    stores: &mut Stores,
+    bounds: &[Bound],
+    (origin, cause): (Origin, String),
+) -> Result<Vec<Cut>, String> {
+    let checkpoints = |role: RoleId| {
+        let track = &slots[role.index()].track;
+        track
+            .is_nondeterministic()
+            .then(|| track.recovery_points(track.tentative().iter().filter(|it| !it.progress.down)))
+    };
+    let planned = trace(slots, &env.network, &stores.channels).plan(bounds, checkpoints, (origin, cause, env.now));
+    let rollback = planned.map_err(|why| why.to_string())?;
+    let execution = format!("{}.{}", env.generation, stores.calls.state.count + 1);
+    let (mut removed, mut unstarted) = (BTreeMap::new(), Vec::new());
+    for cut in &rollback.cuts {
+        let (events, open) = cut_role(&mut slots[cut.role.index()], env, stores, cut, &rollback);
+        let never_ran = open.iter().filter(|(attempt, may_have_run)| attempt.number == 1 && !may_have_run);
+        unstarted
+            .extend(never_ran.map(|(attempt, _)| Change::Forget { role: cut.role, key: attempt.step().to_owned() }));
+        removed.insert(cut.role, (events, open.into_iter().map(|(attempt, _)| attempt).collect()));
+    }
+    let mut applied = rollback.clone();
+    stores.calls.state.cut(&mut applied, &execution, |cut| removed.remove(&cut.role).unwrap_or_default());
+    stores.reporter.push_now(Record::Rollback(Box::new(Change::Cut { rollback, execution })));
+    stores.reporter.mark_choice();
+    for change in unstarted {
+        stores.calls.change(change, &mut stores.reporter);
+    }
+    Ok(applied.cuts)
+}
+
+/// Returns the removed events, and the attempts without an outcome, each with whether it may have run.
+fn cut_role(
+    slot: &mut Slot,
+    env: &Env,
+    stores: &mut Stores,
+    cut: &Cut,
+    rollback: &Rollback,
+) -> (Vec<Event>, Vec<(Attempt, bool)>) {
+    let Slot { track, candidate, role, .. } = slot;
+    *candidate = None;
+    let removed = track.cut(cut.to);
+    if !Mutant::OrphanSurvives.is_injected() {
+        stores.channels.take_back(cut.role, &cut.sent);
+    }
+    stores.checkpointer.schedule.cut(cut);
+    withdraw_answers(&mut stores.inbox.signals, cut);
+    repeat_signals(&mut stores.inbox.signals, cut, &removed, rollback.origin);
+    stores.calls.requested.retain(|(its, _)| *its != cut.role);
+    if rollback.origin.is_manual() {
+        for outcome in removed.iter().filter_map(Event::outcome) {
+            stores.reporter.stream(cut.role, &outcome.attempt.key, 0, None, env);
+        }
+    }
+    let Some(role) = role else { return (removed, Vec::new()) };
+    let network = &env.network;
+    let why = cut.reason.describe(|id| network.role_name(id).to_owned());
+    stores.reporter.log(cut.role, "info", format!("goes back from event {} to event {}: {why}", cut.from, cut.to), env);
+    role.restart.get_or_insert_with(|| Restart::new(RestartKind::Rollback, &why));
+    let open = role.roll_back(track.base().down, env.now);
+    (removed, open)
+}

@@ -1,0 +1,102 @@
+//! Checks the frames of a role's instance as they arrive, and queues its actions and requests.
+
+use bytes::Bytes;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_wire::frames::{FromWorker, credit_cost};
+
+use super::runner::Violation;
+use crate::interactions::{Action, CallLog, Cancel, requests, signals};
+use crate::journal::{Env, Reporter, Track};
+use crate::recovery::{Lifecycle, Role};
+
+/// Handles a frame other than `failed` and `aborted`.
+pub(super) fn accept(
+    role: &mut Role,
+    track: &mut Track,
+    env: &Env,
+    reporter: &mut Reporter,
+    calls: &mut CallLog,
+    header: FromWorker,
+    data: Bytes,
+) -> Result<(), Violation> {
+    let instance = &mut role.instance;
+    instance.outbox.set_idle(if let FromWorker::Idle { seen } = header { Some(seen) } else { None });
+    instance.spent += credit_cost(&header, &data);
+    calls.note_undone(track.role, &header, reporter);
+    if !matches!(
+        header,
+        FromWorker::Idle { .. } | FromWorker::Log { .. } | FromWorker::Stream { .. } | FromWorker::Complete { .. }
+    ) {
+        instance.failed_steps.clear();
+    }
+    let payload = |content_type: Option<String>| Payload { content_type: content_type.unwrap_or_default(), data };
+    let logged = |payload: Payload, what| payload.check(what).map(|()| payload).map_err(|it| it.to_string());
+    let streamed = |item: Payload| item.check_inline("a stream item").map(|()| item).map_err(|it| it.to_string());
+    let action = match header {
+        FromWorker::Complete { request, outcome, error, content_type, preview } => {
+            let outcome = (outcome, payload(content_type), error.unwrap_or_default(), preview);
+            return role.steps.complete((track, instance), env, reporter, calls, request, outcome);
+        }
+        FromWorker::Stream { step: Some(request), content_type } => {
+            if let Some(step) = instance.steps.iter_mut().find(|step| step.request == request) {
+                let item = streamed(payload(content_type))?;
+                reporter.stream(track.role, &step.attempt.key, step.streamed, Some(item), env);
+                step.streamed += 1;
+            }
+            return Ok(());
+        }
+        _ if role.lifecycle != Lifecycle::Running => return Ok(()),
+        FromWorker::Cancelled if instance.cancel == Cancel::Sent => {
+            instance.cancel = Cancel::Confirmed;
+            role.repeats_logs = false;
+            return Ok(());
+        }
+        // An instance that has ended without compensations does not answer `cancel`.
+        FromWorker::Done { compensations, content_type, error }
+            if instance.cancel != Cancel::Sent || !compensations =>
+        {
+            Action::Done { result: payload(content_type), compensations, error }
+        }
+        FromWorker::Log { level, text, .. } => Action::Log { level, text },
+        _ if instance.cancel == Cancel::Sent => return Ok(()),
+        FromWorker::Send { .. } | FromWorker::Checkpoint { .. } if instance.cancel == Cancel::Confirmed => {
+            return Ok(());
+        }
+        FromWorker::Send { to, label, content_type, place } => {
+            requests::send((track.role, instance), env, (to, label, place), payload(content_type));
+            return Ok(());
+        }
+        FromWorker::Output { content_type } => Action::Output(logged(payload(content_type), "an output")?),
+        FromWorker::Stream { content_type, .. } => Action::Stream(streamed(payload(content_type))?),
+        FromWorker::Checkpoint { content_type, local: true, .. } => Action::LocalCheckpoint(payload(content_type)),
+        FromWorker::Checkpoint { content_type, stopped, .. } => {
+            if let Some(relocation) = &mut instance.relocation {
+                relocation.note_checkpoint(stopped);
+            }
+            let abandoned = std::mem::take(&mut instance.sleeps);
+            role.schedule_checkpoint(env.now);
+            Action::Checkpoint { state: logged(payload(content_type), "a checkpoint")?, abandoned }
+        }
+        FromWorker::Call { ref content_type, .. } => {
+            let input = logged(payload(content_type.clone()), "the input of a child session")?;
+            return requests::accept((track, instance), env, &reporter.timeline, header, input);
+        }
+        FromWorker::Listen { ref content_type, .. } => {
+            let about = payload(content_type.clone());
+            return requests::accept((track, instance), env, &reporter.timeline, header, about);
+        }
+        FromWorker::Publish { ref content_type } | FromWorker::Reply { ref content_type, .. } => {
+            let value = payload(content_type.clone());
+            return signals::accept(instance, env, header, value);
+        }
+        FromWorker::Withdraw { .. }
+        | FromWorker::Label { .. }
+        | FromWorker::DeadLetters { .. }
+        | FromWorker::Callback { .. } => {
+            return signals::accept(instance, env, header, Payload::default());
+        }
+        request => return requests::accept((track, instance), env, &reporter.timeline, request, Payload::default()),
+    };
+    role.instance.actions.push_back(action);
+    Ok(())
+}

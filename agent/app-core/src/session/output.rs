@@ -1,0 +1,24 @@
+//! The actions that a session requests from the engine.
+
+use bytes::Bytes;
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::directive::StreamEvent;
+use rekindle_statemachine::apps::journal::Report;
+use rekindle_wire::frames::ToWorker;
+
+use crate::journal::Mark;
+
+#[derive(Debug)]
+pub(crate) enum Output {
+    /// Create an instance of the role; frames for it follow.
+    Launch(RoleId),
+    Write(RoleId, ToWorker, Bytes),
+    /// Carries the `abort` frame.
+    Abort(RoleId, ToWorker),
+    /// The instance has ended by itself.
+    Ended(RoleId),
+    Report(Report),
+    Stream(StreamEvent),
+    /// A mark for the agent that runs the role's instance, if the instance is remote.
+    Mark(RoleId, Mark),
+}

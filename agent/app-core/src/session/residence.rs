@@ -1,0 +1,200 @@
+//! Decides when a session finishes, pauses or leaves this agent.
+//!
+//! Eviction waits an extra millisecond per journal event, because a long journal is expensive to replay.
+
+use rekindle_statemachine::apps::journal::{Record, Release};
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::payload::truncated;
+use rekindle_statemachine::ids::EntryTime;
+use rekindle_wire::frames::ToWorker;
+
+use super::departure::Departure;
+use super::{Output, external, inheritance, reshaping};
+use crate::channels::Channels;
+use crate::interactions::CallLog;
+use crate::journal::Env;
+use crate::recovery::{Checkpointer, Lifecycle, Slot, Stores, branches, coded_roles, compensation, stability};
+
+#[derive(Debug, Default)]
+pub(crate) struct Residence {
+    pub(super) stage: Stage,
+    /// Since when every role has been waiting for a timer or a signal.
+    waiting_since: Option<EntryTime>,
+    /// Set once its agent is draining.
+    pub(super) departure: Option<Departure>,
+    /// Whether the session must leave this agent even if it is not paused.
+    pub(super) is_draining: bool,
+}
+
+#[derive(Debug, Default)]
+pub(super) enum Stage {
+    #[default]
+    Running,
+    /// The session's instances are being aborted; then this release is reported.
+    Releasing(Release),
+    /// The session's last record is being written to the log.
+    Closed,
+}
+
+impl Residence {
+    pub(super) fn is_running(&self) -> bool {
+        matches!(self.stage, Stage::Running)
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        matches!(self.stage, Stage::Closed)
+    }
+
+    /// Releases the session to the cluster once its running steps have ended.
+    pub(crate) fn release(&mut self, release: Release) {
+        if self.is_running() {
+            self.stage = Stage::Releasing(release);
+        }
+    }
+
+    /// Finishes, evicts or pauses the session if its roles cannot or need not continue here.
+    pub(super) fn decide(&mut self, slots: &mut [Slot], env: &Env, stores: &mut Stores) {
+        let is_finished = match env.stop {
+            Some(_) => coded_roles(slots).all(|role| role.lifecycle == Lifecycle::Finished),
+            None => slots.iter().all(|slot| {
+                slot.is_complete(env, &stores.channels) || external::is_outvoted(slot, slots, &env.network)
+            }),
+        };
+        let is_at_checkpoint = |slot| stability::is_at_checkpoint(slot, &stores.calls);
+        let may_leave = stores.checkpointer.is_leaving && slots.iter().all(is_at_checkpoint);
+        let is_rolling_back =
+            || coded_roles(slots).any(|role| role.instance.is_rolled_back) || compensation::is_pending(&stores.calls);
+        if is_finished && self.is_running() && !is_rolling_back() {
+            let result = env.stop.is_none().then(|| std::mem::take(&mut stores.reporter.result));
+            stores.reporter.push_now(Record::Finish { result });
+            self.stage = Stage::Closed;
+        } else if let Some(reason) = exceeded_limit(slots, env, &stores.channels) {
+            self.release(Release::Paused { reason, retry: None });
+        } else if may_leave {
+            self.release(Release::Moved);
+        } else if let Some(reshaped) = self.reach_border(slots, env, stores) {
+            self.release(reshaped);
+        } else if slots.iter().all(Slot::is_blocked) && self.departure.is_none() {
+            self.all_blocked(slots, env, stores);
+        } else {
+            self.waiting_since = None;
+        }
+        if self.is_running() && self.departure.as_mut().is_some_and(|it| it.is_ready(slots, env, &mut stores.reporter))
+        {
+            self.release(Release::Moved);
+        }
+    }
+
+    fn reach_border(&mut self, slots: &mut [Slot], env: &Env, stores: &mut Stores) -> Option<Release> {
+        env.borders.first().filter(|_| self.is_running())?;
+        stability::is_settled(slots, &stores.calls).then_some(())?;
+        reshaping::complete(slots, env, stores)
+    }
+
+    fn all_blocked(&mut self, slots: &mut [Slot], env: &Env, stores: &Stores) {
+        let is_throttled = coded_roles(slots).any(|role| role.instance.is_out_of_credit() && !role.has_returned());
+        if !is_throttled && inheritance::end_vain_wait(slots, env) {
+            self.waiting_since = None;
+            return;
+        }
+        let (network, is_stopping) = (&env.network, env.stop.is_some());
+        let can_wake = slots.iter().any(|Slot { track, role, .. }| {
+            branches::can_wake(track, env)
+                || match role {
+                    Some(role) => {
+                        (!role.instance.sleeps.is_empty() || role.instance.awaits_permit())
+                            && (is_stopping || !track.was_ended())
+                    }
+                    None => !is_stopping && external::awaits_signal(track, network),
+                }
+        });
+        let mut roles = slots.iter_mut().filter_map(|slot| slot.role.as_mut());
+        if let Some(throttled) = roles.find(|role| role.instance.is_out_of_credit() && !role.has_returned()) {
+            // The receivers may be waiting for this throttled sender, so return its credit to avoid a deadlock.
+            self.waiting_since = None;
+            if !can_wake && !stores.reporter.is_behind() {
+                throttled.return_credit();
+            }
+        } else if !can_wake {
+            let waits = slots.iter().filter(|slot| slot.role.is_some() && !slot.is_complete(env, &stores.channels));
+            let describe = |slot: &Slot| {
+                format!("`{}` has to {}", network.role_name(slot.track.role), slot.track.expected(network))
+            };
+            let reason = format!("deadlock: every role waits; {}", waits.map(describe).collect::<Vec<_>>().join("; "));
+            self.release(Release::Paused { reason: truncated(reason), retry: None });
+        } else {
+            self.waiting_since.get_or_insert(env.now);
+            if self.eviction_time(slots, env, &stores.calls).is_some_and(|at| at <= env.now) {
+                self.release(Release::Evicted { seen: stores.inbox.version });
+            }
+        }
+    }
+
+    /// A session with a long journal stays longer, because resuming it costs a replay.
+    pub(super) fn eviction_time(&self, slots: &[Slot], env: &Env, calls: &CallLog) -> Option<EntryTime> {
+        let events: usize = slots.iter().map(|slot| slot.track.len()).sum();
+        let delay = env.spec.evict_after_ms?.saturating_add(events as u64);
+        let at = EntryTime(self.waiting_since?.0.saturating_add(delay));
+        stability::is_settled(slots, calls).then_some(at)
+    }
+
+    /// Aborts the instances that are no longer wanted, and reports a release once none is left.
+    pub(super) fn abort(&mut self, slots: &mut [Slot], env: &Env, stores: &mut Stores, out: &mut Vec<Output>) {
+        let is_leaving = !self.is_running();
+        for Slot { track, role, .. } in &mut *slots {
+            let Some(role) = role else { continue };
+            role.interrupt_overdue_steps(track, env, &mut stores.reporter);
+            if is_leaving && role.lifecycle == Lifecycle::Running {
+                role.lifecycle = Lifecycle::Draining(env.now);
+            }
+            if let Lifecycle::Draining(next) = role.lifecycle
+                && !role.instance.runs_a_step()
+            {
+                role.lifecycle = Lifecycle::Aborting(next);
+                let abandoned = role.instance.is_abandoned;
+                let stopping = abandoned && env.stop.is_some();
+                out.push(Output::Abort(track.role, ToWorker::Abort { abandoned, stopping }));
+            }
+        }
+        if let Stage::Releasing(release) = &self.stage
+            && coded_roles(slots).all(|role| matches!(role.lifecycle, Lifecycle::Absent(_) | Lifecycle::Finished))
+        {
+            let release = release.clone();
+            if stores.checkpointer.has_stable_line && !matches!(release, Release::Reshaped { .. }) {
+                stability::commit(slots, env, stores, true);
+            }
+            stores.reporter.push_now(Record::Release(release));
+            self.stage = Stage::Closed;
+        }
+    }
+
+    pub(super) fn release_at_checkpoints(&mut self, slots: &[Slot], env: &Env, checkpointer: &mut Checkpointer) {
+        let has_instance = coded_roles(slots).any(|role| !matches!(role.lifecycle, Lifecycle::Absent(_)));
+        if env.spec.has_nondeterministic_role() && has_instance {
+            checkpointer.is_leaving = true;
+        } else {
+            self.release(Release::Moved);
+        }
+    }
+}
+
+fn exceeded_limit(slots: &[Slot], env: &Env, channels: &Channels) -> Option<String> {
+    let longest = slots.iter().map(|slot| &slot.track).max_by_key(|track| track.len())?;
+    let journal_bytes: usize = slots.iter().map(|slot| slot.track.bytes()).sum();
+    let (what, limit) = if env.stop.is_some() {
+        return None;
+    } else if longest.len() > limits::JOURNAL_EVENTS {
+        ("events of a role", limits::JOURNAL_EVENTS)
+    } else if journal_bytes > limits::JOURNAL_BYTES {
+        ("bytes of step outcomes and signals", limits::JOURNAL_BYTES)
+    } else if channels.retained_bytes() > limits::RETAINED_BYTES {
+        ("bytes of messages", limits::RETAINED_BYTES)
+    } else {
+        return None;
+    };
+    Some(format!(
+        "limit reached: more than {limit} {what} since the last checkpoint (role `{}` has the longest journal); \
+         call `ctx.checkpoint` at the head of every role's loop",
+        env.network.role_name(longest.role)
+    ))
+}
