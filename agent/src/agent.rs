@@ -14,6 +14,9 @@ use std::time::{Duration, Instant};
 
 use futures::Stream;
 use rekindle_blobs::{Blobs, Janitor};
+use rekindle_deployment::{
+    AgentStats, Carriers, ChannelService, Host, MAX_MESSAGE_BYTES, Sessions, SpaceMonitor, Store, Versions, signals,
+};
 use rekindle_deployment_core::{CrashAt, Setup};
 use rekindle_files::Links;
 use rekindle_net::secret::{ClusterSecret, Credential, Guard, SecretError};
@@ -21,6 +24,12 @@ use rekindle_net::server::incoming::{Connection, ConnectionLimits, incoming};
 use rekindle_net::server::request_limits::{Limits as Memory, RequestLimitLayer};
 use rekindle_net::server::slots::PeerKind;
 use rekindle_net::transport::{AcceptedStream, Dialer, Transport};
+use rekindle_processes::launcher::keeper::{Keeper, KeeperGuard};
+use rekindle_processes::launcher::orphans::WorkerRecords;
+use rekindle_processes::launcher::{Launcher, descriptors};
+use rekindle_processes::local_event::EventHook;
+use rekindle_processes::log::archive::Archive;
+use rekindle_processes::log::{LogSink, tracing_sink};
 use rekindle_proto::v1::channels_server::ChannelsServer;
 use rekindle_proto::v1::remote_workers_server::RemoteWorkersServer;
 use rekindle_rpc::Client;
@@ -36,22 +45,9 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
 use crate::apps::{Apps, Inventory, WorkerService};
-use crate::deployment::channel::carrier::{Carriers, MAX_MESSAGE_BYTES};
-use crate::deployment::session::channel_service::ChannelService;
-use crate::deployment::session::host::Host;
-use crate::deployment::session::registry::{AgentMode, AgentStats, Sessions};
-use crate::deployment::store::free_space::SpaceMonitor;
-use crate::deployment::store::writer::Store;
-use crate::deployment::worker::Versions;
-use crate::deployment::worker::signals;
+use crate::dispatch::Engines;
 use crate::error::{AgentError, StartError};
-use crate::launcher::keeper::{Keeper, KeeperGuard};
-use crate::launcher::orphans::WorkerRecords;
-use crate::launcher::{Launcher, descriptors};
 use crate::link::{ClusterIdentity, Link, LinkSetup};
-use crate::local_event::EventHook;
-use crate::log::archive::Archive;
-use crate::log::{LogSink, tracing_sink};
 
 const REPORT_QUEUE_CAPACITY: usize = 256;
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -189,7 +185,6 @@ impl Agent {
         let apps =
             Apps::new(launcher.clone(), log, limits.clone(), config.data_dir.as_deref(), inventory, dialer.clone());
         let host = Arc::new(Host {
-            apps: apps.with_blobs(blobs.clone()),
             setup: Setup { me: config.id.clone(), limits, faults: config.faults, blobs: blobs.is_some() },
             signal_socket: signals::answer(cluster.clone(), &tasks, &stop).map_err(StartError::Listen)?.into(),
             log: config.log,
@@ -207,10 +202,10 @@ impl Agent {
             blobs: blobs.clone(),
         });
         remove_garbage(blobs.as_ref(), cluster.clone(), &tasks, &stop);
-        let sessions = Sessions::new(host);
+        let engines = Engines { apps: Arc::new(apps.with_blobs(blobs.clone())), deployment: Sessions::new(host) };
 
         let incoming = transport.secured(listener, config.connections.connections);
-        let service = (ChannelService::new(sessions.clone()), sessions.apps().worker_service());
+        let service = (ChannelService::new(engines.deployment.clone()), engines.apps.worker_service());
         tasks.spawn(serve(service, Guard::new(config.secret), incoming, stop.clone(), Arc::clone(&failure)));
 
         let setup = LinkSetup {
@@ -224,14 +219,14 @@ impl Agent {
             identity,
             labels: config.labels,
             capacity: config.capacity,
-            sessions: sessions.clone(),
+            engines: engines.clone(),
             reports: reported,
             leader,
             hook,
             keeper: keeper.clone(),
             blobs,
         };
-        tasks.spawn(run_link(setup, sessions.clone(), stop.clone(), Arc::clone(&failure)));
+        tasks.spawn(run_link(setup, engines.clone(), stop.clone(), Arc::clone(&failure)));
         tasks.close();
         workers.close();
         Ok(RunningAgent {
@@ -243,7 +238,7 @@ impl Agent {
             lock,
             writer: Mutex::new(writer),
             archived: Mutex::new(Some(archived)),
-            sessions: Mutex::new(Some(sessions)),
+            engines: Mutex::new(Some(engines)),
             keeper: KeeperGuard(keeper),
             // Reads the keeper's events, and ends with the keeper.
             keeper_thread: Mutex::new(Some(keeper_thread)),
@@ -254,15 +249,16 @@ impl Agent {
 }
 
 /// Keeps the link to the leader until it fails or the agent stops, then ends the sessions.
-async fn run_link(setup: LinkSetup, sessions: Sessions, stop: CancellationToken, failure: Arc<OnceLock<AgentError>>) {
+async fn run_link(setup: LinkSetup, engines: Engines, stop: CancellationToken, failure: Arc<OnceLock<AgentError>>) {
     let mut link = Link::new(setup);
     if let Some(error) = stop.run_until_cancelled(link.run()).await {
         failure.get_or_init(|| error);
-        sessions.clear().await;
+        engines.clear().await;
     } else {
-        sessions.dismiss("the agent is shutting down").await;
+        engines.deployment.dismiss("the agent is shutting down").await;
+        engines.clear().await;
         // An embedded agent does not drain: it stops together with its cluster.
-        if sessions.mode().ending {
+        if engines.deployment.mode().ending {
             link.release().await;
         }
     }
@@ -291,7 +287,7 @@ pub struct RunningAgent {
     /// Completes once the worker logs are written, after every task has ended.
     archived: Mutex<Option<oneshot::Receiver<()>>>,
     /// Dropped when the agent stops, because sessions hold the store, whose writer ends only with its last handle.
-    sessions: Mutex<Option<Sessions>>,
+    engines: Mutex<Option<Engines>>,
     keeper: KeeperGuard,
     /// The thread that reads the keeper's events. It ends when the keeper exits.
     keeper_thread: Mutex<Option<JoinHandle<()>>>,
@@ -318,7 +314,7 @@ impl RunningAgent {
         // Sessions have already waited for their processes, so any that are left are stuck in the kernel.
         drop(tokio::time::timeout(CLOSE_TIMEOUT, self.workers.wait()).await);
         self.connections.cancel();
-        drop(self.sessions.lock().unwrap_or_else(PoisonError::into_inner).take());
+        drop(self.engines.lock().unwrap_or_else(PoisonError::into_inner).take());
         let writer = self.writer.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(writer) = writer {
             // A database that is still open at exit may crash the process. The panic hook has reported any panic in the
@@ -344,18 +340,18 @@ impl RunningAgent {
 
     /// The agent's current statistics; empty once it has stopped.
     pub async fn stats(&self) -> AgentStats {
-        let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let Some(sessions) = sessions else { return AgentStats::default() };
-        sessions.stats().await
+        let engines = self.engines.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let Some(engines) = engines else { return AgentStats::default() };
+        engines.stats().await
     }
 
     /// Moves every role that can move without losing work to another agent. Returns when no more can, or after
     /// `timeout`.
     pub async fn drain(&self, timeout: Duration) {
-        let sessions = self.sessions.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let Some(sessions) = sessions else { return };
-        sessions.set_mode(AgentMode { ending: true, ..sessions.mode() }).await;
-        if tokio::time::timeout(timeout, sessions.wait_drained()).await.is_err() {
+        let engines = self.engines.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let Some(engines) = engines else { return };
+        engines.change_mode(|mode| mode.ending = true).await;
+        if tokio::time::timeout(timeout, engines.wait_drained()).await.is_err() {
             tracing::warn!("not all roles moved within {timeout:?}: they are stopped, and recovered as after a crash");
         }
     }

@@ -7,28 +7,23 @@
 //! * [`agent`]: configuration, start and shutdown; `error`: their errors; [`LocalEvent`]: notifications.
 //! * `link`: the stream to the leader, with the lease, reports and directives.
 //! * `apps`: the engine for applications; [`json_lines`]: the adapter that makes JSON-lines workers their roles.
-//! * `deployment`: the frozen engine for deployment files.
-//! * `launcher`: starts and stops the worker processes of both.
-//! * [`log`]: worker logs, forwarded to a sink and archived.
+//! * `dispatch`: joins it with the frozen engine for deployment files, `rekindle-deployment`.
 //!
 //! Invariant: no event of a worker counts, and no message leaves the host, before the monitor has checked it.
 
 pub mod agent;
 mod apps;
-mod deployment;
+mod dispatch;
 mod error;
 pub mod json_lines;
-mod launcher;
 mod link;
-mod local_event;
-pub mod log;
 
 pub use agent::{Agent, AgentConfig, RunningAgent};
-pub use deployment::session::registry::AgentStats;
 pub use error::{AgentError, StartError};
-pub use local_event::{EventHook, LocalEvent};
-pub use log::{LogSink, WorkerLog};
 pub use rekindle_blobs::{BlobError, BlobOwner, BlobStore};
+pub use rekindle_deployment::AgentStats;
 pub use rekindle_deployment_core::CrashAt;
 pub use rekindle_launch::python;
+pub use rekindle_processes::local_event::{EventHook, LocalEvent};
+pub use rekindle_processes::log::{self, LogSink, WorkerLog};
 pub use rekindle_wire::limits::Limits;

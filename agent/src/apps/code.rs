@@ -19,6 +19,7 @@ use rekindle_keeper::lookup::SearchPath;
 use rekindle_launch::WORKING_DIRECTORY_FILE;
 use rekindle_launch::cache::{Cache, Entry};
 use rekindle_launch::python::{self, Dependencies, Interpreter, Project, Variables};
+use rekindle_processes::log::{LogSink, WorkerLog};
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec};
 use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_statemachine::ids::{Incarnation, SessionId};
@@ -28,7 +29,6 @@ use tokio::sync::{oneshot, watch};
 
 use self::lease_file::LeaseFile;
 use super::mask::Mask;
-use crate::log::{LogSink, WorkerLog};
 
 /// Workers that start this soon after a failed preparation fail with the same cause, instead of repeating it one after the other.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -7,15 +7,14 @@ use std::path::Path;
 
 use bytes::Bytes;
 use rekindle_launch::python::Variables;
+use rekindle_processes::launcher::secrets;
+use rekindle_processes::log::secrets::{MIN_FRAGMENT_BYTES, Secrets, spellings};
 use rekindle_statemachine::apps::journal::Verdict;
 use rekindle_statemachine::apps::payload::JSON;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::roles::RoleSettings;
 use rekindle_wire::frames::{Frame, FromWorker};
 use serde_json::Value;
-
-use crate::launcher::secrets;
-use crate::log::secrets::{MIN_FRAGMENT_BYTES, Secrets, spellings};
 
 /// Keys of a header that hold a name from the app or from the worker protocol, which a secret can equal only by chance.
 const NAME_KEYS: [&str; 9] = ["type", "to", "from", "label", "app", "content_type", "outcome", "take", "level"];

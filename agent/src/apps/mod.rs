@@ -25,6 +25,8 @@ use std::time::Duration;
 use rekindle_blobs::Blobs;
 use rekindle_net::secret::Credential;
 use rekindle_net::transport::Dialer;
+use rekindle_processes::launcher::Launcher;
+use rekindle_processes::log::LogSink;
 use rekindle_statemachine::apps::command::Host;
 use rekindle_wire::limits::Limits;
 use tokio::sync::watch;
@@ -39,8 +41,6 @@ pub(crate) use self::delegated::WorkerService;
 pub(crate) use self::process::{TAIL_LINES, describe_end, with_tail};
 pub(crate) use self::resources::Inventory;
 use self::store::Store;
-use crate::launcher::Launcher;
-use crate::log::LogSink;
 
 /// A process in uninterruptible sleep is not waited for any longer than this.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);

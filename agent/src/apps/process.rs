@@ -8,6 +8,9 @@ use std::time::Duration;
 
 use rekindle_app_core::ProcessId;
 use rekindle_keeper::messages::End;
+use rekindle_processes::launcher::{Request, Running};
+use rekindle_processes::log::rate_limit::LogRateLimiter;
+use rekindle_processes::log::{LogLines, WorkerLog};
 use rekindle_statemachine::command::signal_name;
 use rekindle_statemachine::ids::{Generation, Incarnation, SessionId};
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, STALL_LEVEL};
@@ -24,9 +27,6 @@ use super::code::{CodeDir, Launch};
 use super::mask::Mask;
 use super::shared::SharedBodies;
 use super::socket::{self, Outgoing, Reader};
-use crate::launcher::{Request, Running};
-use crate::log::rate_limit::LogRateLimiter;
-use crate::log::{LogLines, WorkerLog};
 
 const SOCKET_BUFFER_BYTES: usize = 4 << 20;
 /// How long to wait for the exit of a worker that has closed its socket. It is usually exiting, and its exit status is the better

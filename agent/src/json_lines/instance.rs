@@ -13,6 +13,7 @@ use rekindle_files::{Links, blocking};
 use rekindle_keeper::lookup::SearchPath;
 use rekindle_keeper::messages::End;
 use rekindle_launch::json_lines::Spec;
+use rekindle_processes::log::LogLines;
 use rekindle_statemachine::apps::limits::TEXT_BYTES;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use rekindle_wire::json_lines::LineSplitter;
@@ -25,7 +26,6 @@ use super::adapter::{Adapter, MAX_FILE_BYTES, Output};
 use super::heartbeat::Heartbeat;
 use super::{ToAgent, send_frame};
 use crate::apps::{TAIL_LINES, describe_end, with_tail};
-use crate::log::LogLines;
 
 /// The time between SIGTERM and SIGKILL when a session is cancelled and the role has no `grace`.
 const GRACE_PERIOD: Duration = Duration::from_secs(1);

@@ -12,18 +12,19 @@
 mod cluster_identity;
 mod endpoints;
 mod lease;
-mod own_store;
-mod pending;
 
 use std::collections::HashMap;
 use std::num::NonZeroU32;
 use std::time::Duration;
 
 use rekindle_blobs::Blobs;
-use rekindle_deployment_core::{ReplyHandling, Report};
+use rekindle_deployment::{OwnStore, Pending, Store};
+use rekindle_deployment_core::Report;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Dialer;
 use rekindle_os::load::Load;
+use rekindle_processes::launcher::keeper::Keeper;
+use rekindle_processes::local_event::{EventHook, LocalEvent};
 use rekindle_proto::payload::{decode_order, decode_reply};
 use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind as AgentMessageKind;
@@ -37,17 +38,11 @@ use rekindle_statemachine::ids::{AgentId, AgentInstance, Generation, NodeId, Ses
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::deployment::inbox::Control;
-use crate::deployment::session::registry::{AgentMode, Sessions};
-use crate::deployment::store::writer::Store;
+use crate::dispatch::Engines;
 use crate::error::AgentError;
-use crate::launcher::keeper::Keeper;
-use crate::local_event::{EventHook, LocalEvent};
 pub(crate) use cluster_identity::ClusterIdentity;
 use endpoints::{Attached, Endpoints};
 use lease::{Lease, Moment};
-use own_store::OwnStore;
-use pending::Pending;
 
 /// Maximum number of reports that await a reply. Further ones stay queued in their sessions.
 const MAX_PENDING_REPORTS: usize = 4096;
@@ -66,7 +61,7 @@ pub(crate) struct Link {
     endpoints: Endpoints,
     /// The client that the agent's other parts use. The link keeps its member list up to date.
     client: Client,
-    sessions: Sessions,
+    engines: Engines,
     reports: mpsc::Receiver<Report>,
     leader: watch::Sender<Option<NodeId>>,
     hook: EventHook,
@@ -114,7 +109,7 @@ pub(crate) struct LinkSetup {
     pub(crate) identity: ClusterIdentity,
     pub(crate) labels: Vec<String>,
     pub(crate) capacity: Option<NonZeroU32>,
-    pub(crate) sessions: Sessions,
+    pub(crate) engines: Engines,
     pub(crate) reports: mpsc::Receiver<Report>,
     pub(crate) leader: watch::Sender<Option<NodeId>>,
     pub(crate) hook: EventHook,
@@ -155,7 +150,7 @@ impl Link {
             capacity: setup.capacity,
             endpoints,
             client: setup.client,
-            sessions: setup.sessions,
+            engines: setup.engines,
             reports: setup.reports,
             leader: setup.leader,
             hook: setup.hook,
@@ -239,7 +234,7 @@ impl Link {
 
     /// When the workers must be frozen, unless they already are.
     fn lapses_at(&self) -> Option<Instant> {
-        self.lease.lapses_at().filter(|_| !self.sessions.mode().suspended)
+        self.lease.lapses_at().filter(|_| !self.engines.deployment.mode().suspended)
     }
 
     /// Handles a lease that was not renewed in time: the keeper freezes the workers until the cluster decides their
@@ -249,16 +244,16 @@ impl Link {
         let cause = if load.is_overload() { format!(" (this host is overloaded: {load})") } else { String::new() };
         tracing::warn!(agent = %self.agent, "no leader renewed the lease in time{cause}: the workers are frozen until it is renewed");
         self.keeper.wake();
-        self.sessions.set_mode(AgentMode { suspended: true, ..self.sessions.mode() }).await;
+        self.engines.change_mode(|mode| mode.suspended = true).await;
         (self.hook)(&LocalEvent::Suspended);
     }
 
     /// Called when the lease is confirmed. Extends the keeper's deadline and resumes suspended sessions.
     async fn resume(&mut self) {
         self.extend_keeper_lease();
-        if self.sessions.mode().suspended {
+        if self.engines.deployment.mode().suspended {
             tracing::warn!(agent = %self.agent, "the lease was renewed: the workers resume");
-            self.sessions.set_mode(AgentMode { suspended: false, ..self.sessions.mode() }).await;
+            self.engines.change_mode(|mode| mode.suspended = false).await;
             (self.hook)(&LocalEvent::Resumed);
         }
     }
@@ -282,8 +277,8 @@ impl Link {
     /// Drops all sessions and continues as a new instance: the agent's roles now belong to other agents.
     async fn reset_instance(&mut self, why: &str) {
         tracing::warn!(agent = %self.agent, why, "the lease expired: all workers are killed");
-        self.sessions.clear().await;
-        self.sessions.set_mode(AgentMode { suspended: false, ..self.sessions.mode() }).await;
+        self.engines.clear().await;
+        self.engines.change_mode(|mode| mode.suspended = false).await;
         while self.reports.try_recv().is_ok() {}
         self.pending = Pending::default();
         self.lease = Lease::default();
@@ -298,15 +293,15 @@ impl Link {
         self.initial_sync = None;
         self.partial.clear();
         // This agent may have missed the end of its drain. If it is still being drained, the leader resends the directive.
-        if self.sessions.mode().draining {
-            self.sessions.set_mode(AgentMode { draining: false, ..self.sessions.mode() }).await;
+        if self.engines.deployment.mode().draining {
+            self.engines.change_mode(|mode| mode.draining = false).await;
         }
         if let Some(end) = self.handle_message(first).await {
             return end;
         }
-        self.sessions.apps().attach(Host { agent: self.agent.clone(), instance: self.instance }, route);
+        self.engines.apps.attach(Host { agent: self.agent.clone(), instance: self.instance }, route);
         loop {
-            let renew_at = self.lease.renew_at(self.sessions.runs_any());
+            let renew_at = self.lease.renew_at(self.engines.runs_any());
             let renew = renew_at.is_some_and(|at| at <= Instant::now());
             let has_outgoing = renew || (self.lease.is_granted() && self.pending.has_unsent());
             tokio::select! {
@@ -338,7 +333,7 @@ impl Link {
                     // Drop the response if the stream is full: renewals and reports matter more.
                     let _ = sender.try_send(v1::AgentMessage { kind: Some(answer) });
                 }
-                Some(report) = self.reports.recv(), if self.pending.len() < MAX_PENDING_REPORTS => self.pending.push(report),
+                Some(report) = self.reports.recv(), if self.pending.count() < MAX_PENDING_REPORTS => self.pending.push(report),
                 () = at(renew_at), if !renew => {}
                 () = at(self.lease.overdue_at()) => {
                     tracing::debug!(agent = %self.agent, "the leader does not respond");
@@ -352,7 +347,7 @@ impl Link {
     fn send_message(&mut self, place: mpsc::Permit<'_, v1::AgentMessage>, renew: bool) {
         let now = Instant::now();
         let kind = if renew {
-            let kept = self.sessions.ended_logs(self.last_queried.as_ref(), SESSIONS_PER_RENEWAL);
+            let kept = self.engines.deployment.ended_logs(self.last_queried.as_ref(), SESSIONS_PER_RENEWAL);
             self.last_queried = kept.last().cloned();
             let named =
                 |(session, generation): SessionKey| v1::KeptSession { session: session.0, generation: generation.0 };
@@ -378,7 +373,7 @@ impl Link {
                 self.held = Some(self.instance);
                 // Running workers continue while the directives arrive, which may be many. Frozen workers wait for
                 // them.
-                if !self.sessions.mode().suspended {
+                if !self.engines.deployment.mode().suspended {
                     self.extend_keeper_lease();
                 }
                 if !granted.members.is_empty() {
@@ -387,7 +382,7 @@ impl Link {
                     self.identity.set_members(granted.members);
                 }
                 for v1::KeptSession { session, generation } in granted.forgotten {
-                    self.sessions.archive().forget((SessionId(session), Generation(generation)));
+                    self.engines.deployment.archive().forget((SessionId(session), Generation(generation)));
                 }
                 if granted.number > 0 {
                     self.endpoints.reset_backoff();
@@ -424,7 +419,7 @@ impl Link {
                 });
             }
             Some(NodeMessageKind::Assignment(duty)) => {
-                self.sessions.set_mode(AgentMode { draining: duty.draining, ..self.sessions.mode() }).await;
+                self.engines.change_mode(|mode| mode.draining = duty.draining).await;
             }
             Some(NodeMessageKind::Describe(describe)) => self.describe(describe),
             Some(NodeMessageKind::AskLogs(asked)) => self.read_logs(asked),
@@ -436,9 +431,9 @@ impl Link {
     /// Handles a query for the status of a session's roles. The session responds asynchronously.
     fn describe(&self, describe: v1::Describe) {
         let number = describe.number;
-        let (sessions, sender) = (self.sessions.clone(), self.answers.0.clone());
+        let (engines, sender) = (self.engines.clone(), self.answers.0.clone());
         tokio::spawn(async move {
-            let roles = sessions.describe(describe).await;
+            let roles = engines.deployment.describe(describe).await;
             // Drop the response if the queue is full; the requester times out soon.
             let _ = sender.try_send(AgentMessageKind::Description(v1::Description { number, roles }));
         });
@@ -447,7 +442,7 @@ impl Link {
     /// Handles a query for worker logs, which are read from disk asynchronously.
     fn read_logs(&self, asked: v1::AskLogs) {
         let v1::AskLogs { number, session, generation, from } = asked;
-        let (archive, sender) = (self.sessions.archive().clone(), self.answers.0.clone());
+        let (archive, sender) = (self.engines.deployment.archive().clone(), self.answers.0.clone());
         tokio::spawn(async move {
             let read = archive.read((SessionId(session), Generation(generation)), from);
             if let Ok(processes) = timeout(LOG_READ_TIMEOUT, read).await {
@@ -462,14 +457,14 @@ impl Link {
             initial_sync.missing = initial_sync.missing.saturating_sub(1);
             initial_sync.active.insert(order.session.clone(), order.generation);
         }
-        self.sessions.order(order).await;
+        self.engines.deployment.order(order).await;
         self.finish_initial_sync().await;
     }
 
     /// Once every outstanding directive has arrived, stops the sessions that received none.
     async fn finish_initial_sync(&mut self) {
         if let Some(initial_sync) = self.initial_sync.take_if(|initial_sync| initial_sync.missing == 0) {
-            self.sessions.keep(&initial_sync.active, initial_sync.settled).await;
+            self.engines.deployment.keep(&initial_sync.active, initial_sync.settled).await;
             self.resume().await;
         }
     }
@@ -483,36 +478,10 @@ impl Link {
                 return;
             }
         };
-        let session = (report.session.clone(), report.generation);
-        let (role, incarnation) = (report.role, report.incarnation);
-        let refusal = match &answer {
-            Reply::Rejected(rejection) => Some(rejection.clone()),
-            _ => None,
-        };
-        if let Some(rejection) = &refusal {
+        if let Reply::Rejected(rejection) = &answer {
             self.log_rejection(&report, rejection);
         }
-        match (report.answer, refusal) {
-            (ReplyHandling::Stored(position), _) => {
-                let reply = answer;
-                self.sessions.send_control(&session, Control::Answer { role, incarnation, position, reply }).await;
-            }
-            (ReplyHandling::IfRefused, Some(rejection)) if !rejection.is_stale() => {
-                self.sessions.send_control(&session, Control::Refused { role, incarnation, rejection }).await;
-            }
-            (ReplyHandling::ToLeave, _) => {
-                self.sessions.send_control(&session, Control::MayLeave { role, incarnation, reply: answer }).await;
-            }
-            (ReplyHandling::Output(number), _) => {
-                self.sessions
-                    .send_control(&session, Control::OutputAnswered { role, incarnation, number, reply: answer })
-                    .await;
-            }
-            (ReplyHandling::Step, _) => {
-                self.sessions.send_control(&session, Control::StepReply { role, incarnation, reply: answer }).await;
-            }
-            (ReplyHandling::IfRefused | ReplyHandling::Never, _) => {}
-        }
+        self.engines.deployment.answer(report, answer).await;
     }
 
     /// A report that became stale in flight is logged only at debug level. Any other rejection is a warning and a local

@@ -4,48 +4,13 @@ use std::path::Path;
 
 use crate::layers::{check, uses};
 
-/// Lowest layer first. Submodules that are not listed belong to their parent's layer.
-const LAYERS: &[&str] = &[
-    "launcher::descriptors",
-    "launcher::keeper",
-    "launcher::orphans",
-    "local_event",
-    "error",
-    "log",
-    "launcher",
-    "apps",
-    "json_lines",
-    "deployment::inbox",
-    "deployment::session::shutdown",
-    "deployment::channel::mac",
-    "deployment::channel::carrier",
-    "deployment::channel::acks",
-    "deployment::channel::handover",
-    "deployment::store",
-    "deployment::worker::signals",
-    "deployment::worker",
-    "deployment::session::host",
-    "deployment::session::routes",
-    "deployment::session::actor",
-    "deployment::session::registry",
-    "deployment::session::channel_service",
-    "link",
-    "agent",
-];
-
-/// The layer of a module, or of something in it.
-fn layer<'a>(parts: impl Iterator<Item = &'a str>) -> Option<String> {
-    let is_module = |part: &&str| part.chars().all(|letter| letter.is_lowercase() || letter == '_');
-    let parts: Vec<&str> = parts.map(str::trim).take_while(is_module).collect();
-    let listed =
-        (1..=parts.len()).rev().map(|length| parts[..length].join("::")).find(|name| LAYERS.contains(&&**name));
-    listed.or_else(|| parts.first().map(|first| (*first).to_owned()))
-}
+/// Lowest layer first. Submodules belong to their parent's layer.
+const LAYERS: &[&str] = &["error", "apps", "json_lines", "dispatch", "link", "agent"];
 
 #[test]
 fn modules_use_only_those_below() {
-    let module = |below: &Path| layer(below.to_str()?.trim_end_matches(".rs").split('/'));
-    let arrows = uses(|path| layer(path.split("::")), module);
-    assert!(arrows.len() > 40, "the sources were not read: {arrows:?}");
+    let module = |below: &Path| below.to_str()?.split(['/', '.']).next().map(str::to_owned);
+    let arrows = uses(|path| path.split("::").next().map(str::to_owned), module);
+    assert!(arrows.len() > 5, "the sources were not read: {arrows:?}");
     check(LAYERS, &arrows);
 }

@@ -25,5 +25,5 @@ fn is_the_keeper() {
 }
 
 #[allow(dead_code, reason = "shared with the unit tests")]
-#[path = "../../deployment-core/src/session/testing.rs"]
+#[path = "../../deployment/core/src/session/testing.rs"]
 mod plan;

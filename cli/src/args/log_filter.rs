@@ -12,6 +12,9 @@ const MOVED_TARGETS: &[(&str, &str)] = &[
     ("rekindle_client", "rekindle_console"),
     ("rekindle_apps", "rekindle_app_core"),
     ("rekindle_session", "rekindle_deployment_core"),
+    ("rekindle_agent::deployment", "rekindle_deployment"),
+    ("rekindle_agent::launcher", "rekindle_processes::launcher"),
+    ("rekindle_agent::log", "rekindle_processes::log"),
     ("rekindle::commands::agent", "rekindle::commands::cluster::agent"),
     ("rekindle::commands::node", "rekindle::commands::cluster::node"),
     ("rekindle_node::raft::reachability", "rekindle_node::raft::peers::reachability"),
@@ -88,6 +91,8 @@ mod tests {
         for (filter, target, is_selected) in [
             ("rekindle_client=debug", "rekindle_console::watch", true),
             ("rekindle_supervisor::link", "rekindle_agent::link", true),
+            ("rekindle_agent=debug", "rekindle_deployment::session::actor", true),
+            ("debug,rekindle_supervisor::log=off", "rekindle_processes::log", false),
             ("rekindle_supervisor=debug,rekindle_agent=off", "rekindle_agent::link", false),
             ("rekindle_node::services::agents=debug", attached, true),
             ("rekindle_node::services::agents=debug", "rekindle_node::services::cluster::status", false),

@@ -9,7 +9,9 @@ use crate::support::root;
 const CRATES: &[&str] = &[
     "agent",
     "agent/app-core",
-    "agent/deployment-core",
+    "agent/processes",
+    "agent/deployment",
+    "agent/deployment/core",
     "agent/keeper",
     "agent/wire",
     "cli",

@@ -44,8 +44,41 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("rekindle-app-core", &["rekindle-protocol", "rekindle-statemachine", "rekindle-wire"]),
     ("rekindle-deployment-core", &["rekindle-protocol", "rekindle-statemachine", "rekindle-wire"]),
     (
+        "rekindle-processes",
+        &[
+            "rekindle-files",
+            "rekindle-keeper",
+            "rekindle-launch",
+            "rekindle-os",
+            "rekindle-proto",
+            "rekindle-protocol",
+            "rekindle-net",
+            "rekindle-statemachine",
+            "rekindle-wire",
+        ],
+    ),
+    (
+        "rekindle-deployment",
+        &[
+            "rekindle-processes",
+            "rekindle-blobs",
+            "rekindle-files",
+            "rekindle-keeper",
+            "rekindle-launch",
+            "rekindle-proto",
+            "rekindle-rpc",
+            "rekindle-protocol",
+            "rekindle-deployment-core",
+            "rekindle-net",
+            "rekindle-statemachine",
+            "rekindle-wire",
+        ],
+    ),
+    (
         "rekindle-agent",
         &[
+            "rekindle-deployment",
+            "rekindle-processes",
             "rekindle-os",
             "rekindle-app-core",
             "rekindle-wire",
@@ -279,9 +312,16 @@ fn the_agent_uses_only_the_types_of_the_state_machine() {
         "waiting",
     ];
     let built = |path: &Path| {
-        ["agent/deployment-core/src", "agent/src", "agent/wire/src", "foundation/blobs/src"]
-            .iter()
-            .any(|root| path.starts_with(root))
+        [
+            "agent/deployment/core/src",
+            "agent/src",
+            "agent/deployment/src",
+            "agent/processes/src",
+            "agent/wire/src",
+            "foundation/blobs/src",
+        ]
+        .iter()
+        .any(|root| path.starts_with(root))
     };
     for (path, code) in sources().into_iter().filter(|(path, _)| built(path)) {
         for (at, name) in code.match_indices("rekindle_statemachine::") {

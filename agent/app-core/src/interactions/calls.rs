@@ -123,7 +123,7 @@ impl CallLog {
                 return Admission::Blocked;
             }
             Some(earlier) => {
-                earlier.outcomes.iter().for_each(|it| reporter.stream(role, &it.attempt.key, 0, None, env))
+                earlier.outcomes.iter().for_each(|it| reporter.stream(role, &it.attempt.key, 0, None, env));
             }
             None => {}
         }

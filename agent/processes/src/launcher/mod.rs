@@ -1,0 +1,181 @@
+//! Starts and stops the worker processes of both engines, through the keeper (`rekindle-keeper`).
+//!
+//! Invariant: on an agent with a data directory, each process is [recorded](orphans) from its start to its exit.
+
+pub mod descriptors;
+pub mod keeper;
+pub mod orphans;
+pub mod secrets;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use rekindle_keeper::messages::{End, Limits, Program, SpawnError, Usage};
+use rekindle_statemachine::ids::SessionKey;
+use rekindle_statemachine::spec::ProcessLimits;
+use tokio::net::unix::pipe;
+use tokio::sync::{oneshot, watch};
+use tokio::task::spawn_blocking;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use self::keeper::{Keeper, Launched, Spawned};
+use self::orphans::WorkerRecords;
+
+#[derive(Clone, Debug)]
+pub struct Launcher {
+    keeper: Keeper,
+    records: Option<WorkerRecords>,
+}
+
+/// A process to start.
+pub struct Request {
+    /// The session or app under which the process is recorded.
+    pub owner: SessionKey,
+    /// Its name in messages.
+    pub name: String,
+    pub command: Vec<String>,
+    pub directory: String,
+    pub environment: BTreeMap<String, String>,
+    /// Further variables, which together identify it and its descendants.
+    pub marks: BTreeMap<String, String>,
+    pub limits: ProcessLimits,
+}
+
+/// A process that has started. The caller has the other end of its standard input.
+pub struct Running {
+    pub pid: u32,
+    /// The limits that this host cannot enforce, each with the reason.
+    pub unlimited: Vec<String>,
+    pub stdout: pipe::Receiver,
+    pub stderr: pipe::Receiver,
+    pub exit: ExitWatch,
+}
+
+/// Receives the keeper's notifications that a process has exited or hangs.
+pub struct ExitWatch {
+    /// Closed without a value if the keeper was killed, and the process with it.
+    pub ended: oneshot::Receiver<(End, Usage)>,
+    /// Resolves with the pid of a process that was killed but does not exit.
+    pub hangs: oneshot::Receiver<u32>,
+}
+
+impl Launcher {
+    pub fn new(keeper: Keeper, records: Option<WorkerRecords>) -> Self {
+        Launcher { keeper, records }
+    }
+
+    /// See [`Keeper::watch_lease`].
+    pub fn watch_lease(&self) -> watch::Receiver<Option<u64>> {
+        self.keeper.watch_lease()
+    }
+
+    /// Creates the handle for a process that has not started yet.
+    pub fn handle(&self) -> Handle {
+        let (keeper, number) = (self.keeper.clone(), self.keeper.number());
+        Handle { keeper, number, adopted: OnceLock::new(), stop_requested: CancellationToken::new() }
+    }
+
+    /// Starts a process that reads `input`. A task in `tasks` deletes its record after its exit.
+    pub async fn start(
+        &self,
+        handle: &Handle,
+        request: Request,
+        input: OwnedFd,
+        tasks: &TaskTracker,
+    ) -> Result<Running, SpawnError> {
+        let Request { owner, name, command, directory, environment, marks, limits } = request;
+        let ProcessLimits { memory_bytes, open_files, cpu_thousandths, processes } = limits;
+        let limits =
+            Limits { memory_bytes, cpu_thousandths, processes, open_files, usual_open_files: descriptors::raise() };
+        let program = Program { name: name.clone(), command, folder: directory, environment, marks, limits };
+        let launched = self.keeper.launch(handle.number, program, input);
+        let Launched { stdout, stderr, started, ended, hangs } =
+            launched.map_err(|error| SpawnError::transient(error.to_string()))?;
+        let Spawned { pid, unlimited } =
+            started.await.map_err(|_| SpawnError::transient("its keeper has exited"))??;
+        let register = |pipe| {
+            pipe::Receiver::from_owned_fd(pipe).map_err(|error| {
+                handle.kill();
+                SpawnError::transient(format!("its pipes cannot be used: {error}"))
+            })
+        };
+        let (stdout, stderr) = (register(stdout)?, register(stderr)?);
+        let ended = self.record((pid, owner, name), ended, tasks);
+        Ok(Running { pid, unlimited, stdout, stderr, exit: ExitWatch { ended, hangs } })
+    }
+
+    /// Records a process until it has ended, so that a successor of this agent finds it if the agent is killed together with its
+    /// keeper.
+    fn record(
+        &self,
+        (pid, owner, name): (u32, SessionKey, String),
+        ended: oneshot::Receiver<(End, Usage)>,
+        tasks: &TaskTracker,
+    ) -> oneshot::Receiver<(End, Usage)> {
+        let Some(records) = self.records.clone() else { return ended };
+        let (record, (sender, forwarded)) =
+            (spawn_blocking(move || records.enter(pid, &owner, &name)), oneshot::channel());
+        tasks.spawn(async move {
+            // The worker's task may be gone.
+            let _ = ended.await.map(move |report| sender.send(report));
+            if let Ok(Some(record)) = record.await {
+                drop(spawn_blocking(|| record.erase()).await);
+            }
+        });
+        forwarded
+    }
+}
+
+/// A pipe for a process's standard input: the agent's end, and the process's.
+pub fn input_pipe() -> io::Result<(pipe::Sender, OwnedFd)> {
+    let (theirs, ours) = io::pipe()?;
+    Ok((pipe::Sender::from_owned_fd(ours.into())?, theirs.into()))
+}
+
+/// Stops or kills a process, even one that has not started yet. Dropping the handle leaves the process running.
+#[derive(Debug)]
+pub struct Handle {
+    keeper: Keeper,
+    /// Unique within this agent.
+    pub number: u64,
+    /// The number of the standby that runs in its place.
+    adopted: OnceLock<u64>,
+    /// Cancelled when the process must no longer be started.
+    pub stop_requested: CancellationToken,
+}
+
+impl Handle {
+    fn running_number(&self) -> u64 {
+        self.adopted.get().copied().unwrap_or(self.number)
+    }
+
+    /// Takes over a standby's process instead of starting one.
+    pub fn adopt(&self, standby: &Handle) {
+        self.adopted.get_or_init(|| standby.number);
+        if self.stop_requested.is_cancelled() {
+            self.kill();
+        }
+    }
+
+    /// Kills the process and its descendants.
+    pub fn kill(&self) {
+        self.stop_requested.cancel();
+        self.keeper.kill(self.running_number());
+    }
+
+    /// Sends SIGTERM to the process and its descendants, and kills what is left after `grace`.
+    pub fn stop(&self, grace: Duration) {
+        self.stop_requested.cancel();
+        self.keeper.stop(self.running_number(), grace);
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.keeper.forget(self.number);
+    }
+}
