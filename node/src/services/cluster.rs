@@ -11,7 +11,7 @@ pub(super) mod tokens;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use rekindle_proto::convert::request;
+use rekindle_proto::convert::request::{self, Prepared};
 use rekindle_proto::status::RequestError;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::command::{Command, Reply};
@@ -38,9 +38,6 @@ pub(super) const ADMISSION_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The command that registers a protocol, or the compile error.
 pub(super) type Compiled = Result<Arc<Command>, RequestError>;
-
-/// A command with its request id, or why the request is invalid.
-pub(super) type Prepared = Result<(RequestId, Command), RequestError>;
 
 /// An app's compiled protocol.
 #[derive(Clone)]

@@ -3,6 +3,6 @@
 pub(super) mod commands;
 mod describe;
 pub(super) mod logs;
-pub(super) mod prepare;
+mod prepare;
 pub(super) mod sessions;
 pub(super) mod watch;

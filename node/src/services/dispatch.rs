@@ -18,7 +18,6 @@ use super::apps::sessions::relocation::NamedRole;
 use super::cluster::agents::exit::before_uncordon;
 use super::cluster::{ClusterService, accepted, backup, status, stopping, tokens};
 use super::deployment::commands::{self, registered, started};
-use super::deployment::prepare::{cancel_session, delete_protocol, delete_session};
 use super::deployment::{logs, sessions, watch};
 use super::{Answer, changes};
 use crate::membership::peer_info::level_from_wire;
@@ -77,25 +76,24 @@ impl v1::cluster_server::Cluster for ClusterService {
 
     async fn cancel_session(&self, request: Request<v1::CancelSessionRequest>) -> Answer<v1::CancelSessionReply> {
         let (caller, request) = self.admission.admit(request).await?;
-        with_revision(self.commit(&caller, cancel_session(&request)).await?, |_| v1::CancelSessionReply {})
+        with_revision(self.commit(&caller, request::cancel_session(&request)).await?, |_| v1::CancelSessionReply {})
     }
 
     async fn delete_session(&self, request: Request<v1::DeleteSessionRequest>) -> Answer<v1::DeleteSessionReply> {
         let (caller, request) = self.admission.admit(request).await?;
-        self.change(&caller, delete_session(&request)).await?;
+        self.change(&caller, request::delete_session(&request)).await?;
         Ok(Response::new(v1::DeleteSessionReply {}))
     }
 
     async fn delete_protocol(&self, request: Request<v1::DeleteProtocolRequest>) -> Answer<v1::DeleteProtocolReply> {
         let (caller, request) = self.admission.admit(request).await?;
-        self.change(&caller, delete_protocol(&request)).await?;
+        self.change(&caller, request::delete_protocol(&request)).await?;
         Ok(Response::new(v1::DeleteProtocolReply {}))
     }
 
     async fn lose_agent(&self, request: Request<v1::LoseAgentRequest>) -> Answer<v1::LoseAgentReply> {
         let (caller, request) = self.admission.admit(request).await?;
-        let id = request::request_id(&request.request_id);
-        self.change(&caller, id.map(|id| (id, request::lose_agent(&request)))).await?;
+        self.change(&caller, request::lose_agent(&request)).await?;
         Ok(Response::new(v1::LoseAgentReply {}))
     }
 

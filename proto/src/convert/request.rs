@@ -31,6 +31,9 @@ pub const DEFAULT_LOST_AFTER_MS: u64 = 10_000;
 /// Maximum characters of a name that an error message repeats.
 const MAX_NAME_CHARS: usize = 100;
 
+/// A command with its request id, or why the request is invalid.
+pub type Prepared = Result<(RequestId, Command), RequestError>;
+
 /// The id of a request: 16 bytes.
 pub fn request_id(bytes: &[u8]) -> Result<RequestId, RequestError> {
     bytes
@@ -154,18 +157,21 @@ fn check_process(folder: &str, roles: &[RoleSpec]) -> Result<(), RequestError> {
 }
 
 /// Cancels a session.
-pub fn cancel_session(request: &v1::CancelSessionRequest) -> Command {
-    Command::CancelSession { session: SessionId(request.session.clone()), generation: Generation(request.generation) }
+pub fn cancel_session(request: &v1::CancelSessionRequest) -> Prepared {
+    let (session, generation) = (SessionId(request.session.clone()), Generation(request.generation));
+    Ok((request_id(&request.request_id)?, Command::CancelSession { session, generation }))
 }
 
 /// Deletes a session that has ended.
-pub fn delete_session(request: &v1::DeleteSessionRequest) -> Command {
-    Command::DeleteSession { session: SessionId(request.session.clone()), generation: Generation(request.generation) }
+pub fn delete_session(request: &v1::DeleteSessionRequest) -> Prepared {
+    let (session, generation) = (SessionId(request.session.clone()), Generation(request.generation));
+    Ok((request_id(&request.request_id)?, Command::DeleteSession { session, generation }))
 }
 
 /// Deletes a protocol.
-pub fn delete_protocol(request: &v1::DeleteProtocolRequest) -> Command {
-    Command::DeleteProtocol { protocol: ProtocolId(request.protocol_id.clone()) }
+pub fn delete_protocol(request: &v1::DeleteProtocolRequest) -> Prepared {
+    let protocol = ProtocolId(request.protocol_id.clone());
+    Ok((request_id(&request.request_id)?, Command::DeleteProtocol { protocol }))
 }
 
 /// Resumes a paused session.
@@ -240,8 +246,8 @@ pub(super) fn unknown_role(image: &Image, role: &str) -> RequestError {
 }
 
 /// Declares an agent and its disk permanently lost.
-pub fn lose_agent(request: &v1::LoseAgentRequest) -> Command {
-    Command::LoseAgent { agent: AgentId(request.agent.clone()) }
+pub fn lose_agent(request: &v1::LoseAgentRequest) -> Prepared {
+    Ok((request_id(&request.request_id)?, Command::LoseAgent { agent: AgentId(request.agent.clone()) }))
 }
 
 fn session_spec(spec: &v1::SessionSpec, image: &Image) -> Result<SessionSpec, RequestError> {

@@ -1,5 +1,6 @@
 //! `Execute`: many commands over one stream. Those that have arrived are proposed together, and answered individually.
 
+use rekindle_proto::convert::request::{cancel_session, delete_protocol, delete_session};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_proto::v1::command_reply::Outcome;
@@ -7,7 +8,6 @@ use rekindle_proto::v1::command_request::Command;
 use rekindle_statemachine::command::{self, Reply};
 use rekindle_statemachine::ids::RequestId;
 
-use super::prepare::{cancel_session, delete_protocol, delete_session};
 use crate::services::authorization::Caller;
 use crate::services::cluster::{ADMISSION_TIMEOUT, ClusterService};
 

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use prost::Message as _;
-use rekindle_proto::convert::request;
+use rekindle_proto::convert::request::{self, Prepared};
 use rekindle_proto::payload::Format;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
@@ -14,7 +14,7 @@ use rekindle_statemachine::ids::ProtocolId;
 use rekindle_statemachine::protocols;
 
 use crate::admission::blocking_pool::{Demand, Key};
-use crate::services::cluster::{ClusterService, Compiled, Prepared, stopping};
+use crate::services::cluster::{ClusterService, Compiled, stopping};
 
 /// Encodes the input of a recovery table, which is compared only within this process.
 const TABLE_INPUT: Format = Format::wire("input of a recovery table", 1);
@@ -63,16 +63,4 @@ fn compile(request: &v1::RegisterProtocolRequest, demand: Arc<Demand<Compiled>>)
 
 fn key(input: &[u8]) -> Key {
     *blake3::hash(input).as_bytes()
-}
-
-pub(crate) fn cancel_session(request: &v1::CancelSessionRequest) -> Prepared {
-    Ok((request::request_id(&request.request_id)?, request::cancel_session(request)))
-}
-
-pub(crate) fn delete_session(request: &v1::DeleteSessionRequest) -> Prepared {
-    Ok((request::request_id(&request.request_id)?, request::delete_session(request)))
-}
-
-pub(crate) fn delete_protocol(request: &v1::DeleteProtocolRequest) -> Prepared {
-    Ok((request::request_id(&request.request_id)?, request::delete_protocol(request)))
 }
