@@ -22,6 +22,7 @@ use rekindle_protocol::Program;
 use rekindle_protocol::check::sizes_text;
 use rekindle_protocol::network::folded;
 use serde::Serialize;
+use serde_json::json;
 
 use super::{block_on, client};
 use crate::args::{Global, Protocol, ProtocolFile, Sizes};
@@ -53,16 +54,12 @@ pub(super) fn read(file: &Path, include: &[PathBuf], protocol: Option<&str>, siz
 }
 
 fn register(file: &ProtocolFile, global: &Global, output: &Output) -> Result<()> {
-    #[derive(Serialize)]
-    struct Registered {
-        protocol_id: String,
-    }
     let program =
         protocols::read(&file.file, &file.include)?.map_err(protocols::invalid)?.with_sizes(file.sizes.by_family());
     program.compile(file.protocol.as_deref()).map_err(protocols::invalid)?;
     let request = registration(&program, &file.include, file.protocol.as_deref());
     let protocol_id = block_on(async { Ok(client(global)?.register_protocol(request).await?) })?;
-    output.value(&Registered { protocol_id }, |registered| registered.protocol_id.clone())
+    output.value(&json!({"protocol_id": protocol_id}), |_| protocol_id.clone())
 }
 
 fn delete(protocol_id: &str, global: &Global, output: &Output) -> Result<()> {

@@ -64,8 +64,8 @@ pub struct DeploymentFile {
     #[serde(default)]
     pub retention: Retention,
     /// Which roles are restarted when one fails.
-    #[serde(default, alias = "recovery")]
-    pub strategy: StrategyName,
+    #[serde(default, alias = "recovery", with = "StrategyName")]
+    pub strategy: Strategy,
     #[serde(default = "default_max_restarts")]
     pub max_restarts: u32,
     #[serde(default = "default_window", with = "duration_text")]
@@ -207,30 +207,14 @@ impl Default for BackoffTable {
     }
 }
 
-/// Which roles are restarted when one fails.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub enum StrategyName {
-    /// The roles that the recovery line rolls back.
-    #[default]
+/// The spelling of [`Strategy`] in the file.
+#[derive(Deserialize, Serialize)]
+#[serde(remote = "Strategy", rename_all = "kebab-case")]
+enum StrategyName {
     Protocol,
-    /// Only the failed role.
     OneForOne,
-    /// The failed role and those that the protocol declares after it.
     RestForOne,
-    /// All roles.
     AllForOne,
-}
-
-impl From<StrategyName> for Strategy {
-    fn from(name: StrategyName) -> Self {
-        match name {
-            StrategyName::Protocol => Strategy::Protocol,
-            StrategyName::OneForOne => Strategy::OneForOne,
-            StrategyName::RestForOne => Strategy::RestForOne,
-            StrategyName::AllForOne => Strategy::AllForOne,
-        }
-    }
 }
 
 /// How the exit status counts once a worker has performed its last event.
@@ -460,7 +444,7 @@ impl DeploymentFile {
             lost_after_ms: milliseconds(self.lost_after),
             sizes: self.sizes()?,
             rules: Rules::Current,
-            strategy: self.strategy.into(),
+            strategy: self.strategy,
             placement: self.placement(image)?,
             max_rollback: self.max_rollback,
         })

@@ -35,8 +35,7 @@ impl Client {
     /// A page of app sessions, and the sessions of deployment files unless the filter is only for apps.
     pub async fn list_sessions_with(&self, apps: v1::AppListRequest) -> Result<v1::ListSessionsReply, ClientError> {
         let request = v1::ListSessionsRequest { stale: false, apps: Some(apps.clone()) };
-        let reply = self.read(false, request, rpc!(list_sessions));
-        let mut reply = reply.await?;
+        let mut reply = self.read(false, request, rpc!(list_sessions)).await?;
         if reply.apps.is_none() {
             // An older node has ignored the field.
             reply.sessions.retain(|_| !apps.is_only_for_apps());

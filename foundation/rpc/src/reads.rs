@@ -38,8 +38,7 @@ impl Client {
 
     /// Like [`Client::get_session`], with as many recent events of the roles as the request specifies.
     pub async fn get_session_with(&self, request: v1::GetSessionRequest) -> Result<v1::Session, ClientError> {
-        let stale = request.stale;
-        self.read(stale, request, rpc!(get_session)).await
+        self.read(request.stale, request, rpc!(get_session)).await
     }
 
     /// A session's state at its stable line.
@@ -75,8 +74,7 @@ impl Client {
 
     /// The cluster, as its leader sees it.
     pub async fn get_status(&self, request: v1::GetStatusRequest) -> Result<v1::Status, ClientError> {
-        let stale = request.stale;
-        self.read(stale, request, rpc!(get_status)).await
+        self.read(request.stale, request, rpc!(get_status)).await
     }
 
     /// An agent with the roles that it runs.

@@ -19,6 +19,7 @@ use rekindle_statemachine::traits::namespace_label;
 use rekindle_telemetry::agent_metrics::Counters;
 use rekindle_telemetry::monitoring;
 use serde::Serialize;
+use serde_json::json;
 
 use super::config;
 use crate::args::settings::Setting;
@@ -100,11 +101,6 @@ pub(crate) fn table(agents: &[Row]) -> String {
 }
 
 fn assign(agent: &str, duty: Duty, global: &Global, output: &Output) -> Result<ExitCode> {
-    #[derive(Serialize)]
-    struct Assigned<'a> {
-        agent: &'a str,
-        duty: &'static str,
-    }
     block_on(async {
         let client = client(global)?;
         let there = agents(&client).await?;
@@ -116,7 +112,7 @@ fn assign(agent: &str, duty: Duty, global: &Global, output: &Output) -> Result<E
         if duty == Duty::Draining {
             report_unmoved(&client, agent).await?;
         }
-        output.value(&Assigned { agent, duty: duty.word() }, |_| match duty {
+        output.value(&json!({"agent": agent, "duty": duty.word()}), |_| match duty {
             Duty::Open => format!("agent {agent} accepts roles"),
             Duty::Cordoned => format!("agent {agent} accepts no new roles"),
             Duty::Draining => format!("agent {agent} is draining; `agent list` shows how many roles are left"),

@@ -10,6 +10,7 @@ use rekindle_proto::convert::closed::{EnumError, NodeRole, WireEnum};
 use rekindle_proto::v1;
 use rekindle_rpc::{Client, ClientError, normalise};
 use serde::Serialize;
+use serde_json::json;
 use tokio::time::sleep;
 
 use super::node_command;
@@ -195,13 +196,8 @@ pub(super) fn remove(node: u64, global: &Global, output: &Output) -> Result<Exit
     Ok(ExitCode::SUCCESS)
 }
 
-#[derive(Serialize)]
-struct NewLeader {
-    leader_id: u64,
-}
-
 pub(super) fn transfer(to: Option<u64>, global: &Global, output: &Output) -> Result<ExitCode> {
     let leader_id = block_on(async { Ok(client(global)?.transfer_leader(to).await?) })?;
-    output.value(&NewLeader { leader_id }, |_| format!("node {leader_id} leads"))?;
+    output.value(&json!({"leader_id": leader_id}), |_| format!("node {leader_id} leads"))?;
     Ok(ExitCode::SUCCESS)
 }

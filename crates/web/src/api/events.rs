@@ -13,12 +13,10 @@ use serde::{Deserialize, Serialize};
 use super::error::{ApiError, Reply};
 use super::extract::{Caller, Parameters, Segments};
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct Position {
-    #[serde(default)]
     role: String,
-    #[serde(default)]
     after: u64,
     follow: Option<bool>,
 }

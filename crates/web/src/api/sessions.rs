@@ -52,13 +52,11 @@ enum Reuse {
     Finished,
 }
 
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
 pub(super) struct Wait {
-    #[serde(default)]
     wait: bool,
     wait_ms: Option<u64>,
-    #[serde(default)]
     or_paused: bool,
 }
 
