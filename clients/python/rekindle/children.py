@@ -8,6 +8,7 @@ from collections.abc import Generator, Mapping
 from typing import TYPE_CHECKING, Any
 
 from . import codecs, flow
+from .durations import Duration, milliseconds
 from .errors import SessionCancelled, SessionError, SessionFailed, SessionTerminated, SessionTimedOut, UsageError
 from .errors import printable
 from .worker.transport.introspection import Answer
@@ -65,13 +66,14 @@ def request(
     app: str,
     input: Any,
     key: object,
-    timeout_ms: int | None,
+    timeout: Duration | None,
     sizes: Mapping[str, int] | None,
+    priority: int,
     started: bool,
     finished: bool,
-    priority: int = 0,
 ) -> tuple[Answer | None, Answer | None]:
     """Asks for a child. Returns the futures of its start and its end, as far as they are wanted."""
+    timeout_ms = None if timeout is None else max(1, milliseconds(timeout, "timeout"))
     if not (sizes is None or isinstance(sizes, Mapping)):
         raise UsageError(f'`sizes` must map families to numbers, such as {{"worker": 4}}, but is {sizes!r}')
     for family, size in (sizes or {}).items():

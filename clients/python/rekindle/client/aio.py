@@ -15,9 +15,8 @@ from ..app import App
 from ..durations import Duration, seconds
 from ..errors import ClientError, Timeout
 from ..workflows import Workflow
-from . import inputs
 from . import apps_pb2 as pb
-from . import feeds, messages, rollbacks, settings
+from . import feeds, inputs, messages, rollbacks, settings
 from .models import LogLine, Question, SessionInfo, StreamEvent
 from .routing import Attempts, Router
 from .settings import File

@@ -8,9 +8,8 @@ from typing import Any
 
 from .. import children, workflows
 from ..app import App
-from ..durations import Duration, milliseconds
+from ..durations import Duration
 from ..errors import UsageError
-from ..worker.transport.introspection import Answer
 from .base import Base
 
 
@@ -46,7 +45,9 @@ class Children(Base):
         Raises:
             SessionError: The child could not start, failed, timed out, or was cancelled or terminated.
         """
-        _, end, type = self._request_child("call", app, input, key, type, timeout, sizes, priority, (False, True))
+        run = self._enter("call")
+        name, type = _target("call", app, type)
+        _, end = children.request(run, name, input, key, timeout, sizes, priority, started=False, finished=True)
         assert end is not None
         try:
             return children.decode(await end, type)
@@ -70,30 +71,20 @@ class Children(Base):
 
         With `detach`, the child is not cancelled with its parent, returns no result, and delays no checkpoint.
         """
-        started, end, type = self._request_child("start", app, input, key, type, timeout, sizes, priority, (True, not detach))
+        run = self._enter("start")
+        name, type = _target("start", app, type)
+        started, end = children.request(run, name, input, key, timeout, sizes, priority, started=True, finished=not detach)
         assert started is not None
         return await children.start(self._run, started, end, type)
 
-    def _request_child(
-        self,
-        call: str,
-        app: App | workflows.Workflow | str,
-        input: Any,
-        key: object,
-        type: Any,
-        timeout: Duration | None,
-        sizes: Mapping[str, int] | None,
-        priority: int,
-        waits: tuple[bool, bool],
-    ) -> tuple[Answer | None, Answer | None, Any]:
-        run = self._enter(call)
-        if not isinstance(app, str):
-            if (target := workflows.definition(app)) is None:
-                raise UsageError(
-                    f"`ctx.{call}` takes an app or an app's name, or a function with `@app.workflow`, but got {app!r}; "
-                    "to run a function, use `ctx.step(name, function)`"
-                )
-            type = workflows.result_type(target) if type is None else type
-            app = target.name
-        timeout_ms = None if timeout is None else max(1, milliseconds(timeout, "timeout"))
-        return *children.request(run, app, input, key, timeout_ms, sizes, *waits, priority=priority), type
+
+def _target(call: str, app: App | workflows.Workflow | str, type: Any) -> tuple[str, Any]:
+    """The name of the child's app, and the annotation that decodes its result."""
+    if isinstance(app, str):
+        return app, type
+    if (target := workflows.definition(app)) is None:
+        raise UsageError(
+            f"`ctx.{call}` takes an app or an app's name, or a function with `@app.workflow`, but got {app!r}; "
+            "to run a function, use `ctx.step(name, function)`"
+        )
+    return target.name, workflows.result_type(target) if type is None else type
