@@ -94,6 +94,7 @@ def test_a_revision_carries_its_compiled_code_and_dependencies(cluster, project)
     assert until(lambda: [(line.level, line.text) for line in handle.logs()]) == [("warning", "2 packages")]
 
 
+@pytest.mark.slow
 def test_a_revision_follows_the_tsconfig_and_carries_generated_packages(cluster, project):
     source = """
         import { App } from "rekindle";
