@@ -6,8 +6,9 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from tools.cluster import ClusterError
+
 from . import record
-from .cluster import CheckError
 from .stored import app_log, data_directories
 
 
@@ -21,7 +22,7 @@ def check(binary: Path, only: list[str]) -> int:
     for name in only or checks:
         try:
             breaks = checks[name](binary)
-        except CheckError as error:
+        except ClusterError as error:
             breaks = [str(error)]
         print(f"{name}: {'BROKEN' if breaks else 'ok'}", *breaks, sep="\n    ", flush=True)
         failed |= bool(breaks)

@@ -9,7 +9,9 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from ..cluster import LONG_LEASE, Cluster, scratch, wait_for
+from tools.cluster import until
+
+from ..scratch import LONG_LEASE, Scratch, scratch
 from . import app_sessions, node_files, sessions, workflow_sessions
 
 DIRECTORY = Path(__file__).parents[3] / "statemachine/tests/formats/releases"
@@ -19,8 +21,8 @@ _TRACE = {"TRACEPARENT": "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-0
 class _Recorder:
     """Runs the node, and collects the files of the record."""
 
-    def __init__(self, cluster: Cluster, *flags: str) -> None:
-        self.web = cluster.free_address()
+    def __init__(self, cluster: Scratch, *flags: str) -> None:
+        self.web = cluster.ports.reserve()
         self._cluster = cluster
         self._files: dict[str, bytes] = {}
         self._entries: dict[int, bytes] = {}
@@ -43,7 +45,7 @@ class _Recorder:
         return self._files | {"entries": _pairs(entries), "segments": _pairs(segments)}
 
     def _start_node(self, flags: tuple[str, ...]) -> None:
-        self._node = self._cluster.start_node("--web", self.web, LONG_LEASE, *flags)
+        self._node = self._cluster.add_node("--web", self.web, LONG_LEASE, *flags)
 
     def _stop_node(self) -> None:
         self._node.kill()
@@ -61,7 +63,7 @@ def write(commit: str, binary: Path) -> None:
         cluster.environment.update(REKINDLE_SECRET_FILE="secret", COMPAT_SECRET="not a real key")
         recorder = _Recorder(cluster, "--highest-level=5")
         for agent in ("east", "west"):
-            cluster.start_agent(agent, workflow_sessions.blob_store(cluster))
+            cluster.add_agent(agent, workflow_sessions.blob_store(cluster))
         _upgrade(cluster, recorder)
         _annex(cluster)
         _workflows(cluster, recorder)
@@ -78,17 +80,17 @@ def write(commit: str, binary: Path) -> None:
         (directory / name).write_bytes(content)
 
 
-def _upgrade(cluster: Cluster, recorder: _Recorder) -> None:
+def _upgrade(cluster: Scratch, recorder: _Recorder) -> None:
     """Takes a finished and an unfinished session from level 5 to the highest, which moves the history's index to the store."""
     sessions.deploy(cluster, "fleet/fleet.py")
     sessions.start(cluster, "fleet", "early-finished", "--wait")
     sessions.start(cluster, "fleet", "early-delayed", "--delay=1h")
     recorder.snapshot()
     recorder.restart_node("--raise-after=1s")
-    wait_for("a higher level", lambda: cluster.query("cluster", "level")[0]["level"] > 5)
+    until(lambda: cluster.query("cluster", "level")[0]["level"] > 5, "a higher level")
 
 
-def _annex(cluster: Cluster) -> None:
+def _annex(cluster: Scratch) -> None:
     """Uses the rarer settings and commands, with a trace context and a token that is limited to one app."""
     cluster.query("cluster", "token", "create", "annex", "token", "--permission=operate", "--apps=annex")
     usual = cluster.environment
@@ -120,7 +122,7 @@ def _annex(cluster: Cluster) -> None:
     cluster.query("deploy", "built/app")
 
 
-def _workflows(cluster: Cluster, recorder: _Recorder) -> None:
+def _workflows(cluster: Scratch, recorder: _Recorder) -> None:
     """Takes snapshots during rollbacks, with held permits, with pending relocations and with a terminated step that still runs."""
     hold = cluster.directory / cluster.write("hold", "")
     workflow_sessions.deploy(cluster, "desk")
@@ -148,7 +150,7 @@ def _workflows(cluster: Cluster, recorder: _Recorder) -> None:
         sessions.wait_for_status(cluster, session, "completed")
 
 
-def _protocols(cluster: Cluster, snapshot: Callable[[], None]) -> None:
+def _protocols(cluster: Scratch, snapshot: Callable[[], None]) -> None:
     """Runs the commands that exist since level 5."""
     cluster.write("hold", "")
     app_sessions.create(cluster)
@@ -159,11 +161,11 @@ def _protocols(cluster: Cluster, snapshot: Callable[[], None]) -> None:
     sessions.wait_for_status(cluster, "app-late", "timed_out")
     cluster.query("deploy", "fleet/fleet.py")
     cluster.query("session", "start", "--app=fleet", "--session=fleet", "--size=member=2", '--input="lead"')
-    wait_for("the fleet's first round", lambda: sessions.outputs(cluster, "fleet"))
+    until(lambda: sessions.outputs(cluster, "fleet"), "the fleet's first round")
     snapshot()
 
     cluster.query("session", "resize", "fleet", "member=3")
-    wait_for("a round with three members", lambda: 3 in sessions.outputs(cluster, "fleet"))
+    until(lambda: 3 in sessions.outputs(cluster, "fleet"), "a round with three members")
     # A delegation changes its stage only while its agent is draining or its session has lost its home.
     shown = sessions.show(cluster, "fleet")
     cluster.query("agent", "drain", "west" if shown["agent"] == "east" else "east")
@@ -180,13 +182,13 @@ def _protocols(cluster: Cluster, snapshot: Callable[[], None]) -> None:
     source = cluster.directory / "fleet/fleet.py"
     source.write_text(source.read_text().replace('keep="36500d"', 'keep="1s"') + '\napp.schedule("* * * * * *")\n')
     cluster.query("deploy", "fleet/fleet.py")
-    ticks = wait_for("a scheduled session", lambda: _scheduled(cluster))
+    ticks = until(lambda: _scheduled(cluster), "a scheduled session")
     cluster.query("app", "delete", "fleet")
-    wait_for("the scheduled sessions to expire", lambda: ticks and not _scheduled(cluster))
+    until(lambda: ticks and not _scheduled(cluster), "the scheduled sessions to expire")
     snapshot()
 
 
-def _scheduled(cluster: Cluster) -> list[Any]:
+def _scheduled(cluster: Scratch) -> list[Any]:
     listed = cluster.query("session", "list", "--app=fleet")[0]["sessions"]
     return [session for session in listed if "schedule" in session.get("labels", {})]
 

@@ -4,7 +4,9 @@ import json
 from collections import Counter
 from typing import Any
 
-from ..cluster import Cluster, wait_for
+from tools.cluster import until
+
+from ..scratch import Scratch
 from . import sessions
 
 # A stored revision names its interpreter, so this one has to exist on every machine. It has no SDK, so each binary supplies its own.
@@ -34,13 +36,13 @@ _EFFECTS = {
 }
 
 
-def prepare(cluster: Cluster) -> None:
+def prepare(cluster: Scratch) -> None:
     """Makes the binary under test the only source of the Python SDK. Call it before a process starts."""
     cluster.environment.pop("PYTHONPATH", None)
     cluster.environment["REKINDLE_PYTHON"] = _PYTHON
 
 
-def create(cluster: Cluster) -> None:
+def create(cluster: Scratch) -> None:
     """Leaves sessions that are running, waiting, paused and finished. The file `hold` must exist."""
     sessions.deploy(cluster, "orders/orders.py")
     sessions.deploy(cluster, "tally/tally.ts")
@@ -49,7 +51,7 @@ def create(cluster: Cluster) -> None:
         cluster.query("session", "start", "--app=orders", "--session", session, "--input", json.dumps(order))
     _answer(cluster, "app-completed", "approve")
     _answer(cluster, "app-failed", "reject")
-    wait_for("the question", lambda: _statuses(cluster)["app-paused"] == "waiting" and _asks(cluster, "app-paused"))
+    until(lambda: _statuses(cluster)["app-paused"] == "waiting" and _asks(cluster, "app-paused"), "the question")
     cluster.query("session", "pause", "app-paused")
     stored = {session: session.split("-")[1] for session in _INPUTS} | {"app-parent": "waiting", _TYPESCRIPT: "waiting"}
 
@@ -63,17 +65,17 @@ def create(cluster: Cluster) -> None:
             and all(order["held"] in steps.get(session, []) for session, order in _INPUTS.items() if "held" in order)
         )
 
-    wait_for("the app sessions to stand still", is_stored)
+    until(is_stored, "the app sessions to stand still")
 
 
-def complete(cluster: Cluster) -> dict[str, bool]:
+def complete(cluster: Scratch) -> dict[str, bool]:
     """Runs every stored session to its end. Returns each expectation with whether it holds."""
     before = _statuses(cluster)
     (child,) = before.keys() - _EFFECTS.keys()
     cluster.query("session", "resume", "app-paused")
     for session in sorted(before.keys() - {"app-completed", "app-failed"}):
         _answer(cluster, session, "reject" if session == "app-waiting-to-fail" else "approve")
-    wait_for("the app sessions to end", lambda: set(_statuses(cluster).values()) <= {"completed", "failed", "paused"})
+    until(lambda: set(_statuses(cluster).values()) <= {"completed", "failed", "paused"}, "the app sessions to end")
 
     after, steps = _statuses(cluster), _steps(cluster)
     performed = sessions.effects(cluster.directory / "effects")
@@ -97,20 +99,20 @@ def complete(cluster: Cluster) -> dict[str, bool]:
     return expectations
 
 
-def _answer(cluster: Cluster, session: str, label: str) -> None:
+def _answer(cluster: Scratch, session: str, label: str) -> None:
     cluster.query("session", "signal", session, "--role=clerk", label)
 
 
-def _asks(cluster: Cluster, session: str) -> bool:
+def _asks(cluster: Scratch, session: str) -> bool:
     return '"review"' in cluster.run("session", "show", session, "-o", "json").stdout
 
 
-def _statuses(cluster: Cluster) -> dict[str, str]:
+def _statuses(cluster: Scratch) -> dict[str, str]:
     listed = cluster.query("session", "list")[0]["sessions"]
     return {entry["id"]: entry["status"] for entry in listed if entry.get("app") in ("orders", "tally")}
 
 
-def _steps(cluster: Cluster) -> dict[str, list[str]]:
+def _steps(cluster: Scratch) -> dict[str, list[str]]:
     steps: dict[str, list[str]] = {}
     for session, step, _ in sessions.effects(cluster.directory / "effects"):
         steps.setdefault(session, []).append(step)

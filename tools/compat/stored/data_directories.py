@@ -13,7 +13,9 @@ import time
 from pathlib import Path
 from tempfile import NamedTemporaryFile
 
-from ..cluster import LONG_LEASE, POLL_INTERVAL_S, WORKLOAD, Cluster, deployment, scratch, wait_for
+from tools.cluster import until
+
+from ..scratch import LONG_LEASE, WORKLOAD, Scratch, deployment, scratch
 from . import app_sessions, node_files, workflow_sessions
 
 DIRECTORY = Path(__file__).parents[1] / "data"
@@ -25,6 +27,7 @@ _WITHOUT_WORKFLOWS = {*_WITHOUT_APPS, "9339f13e"}
 _ENDPOINT = "127.85.0.1:17101"
 # For role A to reach its next checkpoint and finish the step after it. `check` fails on an archive for which this was too short.
 _SETTLE_S = 2
+_LOCK_INTERVAL_S = 0.1
 
 
 def releases() -> list[str]:
@@ -45,9 +48,9 @@ def write(commit: str, binary: Path) -> None:
         Path(protocol.name).write_text((WORKLOAD / "loop.scr").read_text())
         retention = "" if commit == FIRST_RELEASE else 'retention = "durable"'
         Path(file.name).write_text(deployment(top=retention, protocol=Path(protocol.name)))
-        web = cluster.free_address()
+        web = cluster.ports.reserve()
         if commit in _WITHOUT_WORKFLOWS:
-            processes = [cluster.start_node(), cluster.start_agent("west")]
+            processes = [cluster.add_node(), cluster.add_agent("west")]
         else:
             processes = _start_with_archived_sessions(cluster, web)
         finish = cluster.directory / cluster.write("finish", "")
@@ -55,7 +58,7 @@ def write(commit: str, binary: Path) -> None:
         finish.unlink()
         lines = cluster.directory / cluster.write("worker-lines", "")
         cluster.query("session", "start", file.name, "--session=running")
-        wait_for("checkpoints", lambda: lines.read_text().count('"stored"') >= 20)
+        until(lambda: lines.read_text().count('"stored"') >= 20, "checkpoints")
         cluster.write("hold", "")
         names = ["node", "west", "level"]
         if commit not in _WITHOUT_APPS:
@@ -83,10 +86,10 @@ def check(commit: str, binary: Path) -> list[str]:
         with tarfile.open(DIRECTORY / f"{commit}.tar.xz") as archive:
             archive.extractall(cluster.directory)
         cluster.write("finish", "")
-        web = cluster.free_address()
+        web = cluster.ports.reserve()
         # The long lease protects the count of app steps. Older data may have to wait until the killed agent's lease expires.
-        cluster.start_node("--web", web, *([] if commit in _WITHOUT_APPS else [LONG_LEASE]))
-        cluster.start_agent("west", *([] if commit in _WITHOUT_WORKFLOWS else [workflow_sessions.blob_store(cluster)]))
+        cluster.add_node("--web", web, *([] if commit in _WITHOUT_APPS else [LONG_LEASE]))
+        cluster.add_agent("west", *([] if commit in _WITHOUT_WORKFLOWS else [workflow_sessions.blob_store(cluster)]))
         cluster.query("session", "watch", "running")
 
         sessions = cluster.query("session", "list")[0]["sessions"]
@@ -119,24 +122,24 @@ def _reserve_endpoint() -> socket.socket:
         except OSError as error:
             if error.errno != errno.EADDRINUSE:
                 raise
-        time.sleep(POLL_INTERVAL_S)
+        time.sleep(_LOCK_INTERVAL_S)
 
 
-def _start_with_archived_sessions(cluster: Cluster, web: str) -> list[subprocess.Popen[str]]:
+def _start_with_archived_sessions(cluster: Scratch, web: str) -> list[subprocess.Popen[bytes]]:
     """Returns a node and an agent that have archived two sessions, and archive no later ones."""
-    node = cluster.start_node(LONG_LEASE, "--archive-after=1s")
-    agent = cluster.start_agent("west", workflow_sessions.blob_store(cluster))
+    node = cluster.add_node(LONG_LEASE, "--archive-after=1s")
+    agent = cluster.add_agent("west", workflow_sessions.blob_store(cluster))
     workflow_sessions.deploy(cluster, "desk")
     for session in ("archived", "archived-too"):
         workflow_sessions.create_finished(cluster, session)
     node_files.wait_until_archived(cluster)
     node.terminate()
     node.wait()
-    return [cluster.start_node("--web", web, LONG_LEASE), agent]
+    return [cluster.add_node("--web", web, LONG_LEASE), agent]
 
 
-def _prepare(cluster: Cluster, commit: str) -> None:
-    cluster.endpoint = _ENDPOINT
+def _prepare(cluster: Scratch, commit: str) -> None:
+    cluster.endpoints = [_ENDPOINT]
     app_sessions.prepare(cluster)
     workflow_sessions.prepare(cluster)
     if commit == FIRST_RELEASE:

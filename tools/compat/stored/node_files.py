@@ -3,7 +3,9 @@
 from collections.abc import Iterator
 from pathlib import Path
 
-from ..cluster import CheckError, Cluster, wait_for
+from tools.cluster import ClusterError, until
+
+from ..scratch import Scratch
 
 _BLOCK_BYTES = 32 << 10
 _FRAGMENT_HEADER_BYTES = 7
@@ -31,7 +33,7 @@ class _Reader:
 
     def take(self, count: int) -> bytes:
         if count > len(self.rest):
-            raise CheckError("the stored data has an unknown format")
+            raise ClusterError("the stored data has an unknown format")
         taken, self.rest = self.rest[:count], self.rest[count:]
         return taken
 
@@ -56,7 +58,7 @@ def log(data_directory: Path) -> dict[int, bytes]:
     return entries
 
 
-def backup(cluster: Cluster) -> tuple[int, dict[bytes, bytes], bytes]:
+def backup(cluster: Scratch) -> tuple[int, dict[bytes, bytes], bytes]:
     """Saves a backup of a small cluster, and returns its index, history records and snapshot."""
     index = cluster.query("cluster", "snapshot", "save", "backup")[0]["index"]
     content = (cluster.directory / "backup").read_bytes().partition(_BLOBS_MAGIC)[0]
@@ -71,14 +73,14 @@ def backup(cluster: Cluster) -> tuple[int, dict[bytes, bytes], bytes]:
     return index, records, file.rest
 
 
-def wait_until_archived(cluster: Cluster) -> None:
+def wait_until_archived(cluster: Scratch) -> None:
     """Waits until the details of all finished app sessions are in the blob store."""
 
     def is_archived() -> bool:
         _, records, _ = backup(cluster)
         return {value[0] for key, value in records.items() if (key[0], len(key)) == _DETAILS_KEY} == {_ARCHIVED}
 
-    wait_for("the finished sessions to be archived", is_archived)
+    until(is_archived, "the finished sessions to be archived")
 
 
 def _records(content: bytes) -> Iterator[bytes]:

@@ -5,10 +5,12 @@ import shutil
 from pathlib import Path
 from typing import Any
 
-from ..cluster import WORKLOAD, Cluster, wait_for
+from tools.cluster import until
+
+from ..scratch import WORKLOAD, Scratch
 
 
-def deploy(cluster: Cluster, file: str, *flags: str) -> None:
+def deploy(cluster: Scratch, file: str, *flags: str) -> None:
     """Deploys a copy of an app in the workload, so that the upload has nothing else of this checkout."""
     name = Path(file).parent
     ignored = shutil.ignore_patterns("__pycache__")
@@ -16,33 +18,33 @@ def deploy(cluster: Cluster, file: str, *flags: str) -> None:
     cluster.query("deploy", file, *flags)
 
 
-def start(cluster: Cluster, app: str, session: str, *flags: str) -> None:
+def start(cluster: Scratch, app: str, session: str, *flags: str) -> None:
     """Starts a session of an app or a workflow."""
     cluster.query("session", "start", "--app", app, "--session", session, *flags)
 
 
-def show(cluster: Cluster, session: str) -> dict[str, Any]:
+def show(cluster: Scratch, session: str) -> dict[str, Any]:
     """The JSON of `session show`."""
     return dict(cluster.query("session", "show", session)[0])
 
 
-def outputs(cluster: Cluster, session: str) -> list[Any]:
+def outputs(cluster: Scratch, session: str) -> list[Any]:
     """The payloads of the released outputs."""
     return [output["payload"] for output in cluster.query("session", "output", session)]
 
 
-def wait_for_status(cluster: Cluster, session: str, *statuses: str) -> None:
+def wait_for_status(cluster: Scratch, session: str, *statuses: str) -> None:
     """Waits until the session has one of the statuses."""
-    wait_for(f"`{session}` to be {' or '.join(statuses)}", lambda: show(cluster, session)["status"] in statuses)
+    until(lambda: show(cluster, session)["status"] in statuses, f"`{session}` to be {' or '.join(statuses)}")
 
 
-def wait_for_question(cluster: Cluster, session: str) -> int:
+def wait_for_question(cluster: Scratch, session: str) -> int:
     """The number of the session's first open question, once it has one."""
-    questions = wait_for(f"a question of `{session}`", lambda: show(cluster, session).get("questions"))
+    questions = until(lambda: show(cluster, session).get("questions"), f"a question of `{session}`")
     return int(questions[0]["number"])
 
 
-def approve(cluster: Cluster, session: str) -> None:
+def approve(cluster: Scratch, session: str) -> None:
     """Answers the session's open question with the signal `approve`."""
     cluster.query("session", "signal", session, "approve", "true", f"--question={wait_for_question(cluster, session)}")
 

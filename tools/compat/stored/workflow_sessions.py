@@ -13,7 +13,9 @@ from collections import Counter
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
 
-from ..cluster import Cluster, http, wait_for
+from tools.cluster import until
+
+from ..scratch import Scratch, http
 from . import sessions
 
 # What these sessions add to an archive.
@@ -63,7 +65,7 @@ _ENDS = {
 }
 
 
-def prepare(cluster: Cluster) -> None:
+def prepare(cluster: Scratch) -> None:
     """Puts a `python3` on PATH that has this one's packages, but not its editable SDK. Call it before a process starts.
 
     The interpreter that a stored revision names is deleted after the recording, so a later agent searches PATH.
@@ -75,12 +77,12 @@ def prepare(cluster: Cluster) -> None:
     cluster.environment["PATH"] = f"{environment / 'bin'}:{os.environ['PATH']}"
 
 
-def blob_store(cluster: Cluster) -> str:
+def blob_store(cluster: Scratch) -> str:
     """The flag that every agent needs."""
     return f"--blobs=file://{cluster.directory}/blobs"
 
 
-def deploy(cluster: Cluster, app: str, *flags: str) -> None:
+def deploy(cluster: Scratch, app: str, *flags: str) -> None:
     """Deploys an app of `workload/front-desk` with the interpreter of `prepare`."""
     usual = cluster.environment
     cluster.environment = usual | {"REKINDLE_PYTHON": str(cluster.directory / "python/bin/python3")}
@@ -89,14 +91,14 @@ def deploy(cluster: Cluster, app: str, *flags: str) -> None:
     cluster.write("python-version", _PYTHON_VERSION)
 
 
-def create_finished(cluster: Cluster, session: str) -> None:
+def create_finished(cluster: Scratch, session: str) -> None:
     """Runs a workflow of `desk` to its end."""
     sessions.start(cluster, "desk.booking", session)
     sessions.approve(cluster, session)
     sessions.wait_for_status(cluster, session, "completed")
 
 
-def create(cluster: Cluster, web: str) -> None:
+def create(cluster: Scratch, web: str) -> None:
     """Leaves sessions of `desk` in flight. The file `hold` must exist, and `web` is the address of the HTTP API."""
     create_finished(cluster, "finished")
     asking = {"waiting": "booking", "rewound": "booking", "changed-argument": "basket", "set": "cart"}
@@ -119,14 +121,14 @@ def create(cluster: Cluster, web: str) -> None:
 
     _wait_for_step(cluster, "rewound", "undo quote")
     _wait_for_step(cluster, "during-rollback", "undo open")
-    wait_for("the planner's checkpoint to be stable", lambda: sessions.outputs(cluster, "at-checkpoint"))
+    until(lambda: sessions.outputs(cluster, "at-checkpoint"), "the planner's checkpoint to be stable")
     for session in [*asking, "fork", "at-checkpoint"]:
         sessions.wait_for_question(cluster, session)
     for session in [*asking, "fork", "callbacks", "lambda-cancelled", "permit-awaited"]:
         sessions.wait_for_status(cluster, session, "waiting")
 
 
-def create_assistants(cluster: Cluster) -> None:
+def create_assistants(cluster: Scratch) -> None:
     """Leaves an agent of each framework waiting for an approval."""
     deploy(cluster, "assistants")
     for session in _ASSISTANTS:
@@ -135,7 +137,7 @@ def create_assistants(cluster: Cluster) -> None:
         sessions.wait_for_status(cluster, session, "waiting")
 
 
-def complete(cluster: Cluster, web: str) -> dict[str, bool]:
+def complete(cluster: Scratch, web: str) -> dict[str, bool]:
     """Runs every stored session to its end. Returns each expectation with whether it holds."""
     expectations = _resume(cluster, web)
     for session in _ENDS:
@@ -162,7 +164,7 @@ def complete(cluster: Cluster, web: str) -> dict[str, bool]:
     return expectations
 
 
-def _resume(cluster: Cluster, web: str) -> dict[str, bool]:
+def _resume(cluster: Scratch, web: str) -> dict[str, bool]:
     """Gives each session what it waits for. Returns the expectations about the state in which the build found them."""
     labelled = cluster.query("session", "list", "--label=desk=front", "--status=completed")[0]["sessions"]
     found = sorted(entry["id"] for entry in labelled)
@@ -187,18 +189,18 @@ def _resume(cluster: Cluster, web: str) -> dict[str, bool]:
     return expectations
 
 
-def _wait_for_step(cluster: Cluster, session: str, step: str) -> None:
-    wait_for(f"`{step}` in `{session}`", lambda: step in sessions.steps(cluster.directory / "steps", session))
+def _wait_for_step(cluster: Scratch, session: str, step: str) -> None:
+    until(lambda: step in sessions.steps(cluster.directory / "steps", session), f"`{step}` in `{session}`")
 
 
-def _add(cluster: Cluster, item: int) -> Any:
+def _add(cluster: Scratch, item: int) -> Any:
     return cluster.query("session", "request", "set", "add", str(item), f"--idempotency-key=add-{item}")[0]["payload"]
 
 
-def _published(cluster: Cluster, session: str) -> Any:
+def _published(cluster: Scratch, session: str) -> Any:
     return cluster.query("session", "query", session)[0]["payload"]
 
 
-def _call_back(cluster: Cluster, web: str, number: int) -> int:
+def _call_back(cluster: Scratch, web: str, number: int) -> int:
     url = _published(cluster, "callbacks")[number - 1]
     return http(web, urlsplit(url).path, "POST", number)[0]

@@ -7,7 +7,9 @@ import shutil
 import sys
 from pathlib import Path
 
-from ..cluster import LONG_LEASE, WORKLOAD, Cluster, http, scratch, wait_for
+from tools.cluster import until
+
+from ..scratch import LONG_LEASE, WORKLOAD, Scratch, http, scratch
 from .behaviour import Tour, json_facts, metric_facts
 from .openapi import document_facts
 
@@ -28,9 +30,9 @@ def observe(binary: Path, recorded: set[str]) -> set[str]:
 class AppTour(Tour):
     """A tour of an executable app, which also collects the facts of the HTTP API and of worker frames."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Scratch) -> None:
         super().__init__(cluster)
-        self.web = cluster.free_address()
+        self.web = cluster.ports.reserve()
 
     def call(self, method: str, route: str, body: object = None, label: str = "") -> None:
         """Sends a request to the HTTP API, and notes the status and the shape of the reply."""
@@ -54,13 +56,13 @@ class AppTour(Tour):
         command = shlex.join([sys.executable, str(WORKLOAD / "raw-frames" / script)])
         (app / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
         (app / name).chmod(0o755)
-        self.cluster.start_node("--metrics", self.metrics["node"], "--web", self.web, LONG_LEASE)
-        self.cluster.start_agent("west", "--metrics", self.metrics["agent"])
+        self.cluster.add_node("--metrics", self.metrics["node"], "--web", self.web, LONG_LEASE)
+        self.cluster.add_agent("west", "--metrics", self.metrics["agent"])
         self.note(f"deploy app/{name}")
 
     def note_metrics(self, awaited: str) -> None:
         """Notes the metrics of the node and the agent, once the node's contain this text."""
-        wait_for("the metrics", lambda: awaited in http(self.metrics["node"], "/metrics")[1])
+        until(lambda: awaited in http(self.metrics["node"], "/metrics")[1], "the metrics")
         for process, address in self.metrics.items():
             self.facts.update(f"metric of {process} {fact}" for fact in metric_facts(http(address, "/metrics")[1]))
 

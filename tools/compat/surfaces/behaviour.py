@@ -7,7 +7,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from ..cluster import LONG_LEASE, TIMEOUT_S, WORKLOAD, Cluster, deployment, http, scratch, wait_for
+from tools.cluster import TIMEOUT, until
+
+from ..scratch import LONG_LEASE, WORKLOAD, Scratch, deployment, http, scratch
 
 _TYPES = {bool: "boolean", int: "number", float: "number", str: "string", list: "array", dict: "object"}
 
@@ -50,10 +52,10 @@ def metric_facts(text: str) -> Iterator[str]:
 class Tour:
     """Runs commands on a cluster, and collects the facts that they show."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Scratch) -> None:
         self.cluster = cluster
         self.facts: set[str] = set()
-        self.metrics = {"node": cluster.free_address(), "agent": cluster.free_address()}
+        self.metrics = {"node": cluster.ports.reserve(), "agent": cluster.ports.reserve()}
 
     def note(self, command: str, *more: str, label: str = "") -> list[Any]:
         """Runs a command and notes its exit status and the shape of its JSON. `more` does not appear in the facts."""
@@ -67,7 +69,7 @@ class Tour:
     def wait_until(self, command: str, pattern: str) -> None:
         """Repeats a command until its JSON matches the pattern."""
         arguments = [*command.split(), "-o", "json"]
-        wait_for(f"{pattern} in `{command}`", lambda: re.search(pattern, self.cluster.run(*arguments).stdout))
+        until(lambda: re.search(pattern, self.cluster.run(*arguments).stdout), f"{pattern} in `{command}`")
 
 
 class _DeploymentTour(Tour):
@@ -98,8 +100,8 @@ class _DeploymentTour(Tour):
 
     def start_cluster(self) -> None:
         self.cluster.environment["REKINDLE_SECRET_FILE"] = "secret"
-        self.node = self.cluster.start_node("--metrics", self.metrics["node"], LONG_LEASE, "--vote-after=1h")
-        self.cluster.start_agent("west", "--metrics", self.metrics["agent"], "--label=zone=a", "--capacity=8")
+        self.node = self.cluster.add_node("--metrics", self.metrics["node"], LONG_LEASE, "--vote-after=1h")
+        self.cluster.add_agent("west", "--metrics", self.metrics["agent"], "--label=zone=a", "--capacity=8")
 
     def running_session(self) -> None:
         self.note("protocol register loop.scr")
@@ -111,7 +113,7 @@ class _DeploymentTour(Tour):
             json_facts("snapshot file ", json.loads((self.cluster.directory / "snapshot.json").read_text()))
         )
         hold = self.cluster.directory / self.cluster.write("hold", "")
-        wait_for("A to stand still", self.stands_still)
+        until(self.stands_still, "A to stand still")
         self.note("session query loop --role A")
         self.note("session logs loop")
         for command in ("session list", "session show loop", "agent list", "agent show west", "protocol list"):
@@ -134,15 +136,15 @@ class _DeploymentTour(Tour):
         self.note("session start external.toml --session external")
         self.wait_until("session logs external --role B", "ping")
         self.note("session say external --role B pong")
-        watcher = self.cluster.spawn("session", "watch", "external", "-o", "json")
-        wait_for("the watcher", lambda: '"event":"started"' in (self.cluster.directory / "log").read_text())
+        watcher = self.cluster.spawn("watcher", "session", "watch", "external", "-o", "json")
+        until(lambda: '"event":"started"' in (self.cluster.directory / "watcher.log").read_text(), "the watcher")
         watcher.send_signal(signal.SIGTERM)
-        self.facts.add(f"exit `session watch` (SIGTERM): {watcher.wait(TIMEOUT_S)}")
+        self.facts.add(f"exit `session watch` (SIGTERM): {watcher.wait(TIMEOUT)}")
         self.note("session cancel external")
         self.note("session watch external", label="cancelled")
 
     def ended_sessions(self) -> None:
-        self.cluster.start_agent("east")
+        self.cluster.add_agent("east")
         self.note("session move loop --role B --to east")
         self.cluster.write("finish", "")
         self.note("session watch loop")
@@ -174,23 +176,24 @@ class _DeploymentTour(Tour):
             self.note(command)
         self.note("agent lost east --force")
         learner = self.cluster.spawn(
+            "learner",
             "node",
             "start",
             "--data-dir=learner",
             "--join",
-            self.cluster.endpoint,
+            self.cluster.endpoints[0],
             "--listen",
-            self.cluster.free_address(),
+            self.cluster.ports.reserve(),
         )
         self.wait_until("cluster status", r'"id":2,.*"itself":\{')
         self.note("cluster remove 2")
-        self.facts.add(f"exit `node start` (removed): {learner.wait(TIMEOUT_S)}")
+        self.facts.add(f"exit `node start` (removed): {learner.wait(TIMEOUT)}")
         self.node.terminate()
-        self.facts.add(f"exit `node start` (SIGTERM): {self.node.wait(TIMEOUT_S)}")
+        self.facts.add(f"exit `node start` (SIGTERM): {self.node.wait(TIMEOUT)}")
         self.start_with_other_peers()
 
     def start_with_other_peers(self) -> None:
-        peers = f"1={self.cluster.endpoint},2={self.cluster.free_address()}"
+        peers = f"1={self.cluster.endpoints[0]},2={self.cluster.ports.reserve()}"
         self.note("node start --id 1 --data-dir node --peers", peers, label="other peers")
 
     def local_runs(self) -> None:

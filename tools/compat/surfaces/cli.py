@@ -8,7 +8,7 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-from ..cluster import Cluster, scratch
+from ..scratch import Scratch, scratch
 
 _ENTRY = re.compile(r"^(?:  -(\w), --|      --)([\w-]+)(\[?[ =]<)?|^  [<\[][A-Z]", re.MULTILINE)
 _FLAG_FACT = re.compile(r"rekindle ?(.*): (?:option (-\S+)(?: accepts (.+))?|switch (-\S+))")
@@ -79,7 +79,7 @@ def _arity(usage: str) -> Iterator[str]:
         yield "accepts any number of arguments"
 
 
-def _parser_confirms(cluster: Cluster, fact: str) -> bool:
+def _parser_confirms(cluster: Scratch, fact: str) -> bool:
     if not (parts := _FLAG_FACT.fullmatch(fact)):
         return False
     command, option, value, switch = parts.groups()

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from ..cluster import Cluster, deployment, scratch
+from ..scratch import Scratch, deployment, scratch
 
 _TOP = """
 name = "Loop"
@@ -89,7 +89,7 @@ endpoints = ["127.0.0.1:4", "127.0.0.1:5"]
 def observe(binary: Path, recorded: set[str]) -> set[str]:
     """One fact for each of the lines above that the binary accepts."""
     with scratch(binary) as cluster:
-        cluster.start_node()
+        cluster.add_node()
         node = 'id = 1\ndata_dir = "data"\npeers = "1=127.0.0.1:1"\n'
         agent = 'name = "west"\nlisten = "127.0.0.1:1"\ndata_dir = "data"\n'
         return (
@@ -110,10 +110,10 @@ def _with_role_key(line: str) -> str:
     return "\n".join([head, "[roles.A]", *role.values(), rest[rest.index("[roles.B]") :]])
 
 
-def _starts(cluster: Cluster, text: str) -> bool:
+def _starts(cluster: Scratch, text: str) -> bool:
     # There is no agent, so the session is accepted and nothing runs.
     return cluster.run("session", "start", cluster.write("deployment.toml", text)).returncode == 0
 
 
-def _configures(cluster: Cluster, process: str, text: str) -> bool:
+def _configures(cluster: Scratch, process: str, text: str) -> bool:
     return cluster.run(process, "config", "--config", cluster.write("config.toml", text)).returncode == 0

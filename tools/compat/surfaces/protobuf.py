@@ -12,7 +12,9 @@ from google.protobuf.descriptor_pb2 import (
 )
 from grpc_reflection.v1alpha.reflection_pb2 import ServerReflectionRequest, ServerReflectionResponse
 
-from ..cluster import TIMEOUT_S, scratch
+from tools.cluster import TIMEOUT
+
+from ..scratch import scratch
 
 # A node lists only its public services. These are the ones between nodes and agents.
 _INTERNAL_SERVICES = ["Agents", "Channels", "Identity", "Raft"]
@@ -28,9 +30,9 @@ def descriptors(binary: Path) -> list[FileDescriptorProto]:
     files: dict[str, FileDescriptorProto] = {}
     with (
         scratch(binary) as cluster,
-        grpc.insecure_channel(cluster.endpoint, [("grpc.enable_http_proxy", 0)]) as channel,
+        grpc.insecure_channel(cluster.endpoints[0], [("grpc.enable_http_proxy", 0)]) as channel,
     ):
-        cluster.start_node()
+        cluster.add_node()
         call = channel.stream_stream(
             "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo",
             ServerReflectionRequest.SerializeToString,
@@ -39,7 +41,7 @@ def descriptors(binary: Path) -> list[FileDescriptorProto]:
 
         def ask(request: ServerReflectionRequest) -> ServerReflectionResponse:
             try:
-                response: ServerReflectionResponse = next(call(iter([request]), timeout=TIMEOUT_S, wait_for_ready=True))
+                response: ServerReflectionResponse = next(call(iter([request]), timeout=TIMEOUT, wait_for_ready=True))
             except grpc.RpcError as error:
                 if error.code() != grpc.StatusCode.NOT_FOUND:
                     raise

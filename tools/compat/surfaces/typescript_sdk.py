@@ -4,7 +4,7 @@ import os
 import subprocess
 from pathlib import Path
 
-from ..cluster import CheckError
+from tools.cluster import ClusterError
 
 _SCRIPT = Path(__file__).with_name("typescript_sdk.js")
 _ENTRY = Path(__file__).resolve().parents[3] / "clients/typescript/src/index.ts"
@@ -19,5 +19,5 @@ def facts(entry: Path) -> set[str]:
     """The facts of a module's exports."""
     done = subprocess.run(["node", _SCRIPT, entry], capture_output=True, text=True, check=False)
     if done.returncode != 0:
-        raise CheckError(f"cannot read {entry}: {done.stderr}\nhint: run `make setup-node`")
+        raise ClusterError(f"cannot read {entry}: {done.stderr}\nhint: run `make setup-node`")
     return set(done.stdout.splitlines())

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from ..cluster import scratch
+from ..scratch import scratch
 from .apps import AppTour
 
 _CALLBACK_TOKEN = "0123456789abcdef0123456789abcdef"

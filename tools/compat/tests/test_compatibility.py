@@ -1,14 +1,13 @@
 """Each part of `python -m tools.compat check`, as a test. REKINDLE names the binary under test."""
 
-import os
-from pathlib import Path
 
 import pytest
 
+from tools.cluster import binary
 from tools.compat import record
 from tools.compat.stored import data_directories
 
-BINARY = Path(os.environ.get("REKINDLE", Path(__file__).resolve().parents[3] / "target/debug/rekindle"))
+BINARY = binary()
 
 
 @pytest.mark.parametrize("surface", record.SURFACES)

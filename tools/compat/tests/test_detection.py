@@ -12,12 +12,13 @@ from pathlib import Path
 import pytest
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto
 
+from tools.cluster import binary
 from tools.compat import record
-from tools.compat.cluster import scratch
+from tools.compat.scratch import scratch
 from tools.compat.surfaces import behaviour, openapi, protobuf, python_sdk, typescript_sdk
 
 ROOT = Path(__file__).resolve().parents[3]
-BINARY = Path(os.environ.get("REKINDLE", ROOT / "target/debug/rekindle"))
+BINARY = binary()
 
 
 def executable(path, content):
@@ -26,6 +27,7 @@ def executable(path, content):
     return path
 
 
+@pytest.mark.slow
 def test_a_renamed_flag_fails_the_check(tmp_path):
     # The same binary that compiling it with the other name would give.
     renamed = executable(tmp_path / "rekindle", BINARY.read_bytes().replace(b"kill-leader", b"stop-leader"))
@@ -36,6 +38,7 @@ def test_a_renamed_flag_fails_the_check(tmp_path):
     assert "rekindle run: switch --kill-leader" in done.stdout
 
 
+@pytest.mark.slow
 def test_hidden_flags_values_and_commands_count_as_present(tmp_path):
     script = f"""#!/bin/sh
 help=$("{BINARY.resolve()}" "$@") || exit

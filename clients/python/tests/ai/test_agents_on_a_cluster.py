@@ -4,6 +4,7 @@ Each death costs an import of the framework, so the frameworks take turns at the
 the worker of each framework dies at every event.
 """
 
+import contextlib
 import itertools
 import os
 import signal
@@ -45,6 +46,17 @@ def read(handle, events):
     return "".join(event.value for event in shown)
 
 
+@contextlib.contextmanager
+def reading(handle, events):
+    """Yields the future of `read`. A failure ends the session, because its stream would block the test for ever."""
+    with ThreadPoolExecutor(1) as reader:
+        try:
+            yield reader.submit(read, handle, events)
+        except BaseException:
+            handle.terminate()
+            raise
+
+
 def approve(handle):
     question = until(lambda: handle.status().questions)[0]
     assert (question.payload["tool"], question.payload["arguments"]) == ("book", {"city": "Lisbon"})
@@ -64,18 +76,13 @@ def test_a_death_in_mid_stream_retracts_tokens_and_an_approval_waits_without_a_w
 
     model.script = script
     handle = cluster.begin("trip")
-    with ThreadPoolExecutor(1) as reader:
-        try:
-            text = reader.submit(read, handle, events)
-            until(lambda: any(event.value == "Booking " for event in events))
-            os.kill(int((tmp_path / "effects.pid").read_text()), signal.SIGKILL)
-            hold.set()
-            until(lambda: handle.status() == "waiting")
-            approve(handle)
-            assert handle.result(TIMEOUT) == ANSWER
-        except BaseException:
-            handle.terminate()
-            raise
+    with reading(handle, events) as text:
+        until(lambda: any(event.value == "Booking " for event in events))
+        os.kill(int((tmp_path / "effects.pid").read_text()), signal.SIGKILL)
+        hold.set()
+        until(lambda: handle.status() == "waiting")
+        approve(handle)
+        assert handle.result(TIMEOUT) == ANSWER
     assert text.result() == PREAMBLE + ANSWER and any(event.retracted for event in events)
     assert [len(request.results) for request in model.finished] == [0, 2, 3]
     assert model.effects == ["book Lisbon"]
@@ -92,8 +99,7 @@ def test_a_worker_dies_at_every_event(cluster, framework, model, tmp_path):
         for file in (marker, tmp_path / "effects"):
             file.unlink(missing_ok=True)
         handle = cluster.begin(f"trip@{number}")
-        with ThreadPoolExecutor(1) as reader:
-            text = reader.submit(read, handle, [])
+        with reading(handle, []) as text:
             if (
                 until(lambda it=handle: (info := it.status()).questions or info.finished)
                 and not handle.status().finished
