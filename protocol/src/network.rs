@@ -29,7 +29,7 @@ pub const CRASH: &str = "crash";
 /// spell it.
 pub const PROMPT: &str = "(waiting)";
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Network {
     /// Simple name of the global protocol.
     pub name: String,

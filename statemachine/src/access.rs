@@ -1,8 +1,6 @@
 //! Client permissions.
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-use crate::tagged::Head;
+use serde::{Deserialize, Serialize};
 
 /// A client's permission level. Each level includes the ones before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -23,26 +21,6 @@ pub struct Access {
     pub sessions: String,
     /// The prefix of the apps that the client may deploy and start, also as children, and whose sessions it may access. Empty for all apps.
     pub apps: String,
-}
-
-/// The fields of [`Access`] since feature level 6.
-#[derive(Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-struct AccessExtension {
-    apps: String,
-}
-
-impl Serialize for Access {
-    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
-        (self.permission, Head(self.sessions.as_str(), &AccessExtension { apps: self.apps.clone() })).serialize(to)
-    }
-}
-
-impl<'de> Deserialize<'de> for Access {
-    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        let (permission, Head::<String, _>(sessions, AccessExtension { apps })) = Deserialize::deserialize(from)?;
-        Ok(Access { permission, sessions, apps })
-    }
 }
 
 /// A one-way digest of a token.

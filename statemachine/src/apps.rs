@@ -17,7 +17,6 @@ mod control;
 mod cursors;
 pub mod directive;
 pub mod events;
-pub mod extensions;
 pub mod flow;
 pub mod history;
 pub mod inbox;
@@ -52,7 +51,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use self::command::{AppCommand, AppEffect, AppReply, HistoryWrite, Host, Refusal};
-use self::extensions::AppsExtension;
+use self::flow::FlowState;
 use self::flow::buckets::Reservations;
 use self::history::History;
 pub use self::index::AppIndex;
@@ -72,7 +71,7 @@ pub struct Apps {
     ids: SharedMap<SessionId, Generation>,
     pub(crate) history: History,
     #[serde(skip)]
-    pub(crate) extension: AppsExtension,
+    pub(crate) flow: FlowState,
 }
 
 /// An unfinished session as it was at one entry. It stays readable while later entries are applied.
@@ -147,7 +146,7 @@ impl Apps {
     pub fn spec_of(&self, session: &AppSession) -> &Arc<RevisionSpec> {
         // Invariant: a revision outlives its sessions; `check` verifies it for a snapshot.
         let revision = self.revision(session.revision).expect("a session's revision exists");
-        revision.spec.workflow(&session.extension.workflow).expect("a session's revision has its workflow")
+        revision.spec.workflow(&session.workflow).expect("a session's revision has its workflow")
     }
 
     /// The writes that delete from the history store the records that this state has and `later` does not. From level 6 on, the
@@ -168,7 +167,7 @@ impl Apps {
     /// Verifies a state that was read from a snapshot.
     pub(crate) fn check(&self) -> Result<(), String> {
         let invariants_hold = |(Reverse(generation), session): (&Reverse<Generation>, &Shared<AppSession>)| {
-            let spec = self.revision(session.revision).and_then(|it| it.spec.workflow(&session.extension.workflow));
+            let spec = self.revision(session.revision).and_then(|it| it.spec.workflow(&session.workflow));
             *generation == session.generation
                 && self.ids.get(&session.id) == Some(generation)
                 && spec.is_some_and(|spec| session.network(spec).roles.len() == session.roles.len())
@@ -258,7 +257,7 @@ impl ApplyContext<'_> {
         let Apps { sessions, revisions, .. } = &mut *self.state;
         let session = sessions.get_mut(&Reverse(generation)).ok_or(Refusal::Stale)?.to_mut();
         let spec = &revisions.get(&session.revision).ok_or(Refusal::Stale)?.spec;
-        let spec = spec.workflow(&session.extension.workflow).ok_or(Refusal::Stale)?;
+        let spec = spec.workflow(&session.workflow).ok_or(Refusal::Stale)?;
         self.index.remove(session, &spec.app);
         let (counters, before) = (measurements::Before::of(session), events::Before::of(session));
         let facts = invariants::Facts::before_change(session);

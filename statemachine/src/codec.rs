@@ -8,7 +8,10 @@
 //! version 5 lacked that part. From [`Feature::Levels`] on, it begins with its level, and the parts of later levels are
 //! appended.
 
-mod extensions;
+mod access;
+mod apps;
+mod extension;
+mod roles;
 mod v1;
 mod v2;
 mod v3;
@@ -17,7 +20,8 @@ mod v4;
 use serde::de::DeserializeOwned;
 use serde::ser::{Serialize, SerializeTuple, Serializer};
 
-use crate::apps::extensions::AppsExtension;
+use self::extension::Head;
+use crate::apps::flow::FlowState;
 use crate::apps::history::StoredIndex;
 use crate::apps::{AppIndex, Apps};
 use crate::bytes;
@@ -27,7 +31,6 @@ use crate::features::{Feature, Level};
 use crate::machine::StateMachine;
 use crate::shared::SharedMap;
 use crate::state::State;
-use crate::tagged::Head;
 use crate::view::View;
 
 pub use crate::bytes::DecodeError;
@@ -86,11 +89,11 @@ impl Serialize for FullState<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let FullState(state) = self;
         if self.version() == EXTENDED_SNAPSHOT_VERSION {
-            let released = (state.level, state, &state.credentials, extensions::of_roles(state), &state.apps);
-            let extension = Head("", &state.apps.extension);
+            let released = (state.level, state, &state.credentials, roles::extensions(state), &state.apps);
+            let extension = Head::of("", &state.apps.flow);
             return match state.apps.history.stored.as_ref().filter(|index| **index != StoredIndex::default()) {
-                Some(index) => (released, extension, Head("", index)).serialize(serializer),
-                None if state.apps.extension == AppsExtension::default() => released.serialize(serializer),
+                Some(index) => (released, extension, Head::of("", index)).serialize(serializer),
+                None if state.apps.flow == FlowState::default() => released.serialize(serializer),
                 None => (released, extension).serialize(serializer),
             };
         }
@@ -139,11 +142,11 @@ fn extended(body: &[u8]) -> Result<State, DecodeError> {
     check_level(level)?;
     let ((state, credentials, roles, mut apps), mut end) = bytes::decode_first::<(State, _, _, Apps)>(body)?;
     if level.has(Feature::Extensions) {
-        apps.extension = optional_part(&mut end)?;
+        apps.flow = optional_part(&mut end)?;
         apps.history.stored = Some(optional_part(&mut end)?);
     }
     bytes::decode::<()>(end)?;
-    extensions::attach(State { credentials, level, apps, ..state }, roles)
+    roles::attach(State { credentials, level, apps, ..state }, roles)
 }
 
 /// Reads the next tagged part from the end of a snapshot. A part that is absent has its default value.
@@ -153,7 +156,7 @@ fn optional_part<T: DeserializeOwned + Default>(end: &mut &[u8]) -> Result<T, De
     }
     let (Head::<String, T>(_, part), rest) = bytes::decode_first(end)?;
     *end = rest;
-    Ok(part)
+    Ok(part.unwrap_or_default())
 }
 
 fn whole(body: &[u8]) -> Result<State, DecodeError> {

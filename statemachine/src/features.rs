@@ -58,7 +58,7 @@ pub enum Feature {
     ExhaustedAgents,
     /// A role under retention `durable` can move to another agent's disk.
     DurableMoves,
-    /// The [`extensions`](crate::apps::extensions) of applications, the rules and commands that use them, and the index of
+    /// The fields that the [`codec`](crate::codec) stores as extensions, the rules and commands that use them, and the index of
     /// the [`history`](crate::apps::history) on disk.
     Extensions,
 }

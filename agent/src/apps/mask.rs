@@ -43,8 +43,8 @@ impl Mask {
     pub(super) fn load(spec: &RevisionSpec, role: Option<&RoleSettings>) -> Result<(Variables, Self), String> {
         let (mut own, mut all) = (Variables::new(), Vec::new());
         for other in &spec.roles {
-            for (name, secret) in &other.extension.secrets {
-                let value = secrets::read(name, secret, Path::new("/"), &spec.extension.env_files).and_then(|value| {
+            for (name, secret) in &other.secrets {
+                let value = secrets::read(name, secret, Path::new("/"), &spec.env_files).and_then(|value| {
                     if (1..MIN_FRAGMENT_BYTES).contains(&value.len()) {
                         return Err(format!("secret `{name}` has fewer than {MIN_FRAGMENT_BYTES} bytes, so masking it would damage other data"));
                     }

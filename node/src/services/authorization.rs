@@ -222,9 +222,7 @@ impl Admission {
         // The index has only a hash of a finished session's app.
         let record = self.consensus.history().get(&history::summary_key(generation)).ok().flatten();
         let summary = record.and_then(|record| history::decode::<Summary>(&record).ok());
-        summary.is_none_or(|summary| {
-            !access.covers_app_session(&qualified(&summary.app, &summary.extension.workflow), &id.0)
-        })
+        summary.is_none_or(|summary| !access.covers_app_session(&qualified(&summary.app, &summary.workflow), &id.0))
     }
 
     /// Rejects a call with a missing or invalid credential before waiting for its message.

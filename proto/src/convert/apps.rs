@@ -92,7 +92,7 @@ pub fn summary(summary: Summary) -> v1::AppSession {
     v1::AppSession {
         id: summary.id.0,
         app: summary.app,
-        workflow: summary.extension.workflow,
+        workflow: summary.workflow,
         revision: summary.revision,
         status: status(summary.status).into(),
         reason: summary.reason,
@@ -100,8 +100,8 @@ pub fn summary(summary: Summary) -> v1::AppSession {
         finished_ms: summary.finished.unwrap_or_default().0,
         labels: summary.labels.into_iter().collect(),
         agent: summary.agent.unwrap_or_default().0,
-        key: summary.extension.flow.key,
-        priority: summary.extension.flow.priority,
+        key: summary.flow.key,
+        priority: summary.flow.priority,
         ..v1::AppSession::default()
     }
 }
@@ -129,8 +129,8 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
         exclusive: listener.about.is_some(),
     };
     let role = |(id, role): (RoleId, &RoleDetails)| v1::AppRole {
-        waits: details.extension.waits.iter().filter(|it| it.role == id).map(wait).collect(),
-        published: details.extension.published.get(&id).cloned().map(Into::into),
+        waits: details.waits.iter().filter(|it| it.role == id).map(wait).collect(),
+        published: details.published.get(&id).cloned().map(Into::into),
         name: role.name.clone(),
         external: role.external,
         outputs: role.outputs.count,
@@ -156,7 +156,7 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
     let recovery = |Recovery { time, cause, role, stays_down }| {
         let with_code = (0..).map(RoleId).zip(roles).filter(|(_, role)| !role.external).map(|(id, _)| id);
         let with_code = with_code.filter(|id| !(stays_down && role == Some(*id)));
-        let cuts = || details.extension.rollbacks.iter().filter(|it| it.time == time).flat_map(|it| &it.cuts);
+        let cuts = || details.rollbacks.iter().filter(|it| it.time == time).flat_map(|it| &it.cuts);
         let is_restarted = |id: &RoleId| role.is_none_or(|only| only == *id) || cuts().any(|cut| cut.role == *id);
         let (restarted, unaffected): (Vec<_>, Vec<_>) = with_code.partition(is_restarted);
         let [restarted, unaffected] = [restarted, unaffected].map(|ids| ids.into_iter().map(name).collect());
@@ -164,8 +164,8 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
     };
     let names: Vec<_> = roles.iter().map(|role| (role.name.as_str(), role.external)).collect();
     v1::AppSession {
-        rollbacks: details.extension.rollbacks.iter().map(|it| rollbacks::rollback(it, &names)).collect(),
-        orphaned_steps: details.extension.orphaned.iter().map(|it| rollbacks::step(it, &names)).collect(),
+        rollbacks: details.rollbacks.iter().map(|it| rollbacks::rollback(it, &names)).collect(),
+        orphaned_steps: details.orphaned.iter().map(|it| rollbacks::step(it, &names)).collect(),
         result: details.result.map(Into::into),
         input: Some(details.input.into()),
         roles: (0..).map(RoleId).zip(roles).map(role).collect(),

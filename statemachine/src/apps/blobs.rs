@@ -194,7 +194,7 @@ impl Journal {
 impl Assignment {
     /// Whether its journals refer to blobs.
     pub fn has_blobs(&self) -> bool {
-        let displaced = self.extension.rollbacks.iter().flat_map(|rollbacks| rollbacks.values());
+        let displaced = self.rollbacks.iter().flat_map(|rollbacks| rollbacks.values());
         self.journals.iter().flat_map(Journal::values).chain(displaced).any(|value| value.content_type == REFERENCE)
     }
 }
@@ -211,7 +211,7 @@ impl AppSession {
         let child_inputs = self.children.iter().map(|child| &child.request.input);
         let child_results = self.timers.iter().filter_map(|timer| timer.outcome.as_ref()).map(|child| &child.result);
         let values = [&self.input].into_iter().chain(journals).chain(signals).chain(child_inputs).chain(child_results);
-        values.chain(self.extension.rollbacks.iter().flat_map(|it| it.values())).filter_map(Reference::of)
+        values.chain(self.rollbacks.iter().flat_map(|it| it.values())).filter_map(Reference::of)
     }
 }
 

@@ -13,7 +13,6 @@ use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use super::command::{AppEffect, AppReply, Refusal, Start, StartChild};
-use super::extensions::StartExtension;
 use super::journal::{ChildOutcome, ChildRequest};
 use super::payload::{Payload, truncated};
 use super::revision::RevisionId;
@@ -33,7 +32,7 @@ const MAX_RETRY_MS: u64 = 30_000;
 
 /// The backoff state of a session whose child starts have been refused since the last successful one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Refused {
+pub(crate) struct Refused {
     since: EntryTime,
     retry_at: EntryTime,
     /// No child of these apps starts before the retry.
@@ -45,7 +44,7 @@ const STARTED_KEY: &str = "/started";
 
 /// A parent's record of an unfinished child.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Child {
+pub(crate) struct Child {
     role: RoleId,
     /// The input is removed once the child has started.
     pub(super) request: ChildRequest,
@@ -53,7 +52,7 @@ pub(super) struct Child {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Parent {
+pub(crate) struct Parent {
     generation: Generation,
     /// The child's nesting depth: 1 if its parent is a top-level session.
     depth: u16,
@@ -65,7 +64,7 @@ impl AppSession {
     }
 
     fn is_refused(&self, child: &Child) -> bool {
-        let refused = self.extension.refused_children.as_ref();
+        let refused = self.refused_children.as_ref();
         child.generation.is_none() && refused.is_some_and(|it| it.apps.contains(&child.request.app))
     }
 
@@ -83,12 +82,12 @@ impl AppSession {
     }
 
     pub(super) fn child_retry_time(&self) -> Option<EntryTime> {
-        self.extension.refused_children.as_ref().filter(|it| !it.apps.is_empty()).map(|it| it.retry_at)
+        self.refused_children.as_ref().filter(|it| !it.apps.is_empty()).map(|it| it.retry_at)
     }
 
     fn postpone_children(&mut self, app: String, now: EntryTime) {
         let first = || Box::new(Refused { since: now, retry_at: now, apps: BTreeSet::new() });
-        let refused = self.extension.refused_children.get_or_insert_with(first);
+        let refused = self.refused_children.get_or_insert_with(first);
         let delay_ms = (now.0.saturating_sub(refused.since.0) / RETRY_FRACTION).clamp(MIN_RETRY_MS, MAX_RETRY_MS);
         refused.retry_at = EntryTime(now.0.saturating_add(delay_ms));
         refused.apps.insert(app);
@@ -144,7 +143,7 @@ impl AppSession {
         let is_its = |own: &str| own.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest == STARTED_KEY);
         self.timers.retain(|timer| timer.role != role || !is_its(&timer.key));
         let dropped = self.children.extract_if(.., |it| it.role == role && it.request.keys().any(|own| is_its(own)));
-        self.extension.dropped_children.extend(dropped.filter_map(|child| child.generation));
+        self.dropped_children.extend(dropped.filter_map(|child| child.generation));
     }
 
     fn answer(&mut self, role: RoleId, key: Option<String>, outcome: ChildOutcome, now: EntryTime) {
@@ -158,7 +157,7 @@ impl AppSession {
 pub(super) fn start_next(context: &mut ApplyContext<'_>, generation: Generation) -> Result<(), Refusal> {
     if context.state.session(generation).and_then(AppSession::child_retry_time).is_some_and(|at| at <= context.now) {
         context.change(generation, |parent, _, _| {
-            parent.extension.refused_children.iter_mut().for_each(|refused| refused.apps.clear());
+            parent.refused_children.iter_mut().for_each(|refused| refused.apps.clear());
         })?;
     }
     let parent = context.state.session(generation).ok_or(Refusal::Stale)?;
@@ -205,22 +204,18 @@ fn start(
         id,
         input: request.input.clone(),
         timeout_ms: request.timeout_ms,
-        delay_ms: 0,
         labels: BTreeMap::from([(PARENT_LABEL.to_owned(), parent.id.0.clone())]),
         seed: seed.as_bytes().first_chunk().copied().unwrap_or_default(),
-        host: None,
         network: network.clone().unwrap_or_default(),
-        extension: StartExtension {
-            trace: parent.trace_of_child(&request.id),
-            flow: request.extension.flow.clone(),
-            ..StartExtension::default()
-        },
+        trace: parent.trace_of_child(&request.id),
+        flow: request.flow.clone(),
+        ..Start::default()
     };
     let depth = parent.parent.map_or(1, |parent| parent.depth + 1);
-    let deployer = context.state.revision(parent.revision).map(|revision| &revision.spec.extension.apps);
-    let prefixes = || deployer.into_iter().chain([&parent.extension.apps]);
+    let deployer = context.state.revision(parent.revision).map(|revision| &revision.spec.apps);
+    let prefixes = || deployer.into_iter().chain([&parent.apps]);
     // If the child's app has both prefixes, the longer one implies the other.
-    start.extension.apps = prefixes().max_by_key(|prefix| prefix.len()).cloned().unwrap_or_default();
+    start.apps = prefixes().max_by_key(|prefix| prefix.len()).cloned().unwrap_or_default();
     let started = if let Some(prefix) = prefixes().find(|prefix| !start.app.starts_with(*prefix)) {
         Err(Refusal::Invalid(format!(
             "the token that deployed or started its parent is limited to apps whose names begin with `{prefix}`"
@@ -241,7 +236,7 @@ fn start(
         return context.change(generation, |parent, _, _| parent.postpone_children(start.app, now));
     }
     context.change(generation, |parent, _, effects| {
-        parent.extension.refused_children.take_if(|refused| refused.apps.is_empty());
+        parent.refused_children.take_if(|refused| refused.apps.is_empty());
         parent.forget_trace_of_child(&parent.children[at].request.id.clone());
         let child = &mut parent.children[at];
         (child.generation, child.request.input) = (started.as_ref().ok().copied(), Payload::default());
@@ -309,10 +304,10 @@ pub(super) fn follow_stop(context: &mut ApplyContext<'_>, generation: Generation
 
 /// Cancels the children that a report has dropped.
 pub(super) fn cancel_dropped(context: &mut ApplyContext<'_>, generation: Generation) {
-    if context.state.session(generation).is_none_or(|session| session.extension.dropped_children.is_empty()) {
+    if context.state.session(generation).is_none_or(|session| session.dropped_children.is_empty()) {
         return;
     }
-    let dropped = context.change(generation, |session, _, _| std::mem::take(&mut session.extension.dropped_children));
+    let dropped = context.change(generation, |session, _, _| std::mem::take(&mut session.dropped_children));
     for child in dropped.unwrap_or_default() {
         scheduling::cancel(context, child, "its parent was rolled back, and has started another child".to_owned());
     }

@@ -7,10 +7,11 @@ use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use super::events::AppEvent;
-use super::extensions::{RevisionExtension, SavedExtension, StartExtension};
+use super::flow::Debounce;
+use super::flow::Flow;
 use super::history::Archive;
 use super::inbox::Delivery;
-use super::journal::{Record, Report};
+use super::journal::Report;
 use super::measurements::Measurement;
 use super::payload::Payload;
 use super::relocation::RelocationRequest;
@@ -19,7 +20,7 @@ use super::rollback::rewind::RewindRequest;
 use super::saved::Restore;
 use super::schedules::ScheduleControl;
 use super::spread::{DelegationId, Place, Stage};
-use crate::features::Feature;
+use super::trace::TraceContext;
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, SessionId};
 use crate::shared::Shared;
 
@@ -63,7 +64,7 @@ pub enum AppCommand {
     /// From the leader: starts a requested child that has sizes of its own.
     StartChild(Box<StartChild>),
     /// From clients, once the leader has found the step.
-    Rewind(#[serde(with = "crate::tagged::whole")] Box<RewindRequest>),
+    Rewind(#[serde(with = "crate::named")] Box<RewindRequest>),
     /// From clients: a signal or request for a role with code.
     Send {
         id: SessionId,
@@ -76,38 +77,13 @@ pub enum AppCommand {
         payload: Payload,
     },
     /// From clients.
-    Schedule(#[serde(with = "crate::tagged::whole")] Box<ScheduleControl>),
+    Schedule(#[serde(with = "crate::named")] Box<ScheduleControl>),
     /// From agents, or from the leader once the agent's lease has ended: no code of this terminated session runs there any more.
     Vacated(Generation, Host),
     /// From clients, once the leader has chosen the agent of a move.
-    Relocate(#[serde(with = "crate::tagged::whole")] Box<RelocationRequest>),
+    Relocate(#[serde(with = "crate::named")] Box<RelocationRequest>),
     /// From the leader, once it has uploaded a segment of the history.
     Archive(Box<Archive>),
-}
-
-impl AppCommand {
-    /// The feature that must be in force before the command can be applied.
-    pub fn needs(&self) -> Feature {
-        let is_extended = match self {
-            AppCommand::Deploy(spec) => {
-                spec.extension != RevisionExtension::default()
-                    || spec.roles.iter().any(|role| !role.extension.is_empty())
-            }
-            AppCommand::Start(start) => start.extension != StartExtension::default(),
-            AppCommand::Restore(restore) => restore.saved.extension != SavedExtension::default(),
-            AppCommand::Send { .. }
-            | AppCommand::Callback { .. }
-            | AppCommand::Schedule(_)
-            | AppCommand::Vacated(..)
-            | AppCommand::Rewind(_)
-            | AppCommand::Relocate(_)
-            | AppCommand::Archive(_)
-            | AppCommand::Control { action: Action::ResumeWithRollback, .. } => true,
-            AppCommand::Report(report) => report.records.iter().any(Record::is_extended),
-            _ => false,
-        };
-        if is_extended { Feature::Extensions } else { Feature::Applications }
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -125,10 +101,8 @@ pub struct Host {
     pub instance: AgentInstance,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self")]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Start {
-    #[serde(skip)]
     pub app: String,
     pub id: SessionId,
     pub input: Payload,
@@ -141,8 +115,15 @@ pub struct Start {
     pub host: Option<Host>,
     /// If the sizes are not the app's own: a revision, and its protocol compiled at those sizes.
     pub network: Option<(RevisionId, Shared<Network>)>,
-    #[serde(skip)]
-    pub extension: StartExtension,
+    /// A signal to deliver to the new session, or to the unfinished session that already has the id.
+    pub signal: Option<Box<Delivery>>,
+    /// Whether the start deletes a finished session that has the id.
+    pub reuses_finished: bool,
+    pub trace: Option<TraceContext>,
+    pub flow: Flow,
+    pub debounce: Option<Debounce>,
+    /// The prefix of the apps that the session and its descendants may start as children.
+    pub apps: String,
 }
 
 /// Starts a session for a schedule that is due.

@@ -12,7 +12,7 @@ const CPU_THOUSANDTHS: std::ops::RangeInclusive<u64> = 10..=100_000_000;
 
 pub(super) fn check(spec: &RevisionSpec) -> Result<(), Refusal> {
     spec.roles.iter().try_for_each(|role| {
-        let mut secrets = role.extension.secrets.iter();
+        let mut secrets = role.secrets.iter();
         check_limits(role)
             .and_then(|()| secrets.try_for_each(|(name, secret)| check_secret(spec, name, secret)))
             .map_err(|problem| Refusal::Invalid(format!("role `{}` {problem}", role.name)))
@@ -20,8 +20,8 @@ pub(super) fn check(spec: &RevisionSpec) -> Result<(), Refusal> {
 }
 
 fn check_limits(role: &RoleSettings) -> Result<(), String> {
-    let ProcessLimits { memory_bytes, open_files, cpu_thousandths, processes } = role.extension.limits;
-    if role.hosting == Hosting::External && !role.extension.is_empty() {
+    let ProcessLimits { memory_bytes, open_files, cpu_thousandths, processes } = role.limits;
+    if role.hosting == Hosting::External && role.is_confined() {
         return Err("is external, so it has no process for limits or secrets".to_owned());
     }
     if let Some(bytes) = memory_bytes.filter(|bytes| *bytes < MIN_MEMORY_BYTES) {

@@ -31,7 +31,7 @@ pub(super) fn signal(context: &mut ApplyContext<'_>, request: &SignalRequest) ->
     let session = unfinished(context, &request.id)?;
     let spec = context.state.spec_of(session);
     let answers_wait = request.question.is_some() && session.inbox().is_some() && !spec.is_external(&request.role);
-    if !spec.extension.is_plain && !answers_wait {
+    if !spec.is_plain && !answers_wait {
         return signal_in_protocol(context, request);
     }
     let SignalRequest { id, role, label: name, payload, question } = request.clone();
@@ -43,7 +43,7 @@ pub(super) fn signal_in_protocol(context: &mut ApplyContext<'_>, request: &Signa
     let role = check_signal(session, context.state.spec_of(session), request, context.now)?;
     let is_buffered = context.state.spec_of(session).is_external(&request.role) && !awaits_answer(session, role);
     // A rollback may change the question, so an answer is bound to the one that its sender could see.
-    let may_change = !context.state.spec_of(session).extension.policies.is_empty() && awaits_answer(session, role);
+    let may_change = !context.state.spec_of(session).policies.is_empty() && awaits_answer(session, role);
     let open =
         session.roles[role.index()].question.as_ref().filter(|it| may_change && it.answers.contains(&request.label));
     let (question, time) = (request.question.or(open.map(|it| it.number)), context.now);

@@ -10,15 +10,17 @@ use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use super::command::Host;
-use super::extensions::AssignmentExtension;
 use super::journal::{FiredTimer, Journal, Report, Signal};
 use super::payload::Payload;
 use super::relocation::Relocations;
 use super::resources::Resources;
 use super::revision::{RevisionId, RevisionSpec, shared_spec};
+use super::rollback::Rollbacks;
 use super::session::{AppSession, Reshape};
 use super::spread::{DelegationId, Layout, Permit, Stage};
+use super::trace::TraceContext;
 use crate::features::Feature;
+use crate::features::Level;
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 use crate::shared::Shared;
 
@@ -108,10 +110,8 @@ pub struct StreamEvent {
 }
 
 /// Everything that an agent needs to run a session.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    #[serde(skip)]
     pub id: SessionId,
     pub generation: Generation,
     pub epoch: Epoch,
@@ -134,8 +134,17 @@ pub struct Assignment {
     /// Set if the previous assignment ended with the loss of its agent.
     pub loss: Option<String>,
     pub notices: Notices,
-    #[serde(skip)]
-    pub extension: AssignmentExtension,
+    /// The feature level. The agent sends only the kinds of record that this level supports.
+    pub level: Level,
+    /// See [`AppSession::stable_keys`].
+    pub stable_keys: bool,
+    /// The previous assignment ended while every role was waiting.
+    pub follows_eviction: bool,
+    pub rollbacks: Option<Box<Rollbacks>>,
+    pub workflow: String,
+    /// Where callbacks reach the HTTP API; empty if the cluster does not know.
+    pub public_url: String,
+    pub trace: Option<TraceContext>,
 }
 
 /// Inputs from the cluster that the session's journals do not contain yet, such as fired timers, signals and stop requests.
@@ -178,7 +187,7 @@ impl From<&AppSession> for Notices {
 
 impl From<&AppSession> for Assignment {
     fn from(session: &AppSession) -> Self {
-        let is_extended = session.extension.level.has(Feature::Extensions);
+        let is_extended = session.level.has(Feature::Extensions);
         Assignment {
             id: session.id.clone(),
             generation: session.generation,
@@ -199,15 +208,13 @@ impl From<&AppSession> for Assignment {
                 .filter(|_| session.epoch == session.epoch_after_loss)
                 .map(|it| it.cause.clone()),
             notices: session.into(),
-            extension: AssignmentExtension {
-                level: session.extension.level,
-                rollbacks: session.rollbacks().filter(|it| is_extended || it.request.is_some()),
-                stable_keys: session.extension.stable_keys,
-                follows_eviction: session.extension.evicted.is_some_and(|epoch| epoch.0 + 1 == session.epoch.0),
-                workflow: session.extension.workflow.clone(),
-                public_url: session.inbox().map(|inbox| inbox.public_url.clone()).unwrap_or_default(),
-                trace: session.extension.traces.as_ref().and_then(|traces| traces.parent.clone()),
-            },
+            level: session.level,
+            rollbacks: session.rollbacks().filter(|it| is_extended || it.request.is_some()),
+            stable_keys: session.stable_keys,
+            follows_eviction: session.evicted.is_some_and(|epoch| epoch.0 + 1 == session.epoch.0),
+            workflow: session.workflow.clone(),
+            public_url: session.inbox().map(|inbox| inbox.public_url.clone()).unwrap_or_default(),
+            trace: session.traces.as_ref().and_then(|traces| traces.parent.clone()),
         }
     }
 }

@@ -16,8 +16,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use self::buckets::{BucketId, Deficit};
 use self::fair_queue::{FairQueue, Item};
 use self::permits::Permit;
+use self::remnants::Remnant;
 use super::blobs::REFERENCE;
 use super::command::{AppReply, Refusal, Start};
 use super::revision::RevisionSpec;
@@ -25,6 +27,7 @@ use super::session::{AppSession, Phase};
 use super::{ApplyContext, Apps, limits};
 use crate::ids::{EntryTime, Generation};
 use crate::printable::excerpt;
+use crate::shared::SharedMap;
 
 /// A session's queueing key and priority, as given at its start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,6 +45,14 @@ pub struct Debounce {
     pub quiet_ms: u64,
     /// The id prefix to which the client is limited. The start cannot replace the input of a session outside it.
     pub scope: String,
+}
+
+/// The flow control state that outlives sessions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct FlowState {
+    pub(super) deficits: SharedMap<BucketId, Deficit>,
+    pub(super) remnants: SharedMap<Generation, Remnant>,
 }
 
 /// A session's flow control state.
@@ -68,19 +79,19 @@ impl Flow {
 
 impl AppSession {
     pub fn flow(&self) -> Flow {
-        self.extension.flow.as_ref().map(|state| state.flow.clone()).unwrap_or_default()
+        self.flow.as_ref().map(|state| state.flow.clone()).unwrap_or_default()
     }
 
     fn flow_mut(&mut self) -> &mut SessionFlow {
-        self.extension.flow.get_or_insert_default()
+        self.flow.get_or_insert_default()
     }
 
     fn key(&self) -> &str {
-        self.extension.flow.as_ref().map_or("", |state| &state.flow.key)
+        self.flow.as_ref().map_or("", |state| &state.flow.key)
     }
 
     fn priority(&self) -> i32 {
-        self.extension.flow.as_ref().map_or(0, |state| state.flow.priority)
+        self.flow.as_ref().map_or(0, |state| state.flow.priority)
     }
 
     /// The session's lane in the fair queue, which is its key. Sessions without a key share the empty lane.
@@ -89,23 +100,23 @@ impl AppSession {
     }
 
     fn queue_item(&self) -> Item<Generation> {
-        let state = self.extension.flow.as_deref();
+        let state = self.flow.as_deref();
         let turn = state.map_or(0, |state| state.turn).max(self.generation.0);
         Item::new(self.generation, self.priority(), turn, state.and_then(|state| state.max_concurrent_per_key))
     }
 
     fn is_debouncing(&self) -> bool {
-        self.phase == Phase::Delayed && self.extension.flow.as_ref().is_some_and(|state| state.is_debounced)
+        self.phase == Phase::Delayed && self.flow.as_ref().is_some_and(|state| state.is_debounced)
     }
 
     /// Applies the key, priority and debounce options of a start to the new session.
     pub(super) fn join_flow(&mut self, start: &Start, spec: &RevisionSpec) {
-        let (flow, is_debounced) = (start.extension.flow.clone(), start.extension.debounce.is_some());
+        let (flow, is_debounced) = (start.flow.clone(), start.debounce.is_some());
         if is_debounced || !flow.is_default() {
-            let max_concurrent_per_key = spec.extension.max_concurrent_per_key.filter(|_| !flow.key.is_empty());
+            let max_concurrent_per_key = spec.max_concurrent_per_key.filter(|_| !flow.key.is_empty());
             *self.flow_mut() = SessionFlow { flow, max_concurrent_per_key, is_debounced, ..SessionFlow::default() };
         }
-        if let Some(debounce) = &start.extension.debounce {
+        if let Some(debounce) = &start.debounce {
             self.postpone(EntryTime(self.started.0.saturating_add(debounce.quiet_ms)));
         }
     }
@@ -119,9 +130,9 @@ impl AppSession {
 
     /// Why it is in [`Phase::Queued`].
     pub(super) fn queued_reason(&self, spec: &RevisionSpec) -> String {
-        if self.extension.flow.as_ref().is_some_and(|state| state.max_concurrent_per_key.is_some()) {
+        if self.flow.as_ref().is_some_and(|state| state.max_concurrent_per_key.is_some()) {
             format!("key `{}` waits for its turn under `max_concurrent_per_key` or `max_concurrent`", self.key())
-        } else if !self.extension.workflow.is_empty() && spec.max_concurrent.is_some() {
+        } else if !self.workflow.is_empty() && spec.max_concurrent.is_some() {
             "the workflow or its app has reached `max_concurrent`".to_owned()
         } else {
             "the app has reached `max_concurrent`".to_owned()
@@ -147,14 +158,14 @@ struct Queue {
 
 /// How many more sessions a workflow's own `max_concurrent` admits. The latest revision's limit applies to all revisions.
 fn free_slots(apps: &Apps, (app, workflow): (&str, &str), active: u64) -> u64 {
-    let spec = apps.latest(app).and_then(|(_, latest)| latest.spec.extension.workflows.get(workflow));
+    let spec = apps.latest(app).and_then(|(_, latest)| latest.spec.workflows.get(workflow));
     let limit = spec.filter(|_| !workflow.is_empty()).and_then(|spec| spec.0.max_concurrent);
     limit.map_or(u64::MAX, |limit| limit.saturating_sub(active))
 }
 
 impl Admissions {
     pub(super) fn update(&mut self, session: &AppSession, app: &str, is_added: bool) {
-        let (has_key, workflow) = (!session.key().is_empty(), &session.extension.workflow);
+        let (has_key, workflow) = (!session.key().is_empty(), &session.workflow);
         if has_key && session.is_debouncing() {
             let burst = (app.to_owned(), session.lane(), session.generation);
             _ = if is_added { self.bursts.insert(burst) } else { self.bursts.remove(&burst) };
@@ -202,18 +213,18 @@ impl Admissions {
 }
 
 pub(super) fn check(start: &Start) -> Result<(), Refusal> {
-    let key = &start.extension.flow.key;
+    let key = &start.flow.key;
     if key.len() > limits::FLOW_KEY_BYTES || key.chars().any(char::is_control) {
         let (key, limit) = (excerpt(key, limits::NAME_BYTES), limits::FLOW_KEY_BYTES);
         return Err(Refusal::Invalid(format!(
             "`{key}` cannot be a key: use at most {limit} bytes without control characters"
         )));
     }
-    if start.extension.debounce.is_some() && start.extension.signal.is_some() {
+    if start.debounce.is_some() && start.signal.is_some() {
         return Err(Refusal::Invalid("a start cannot have both `debounce` and `signal`".to_owned()));
     }
     // A blob belongs to one session id, and a debounced input may go to another.
-    if start.extension.debounce.is_some() && start.input.content_type == REFERENCE {
+    if start.debounce.is_some() && start.input.content_type == REFERENCE {
         let limit = limits::VALUE_BYTES;
         return Err(Refusal::Limit(format!("the input of a debounced start has at most {limit} bytes")));
     }
@@ -227,7 +238,7 @@ pub(super) fn may_admit(context: &ApplyContext<'_>, session: &AppSession, app: &
         let (lane, item) = (session.lane(), session.queue_item());
         let free = free_slots(context.state, (app, workflow), queue.active);
         // Keys compete only for a `max_concurrent`, and workflows only for that of their app.
-        if *workflow != session.extension.workflow {
+        if *workflow != session.workflow {
             return limit.is_none() || free == 0 || queue.sessions.leads_others(None, &item);
         }
         let competes = limit.is_some() || free < u64::MAX;
@@ -244,15 +255,15 @@ pub(super) fn pass_turn(context: &mut ApplyContext<'_>, generation: Generation) 
     let session = context.state.session(generation).ok_or(Refusal::Stale)?;
     let queues = context.index.admissions.queues.get(&context.state.spec_of(session).app);
     let has_rivals = |queue: &&Queue| queue.sessions.lanes() > 1 || queues.is_some_and(|queues| queues.len() > 1);
-    let queue = queues.and_then(|queues| queues.get(&session.extension.workflow)).filter(has_rivals);
+    let queue = queues.and_then(|queues| queues.get(&session.workflow)).filter(has_rivals);
     let (next, entry) = (queue.and_then(|queue| queue.sessions.first_in(session.key())), context.entry);
     next.map_or(Ok(()), |next| context.change(next, |next, _, _| next.flow_mut().turn = entry))
 }
 
 /// If a debounced session is still waiting for this id or key, gives it the input, labels, priority, timeout and trace of the new start.
 pub(super) fn debounce(context: &mut ApplyContext<'_>, start: &Start) -> Option<AppReply> {
-    let (Debounce { quiet_ms, scope }, now) = (start.extension.debounce.as_ref()?, context.now);
-    let ((_, spec), key) = (context.state.resolve(&start.app).ok()?, &start.extension.flow.key);
+    let (Debounce { quiet_ms, scope }, now) = (start.debounce.as_ref()?, context.now);
+    let ((_, spec), key) = (context.state.resolve(&start.app).ok()?, &start.flow.key);
     let is_open = |session: &&AppSession| {
         session.is_debouncing()
             && session.not_before > now
@@ -271,11 +282,11 @@ pub(super) fn debounce(context: &mut ApplyContext<'_>, start: &Start) -> Option<
     }?;
     let replace = |session: &mut AppSession, spec: &RevisionSpec, _: &mut Vec<_>| {
         (session.input, session.labels) = (start.input.clone(), start.labels.clone());
-        session.flow_mut().flow.priority = start.extension.flow.priority;
-        session.join_trace(start.extension.trace.as_ref());
+        session.flow_mut().flow.priority = start.flow.priority;
+        session.join_trace(start.trace.as_ref());
         // The app's name has both prefixes, so the longer one implies the other.
-        if start.extension.apps.len() > session.extension.apps.len() {
-            session.extension.apps.clone_from(&start.extension.apps);
+        if start.apps.len() > session.apps.len() {
+            session.apps.clone_from(&start.apps);
         }
         session.not_before = EntryTime(now.0.saturating_add(start.delay_ms.max(*quiet_ms)));
         let timeout_ms = start.timeout_ms.or(spec.timeout_ms);

@@ -117,10 +117,7 @@ impl History {
         records.extend(journals.map(|saved| (journals_key(generation), encode(saved))));
         let bytes = spilled_bytes + records.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
         effects.extend(records.into_iter().map(|(key, value)| AppEffect::History(HistoryWrite::Put { key, value })));
-        let kind = Kind::App {
-            app: app_hash(&qualified(&summary.app, &summary.extension.workflow)),
-            spilled: spilled_bytes > 0,
-        };
+        let kind = Kind::App { app: app_hash(&qualified(&summary.app, &summary.workflow)), spilled: spilled_bytes > 0 };
         let (hash, expires_second) = (id_hash(&summary.id), expires.0.div_ceil(1_000));
         self.insert(Finished { hash, generation, expires_second, bytes, kind }, effects);
     }

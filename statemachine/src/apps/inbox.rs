@@ -220,14 +220,14 @@ impl Inbox {
 impl Details {
     /// A request that a finished session has received.
     pub fn exchange(&self, key: &RequestKey) -> Option<&Exchange> {
-        self.extension.exchanges.iter().find(|it| it.key == *key)
+        self.exchanges.iter().find(|it| it.key == *key)
     }
 
     /// Keeps the replies of a finishing session for clients to read, and logs a warning if it has unreceived signals.
     pub(super) fn close_inbox(&mut self, session: &AppSession, now: EntryTime) {
         let Some(inbox) = session.inbox() else { return };
-        self.extension.waits.clear();
-        self.extension.exchanges = inbox.exchanges.iter().filter(|it| it.reply.is_some()).cloned().collect();
+        self.waits.clear();
+        self.exchanges = inbox.exchanges.iter().filter(|it| it.reply.is_some()).cloned().collect();
         if let Some(first) = session.signals.first() {
             let (count, name) = (session.signals.len(), first.name());
             let text = format!("the session finished before it received {count} of its signals, the first `{name}`");
@@ -238,11 +238,11 @@ impl Details {
 
 impl AppSession {
     pub(super) fn inbox(&self) -> Option<&Inbox> {
-        self.extension.inbox.as_deref()
+        self.inbox.as_deref()
     }
 
     fn inbox_mut(&mut self) -> &mut Inbox {
-        self.extension.inbox.get_or_insert_default()
+        self.inbox.get_or_insert_default()
     }
 
     /// Changes the inbox, and keeps the estimate of the session's memory up to date.

@@ -38,7 +38,7 @@ impl AppIndex {
         for session in apps.sessions.values() {
             index.add(session, &apps.spec_of(session).app);
         }
-        apps.extension.remnants.values().for_each(|remnant| remnant.count(&mut index, true));
+        apps.flow.remnants.values().for_each(|remnant| remnant.count(&mut index, true));
         index.buckets.refresh(apps, false);
         index
     }

@@ -13,7 +13,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Cursor, Trigger};
 use serde::{Deserialize, Serialize};
 
-use super::extensions::ChildExtension;
+use super::flow::Flow;
 use super::flow::permits::PermitChange;
 use super::inbox::Note;
 use super::payload::Payload;
@@ -242,10 +242,8 @@ pub const DEADLINE_KEY: &str = "@after/";
 /// Appended to the key of a failed attempt to form the key of the timer that delays the next attempt.
 pub const BACKOFF_KEY: &str = "/wait";
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChildRequest {
-    #[serde(skip)]
     pub app: String,
     pub id: SessionId,
     pub input: Payload,
@@ -257,8 +255,7 @@ pub struct ChildRequest {
     pub detached: bool,
     /// The size of each family. If there are any, the leader compiles the child's protocol before it starts the child.
     pub sizes: BTreeMap<String, u32>,
-    #[serde(skip)]
-    pub extension: ChildExtension,
+    pub flow: Flow,
 }
 
 impl ChildRequest {
@@ -415,7 +412,7 @@ pub enum Record {
         failures: Failures,
         retried: Vec<u64>,
     },
-    Rollback(#[serde(with = "crate::tagged::whole")] Box<Change>),
+    Rollback(#[serde(with = "crate::named")] Box<Change>),
     Note {
         role: RoleId,
         note: Box<Note>,
@@ -437,19 +434,6 @@ pub enum Record {
 }
 
 impl Record {
-    /// Whether it needs [`Feature::Extensions`](crate::features::Feature::Extensions).
-    pub(super) fn is_extended(&self) -> bool {
-        match self {
-            Record::Rollback(_)
-            | Record::Note { .. }
-            | Record::Permit { .. }
-            | Record::Timeline { .. }
-            | Record::ChildTrace { .. } => true,
-            Record::Child { request, .. } => request.extension != ChildExtension::default(),
-            _ => false,
-        }
-    }
-
     /// An estimate of its size in an entry.
     pub fn bytes(&self) -> usize {
         match self {

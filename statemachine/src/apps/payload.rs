@@ -8,7 +8,6 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::command::Refusal;
 use super::limits;
-use crate::tagged::Leading;
 
 pub const JSON: &str = "application/json";
 
@@ -53,22 +52,6 @@ impl Payload {
     }
 }
 
-/// A payload without its content type.
-#[derive(Serialize, Deserialize)]
-pub(crate) struct Data(#[serde(serialize_with = "write_bytes", deserialize_with = "read_bytes")] Bytes);
-
-impl Leading for Payload {
-    type Rest = Data;
-
-    fn split(&self) -> (&str, Data) {
-        (&self.content_type, Data(self.data.clone()))
-    }
-
-    fn join(content_type: String, Data(data): Data) -> Self {
-        Payload { content_type, data }
-    }
-}
-
 /// The error for a value that is too large for the log, where agents have no blob store.
 pub fn without_store(what: &str, bytes: usize) -> String {
     format!(
@@ -78,11 +61,11 @@ pub fn without_store(what: &str, bytes: usize) -> String {
     )
 }
 
-pub(super) fn write_bytes<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
+pub(crate) fn write_bytes<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
     serializer.serialize_bytes(bytes)
 }
 
-pub(super) fn read_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
+pub(crate) fn read_bytes<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
     struct Copy;
 
     impl Visitor<'_> for Copy {

@@ -64,12 +64,12 @@ impl AppSession {
 
     /// Where an operator wants its roles to run next.
     pub fn destinations(&self) -> impl Iterator<Item = (RoleId, &AgentId)> {
-        self.extension.relocations.iter().flat_map(|it| &it.destinations).map(|(role, agent)| (*role, agent))
+        self.relocations.iter().flat_map(|it| &it.destinations).map(|(role, agent)| (*role, agent))
     }
 
     /// The directive with the pending requests, if any. It follows each assignment and notification.
     pub fn relocation_directive(&self) -> Option<ToAgent> {
-        let relocations = self.extension.relocations.clone()?;
+        let relocations = self.relocations.clone()?;
         Some(ToAgent::Relocate { session: self.generation, epoch: self.epoch, relocations })
     }
 
@@ -109,7 +109,7 @@ pub(super) fn request(context: &mut ApplyContext<'_>, request: &RelocationReques
     };
     let entry = context.entry;
     context.change(request.generation, |session, _, effects| {
-        let relocations = session.extension.relocations.get_or_insert_default();
+        let relocations = session.relocations.get_or_insert_default();
         match destinations {
             Some(destinations) => relocations.destinations = destinations,
             None => _ = relocations.restarts.insert(role, entry),

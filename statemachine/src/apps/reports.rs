@@ -39,8 +39,8 @@ pub(super) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
     let stop = context.change(report.session, |session, spec, effects| {
         session.sequence = report.sequence;
         for record in &report.records {
-            if session.extension.level.has(Feature::Extensions) {
-                session.note_record(record, now, !spec.extension.omits_arguments);
+            if session.level.has(Feature::Extensions) {
+                session.note_record(record, now, !spec.omits_arguments);
             }
             measurements::of_record(record, session, &spec.app, effects);
             apply_record(session, spec, record, (now, entry), effects);
@@ -137,7 +137,7 @@ fn apply_record(
             session.roles[to.index()].journal.stored.push(message.clone());
         }
         Record::Checkpoint { role, checkpoint } => {
-            if !session.extension.rollbacks.as_mut().is_some_and(|it| it.stage(*role, checkpoint)) {
+            if !session.rollbacks.as_mut().is_some_and(|it| it.stage(*role, checkpoint)) {
                 store_checkpoint(session, *role, checkpoint);
             }
         }
@@ -163,7 +163,7 @@ fn apply_record(
             {
                 reshaping::complete(session, spec, (*number, border), leaving);
             }
-            session.extension.rollbacks.iter_mut().for_each(|rollbacks| rollbacks.accepts_divergence = false);
+            session.rollbacks.iter_mut().for_each(|rollbacks| rollbacks.accepts_divergence = false);
             session.phase = phase_after(session, release);
         }
         Record::ChildTrace { id, context } => session.trace_child(id, context),
@@ -175,7 +175,7 @@ fn apply_record(
 /// Lets clients read an output.
 pub(super) fn release_output(session: &mut AppSession, role: RoleId, output: Payload, effects: &mut Vec<AppEffect>) {
     let outputs = &mut session.roles[role.index()].outputs;
-    if session.extension.rollbacks.as_mut().is_some_and(|it| it.repeats_output(role, &output, &outputs.recent)) {
+    if session.rollbacks.as_mut().is_some_and(|it| it.repeats_output(role, &output, &outputs.recent)) {
         return;
     }
     outputs.count = outputs.count.saturating_add(1);
@@ -223,7 +223,7 @@ fn append(session: &mut AppSession, id: RoleId, event: &Event) {
 
 /// Stores a role's checkpoint, and garbage-collects the records that replay no longer needs.
 pub(super) fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoint: &Checkpoint) {
-    if let Some(effects) = session.extension.rollbacks.as_mut().and_then(|it| it.effects.get_mut(&role)) {
+    if let Some(effects) = session.rollbacks.as_mut().and_then(|it| it.effects.get_mut(&role)) {
         effects.forget_before(checkpoint.progress.position);
     }
     let journal = &mut session.roles[role.index()].journal;
@@ -232,11 +232,11 @@ pub(super) fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoin
     let mut folded = Vec::new();
     for event in journal.events.drain(..passed.min(journal.events.len())) {
         if let Event::Step(outcome) = event {
-            session.extension.reruns.fold(&mut session.past_steps, role, &outcome.attempt, Some(&outcome));
+            session.reruns.fold(&mut session.past_steps, role, &outcome.attempt, Some(&outcome));
             folded.push(outcome.attempt);
         }
     }
-    session.extension.reruns.prune(role, &folded);
+    session.reruns.prune(role, &folded);
     let received = |from| checkpoint.progress.received.get(from) + u64::from(Mutant::StoredDeletedEarly.is_injected());
     journal.stored.retain(|stored| stored.index > received(stored.from) || Mutant::StoredNeverDeleted.is_injected());
     journal.checkpoint = Some(Box::new(checkpoint.clone()));
@@ -246,8 +246,8 @@ fn phase_after(session: &mut AppSession, release: &Release) -> Phase {
     if let Release::Paused { reason, retry } = release {
         session.pause = Some(Box::new(Pause { reason: reason.clone(), retry: retry.clone() }));
     }
-    if matches!(release, Release::Evicted { .. }) && session.extension.level.has(Feature::Extensions) {
-        session.extension.evicted = Some(session.epoch);
+    if matches!(release, Release::Evicted { .. }) && session.level.has(Feature::Extensions) {
+        session.evicted = Some(session.epoch);
     }
     match release {
         _ if session.pause.is_some() => Phase::Paused,

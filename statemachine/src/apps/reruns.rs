@@ -10,7 +10,7 @@ use super::limits;
 use super::summary::{MAX_ERRORS, StepSummary, fold};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Reruns(Vec<Rerun>);
+pub(crate) struct Reruns(Vec<Rerun>);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Rerun {

@@ -10,9 +10,11 @@ use serde::{Deserialize, Serialize};
 
 use super::blobs::Reference;
 use super::command::{AppEffect, AppReply, Refusal};
-use super::extensions::RevisionExtension;
+use super::flow::permits::Limit;
 use super::payload::{Payload, read_bytes, write_bytes};
 use super::roles::{self, Hosting, ProtocolSource, RoleSettings};
+use super::rollback::Policy;
+use super::workflows::Workflow;
 use super::{ApplyContext, confinement, flow, limits, replication, resources};
 use crate::ids::{EntryTime, Generation};
 use crate::labels;
@@ -20,7 +22,7 @@ use crate::printable::excerpt;
 use crate::shared::Shared;
 
 /// The index of the entry that deployed a revision.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RevisionId(pub u64);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,10 +53,8 @@ pub struct Revision {
 }
 
 /// The keys are those of the manifest in `docs/reference/worker-protocol-2.md`.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self")]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RevisionSpec {
-    #[serde(skip)]
     pub app: String,
     /// The protocol at the app's default sizes. A session may differ: see [`AppSession::network`](super::session::AppSession::network).
     pub network: Shared<Network>,
@@ -80,8 +80,35 @@ pub struct RevisionSpec {
     /// The label over whose values a session's roles are spread, or [`OVER_HOSTS`](super::spread::OVER_HOSTS).
     pub spread: Option<String>,
     pub schedules: Vec<Schedule>,
-    #[serde(skip)]
-    pub extension: RevisionExtension,
+    /// JSON schemas of the payloads and inputs, for clients. The state machine does not read them.
+    pub schemas: String,
+    /// A worker whose event loop is blocked for this long is killed.
+    pub stall_timeout_ms: Option<u64>,
+    /// The recovery policy of each role or family that does not use the default.
+    pub policies: BTreeMap<String, Policy>,
+    /// In a revision's spec: the spec of each workflow. Empty if the app has only its own protocol.
+    pub workflows: BTreeMap<String, Workflow>,
+    /// In a revision's spec: the workflow of each schedule that names one.
+    pub scheduled: BTreeMap<String, String>,
+    /// Its protocol has prompts for external roles, which agents send from level 6 on.
+    pub has_prompts: bool,
+    /// In a workflow's spec: its name within the app.
+    pub workflow: String,
+    /// In a workflow's spec: whether it has one role and no protocol.
+    pub is_plain: bool,
+    /// In a workflow's spec: for each role, the index of its process pool among the revision's roles.
+    pub pools: Vec<usize>,
+    /// The timeline has no step arguments, message payloads or inputs of children.
+    pub omits_arguments: bool,
+    pub max_concurrent_per_key: Option<u64>,
+    /// `.env` files on the agents' hosts, for secrets whose variable an agent lacks.
+    pub env_files: Vec<String>,
+    /// Distinguishes revisions whose code is not in a bundle, so that each gets new worker processes.
+    pub build: String,
+    /// The limits that steps may name.
+    pub limits: BTreeMap<String, Limit>,
+    /// The `--apps` prefix of the token that deployed it. Its sessions can start children only of apps with this prefix.
+    pub apps: String,
 }
 
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
@@ -92,6 +119,12 @@ pub enum Code {
     Directory(String),
     /// An archive that is too large for the log.
     Stored(Reference),
+}
+
+impl Default for Code {
+    fn default() -> Self {
+        Code::Directory(String::new())
+    }
 }
 
 /// Compares by content, because each upload has its own name in the blob store.
@@ -171,10 +204,10 @@ impl RevisionSpec {
     pub fn check(&self) -> Result<(), Refusal> {
         check_name("an app", &self.app)?;
         let invalid = |message: &str| Err(Refusal::Invalid(message.to_owned()));
-        let has_workflows = !self.extension.workflows.is_empty();
+        let has_workflows = !self.workflows.is_empty();
         if has_workflows {
             self.check_workflows()?;
-        } else if !self.extension.scheduled.is_empty() {
+        } else if !self.scheduled.is_empty() {
             return invalid("a schedule names a workflow, but the app has none");
         } else {
             roles::check(&self.roles, &self.network)?;

@@ -8,15 +8,14 @@ use rekindle_protocol::program::{Program, load};
 use serde::{Deserialize, Serialize};
 
 use super::command::Refusal;
-use super::extensions::RoleExtension;
 use super::limits;
 use crate::bytes;
+use crate::spec::ProcessLimits;
+use crate::spec::Secret;
 
 /// The settings of a role, or of all members of a family. The keys are those of the manifest in `docs/reference/worker-protocol-2.md`.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self")]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RoleSettings {
-    #[serde(skip)]
     pub name: String,
     pub hosting: Hosting,
     /// The time between checkpoints, if not the default.
@@ -38,8 +37,17 @@ pub struct RoleSettings {
     pub resources: BTreeMap<String, u32>,
     /// Labels that its agent must have.
     pub labels: BTreeSet<String>,
-    #[serde(skip)]
-    pub extension: RoleExtension,
+    /// The resource limits for each of the role's processes, including its descendants.
+    pub limits: ProcessLimits,
+    /// For each environment variable, where an agent finds the secret's value.
+    pub secrets: BTreeMap<String, Secret>,
+}
+
+impl RoleSettings {
+    /// Whether its processes have resource limits or secrets.
+    pub fn is_confined(&self) -> bool {
+        self.limits != ProcessLimits::default() || !self.secrets.is_empty()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

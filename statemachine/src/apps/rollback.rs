@@ -381,15 +381,15 @@ impl Rollbacks {
 impl RevisionSpec {
     /// The recovery policy of a role, or of a member's family.
     pub fn policy(&self, role: &str) -> Policy {
-        self.extension.policies.get(rekindle_protocol::network::declared_name(role)).copied().unwrap_or_default()
+        self.policies.get(rekindle_protocol::network::declared_name(role)).copied().unwrap_or_default()
     }
 
     pub fn has_nondeterministic_role(&self) -> bool {
-        self.extension.policies.values().any(|policy| *policy == Policy::Checkpoint)
+        self.policies.values().any(|policy| *policy == Policy::Checkpoint)
     }
 
     pub(super) fn check_policies(&self) -> Result<(), Refusal> {
-        for (name, policy) in &self.extension.policies {
+        for (name, policy) in &self.policies {
             let problem = match self.settings(name) {
                 None => "is not in the protocol",
                 Some(role) if role.hosting == Hosting::External => "is external, so it has no code to recover",
@@ -407,17 +407,17 @@ impl RevisionSpec {
 impl AppSession {
     /// The rollback state for an assignment or a saved copy. Omits staged checkpoints, which are void once their assignment has ended.
     pub fn rollbacks(&self) -> Option<Box<Rollbacks>> {
-        let mut rollbacks = self.extension.rollbacks.clone();
+        let mut rollbacks = self.rollbacks.clone();
         if let Some(rollbacks) = &mut rollbacks {
             (rollbacks.staged, rollbacks.is_staging) = (Vec::new(), false);
         }
-        if !self.extension.level.has(Feature::Extensions) && self.steps > 0 {
+        if !self.level.has(Feature::Extensions) && self.steps > 0 {
             rollbacks.get_or_insert_default().unrecorded = self.steps;
         }
         rollbacks
     }
 
     pub(super) fn rollbacks_mut(&mut self) -> &mut Rollbacks {
-        self.extension.rollbacks.get_or_insert_default()
+        self.rollbacks.get_or_insert_default()
     }
 }

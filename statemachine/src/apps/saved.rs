@@ -9,10 +9,12 @@ use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
 use super::command::{AppReply, Refusal, Start};
-use super::extensions::{SavedExtension, StartExtension};
+use super::flow::Flow;
+use super::inbox::Inbox;
 use super::journal::{Event, Journal, Question, Signal};
 use super::payload::Payload;
 use super::revision::{RevisionId, RevisionSpec};
+use super::rollback::Rollbacks;
 use super::session::{AppSession, Outputs, RoleState, Timer};
 use super::summary::StepSummary;
 use super::workflows::qualified;
@@ -21,28 +23,33 @@ use crate::features::Feature;
 use crate::ids::{EntryTime, Epoch, SessionId};
 use crate::shared::Shared;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saved {
-    #[serde(skip)]
     pub app: String,
     pub network: Shared<Network>,
-    seed: [u8; 16],
-    input: Payload,
+    pub(crate) seed: [u8; 16],
+    pub(crate) input: Payload,
     /// The time at which the roles' logical clocks started.
-    started: EntryTime,
-    roles: Vec<(Journal, Option<Box<Question>>)>,
-    timers: Vec<Timer>,
-    signals: Vec<Signal>,
-    signalled: u64,
-    steps: u64,
-    past_steps: Vec<StepSummary>,
+    pub(crate) started: EntryTime,
+    pub(crate) roles: Vec<(Journal, Option<Box<Question>>)>,
+    pub(crate) timers: Vec<Timer>,
+    pub(crate) signals: Vec<Signal>,
+    pub(crate) signalled: u64,
+    pub(crate) steps: u64,
+    pub(crate) past_steps: Vec<StepSummary>,
     /// Counts the resizes of role families, to distinguish a member that is added again from its predecessor.
-    version: u64,
+    pub(crate) version: u64,
     /// The external roles, whose journals differ in kind from those of roles with code.
-    external: Vec<String>,
-    #[serde(skip)]
-    pub extension: SavedExtension,
+    pub(crate) external: Vec<String>,
+    /// See [`AppSession::stable_keys`].
+    pub stable_keys: bool,
+    /// Absent in a copy from before level 6.
+    pub rollbacks: Option<Box<Rollbacks>>,
+    pub workflow: String,
+    pub inbox: Option<Box<Inbox>>,
+    pub flow: Flow,
+    /// See [`AppSession::apps`].
+    pub apps: String,
 }
 
 /// Starts a session from a copy.
@@ -87,18 +94,12 @@ impl Saved {
             past_steps: session.past_steps.clone(),
             version: session.version,
             external: spec.external_roles(),
-            extension: SavedExtension {
-                workflow: session.extension.workflow.clone(),
-                inbox: session.extension.inbox.clone(),
-                apps: session.extension.apps.clone(),
-                stable_keys: session.extension.stable_keys,
-                rollbacks: session
-                    .extension
-                    .level
-                    .has(Feature::Extensions)
-                    .then(|| session.rollbacks().unwrap_or_default()),
-                flow: session.flow(),
-            },
+            workflow: session.workflow.clone(),
+            inbox: session.inbox.clone(),
+            apps: session.apps.clone(),
+            stable_keys: session.stable_keys,
+            rollbacks: session.level.has(Feature::Extensions).then(|| session.rollbacks().unwrap_or_default()),
+            flow: session.flow(),
         }
     }
 
@@ -112,7 +113,7 @@ impl Saved {
 
     /// The name by which clients start its workflow.
     pub fn name(&self) -> String {
-        qualified(&self.app, &self.extension.workflow)
+        qualified(&self.app, &self.workflow)
     }
 
     /// Each role with the number of its events so far.
@@ -128,7 +129,7 @@ impl Saved {
         let mut values = vec![&mut self.input];
         values.extend(self.signals.iter_mut().map(|signal| &mut signal.payload));
         values.extend(self.timers.iter_mut().filter_map(|timer| Some(&mut timer.outcome.as_mut()?.result)));
-        values.extend(self.extension.rollbacks.iter_mut().flat_map(|rollbacks| rollbacks.values_mut()));
+        values.extend(self.rollbacks.iter_mut().flat_map(|rollbacks| rollbacks.values_mut()));
         for (journal, _) in &mut self.roles {
             values.extend(journal.checkpoint.as_mut().map(|checkpoint| &mut checkpoint.state));
             values.extend(journal.stored.iter_mut().map(|stored| &mut stored.message.payload));
@@ -145,7 +146,7 @@ impl Saved {
 
     fn is_consistent(&self) -> bool {
         let mut named = self.timers.iter().map(|timer| timer.role).chain(self.signals.iter().map(|signal| signal.role));
-        let rollbacks = self.extension.rollbacks.iter();
+        let rollbacks = self.rollbacks.iter();
         let mut affected =
             rollbacks.flat_map(|it| it.effects.keys().copied().chain(it.held_outputs().map(|(role, _)| role)));
         self.roles.len() == self.network.roles.len()
@@ -164,13 +165,13 @@ impl Saved {
         session.roles = self.roles.iter().map(role).collect();
         session.timers.clone_from(&self.timers);
         session.signals.clone_from(&self.signals);
-        session.extension.inbox.clone_from(&self.extension.inbox);
+        session.inbox.clone_from(&self.inbox);
         session.past_steps.clone_from(&self.past_steps);
         (session.signalled, session.steps, session.version) = (self.signalled, self.steps, self.version);
         session.not_before = self.started.min(now);
-        if self.extension.rollbacks.is_some() {
-            session.extension.rollbacks.clone_from(&self.extension.rollbacks);
-            session.extension.level = Feature::Extensions.since();
+        if self.rollbacks.is_some() {
+            session.rollbacks.clone_from(&self.rollbacks);
+            session.level = Feature::Extensions.since();
             session.separate_from_original();
         }
         // The session counts as having run, so that a cancellation compensates its steps.
@@ -184,7 +185,7 @@ pub(super) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
     if !saved.is_consistent() {
         return Err(Refusal::Invalid("the snapshot is damaged: its roles are not those of its protocol".to_owned()));
     }
-    let spec = context.state.revision(*revision).and_then(|it| it.spec.workflow(&saved.extension.workflow));
+    let spec = context.state.revision(*revision).and_then(|it| it.spec.workflow(&saved.workflow));
     if spec.is_some_and(|spec| spec.external_roles() != saved.external) {
         return Err(Refusal::Invalid(format!(
             "the latest revision of app `{}` has other external roles than the snapshot\nhint: deploy the roles that the session had",
@@ -196,13 +197,12 @@ pub(super) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
         id: id.clone(),
         input: saved.input.clone(),
         timeout_ms: *timeout_ms,
-        delay_ms: 0,
         labels: labels.clone(),
         seed: saved.seed,
-        host: None,
         network: Some((*revision, saved.network.clone())),
-        extension: StartExtension { flow: saved.extension.flow.clone(), ..StartExtension::default() },
+        flow: saved.flow.clone(),
+        ..Start::default()
     };
-    start.extension.apps.clone_from(&saved.extension.apps);
+    start.apps.clone_from(&saved.apps);
     scheduling::start_from(context, &start, Some(saved))
 }

@@ -60,7 +60,7 @@ pub(super) fn control(context: &mut ApplyContext<'_>, control: &ScheduleControl)
     let (name, mut reply) = (schedule.name.clone(), AppReply::Done);
     if let ScheduleAction::Start { id, seed, apps } = &control.action {
         let mut start = scheduling::scheduled_start(&revision.spec, schedule, id, *seed);
-        start.extension.apps.clone_from(apps);
+        start.apps.clone_from(apps);
         reply = scheduling::start(context, &start)?;
     }
     let app = context.state.apps.get_mut(&control.app);

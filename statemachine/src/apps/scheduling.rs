@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use rekindle_protocol::mutants::Mutant;
 
 use super::command::{AppEffect, AppReply, Host, Refusal, Start, Tick};
-use super::extensions::StartExtension;
 use super::flow::buckets::Reservations;
 use super::history::{Kind, app_hash};
 use super::journal::{ChildOutcome, Recovery, Verdict};
@@ -45,7 +44,7 @@ pub(super) fn start_from(
     }
     let resolved = context.state.resolve(&start.app);
     let name = resolved.as_ref().map_or_else(|_| start.app.clone(), |(_, spec)| spec.name());
-    let is_reused = start.extension.reuses_finished && context.state.history.in_state(&start.id).is_some();
+    let is_reused = start.reuses_finished && context.state.history.in_state(&start.id).is_some();
     match owner(context, &start.id, &name) {
         Some(false) => {
             let unknown = resolved.err().filter(|refusal| matches!(refusal, Refusal::UnknownWorkflow(_)));
@@ -60,7 +59,7 @@ pub(super) fn start_from(
         Some((compiled_for, network)) => {
             let retry = || Refusal::QueueFull(format!("app `{}` was deployed during the start", start.app));
             let revision = context.state.revision(*compiled_for).ok_or_else(retry)?;
-            let spec = revision.spec.workflow(&spec.extension.workflow).ok_or_else(retry)?;
+            let spec = revision.spec.workflow(&spec.workflow).ok_or_else(retry)?;
             roles::check(&spec.roles, network)?;
             (*compiled_for, spec)
         }
@@ -73,14 +72,13 @@ pub(super) fn start_from(
     let host = start.host.as_ref().filter(|_| !spec.constrains_placement());
     let generation = Generation(context.entry);
     let mut session = AppSession::new(start, generation, (id, spec), context.now);
-    session.extension.stable_keys =
-        context.level.has(Feature::Extensions) && saved.is_none_or(|saved| saved.extension.stable_keys);
+    session.stable_keys = context.level.has(Feature::Extensions) && saved.is_none_or(|saved| saved.stable_keys);
     check_capacity(context, &session, spec)?;
-    session.extension.apps.clone_from(&start.extension.apps);
+    session.apps.clone_from(&start.apps);
     if let Some(saved) = saved {
         saved.copy_into(&mut session, context.now);
     }
-    if let Some(delivery) = &start.extension.signal {
+    if let Some(delivery) = &start.signal {
         delivery.check_for(&session, spec)?;
     }
     context.index.add(&session, &spec.app);
@@ -97,7 +95,7 @@ pub(super) fn start_from(
 
 /// Sends the start's signal, if it has one.
 fn signal(context: &mut ApplyContext<'_>, start: &Start) -> Result<(), Refusal> {
-    start.extension.signal.iter().try_for_each(|delivery| inbox::send(context, &start.id, delivery).map(drop))
+    start.signal.iter().try_for_each(|delivery| inbox::send(context, &start.id, delivery).map(drop))
 }
 
 /// Whether the session with this id belongs to the app or workflow `name`. `None` if the id is free.
@@ -174,16 +172,12 @@ pub(super) fn tick(context: &mut ApplyContext<'_>, tick: &Tick) -> Result<AppRep
 
 pub(super) fn scheduled_start(spec: &RevisionSpec, schedule: &Schedule, id: &SessionId, seed: [u8; 16]) -> Start {
     Start {
-        app: qualified(&spec.app, spec.extension.scheduled.get(&schedule.name).map_or("", String::as_str)),
+        app: qualified(&spec.app, spec.scheduled.get(&schedule.name).map_or("", String::as_str)),
         id: id.clone(),
         input: schedule.input.clone(),
-        timeout_ms: None,
-        delay_ms: 0,
         labels: BTreeMap::from([(SCHEDULE_LABEL.to_owned(), schedule.name.clone())]),
         seed,
-        host: None,
-        network: None,
-        extension: StartExtension::default(),
+        ..Start::default()
     }
 }
 
@@ -285,7 +279,7 @@ pub(super) fn finish(
     let finished = Some(context.now);
     let summary = Summary { status, reason, finished, agent: None, ..Summary::of(&session, &revision) };
     let mut details = Details { result, ..Details::of(&session, &revision) };
-    details.extension.timeline = session.extension.timeline.clone();
+    details.timeline = session.timeline.clone();
     details.roles.iter_mut().for_each(|role| (role.question, role.agents) = (None, Vec::new()));
     details.steps.iter_mut().for_each(|step| step.verdict = step.verdict.or(Some(Verdict::Unknown)));
     details.close_inbox(&session, context.now);

@@ -6,82 +6,108 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
+use super::children::Refused;
 use super::children::{Child, Parent};
 use super::command::{AppEffect, Host, Start};
-use super::extensions::SessionExtension;
+use super::flow::SessionFlow;
 use super::inbox::{Inbox, NEVER};
 use super::journal::{ChildOutcome, Failures, Journal, LogLine, Question, Recovery, Retry, Signal};
 use super::limits;
 use super::payload::Payload;
+use super::relocation::Relocations;
+use super::reruns::Reruns;
 use super::revision::{RevisionId, RevisionSpec};
+use super::rollback::Rollbacks;
 use super::spread::Layout;
 use super::summary::{BranchSummary, Status, StepSummary};
+use super::timeline::Timeline;
+use super::trace::Traces;
 use crate::features::{Feature, Level};
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 use crate::shared::Shared;
 
+/// The estimated memory of an empty session. Estimates are replicated, so this does not follow the size of the type.
+const SESSION_BYTES: usize = 560;
 /// The estimated memory of one role of a network.
 const PARTICIPANT_BYTES: usize = 1 << 10;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self")]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AppSession {
-    #[serde(skip)]
     pub id: SessionId,
     pub generation: Generation,
     pub revision: RevisionId,
     /// The session's protocol, if it differs from the revision's.
-    pub(super) network: Option<Shared<Network>>,
+    pub(crate) network: Option<Shared<Network>>,
     /// A resize or upgrade that waits for a border.
     pub reshape: Option<Box<Reshape>>,
-    pub(super) parent: Option<Parent>,
-    pub(super) children: Vec<Child>,
-    pub(super) seed: [u8; 16],
-    pub(super) input: Payload,
+    pub(crate) parent: Option<Parent>,
+    pub(crate) children: Vec<Child>,
+    pub(crate) seed: [u8; 16],
+    pub(crate) input: Payload,
     pub labels: BTreeMap<String, String>,
     pub started: EntryTime,
     /// The end of its delay.
     pub not_before: EntryTime,
-    pub(super) deadline: Option<EntryTime>,
+    pub(crate) deadline: Option<EntryTime>,
     pub phase: Phase,
     /// `None` if all its roles are on its home agent.
-    pub(super) layout: Option<Box<Layout>>,
+    pub(crate) layout: Option<Box<Layout>>,
     /// Whether it counts against `max_concurrent`.
-    pub(super) admitted: bool,
+    pub(crate) admitted: bool,
     /// Counts its assignments.
     pub epoch: Epoch,
     /// The number of reports applied in this epoch.
-    pub(super) sequence: u64,
+    pub(crate) sequence: u64,
     /// The version of its [`Notices`](super::directive::Notices).
-    pub(super) version: u64,
-    pub(super) stop: Option<Box<Stop>>,
+    pub(crate) version: u64,
+    pub(crate) stop: Option<Box<Stop>>,
     /// Set from the request for a pause until the resume.
-    pub(super) pause: Option<Box<Pause>>,
+    pub(crate) pause: Option<Box<Pause>>,
     pub roles: Vec<RoleState>,
-    pub(super) timers: Vec<Timer>,
+    pub(crate) timers: Vec<Timer>,
     /// The signals that no role has consumed yet.
-    pub(super) signals: Vec<Signal>,
-    pub(super) signalled: u64,
+    pub(crate) signals: Vec<Signal>,
+    pub(crate) signalled: u64,
     /// The number of step outcomes so far.
-    pub(super) steps: u64,
+    pub(crate) steps: u64,
     /// Summaries of the steps before the roles' checkpoints.
-    pub(super) past_steps: Vec<StepSummary>,
-    pub(super) branches: Vec<BranchSummary>,
-    pub(super) recoveries: Vec<Recovery>,
-    pub(super) recovered: u64,
+    pub(crate) past_steps: Vec<StepSummary>,
+    pub(crate) branches: Vec<BranchSummary>,
+    pub(crate) recoveries: Vec<Recovery>,
+    pub(crate) recovered: u64,
     /// The assignment that follows the last loss of an agent.
-    pub(super) epoch_after_loss: Epoch,
+    pub(crate) epoch_after_loss: Epoch,
     pub log: Log,
     /// An estimate of its memory.
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
     /// The size of its outputs in the history store.
-    pub(super) spilled_bytes: u64,
-    #[serde(skip)]
-    pub extension: SessionExtension,
+    pub(crate) spilled_bytes: u64,
+    /// The prefix of the apps that it and its descendants may start as children.
+    pub apps: String,
+    /// The feature level at which it was last assigned, from level 6 on.
+    pub level: Level,
+    /// Whether the session began at level 6 or later. If so, a checkpoint changes the keys that a role generates, such as step keys, only
+    /// if the role has used one since its previous checkpoint.
+    pub stable_keys: bool,
+    /// The last assignment that ended with an eviction.
+    pub(crate) evicted: Option<Epoch>,
+    pub(crate) reruns: Reruns,
+    pub(crate) refused_children: Option<Box<Refused>>,
+    pub rollbacks: Option<Box<Rollbacks>>,
+    /// Children that a rollback has dropped and that must be cancelled. Empty between entries.
+    pub(crate) dropped_children: Vec<Generation>,
+    /// Empty for the app's own protocol.
+    pub workflow: String,
+    pub inbox: Option<Box<Inbox>>,
+    pub timeline: Timeline,
+    pub traces: Option<Box<Traces>>,
+    pub(crate) flow: Option<Box<SessionFlow>>,
+    pub(crate) relocations: Option<Box<Relocations>>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
+    #[default]
     Delayed,
     /// Waits for `max_concurrent` or `max_concurrent_per_key`.
     Queued,
@@ -94,7 +120,7 @@ pub enum Phase {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Stop {
+pub(crate) struct Stop {
     /// The session's final status, after its cleanup.
     pub(super) status: Status,
     pub(super) reason: String,
@@ -119,7 +145,7 @@ pub struct Reshape {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Pause {
+pub(crate) struct Pause {
     pub(super) reason: String,
     pub(super) retry: Option<Retry>,
 }
@@ -182,7 +208,7 @@ impl Log {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Timer {
+pub(crate) struct Timer {
     pub(super) role: RoleId,
     pub(super) key: String,
     pub(super) due: EntryTime,
@@ -205,39 +231,17 @@ impl AppSession {
             generation,
             revision,
             network,
-            reshape: None,
-            parent: None,
-            children: Vec::new(),
             seed: start.seed,
             input: start.input.clone(),
             labels: start.labels.clone(),
             started: now,
             not_before,
             deadline: start.timeout_ms.or(spec.timeout_ms).map(|ms| EntryTime(not_before.0.saturating_add(ms))),
-            phase: Phase::Delayed,
-            layout: None,
-            admitted: false,
-            epoch: Epoch(0),
-            sequence: 0,
-            version: 0,
-            stop: None,
-            pause: None,
             roles: vec![RoleState::default(); roles],
-            timers: Vec::new(),
-            signals: Vec::new(),
-            signalled: 0,
-            steps: 0,
-            past_steps: Vec::new(),
-            branches: Vec::new(),
-            recoveries: Vec::new(),
-            recovered: 0,
-            epoch_after_loss: Epoch(0),
-            log: Log::default(),
-            bytes: 0,
-            spilled_bytes: 0,
-            extension: SessionExtension { workflow: spec.extension.workflow.clone(), ..SessionExtension::default() },
+            workflow: spec.workflow.clone(),
+            ..AppSession::default()
         };
-        session.join_trace(start.extension.trace.as_ref());
+        session.join_trace(start.trace.as_ref());
         session.join_flow(start, spec);
         session.measure();
         session
@@ -269,9 +273,9 @@ impl AppSession {
     pub(super) fn assign(&mut self, host: &Host, level: Level) {
         self.epoch.0 += 1;
         (self.phase, self.sequence) = (Phase::Running(host.clone()), 0);
-        self.extension.relocations = None;
+        self.relocations = None;
         if level.has(Feature::Extensions) {
-            (self.extension.rollbacks, self.extension.level) = (self.rollbacks(), level);
+            (self.rollbacks, self.level) = (self.rollbacks(), level);
         }
     }
 
@@ -321,7 +325,7 @@ impl AppSession {
     /// Ends a pause, after which the roles' failures are counted from zero.
     pub(super) fn lift_pause(&mut self) -> Option<Box<Pause>> {
         let pause = self.pause.take()?;
-        self.extension.rollbacks.iter_mut().for_each(|rollbacks| rollbacks.give_consent());
+        self.rollbacks.iter_mut().for_each(|rollbacks| rollbacks.give_consent());
         self.roles.iter_mut().for_each(|role| role.journal.failures = Failures::default());
         Some(pause)
     }
@@ -329,8 +333,8 @@ impl AppSession {
     /// Deletes failed outcomes of a role, so that their steps run again.
     pub(super) fn retract(&mut self, role: RoleId, steps: &[u64]) {
         let Some(RoleState { journal, .. }) = self.roles.get_mut(role.index()) else { return };
-        if self.extension.level.has(Feature::Extensions) {
-            self.extension.reruns.note(role, journal, steps);
+        if self.level.has(Feature::Extensions) {
+            self.reruns.note(role, journal, steps);
         }
         journal.retract(steps);
     }
@@ -353,11 +357,10 @@ impl AppSession {
         let outputs = self.roles.iter().flat_map(|role| &role.outputs.recent).map(Payload::size);
         let signals = self.signals.iter().map(|signal| signal.payload.size());
         let network = self.network.as_ref().map_or(0, |network| network.roles.len() * PARTICIPANT_BYTES);
-        // The estimate is replicated, so it must not depend on the fields that this build has added.
-        let own = size_of::<Self>() - size_of::<SessionExtension>() + self.input.size() + network;
-        let own = own + self.extension.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
+        let own = SESSION_BYTES + self.input.size() + network;
+        let own = own + self.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
         let own = own + self.inbox().map_or(0, Inbox::bytes);
-        let own = own + self.extension.timeline.bytes();
+        let own = own + self.timeline.bytes();
         self.bytes = (own + roles.chain(outputs).chain(signals).sum::<usize>()) as u64 + self.log.bytes;
     }
 }

@@ -190,8 +190,7 @@ impl AppSession {
     /// Ends the delegations whose agents have lost their leases. If the home agent was lost, closes those that cannot outlive it.
     pub(super) fn follow_leases(&mut self, spec: &RevisionSpec, cluster: &dyn Cluster, effects: &mut Vec<AppEffect>) {
         let has_no_home = self.host().is_none();
-        let survives =
-            self.phase == Phase::Ready && self.extension.level.has(Feature::Extensions) && spec.survives_its_home();
+        let survives = self.phase == Phase::Ready && self.level.has(Feature::Extensions) && spec.survives_its_home();
         let Some(layout) = &mut self.layout else { return };
         for delegation in &mut layout.delegations {
             if !cluster.holds_lease(&delegation.share.host) {

@@ -6,11 +6,16 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Trigger;
 use serde::{Deserialize, Serialize};
 
-use super::extensions::{DetailsExtension, SummaryExtension};
+use super::flow::Flow;
+use super::inbox::Exchange;
+use super::inbox::Wait;
 use super::journal::{BACKOFF_KEY, DEADLINE_KEY, Event, Question, Recovery, StepOutcome, Verdict};
 use super::payload::Payload;
 use super::revision::Revision;
+use super::rollback::AffectedStep;
+use super::rollback::Rollback;
 use super::session::{AppSession, Log, Outputs, Phase};
+use super::timeline::Timeline;
 use super::{limits, resources, spread};
 use crate::ids::{AgentId, EntryTime, Generation, SessionId};
 
@@ -32,10 +37,8 @@ pub enum Status {
 }
 
 /// A session's row in a listing.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
-    #[serde(skip)]
     pub id: SessionId,
     pub generation: Generation,
     pub app: String,
@@ -46,14 +49,12 @@ pub struct Summary {
     pub finished: Option<EntryTime>,
     pub labels: BTreeMap<String, String>,
     pub agent: Option<AgentId>,
-    #[serde(skip)]
-    pub extension: SummaryExtension,
+    pub workflow: String,
+    pub flow: Flow,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(remote = "Self")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Details {
-    #[serde(skip)]
     pub input: Payload,
     pub result: Option<Payload>,
     pub result_role: RoleId,
@@ -62,8 +63,16 @@ pub struct Details {
     pub branches: Vec<BranchSummary>,
     pub recoveries: Vec<Recovery>,
     pub log: Log,
-    #[serde(skip)]
-    pub extension: DetailsExtension,
+    pub rollbacks: Vec<Rollback>,
+    /// Steps that a rollback has displaced, and that no role has requested again.
+    pub orphaned: Vec<AffectedStep>,
+    pub published: BTreeMap<RoleId, Payload>,
+    /// The open questions of roles with code.
+    pub waits: Vec<Wait>,
+    /// The last requests and replies of a finished session.
+    pub exchanges: Vec<Exchange>,
+    /// Set only in the history; an unfinished session holds its timeline itself.
+    pub timeline: Timeline,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -212,7 +221,8 @@ impl Summary {
             finished: None,
             labels: session.labels.clone(),
             agent: session.host().map(|host| host.agent.clone()),
-            extension: SummaryExtension { workflow: session.extension.workflow.clone(), flow: session.flow() },
+            workflow: session.workflow.clone(),
+            flow: session.flow(),
         }
     }
 }
@@ -233,13 +243,13 @@ impl Details {
         let mut steps = session.past_steps.clone();
         let retried = retried(session);
         for (role, outcome) in outcomes {
-            session.extension.reruns.fold(&mut steps, role, &outcome.attempt, Some(outcome));
+            session.reruns.fold(&mut steps, role, &outcome.attempt, Some(outcome));
             if let Some(step) = steps.last_mut() {
                 step.retrying = outcome.verdict != Verdict::Ok && retried.contains(&(role, &outcome.attempt.key));
             }
         }
         for (id, role) in roles() {
-            role.journal.begun.iter().for_each(|attempt| session.extension.reruns.fold(&mut steps, id, attempt, None));
+            role.journal.begun.iter().for_each(|attempt| session.reruns.fold(&mut steps, id, attempt, None));
         }
         let mut agents = vec![Vec::new(); network.roles.len()];
         for (seat, _) in spec.spread.iter().flat_map(|_| spread::seats(spec, network)) {
@@ -264,13 +274,12 @@ impl Details {
             branches: session.branches.clone(),
             recoveries: session.recoveries.clone(),
             log: session.log.clone(),
-            extension: DetailsExtension {
-                rollbacks: session.extension.rollbacks.as_ref().map(|it| it.history.clone()).unwrap_or_default(),
-                orphaned: session.extension.rollbacks.iter().flat_map(|it| it.orphaned()).collect(),
-                published: session.inbox().map(|inbox| inbox.published.clone()).unwrap_or_default(),
-                waits: session.open_waits().into_iter().cloned().collect(),
-                ..DetailsExtension::default()
-            },
+            rollbacks: session.rollbacks.as_ref().map(|it| it.history.clone()).unwrap_or_default(),
+            orphaned: session.rollbacks.iter().flat_map(|it| it.orphaned()).collect(),
+            published: session.inbox().map(|inbox| inbox.published.clone()).unwrap_or_default(),
+            waits: session.open_waits().into_iter().cloned().collect(),
+            exchanges: Vec::new(),
+            timeline: Timeline::default(),
         }
     }
 }

@@ -188,7 +188,7 @@ impl AppSession {
         let has_timer = |role: &RoleId, key: &String| self.timers.iter().any(|it| it.role == *role && it.key == *key);
         match record {
             Record::Timeline { entries, omitted } => {
-                self.extension.timeline.omitted = self.extension.timeline.omitted.saturating_add(*omitted);
+                self.timeline.omitted = self.timeline.omitted.saturating_add(*omitted);
                 for entry in entries {
                     self.append_entry(entry);
                 }
@@ -248,7 +248,7 @@ impl AppSession {
     }
 
     fn append_entry(&mut self, entry: &Entry) {
-        let timeline = &mut self.extension.timeline;
+        let timeline = &mut self.timeline;
         let before = timeline.bytes() as u64;
         timeline.push(entry);
         self.bytes = (self.bytes + timeline.bytes() as u64).saturating_sub(before);

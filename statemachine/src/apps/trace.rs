@@ -52,22 +52,22 @@ pub struct Traces {
 impl AppSession {
     pub(super) fn trace_child(&mut self, id: &SessionId, context: &TraceContext) {
         if self.has_unstarted_child(id) {
-            self.extension.traces.get_or_insert_default().children.entry(id.clone()).or_insert_with(|| context.clone());
+            self.traces.get_or_insert_default().children.entry(id.clone()).or_insert_with(|| context.clone());
         }
     }
 
     /// A child whose parent's worker creates no spans stays in the parent's trace.
     pub(super) fn trace_of_child(&self, id: &SessionId) -> Option<TraceContext> {
-        let traces = self.extension.traces.as_ref()?;
+        let traces = self.traces.as_ref()?;
         traces.children.get(id).or(traces.parent.as_ref()).cloned()
     }
 
     pub(super) fn forget_trace_of_child(&mut self, id: &SessionId) {
-        self.extension.traces.iter_mut().for_each(|traces| drop(traces.children.remove(id)));
+        self.traces.iter_mut().for_each(|traces| drop(traces.children.remove(id)));
     }
 
     pub(super) fn join_trace(&mut self, parent: Option<&TraceContext>) {
-        self.extension.traces = parent.map(|it| Box::new(Traces { parent: Some(it.clone()), ..Traces::default() }));
+        self.traces = parent.map(|it| Box::new(Traces { parent: Some(it.clone()), ..Traces::default() }));
     }
 }
 

@@ -43,27 +43,27 @@ pub fn qualified(app: &str, workflow: &str) -> String {
 impl RevisionSpec {
     /// The name by which clients start its sessions.
     pub fn name(&self) -> String {
-        qualified(&self.app, &self.extension.workflow)
+        qualified(&self.app, &self.workflow)
     }
 
     /// The spec that the sessions of a workflow follow. The empty name stands for the app's own protocol.
     pub fn workflow<'a>(self: &'a Arc<Self>, name: &str) -> Option<&'a Arc<Self>> {
-        if self.extension.workflows.is_empty() {
+        if self.workflows.is_empty() {
             return name.is_empty().then_some(self);
         }
-        self.extension.workflows.get(name).map(|workflow| &workflow.0)
+        self.workflows.get(name).map(|workflow| &workflow.0)
     }
 
     /// The index among the revision's roles of the pool in which the role with this index runs.
     pub fn pool_of(&self, role: usize) -> usize {
-        self.extension.pools.get(role).copied().unwrap_or(role)
+        self.pools.get(role).copied().unwrap_or(role)
     }
 
     /// Adds a workflow. Its roles share pools with roles of the same name and settings.
     pub fn add_workflow(&mut self, name: String, mut spec: RevisionSpec) {
         for role in &spec.roles {
             // A standby preloads one role, which it identifies by the pool's name.
-            let name = if spec.extension.is_plain && role.standby == 0 { SHARED_POOL } else { &role.name };
+            let name = if spec.is_plain && role.standby == 0 { SHARED_POOL } else { &role.name };
             let pool = RoleSettings {
                 name: name.to_owned(),
                 checkpoint_interval_ms: None,
@@ -72,17 +72,17 @@ impl RevisionSpec {
             };
             let at = self.roles.iter().position(|other| *other == pool).unwrap_or(self.roles.len());
             self.roles.extend((at == self.roles.len()).then_some(pool));
-            spec.extension.pools.push(at);
+            spec.pools.push(at);
         }
-        spec.extension.workflow.clone_from(&name);
-        self.extension.workflows.insert(name, Workflow(Arc::new(spec)));
+        spec.workflow.clone_from(&name);
+        self.workflows.insert(name, Workflow(Arc::new(spec)));
     }
 
     pub(super) fn check_workflows(&self) -> Result<(), Refusal> {
-        if self.extension.workflows.len() > limits::WORKFLOWS {
+        if self.workflows.len() > limits::WORKFLOWS {
             return Err(Refusal::Limit(format!("an app has at most {} workflows", limits::WORKFLOWS)));
         }
-        for (name, Workflow(spec)) in &self.extension.workflows {
+        for (name, Workflow(spec)) in &self.workflows {
             if name.len() > limits::NAME_BYTES
                 || !name.chars().all(|it| it.is_ascii_alphanumeric() || "-_".contains(it))
             {
@@ -91,28 +91,27 @@ impl RevisionSpec {
                     "`{name}` cannot name a workflow: use 1 to {limit} letters, digits, `-` or `_`"
                 )));
             }
-            let own = &spec.extension;
-            let has_pools = own.pools.len() == spec.roles.len() && own.pools.iter().all(|at| *at < self.roles.len());
-            if spec.app != self.app || own.workflow != *name || !own.workflows.is_empty() || !has_pools {
+            let has_pools = spec.pools.len() == spec.roles.len() && spec.pools.iter().all(|at| *at < self.roles.len());
+            if spec.app != self.app || spec.workflow != *name || !spec.workflows.is_empty() || !has_pools {
                 return Err(Refusal::Invalid(format!("workflow `{name}` does not belong to the revision")));
             }
             spec.check()?;
         }
         for schedule in &self.schedules {
-            self.choose(self.extension.scheduled.get(&schedule.name).map_or("", String::as_str))?;
+            self.choose(self.scheduled.get(&schedule.name).map_or("", String::as_str))?;
         }
         Ok(())
     }
 
     /// The workflow of this name. Without a name, the app's own protocol or its only workflow.
     fn choose(&self, name: &str) -> Result<&Arc<RevisionSpec>, Refusal> {
-        let workflows = &self.extension.workflows;
+        let workflows = &self.workflows;
         let only = || workflows.values().next().filter(|_| name.is_empty() && workflows.len() == 1);
         workflows.get(name).or_else(only).map(|workflow| &workflow.0).ok_or_else(|| self.unknown_workflow(name))
     }
 
     fn unknown_workflow(&self, name: &str) -> Refusal {
-        let known: Vec<_> = self.extension.workflows.values().map(|it| format!("`{}`", it.0.name())).collect();
+        let known: Vec<_> = self.workflows.values().map(|it| format!("`{}`", it.0.name())).collect();
         let (app, known) = (&self.app, excerpt(&known.join(", "), limits::TEXT_BYTES));
         Refusal::UnknownWorkflow(if name.is_empty() {
             format!("app `{app}` has several workflows\nhint: name one of {known}")
@@ -123,7 +122,7 @@ impl RevisionSpec {
 
     /// The spec to which a session moves when it is upgraded to this revision.
     pub fn successor<'a>(self: &'a Arc<Self>, session: &AppSession) -> Result<&'a Arc<Self>, Refusal> {
-        let name = &session.extension.workflow;
+        let name = &session.workflow;
         self.workflow(name).ok_or_else(|| {
             let lacks = if name.is_empty() { "protocol of its own".to_owned() } else { format!("workflow `{name}`") };
             Refusal::Invalid(format!(
@@ -137,7 +136,7 @@ impl RevisionSpec {
 impl Revision {
     /// This revision with the spec of a session's workflow.
     pub fn seen_by(&self, session: &AppSession) -> Option<Revision> {
-        let spec = Arc::clone(self.spec.workflow(&session.extension.workflow)?);
+        let spec = Arc::clone(self.spec.workflow(&session.workflow)?);
         Some(Revision { spec, ..self.clone() })
     }
 }
@@ -145,8 +144,7 @@ impl Revision {
 impl Apps {
     /// Splits a name such as `shop.etl` into an app and a workflow. An app's own name, which may have dots, takes precedence.
     pub fn split_name<'a>(&self, name: &'a str) -> (&'a str, &'a str) {
-        let has_workflows =
-            |app: &str| self.latest(app).is_some_and(|(_, latest)| !latest.spec.extension.workflows.is_empty());
+        let has_workflows = |app: &str| self.latest(app).is_some_and(|(_, latest)| !latest.spec.workflows.is_empty());
         let parts = name.rsplit_once('.').filter(|(app, _)| self.latest(name).is_none() && has_workflows(app));
         parts.unwrap_or((name, ""))
     }
@@ -155,6 +153,6 @@ impl Apps {
     pub fn resolve(&self, name: &str) -> Result<(RevisionId, &Arc<RevisionSpec>), Refusal> {
         let (app, workflow) = self.split_name(name);
         let (id, Revision { spec, .. }) = self.latest(app).ok_or_else(|| unknown_app(name))?;
-        Ok((id, if spec.extension.workflows.is_empty() { spec } else { spec.choose(workflow)? }))
+        Ok((id, if spec.workflows.is_empty() { spec } else { spec.choose(workflow)? }))
     }
 }

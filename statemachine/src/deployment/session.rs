@@ -37,7 +37,6 @@ pub(crate) use placement::{Home, PendingMove};
 pub use progress::RoleProgress;
 pub use restarts::{CrashLoop, RestartState, UnsuitableAgent};
 pub use role::Role;
-pub(crate) use role::RoleExtension;
 pub(crate) use waits::BlockedState;
 
 /// One running, or ended, instance of a protocol.

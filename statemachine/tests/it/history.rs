@@ -128,7 +128,7 @@ fn random_command(random: &mut Random) -> AppCommand {
         0..=3 => start_command(&id),
         4 => {
             let mut start = start(&id, "", 0);
-            start.extension.reuses_finished = true;
+            start.reuses_finished = true;
             AppCommand::Start(Box::new(start))
         }
         5..=8 => control(&id, Action::Terminate),
@@ -278,7 +278,7 @@ fn a_child_waits_for_the_lookup_of_its_id_and_avoids_one_in_the_store() {
         on_finish: Some("key".to_owned()),
         detached: false,
         sizes: BTreeMap::new(),
-        extension: <_>::default(),
+        flow: <_>::default(),
     };
     let records = vec![Record::Child { role: RoleId(0), request: Box::new(request) }];
     node.commit(AppCommand::Report(Report { session, epoch, sequence: 1, records }));

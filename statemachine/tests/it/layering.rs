@@ -12,7 +12,7 @@ const LAYERS: [&str; 37] = [
     "reasons",
     "ids",
     "bytes",
-    "tagged",
+    "named",
     "shared",
     "tables",
     "limits",

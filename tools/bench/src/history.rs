@@ -10,7 +10,6 @@ use clap::Args;
 use rekindle_node::backup::Restoration;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand, Start};
-use rekindle_statemachine::apps::extensions::StartExtension;
 use rekindle_statemachine::apps::history::{Finished, Store};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::command::{Command, Entry};
@@ -73,13 +72,9 @@ fn start_and_terminate(app: &str, number: u64) -> [AppCommand; 2] {
         app: app.to_owned(),
         id: id.clone(),
         input: Payload { content_type: "application/json".to_owned(), data },
-        timeout_ms: None,
-        delay_ms: 0,
         labels: BTreeMap::from([("customer".to_owned(), customer)]),
         seed: rand::random(),
-        host: None,
-        network: None,
-        extension: StartExtension::default(),
+        ..Start::default()
     };
     [AppCommand::Start(Box::new(start)), AppCommand::Control { id, action: Action::Terminate, reason: String::new() }]
 }

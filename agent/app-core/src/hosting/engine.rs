@@ -95,19 +95,18 @@ impl Engine {
     fn assign(&mut self, assignment: Assignment, now: EntryTime) {
         let Assignment { generation, epoch, revision, .. } = assignment;
         if self.host.sessions.get(&generation).is_some_and(|hosted| hosted.epoch >= epoch) {
-            if let Some(rewind) = assignment.extension.rollbacks.and_then(|rollbacks| rollbacks.request) {
+            if let Some(rewind) = assignment.rollbacks.and_then(|rollbacks| rollbacks.request) {
                 self.change(generation, epoch, |session| session.rewind(rewind));
             }
             return self.notify((generation, epoch), assignment.notices, now);
         }
         self.remove(generation, now);
-        let Some(spec) =
-            self.host.pools.spec(revision).and_then(|it| it.workflow(&assignment.extension.workflow)).cloned()
+        let Some(spec) = self.host.pools.spec(revision).and_then(|it| it.workflow(&assignment.workflow)).cloned()
         else {
             return;
         };
         let (version, layout) = (assignment.notices.version, assignment.notices.layout.clone());
-        let keeps_transcripts = assignment.extension.level.has(Feature::Extensions) && spec.survives_its_home();
+        let keeps_transcripts = assignment.level.has(Feature::Extensions) && spec.survives_its_home();
         let inherits = keeps_transcripts && assignment.loss.is_some();
         let mut session = Session::new(assignment, Arc::clone(&spec), now);
         if self.has_blob_store {

@@ -145,7 +145,7 @@ fn handle_stall(host: &mut Host, process: ProcessId, watch: &Watch, now: EntryTi
     let suspects = culprit.map_or_else(|| busy.clone(), |id| vec![id]);
     let verdict = enforce_step_timeouts(host, &suspects, &busy, watch.stalled_ms, now).or_else(|| {
         let spec = |id| Some(&host.sessions.get(&host.instances.get(id)?.session)?.spec);
-        let limit_ms = busy.iter().filter_map(|id| spec(id)?.extension.stall_timeout_ms).min()?;
+        let limit_ms = busy.iter().filter_map(|id| spec(id)?.stall_timeout_ms).min()?;
         let limit = Duration::from_millis(limit_ms);
         let cause = format!("was killed because its event loop was blocked for {limit:?} (`stall_timeout`)");
         (watch.stalled_ms >= limit_ms).then_some(Verdict { cause, culprit, is_step_timeout: false })

@@ -57,7 +57,7 @@ pub(crate) struct Requests {
 
 impl Limited {
     pub(crate) fn new(limit: StepLimit, spec: &RevisionSpec) -> Result<Self, String> {
-        if !spec.extension.limits.contains_key(&limit.name) {
+        if !spec.limits.contains_key(&limit.name) {
             let name = excerpt(&limit.name, limits::NAME_BYTES);
             return Err(format!("a step names the limit `{name}`, which the app does not declare"));
         }
@@ -94,7 +94,7 @@ impl Permits {
     ) -> bool {
         let Some(Limited { limit, is_requested }) = &mut step.limited else { return true };
         if let Some(at) = self.unused.iter().position(|grant| grant.role == role && grant.attempt == step.attempt.key) {
-            let rate = env.spec.extension.limits.get(&limit.name).and_then(|it| it.rate);
+            let rate = env.spec.limits.get(&limit.name).and_then(|it| it.rate);
             let (grant, start_allowance_ms) = (self.unused.remove(at), rate.as_ref().map(start_allowance_ms));
             self.used.push(UsedGrant { grant, request: step.request, start_allowance_ms });
             return true;

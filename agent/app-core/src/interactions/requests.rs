@@ -2,7 +2,6 @@
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
-use rekindle_statemachine::apps::extensions::ChildExtension;
 use rekindle_statemachine::apps::flow::Flow;
 use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::limits;
@@ -128,8 +127,8 @@ pub(crate) fn accept(
             let detached = on_finish.is_none();
             // Earlier releases used `key` to name children, not to order them, so it is ignored until the cluster's upgrade is complete.
             let flow = Some(Flow { key: bounded_key(&flow.key), ..flow }).filter(|_| env.has_extensions);
-            let extension = ChildExtension { flow: flow.unwrap_or_default() };
-            let child = ChildRequest { app, id, input, timeout_ms, on_start, on_finish, detached, sizes, extension };
+            let flow = flow.unwrap_or_default();
+            let child = ChildRequest { app, id, input, timeout_ms, on_start, on_finish, detached, sizes, flow };
             // The request that is answered last registers the child, so that a replay does so for as long as it waits.
             let mut cause = Some(Cause::Child(Box::new(child), span));
             for (request, key) in waits.into_iter().flatten().rev() {

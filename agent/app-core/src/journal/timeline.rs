@@ -27,7 +27,7 @@ pub(crate) struct Recorder {
 
 impl Recorder {
     pub(crate) fn new(level: Level, spec: &RevisionSpec) -> Self {
-        let (is_enabled, records_arguments) = (level.has(Feature::Extensions), !spec.extension.omits_arguments);
+        let (is_enabled, records_arguments) = (level.has(Feature::Extensions), !spec.omits_arguments);
         Recorder { is_enabled, records_arguments, ..Recorder::default() }
     }
 

@@ -40,7 +40,7 @@ pub(crate) struct Checkpointer {
 impl Checkpointer {
     pub(crate) fn new(spec: &RevisionSpec, held: Vec<(RoleId, u64)>) -> Self {
         let schedule = Schedule { has_news: !held.is_empty(), held, ..Schedule::default() };
-        Checkpointer { has_stable_line: !spec.extension.policies.is_empty(), schedule, ..Checkpointer::default() }
+        Checkpointer { has_stable_line: !spec.policies.is_empty(), schedule, ..Checkpointer::default() }
     }
 
     /// Keeps a checkpoint in a session whose checkpoints wait for the stable line.

@@ -79,7 +79,7 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, env: &Env, stores:
                 Undo::Try
             }),
             exposed: track.is_exposed,
-            workflow: env.spec.extension.workflow.clone(),
+            workflow: env.spec.workflow.clone(),
             signals: env.has_extensions,
             public_url: identity.public_url.clone(),
             machine: Machine::of(network, machine),

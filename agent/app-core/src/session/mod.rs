@@ -75,7 +75,7 @@ impl Session {
                 }
                 Some(role) => {
                     role.restart.clone_from(&restart);
-                    role.repeats_logs = assignment.extension.follows_eviction;
+                    role.repeats_logs = assignment.follows_eviction;
                 }
                 None => {}
             }
@@ -87,12 +87,12 @@ impl Session {
             Slot { track, candidate: None, role, incarnation, deadline: None }
         });
         let slots: Vec<Slot> = slots.collect();
-        let rollbacks = *assignment.extension.rollbacks.unwrap_or_default();
+        let rollbacks = *assignment.rollbacks.unwrap_or_default();
         // The last checkpoint of a nondeterministic role that has returned holds its result.
         let result = slots.get(spec.result_role_in(&network).index()).map(|slot| &slot.track);
         let result = result.filter(|track| track.is_nondeterministic() && track.base().down && !track.describes_undo());
         let result = result.and_then(Track::saved).cloned().unwrap_or_default();
-        let timeline = Recorder::new(assignment.extension.level, &spec);
+        let timeline = Recorder::new(assignment.level, &spec);
         let stores = Stores {
             reporter: Reporter::new(epoch, sequence, timeline, result),
             channels,
@@ -109,13 +109,13 @@ impl Session {
             now,
             stop: None,
             cuts_replay: false,
-            has_extensions: assignment.extension.level.has(Feature::Extensions),
+            has_extensions: assignment.level.has(Feature::Extensions),
             reshape: None,
             borders: Vec::new(),
         };
         let seed = format!("{:032x}", u128::from_be_bytes(seed));
-        let (stable_keys, public_url) = (assignment.extension.stable_keys, assignment.extension.public_url);
-        let identity = Identity { seed, input, started, trace: assignment.extension.trace, stable_keys, public_url };
+        let (stable_keys, public_url) = (assignment.stable_keys, assignment.public_url);
+        let identity = Identity { seed, input, started, trace: assignment.trace, stable_keys, public_url };
         let mut session = Session { identity, slots, env, stores, residence: Residence::default(), trial: None };
         session.notify(assignment.notices);
         session.slots.iter().for_each(|slot| session.stores.inbox.skip_journaled(&slot.track));

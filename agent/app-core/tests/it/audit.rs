@@ -35,7 +35,7 @@ pub(crate) fn check(cluster: &Cluster, outside: &Outside, name: &str) -> Result<
         require(!recovery.cause.contains("was stopped") || recovery.cause.contains(GLITCH), &recovery.cause)?;
     }
     let (mut messages, mut steps) = (BTreeSet::new(), BTreeSet::new());
-    for entry in details.extension.timeline.entries() {
+    for entry in details.timeline.entries() {
         let is_new = match entry.kind {
             Kind::Message { .. } => messages.insert((entry.role, entry.position)),
             Kind::StepEnded { attempt, verdict: Verdict::Ok, .. } => steps.insert((entry.role, attempt.key)),

@@ -168,7 +168,7 @@ impl World {
         let mut spec = specs[random.random_range(0..specs.len())].clone();
         let subset = random.random_range(1..1 << spec.roles.len());
         let chosen = spec.roles.iter().enumerate().filter(|(at, _)| subset & (1 << at) != 0);
-        spec.extension.policies = chosen.map(|(_, role)| (role.name.clone(), Policy::Checkpoint)).collect();
+        spec.policies = chosen.map(|(_, role)| (role.name.clone(), Policy::Checkpoint)).collect();
         spec.durable_messages = random.random_bool(0.1);
         spec.spread = (seed % 3 == 2).then(|| "host".to_owned());
         World::new(seed, spec)
@@ -282,7 +282,7 @@ impl World {
                 let (summary, details) = self.cluster.get(SESSION).expect("in the history");
                 self.audit(&details)?;
                 assert_eq!(summary.status, Status::Completed);
-                return Ok(details.extension.rollbacks);
+                return Ok(details.rollbacks);
             }
         }
         let engines: Vec<_> = self.agents.iter().map(|agent| &agent.engine).collect();
@@ -363,7 +363,7 @@ fn pauses_drains_moves_and_restarts_roll_nothing_back() {
 #[test]
 fn a_crash_in_a_pipeline_never_restarts_the_role_before_it() {
     let [mut spec, ..] = specs();
-    spec.extension.policies = ["source", "filter"].map(|name| (name.to_owned(), Policy::Checkpoint)).into();
+    spec.policies = ["source", "filter"].map(|name| (name.to_owned(), Policy::Checkpoint)).into();
     spec.evict_after_ms = None;
     let (source, mut sink_restarts) = (spec.network.role("source").expect("a role"), 0);
     for seed in seeds(30) {
@@ -379,7 +379,7 @@ fn a_crash_in_a_pipeline_never_restarts_the_role_before_it() {
 fn losing_the_home_agent_restarts_no_unaffected_role() {
     let [pipeline, _, train, ..] = specs();
     for (mut spec, others) in [(pipeline, &["filter", "sink"][..]), (train, &["trainer"])] {
-        spec.extension.policies = others.iter().map(|name| ((*name).to_owned(), Policy::Checkpoint)).collect();
+        spec.policies = others.iter().map(|name| ((*name).to_owned(), Policy::Checkpoint)).collect();
         (spec.spread, spec.evict_after_ms) = (Some("host".to_owned()), None);
         let mut losses = 0;
         for seed in seeds(15) {

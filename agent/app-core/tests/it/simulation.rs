@@ -77,7 +77,7 @@ impl World {
         let names = &["east", "west", "north"][..2 + usize::from(delegates.is_some())];
         let agents = names.iter().map(|name| Agent::new(cluster.register(name, 1))).collect();
         let (created, fired) = Default::default();
-        let outside = Outside { has_limit: !spec.extension.limits.is_empty(), ..Outside::default() };
+        let outside = Outside { has_limit: !spec.limits.is_empty(), ..Outside::default() };
         let is_replicated = spec.roles.iter().any(|role| role.replicas.is_some());
         World {
             random,
@@ -295,7 +295,7 @@ fn orders_are_charged_once_or_compensated_whatever_fails() {
 #[test]
 fn limited_steps_run_one_at_a_time_whatever_fails() {
     let (mut spec, rate) = (world::spec(), Rate { count: 50, period_ms: 1_000, burst: Some(2) });
-    spec.extension.limits.insert(LIMIT.to_owned(), Limit { rate: Some(rate), concurrent: Some(1) });
+    spec.limits.insert(LIMIT.to_owned(), Limit { rate: Some(rate), concurrent: Some(1) });
     for seed in seeds(150) {
         run(seed, &spec).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }

@@ -36,14 +36,14 @@ struct World {
 
 fn keyed(name: &str) -> Start {
     let mut start = start(name);
-    start.extension.flow.key = "ann".into();
+    start.flow.key = "ann".into();
     start
 }
 
 impl World {
     fn new() -> Self {
         let mut spec = RevisionSpec { spread: Some("host".to_owned()), ..spec_of(PROTOCOL, &[], &[]) };
-        spec.extension.max_concurrent_per_key = Some(1);
+        spec.max_concurrent_per_key = Some(1);
         // A role with its own command takes no spare process, so each of its starts is a spawn.
         for role in &mut spec.roles {
             role.command = vec!["worker".to_owned()];
@@ -233,8 +233,7 @@ fn a_step_whose_late_success_was_compensated_gets_a_new_idempotency_key_across_a
         world.say(json!({"type": "complete", "request": 1, "outcome": "error", "error": "timed out"}));
         world.settle();
         let call = |world: &World| {
-            let effects =
-                world.session().extension.rollbacks.as_ref().and_then(|it| it.effects_of(world.seats[1].role));
+            let effects = world.session().rollbacks.as_ref().and_then(|it| it.effects_of(world.seats[1].role));
             let (key, call) = effects.and_then(|it| it.calls.first_key_value()).expect("a recorded call");
             (key.clone(), call.execution.clone())
         };

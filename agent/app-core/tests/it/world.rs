@@ -61,7 +61,7 @@ pub(crate) fn try_spec_of(protocol: &str, sizes: &[(&str, u16)], external: &[&st
         durable_messages: false,
         spread: None,
         schedules: Vec::new(),
-        extension: <_>::default(),
+        ..<_>::default()
     })
 }
 
@@ -81,7 +81,7 @@ pub(crate) fn start(name: &str) -> Start {
         seed: [7; 16],
         host: None,
         network: None,
-        extension: <_>::default(),
+        ..<_>::default()
     }
 }
 

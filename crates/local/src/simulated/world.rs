@@ -54,7 +54,7 @@ pub(super) struct World {
 /// instances. The original spec is deployed first, so those settings are still validated.
 fn without_extra_processes(spec: &RevisionSpec) -> RevisionSpec {
     let mut spec = spec.clone();
-    for workflow in spec.extension.workflows.values_mut() {
+    for workflow in spec.workflows.values_mut() {
         workflow.0 = Arc::new(without_extra_processes(&workflow.0));
     }
     for role in &mut spec.roles {
@@ -117,7 +117,7 @@ impl World {
             seed: [0; 16],
             host: None,
             network: None,
-            extension: <_>::default(),
+            ..<_>::default()
         };
         world.apply(AppCommand::Start(Box::new(start)))?;
         Ok(world)

@@ -53,18 +53,15 @@ impl Directives {
             // `Notify` cannot carry a rewind, so resend the assignment. An agent that already runs the session reads
             // only the notices and the rewind from it.
             let is_known = self.assigned.insert(generation, session.epoch) == Some(session.epoch);
-            directives.push(
-                if is_known && session.extension.rollbacks.as_ref().is_none_or(|it| it.request.is_none()) {
-                    ToAgent::Notify { session: generation, epoch: session.epoch, notices: session.into() }
-                } else {
-                    let mut assignment = Box::new(Assignment::from(session));
-                    let extension = &mut assignment.extension;
-                    if extension.public_url.is_empty() && extension.level.has(Feature::Extensions) {
-                        extension.public_url.clone_from(&self.public_url);
-                    }
-                    ToAgent::Assign(assignment)
-                },
-            );
+            directives.push(if is_known && session.rollbacks.as_ref().is_none_or(|it| it.request.is_none()) {
+                ToAgent::Notify { session: generation, epoch: session.epoch, notices: session.into() }
+            } else {
+                let mut assignment = Box::new(Assignment::from(session));
+                if assignment.public_url.is_empty() && assignment.level.has(Feature::Extensions) {
+                    assignment.public_url.clone_from(&self.public_url);
+                }
+                ToAgent::Assign(assignment)
+            });
             directives.extend(session.relocation_directive());
         }
         directives

@@ -19,7 +19,6 @@ use rekindle_proto::convert::{apps as convert, request};
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, SignalRequest, Start};
-use rekindle_statemachine::apps::extensions::StartExtension;
 use rekindle_statemachine::apps::flow::{Debounce, Flow};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
@@ -146,7 +145,7 @@ impl v1::applications_server::Applications for AppsService {
 
     async fn start(&self, request: Request<v1::AppStartRequest>) -> Answer<v1::AppStartReply> {
         let (caller, request) = self.cluster.admission.admit(request).await?;
-        let (request_id, extension) = signals::for_start(&request)?;
+        let (request_id, signal) = signals::for_start(&request)?;
         let (id, input) = (SessionId(request.id), convert::payload(request.input));
         self.cluster.check_history_budget(&id.0)?;
         let network = sizes::for_start(&self.cluster, (&request.app, request.revision), &request.sizes).await?;
@@ -162,7 +161,7 @@ impl v1::applications_server::Applications for AppsService {
             0 => None,
             quiet_ms => Some(Debounce { quiet_ms, scope: caller.access()?.sessions }),
         };
-        let mut start = Start {
+        let start = Start {
             app: request.app,
             id: id.clone(),
             input: Payload::default(),
@@ -172,9 +171,13 @@ impl v1::applications_server::Applications for AppsService {
             seed: rand::random(),
             host,
             network,
-            extension: StartExtension { trace, flow, debounce, ..extension },
+            signal,
+            reuses_finished: request.reuse_finished,
+            trace,
+            flow,
+            debounce,
+            apps: caller.access()?.apps,
         };
-        start.extension.apps = caller.access()?.apps;
         let commit = |input| self.commit(&caller, request_id, AppCommand::Start(Box::new(Start { input, ..start })));
         let reply = values::commit_with(&self.cluster, (&id, "the input"), input, commit).await?;
         Ok(Response::new(started(reply)))
@@ -289,7 +292,7 @@ impl v1::applications_server::Applications for AppsService {
         self.cluster.check_history_budget(&request.id)?;
         let apps = caller.access()?.apps;
         let commit = |mut restore: Restore| {
-            restore.saved.extension.apps = apps;
+            restore.saved.apps = apps;
             self.commit(&caller, None, AppCommand::Restore(Box::new(restore)))
         };
         let reply = snapshots::restore(&self.cluster, request, commit).await?;

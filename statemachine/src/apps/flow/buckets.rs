@@ -64,14 +64,14 @@ pub(in crate::apps) struct Buckets {
 impl BucketId {
     /// The latest revision's settings apply to the sessions of all revisions.
     fn limit(&self, apps: &Apps) -> Limit {
-        let latest = apps.latest(&self.app).and_then(|(_, it)| it.spec.extension.limits.get(&self.limit.name));
+        let latest = apps.latest(&self.app).and_then(|(_, it)| it.spec.limits.get(&self.limit.name));
         let own = apps.revisions.values().filter(|revision| revision.spec.app == self.app);
-        let earlier = || own.filter_map(|revision| revision.spec.extension.limits.get(&self.limit.name)).last();
+        let earlier = || own.filter_map(|revision| revision.spec.limits.get(&self.limit.name)).last();
         latest.or_else(earlier).copied().unwrap_or_default()
     }
 
     fn full_at_us(&self, apps: &Apps, rate: &Rate) -> u64 {
-        let deficit = apps.extension.deficits.get(self).filter(|deficit| deficit.interval_us == rate.interval_us());
+        let deficit = apps.flow.deficits.get(self).filter(|deficit| deficit.interval_us == rate.interval_us());
         deficit.map_or(0, |deficit| deficit.full_at_us)
     }
 }
@@ -96,7 +96,7 @@ impl Bucket {
 impl Buckets {
     /// Builds the index of the stored deficits. The caller adds the sessions' permits.
     pub(in crate::apps) fn of(apps: &Apps) -> Self {
-        let refills = apps.extension.deficits.iter().map(|(id, deficit)| (deficit.full_at_us, id.clone())).collect();
+        let refills = apps.flow.deficits.iter().map(|(id, deficit)| (deficit.full_at_us, id.clone())).collect();
         Buckets { refills, ..Buckets::default() }
     }
 
@@ -226,7 +226,7 @@ impl Reservations {
             let Some(rate) = id.limit(context.state).rate else { continue };
             let interval_us = rate.interval_us();
             let full_at_us = id.full_at_us(context.state, &rate).max(now_us).saturating_add(interval_us);
-            let deficits = &mut context.state.extension.deficits;
+            let deficits = &mut context.state.flow.deficits;
             if let Some(before) = deficits.insert(id.clone(), Deficit { full_at_us, interval_us }) {
                 buckets.refills.remove(&(before.full_at_us, id.clone()));
             }

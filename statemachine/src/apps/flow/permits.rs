@@ -108,13 +108,13 @@ pub(super) enum Stage {
 }
 
 pub(in crate::apps) fn check(spec: &RevisionSpec) -> Result<(), Refusal> {
-    if spec.extension.max_concurrent_per_key == Some(0) {
+    if spec.max_concurrent_per_key == Some(0) {
         return Err(Refusal::Invalid("`max_concurrent_per_key` must be at least 1".to_owned()));
     }
-    if spec.extension.limits.len() > limits::STEP_LIMITS {
+    if spec.limits.len() > limits::STEP_LIMITS {
         return Err(Refusal::Limit(format!("an app has at most {} limits", limits::STEP_LIMITS)));
     }
-    for (name, limit) in &spec.extension.limits {
+    for (name, limit) in &spec.limits {
         check_name("a limit", name)?;
         let has_zero = |rate: Rate| rate.count == 0 || rate.period_ms == 0 || rate.burst == Some(0);
         if *limit == Limit::default() || limit.concurrent == Some(0) || limit.rate.is_some_and(has_zero) {
@@ -126,11 +126,11 @@ pub(in crate::apps) fn check(spec: &RevisionSpec) -> Result<(), Refusal> {
 
 impl AppSession {
     pub(super) fn permits(&self) -> &[Permit] {
-        self.extension.flow.as_ref().map_or(&[], |state| &state.permits)
+        self.flow.as_ref().map_or(&[], |state| &state.permits)
     }
 
     pub(super) fn permit_mut(&mut self, number: u64) -> Option<&mut Permit> {
-        self.extension.flow.as_mut()?.permits.iter_mut().find(|permit| permit.number == number)
+        self.flow.as_mut()?.permits.iter_mut().find(|permit| permit.number == number)
     }
 
     pub(in crate::apps) fn change_permit(&mut self, role: RoleId, change: &PermitChange, entry: u64) {
@@ -165,13 +165,13 @@ impl AppSession {
     /// Returns all permits to waiting after the loss of the session's agent, which may have used any grant. The replay requests the permits
     /// again, and they keep their places in the queues.
     pub(in crate::apps) fn revoke_permits(&mut self) {
-        let permits = self.extension.flow.iter_mut().flat_map(|state| &mut state.permits);
+        let permits = self.flow.iter_mut().flat_map(|state| &mut state.permits);
         permits.for_each(|permit| permit.stage = Stage::Waiting);
     }
 
     /// Drops the permits that the session cannot use in its current phase.
     pub(in crate::apps) fn drop_idle_permits(&mut self) {
-        let Some(state) = &mut self.extension.flow else { return };
+        let Some(state) = &mut self.flow else { return };
         state.permits.retain(|permit| match self.phase {
             Phase::Running(_) => true,
             Phase::Ready => permit.stage != Stage::Started,

@@ -38,31 +38,31 @@ impl Remnant {
 impl Apps {
     /// The terminated sessions that still hold a key or a permit, once for each agent that may still run their code.
     pub fn remnants(&self) -> impl Iterator<Item = (Generation, &Host)> {
-        self.extension.remnants.iter().flat_map(|(session, remnant)| remnant.hosts.iter().map(|host| (*session, host)))
+        self.flow.remnants.iter().flat_map(|(session, remnant)| remnant.hosts.iter().map(|host| (*session, host)))
     }
 
     /// Whether a terminated session holds a key or a permit until this agent has stopped it.
     pub fn has_remnant(&self, session: Generation, host: &Host) -> bool {
-        self.extension.remnants.get(&session).is_some_and(|remnant| remnant.hosts.contains(host))
+        self.flow.remnants.get(&session).is_some_and(|remnant| remnant.hosts.contains(host))
     }
 }
 
 /// Creates a session's remnant. Called just before the session is terminated.
 pub(in crate::apps) fn leave(context: &mut ApplyContext<'_>, generation: Generation) {
     let Some(session) = context.state.session(generation) else { return };
-    let Some(flow) = session.extension.flow.as_deref() else { return };
+    let Some(flow) = session.flow.as_deref() else { return };
     let delegates = session.delegations().iter().map(|delegation| &delegation.share.host);
     let held = flow.permits.iter().filter(|permit| permit.stage != Stage::Waiting);
     let remnant = Remnant {
         hosts: session.host().into_iter().chain(delegates).cloned().collect(),
         app: context.state.spec_of(session).app.clone(),
-        workflow: session.extension.workflow.clone(),
+        workflow: session.workflow.clone(),
         key: flow.max_concurrent_per_key.map(|_| session.lane()),
         limits: held.map(|permit| permit.limit.clone()).collect(),
     };
     if !remnant.hosts.is_empty() && (remnant.key.is_some() || !remnant.limits.is_empty()) {
         remnant.count(context.index, true);
-        context.state.extension.remnants.insert(generation, remnant);
+        context.state.flow.remnants.insert(generation, remnant);
     }
 }
 
@@ -72,7 +72,7 @@ pub(in crate::apps) fn clear(
     generation: Generation,
     host: &Host,
 ) -> Result<AppReply, Refusal> {
-    let remnants = &mut context.state.extension.remnants;
+    let remnants = &mut context.state.flow.remnants;
     let remnant = remnants.get_mut(&generation).ok_or(Refusal::Stale)?;
     if !remnant.hosts.remove(host) {
         return Err(Refusal::Stale);

@@ -48,7 +48,7 @@ impl AppSession {
         is_final: impl Fn(RoleId, u64) -> bool,
         effects: &mut Vec<AppEffect>,
     ) {
-        let Some(rollbacks) = &mut self.extension.rollbacks else { return };
+        let Some(rollbacks) = &mut self.rollbacks else { return };
         let released: Vec<_> =
             rollbacks.held.extract_if(.., |(role, position, _)| is_final(*role, *position)).collect();
         let replies: Vec<_> = rollbacks.replies.extract_if(.., |held| is_final(held.role, held.position)).collect();
@@ -62,7 +62,7 @@ impl AppSession {
 }
 
 fn cut(session: &mut AppSession, mut rollback: Rollback, execution: &str, effects: &mut Vec<AppEffect>) {
-    let (mut rollbacks, origin) = (session.extension.rollbacks.take().unwrap_or_default(), rollback.origin);
+    let (mut rollbacks, origin) = (session.rollbacks.take().unwrap_or_default(), rollback.origin);
     rollbacks.cut(&mut rollback, execution, |cut| cut_journal(session, cut, origin));
     rollback.steps.drain(..rollback.steps.len().saturating_sub(limits::SUMMARY_ENTRIES));
     note_recovery(session, &mut rollback, rollbacks.history.last());
@@ -71,7 +71,7 @@ fn cut(session: &mut AppSession, mut rollback: Rollback, execution: &str, effect
         rollbacks.history.remove(0);
     }
     rollbacks.history.push(rollback);
-    session.extension.rollbacks = Some(rollbacks);
+    session.rollbacks = Some(rollbacks);
     session.measure();
     session.notify(effects);
 }

@@ -173,12 +173,12 @@ impl Saved {
     pub fn fork(&mut self, rewind: Rewind) {
         let (request, inherited, history, held) = (Some(rewind), self.steps(), Vec::new(), Vec::new());
         let rollbacks = Rollbacks { request, inherited, held, replies: Vec::new(), history, ..self.rollbacks() };
-        self.extension.rollbacks = Some(Box::new(rollbacks));
+        self.rollbacks = Some(Box::new(rollbacks));
     }
 
     fn rollbacks(&self) -> Rollbacks {
         let unrecorded = || Rollbacks { unrecorded: self.steps(), ..Rollbacks::default() };
-        self.extension.rollbacks.as_deref().cloned().unwrap_or_else(unrecorded)
+        self.rollbacks.as_deref().cloned().unwrap_or_else(unrecorded)
     }
 }
 
@@ -213,7 +213,7 @@ pub(in crate::apps) fn request(context: &mut ApplyContext<'_>, request: &RewindR
     if session.stop.is_some() {
         return Err(Refusal::Invalid(format!("session `{id}` is stopping\nhint: fork it when it has finished")));
     }
-    if session.extension.rollbacks.as_ref().is_some_and(|it| it.request.is_some()) || session.reshape.is_some() {
+    if session.rollbacks.as_ref().is_some_and(|it| it.request.is_some()) || session.reshape.is_some() {
         return Err(Refusal::QueueFull(format!("session `{id}` has a rewind, resize or upgrade pending")));
     }
     let (generation, number) = (session.generation, context.entry);
@@ -232,7 +232,7 @@ pub(in crate::apps) fn request(context: &mut ApplyContext<'_>, request: &RewindR
 /// Moves an unassigned session to the revision that its pending rewind names.
 pub(super) fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) {
     let session = context.state.session(generation).filter(|session| session.host().is_none());
-    let pending = session.and_then(|session| session.extension.rollbacks.as_ref()?.request.as_ref()?.upgrade.clone());
+    let pending = session.and_then(|session| session.rollbacks.as_ref()?.request.as_ref()?.upgrade.clone());
     let Some((revision, network)) = pending else { return };
     let outcome = reshaping::request(context, generation, revision, &network);
     let now = context.now;

@@ -72,7 +72,7 @@ pub(super) fn save_more_often(
 ) {
     let can_rise =
         strategy::follows_the_line(session.spec.strategy) && session.spec.roles[id.index()].mode != Mode::Restart;
-    let requested = &mut session.roles[id.index()].extension.save_every;
+    let requested = &mut session.roles[id.index()].save_every;
     if !ctx.meta.has_feature(Feature::LimitRelief) || !can_rise || requested.is_some_and(|known| known <= every) {
         return;
     }

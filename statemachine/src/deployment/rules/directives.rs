@@ -91,7 +91,7 @@ pub(crate) fn build_order(
     let outlived = session.numbered_roles().filter(|(_, role)| role.is_done_without_agent() && !session.has_ended());
     let outlived = outlived.map(|(id, _)| id).collect();
     let IssuedOrder { revision, epoch, .. } = *issued;
-    let save_every = session.roles.iter().filter_map(|role| role.extension.save_every).min();
+    let save_every = session.roles.iter().filter_map(|role| role.save_every).min();
     Some(Order {
         session: id,
         generation,

@@ -40,8 +40,7 @@ pub(super) fn forget(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut
         CHEAP_SCAN_EVENTS
     };
     let is_urgent = ctx.meta.has_feature(Feature::LimitRelief) && session.roles.iter().any(is_at_limit);
-    let few =
-        if session.roles.iter().any(|role| role.extension.save_every.is_some()) { AWAITED_SCAN_EVENTS } else { few };
+    let few = if session.roles.iter().any(|role| role.save_every.is_some()) { AWAITED_SCAN_EVENTS } else { few };
     if is_urgent || may_have_advanced(session) || known <= few || session.events_since_scan >= known / 4 {
         raise_line(ctx, session, effects);
     }
@@ -198,8 +197,8 @@ fn settle(role: &mut Role, level: Level) {
     role.progress.lost = role.progress.lost.since(base);
     role.steps.forget_before(base.position);
     role.outputs.release_until(base.position, level);
-    role.extension.questions.forget_before(base.position);
-    role.extension.save_every = None;
+    role.questions.forget_before(base.position);
+    role.save_every = None;
     role.waits.take_if(|waits| waits.blocked.on.limit().is_some());
     // Of the floors below the stable line, keep only the last. It undoes whatever the earlier ones undid past the line,
     // and everything before the line has been received.

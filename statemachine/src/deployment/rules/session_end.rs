@@ -8,7 +8,7 @@ use crate::deployment::events::SessionEventKind;
 use crate::deployment::recovery::Ending;
 use crate::deployment::rules::context::RuleContext;
 use crate::deployment::rules::{directives, garbage_collection};
-use crate::deployment::session::{Phase, RoleExtension, Session};
+use crate::deployment::session::{Phase, Session};
 use crate::deployment::steps::Steps;
 use crate::reasons::StopReason;
 
@@ -52,7 +52,8 @@ pub(super) fn end(
         role.signals.clear();
         role.steps = Steps::default();
         role.outputs.end(outcome == Outcome::Completed, ctx.meta.level);
-        role.extension = RoleExtension::default();
+        role.questions = <_>::default();
+        role.save_every = None;
     }
 }
 

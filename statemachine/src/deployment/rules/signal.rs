@@ -91,7 +91,7 @@ pub(crate) fn record_question(
     if position < role.progress.stable() {
         return Ok(Reply::Done);
     }
-    let valid = role.extension.questions.record(Question { position, sent, digest, queued });
+    let valid = role.questions.record(Question { position, sent, digest, queued });
     let withdrawn = usize::try_from(queued.saturating_sub(valid.unwrap_or(queued))).unwrap_or(usize::MAX);
     let withdrawn = withdrawn.min(role.signals.len());
     if withdrawn > 0 {

@@ -51,9 +51,12 @@ pub struct Role {
     pub(crate) steps: Steps,
     /// The outputs that the role has emitted.
     pub(crate) outputs: Outputs,
-    /// Fields that a snapshot stores after the sessions: see [`codec`](crate::codec).
+    /// The messages that an external role has received since the stable line.
     #[serde(skip)]
-    pub(crate) extension: RoleExtension,
+    pub(crate) questions: Questions,
+    /// The checkpoint interval that the role has requested until its stable line rises.
+    #[serde(skip)]
+    pub(crate) save_every: Option<NonZeroU64>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -63,15 +66,6 @@ pub(crate) struct CodeVersions {
     pub(crate) recorded: Option<Version>,
     /// The version of the code that the current process runs.
     pub(crate) running: Option<Version>,
-}
-
-/// The fields of a role that snapshots contain from format 7 on.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct RoleExtension {
-    /// The messages that an external role has received since the stable line.
-    pub(crate) questions: Questions,
-    /// The checkpoint interval that the role has requested until its stable line rises.
-    pub(crate) save_every: Option<NonZeroU64>,
 }
 
 impl Role {
@@ -92,7 +86,8 @@ impl Role {
             waits: None,
             steps: Steps::default(),
             outputs: Outputs::default(),
-            extension: RoleExtension::default(),
+            questions: Questions::default(),
+            save_every: None,
         }
     }
 
@@ -165,7 +160,7 @@ impl Role {
     /// recovery replaced. An answer names the question's number, so it cannot apply to a question that the person has
     /// not seen.
     pub fn skipped_questions(&self) -> u64 {
-        self.extension.questions.skipped
+        self.questions.skipped
     }
 
     /// Whether the role's invariants hold.

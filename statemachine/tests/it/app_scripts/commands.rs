@@ -56,7 +56,7 @@ fn revision(input: &str, arguments: &mut Arguments<'_>) -> RevisionSpec {
     let (name, cron, timezone) = (SCHEDULE.to_owned(), "0 0 * * *".to_owned(), "UTC".to_owned());
     let schedule = Schedule { name, cron, timezone, input: Payload::default(), overlap: false };
     let mut base = spec(arguments.number("max-concurrent"), <_>::default());
-    base.extension.max_concurrent_per_key = arguments.number("max-per-key");
+    base.max_concurrent_per_key = arguments.number("max-per-key");
     RevisionSpec {
         app: app(arguments),
         roles: network.declared().into_iter().map(settings).collect(),

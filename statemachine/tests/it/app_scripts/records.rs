@@ -84,7 +84,7 @@ impl Script {
                     on_finish: Some(format!("call/{child}")),
                     detached: false,
                     sizes: size.iter().map(|size| ("worker".to_owned(), size.parse().expect("a size"))).collect(),
-                    extension: <_>::default(),
+                    flow: <_>::default(),
                 };
                 Record::Child { role, request: Box::new(request) }
             }

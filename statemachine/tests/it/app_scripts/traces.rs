@@ -73,13 +73,13 @@ impl Script {
                 None => "revoke".to_owned(),
             };
         };
-        let Assignment { epoch, loss, notices, extension, .. } = session.into();
+        let Assignment { epoch, loss, notices, rollbacks, .. } = session.into();
         let mut words = vec![format!("epoch={}", epoch.0)];
         words.extend(loss.map(|_| "after-loss".to_owned()));
         words.extend(notices.stop.map(|_| "stop".to_owned()));
         words.extend(notices.pause.then(|| "pause".to_owned()));
         words.extend(notices.reshape.map(|reshape| format!("reshape(roles={})", reshape.network.roles.len())));
-        words.extend(extension.rollbacks.and_then(|it| it.request).map(|_| "rewind".to_owned()));
+        words.extend(rollbacks.and_then(|it| it.request).map(|_| "rewind".to_owned()));
         words.extend(notices.signals.iter().map(|signal| format!("signal({})", signal.name())));
         words.extend(notices.fired.iter().map(|(_, timer)| match &timer.outcome {
             Some(child) => format!("child({} {})", child.id, child.status.name()),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, Host, Refusal, Start};
-use rekindle_statemachine::apps::extensions::{RevisionExtension, StartExtension};
 use rekindle_statemachine::apps::flow::Flow;
 use rekindle_statemachine::apps::journal::{Record, Report};
 use rekindle_statemachine::apps::payload::Payload;
@@ -36,7 +35,7 @@ impl Random {
     }
 }
 
-pub(crate) fn spec(max_concurrent: Option<u64>, extension: RevisionExtension) -> RevisionSpec {
+pub(crate) fn spec(max_concurrent: Option<u64>, rest: RevisionSpec) -> RevisionSpec {
     let (main, text) = ("a.scr".to_owned(), "global protocol A(role a, role b) { m() from a to b; }".to_owned());
     let source = ProtocolSource { files: [(main.clone(), text)].into(), main, ..<_>::default() };
     let network = source.load().and_then(|it| it.compile_network(None, &<_>::default())).expect("a protocol");
@@ -61,7 +60,7 @@ pub(crate) fn spec(max_concurrent: Option<u64>, extension: RevisionExtension) ->
         durable_messages: false,
         spread: None,
         schedules: Vec::new(),
-        extension,
+        ..rest
     }
 }
 
@@ -76,7 +75,8 @@ pub(crate) fn start(id: &str, key: &str, priority: i32) -> Start {
         seed: [0; 16],
         host: None,
         network: None,
-        extension: StartExtension { flow: Flow { key: key.to_owned(), priority }, ..<_>::default() },
+        flow: Flow { key: key.to_owned(), priority },
+        ..<_>::default()
     }
 }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::command::{Action, AppCommand};
 use rekindle_statemachine::apps::directive::Notices;
-use rekindle_statemachine::apps::extensions::RevisionExtension;
 use rekindle_statemachine::apps::flow::permits::{Grant, Limit, PermitChange, Rate, StepLimit};
 use rekindle_statemachine::apps::journal::{Record, Release};
 use rekindle_statemachine::apps::revision::RevisionSpec;
@@ -15,7 +14,7 @@ use super::cluster::{Cluster, Random, seeds, spec, start};
 
 fn limited(rate: Option<Rate>, concurrent: Option<u32>) -> RevisionSpec {
     let limits = [("provider".to_owned(), Limit { rate, concurrent })].into();
-    spec(None, RevisionExtension { limits, ..<_>::default() })
+    spec(None, RevisionSpec { limits, ..<_>::default() })
 }
 
 fn report(cluster: &mut Cluster, id: &str, change: PermitChange) {

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_statemachine::apps::command::{Action, AppCommand, AppReply, Refusal, Start};
 use rekindle_statemachine::apps::directive::Assignment;
-use rekindle_statemachine::apps::extensions::RevisionExtension;
 use rekindle_statemachine::apps::flow::Debounce;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
@@ -15,7 +14,7 @@ use rekindle_statemachine::ids::SessionId;
 use super::cluster::{Cluster, Random, seeds, spec, start};
 
 fn keyed(max_concurrent: Option<u64>, max_concurrent_per_key: Option<u64>) -> RevisionSpec {
-    spec(max_concurrent, RevisionExtension { max_concurrent_per_key, ..<_>::default() })
+    spec(max_concurrent, RevisionSpec { max_concurrent_per_key, ..<_>::default() })
 }
 
 /// Finishes `count` sessions, one at a time, and returns their ids.
@@ -174,7 +173,7 @@ fn debounce_keeps_the_last_input_of_a_burst() {
     let mut cluster = Cluster::new(keyed(None, None));
     let send = |cluster: &mut Cluster, (id, key, scope): (&str, &str, &str), input: &str| {
         let mut start = Start { input: Payload::json(input), ..start(id, key, 0) };
-        start.extension.debounce = Some(Debounce { quiet_ms: 100, scope: scope.to_owned() });
+        start.debounce = Some(Debounce { quiet_ms: 100, scope: scope.to_owned() });
         cluster.now.0 += 30;
         cluster.schedule();
         cluster.start(start).expect("accepted")
@@ -202,7 +201,7 @@ fn the_last_start_of_a_burst_sets_the_labels_the_priority_and_the_timeout() {
     for (id, priority, timeout_ms) in [("first", 1, Some(5)), ("last", 7, Some(900))] {
         let labels = BTreeMap::from([(id.to_owned(), String::new())]);
         let mut start = Start { labels, timeout_ms, ..start(id, "k", priority) };
-        start.extension.debounce = Some(Debounce { quiet_ms: 100, scope: String::new() });
+        start.debounce = Some(Debounce { quiet_ms: 100, scope: String::new() });
         cluster.start(start).expect("accepted");
     }
     cluster.now.0 += 100;

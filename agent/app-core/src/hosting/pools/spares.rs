@@ -34,7 +34,7 @@ pub(super) fn uses_general(role: &RoleSettings) -> bool {
         && role.command.is_empty()
         && role.image.is_none()
         && role.resources.is_empty()
-        && role.extension.is_empty()
+        && !role.is_confined()
 }
 
 /// The number of spare processes to keep for a role on this agent.

@@ -47,7 +47,7 @@ fn signals_count_once_and_answers_only_for_their_question() {
                 send(run, "add", Payload::json(added.to_string()), None).expect("buffered");
                 added += 1;
             }
-            let waits = run.cluster.get(SESSION).expect("it exists").1.extension.waits;
+            let waits = run.cluster.get(SESSION).expect("it exists").1.waits;
             let Some((question, about)) = waits.into_iter().find_map(|it| Some((it.number, it.listener.about?))) else {
                 return;
             };

@@ -148,7 +148,7 @@ async fn replay(
     if workflow.roles.iter().any(|role| !role.resources.is_empty() || !role.labels.is_empty()) {
         return unchecked("its roles need resources or labels, which a replay does not reserve");
     }
-    if workflow.extension.policies.values().any(|policy| *policy == Policy::Checkpoint) {
+    if workflow.policies.values().any(|policy| *policy == Policy::Checkpoint) {
         return unchecked("it has a role with `deterministic=False`, which cannot be replayed");
     }
     let host = {

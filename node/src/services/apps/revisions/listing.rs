@@ -18,7 +18,7 @@ pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             sessions: index.sessions_of(id),
             protocol: revision.spec.workflow("").map(|own| own.network.name.clone()).unwrap_or_default(),
             roles: revision.spec.workflow("").iter().flat_map(|own| &own.roles).map(|it| it.name.clone()).collect(),
-            workflows: revision.spec.extension.workflows.values().map(|workflow| workflow.0.name()).collect(),
+            workflows: revision.spec.workflows.values().map(|workflow| workflow.0.name()).collect(),
         });
         let schedule = |schedule: &Schedule| {
             let last = app.ticks.get(&schedule.name).filter(|last| !last.is_paused());

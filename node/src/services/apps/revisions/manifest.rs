@@ -6,7 +6,6 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::network::Network;
 use rekindle_protocol::program::load;
-use rekindle_statemachine::apps::extensions::{RevisionExtension, RoleExtension};
 use rekindle_statemachine::apps::flow::permits::Limit;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec, Schedule, unknown_role};
@@ -168,7 +167,7 @@ pub(crate) async fn revision(
     let code =
         if request.bundle.is_empty() { Code::Directory(request.directory) } else { Code::Bundle(request.bundle) };
     let mut spec = parts.into_spec(protocols, code).map_err(RequestError::invalid)?;
-    spec.extension.apps = caller.access()?.apps;
+    spec.apps = caller.access()?.apps;
     Ok(spec)
 }
 
@@ -229,12 +228,12 @@ impl Parts {
         let scheduled = scheduled.collect();
         let (source, compiled) = protocols.next().flatten().unwrap_or_else(|| without_protocol("", &[]));
         let mut app = self.app.into_spec(source, compiled, code)?;
-        (app.extension.scheduled, app.extension.has_prompts) = (scheduled, app.network.has_prompts());
+        (app.scheduled, app.has_prompts) = (scheduled, app.network.has_prompts());
         for ((name, manifest), protocol) in self.workflows.into_iter().zip(protocols) {
             let is_plain = protocol.is_none();
             let (source, compiled) = protocol.unwrap_or_else(|| without_protocol(&name, &[&name]));
             let mut spec = manifest.into_spec(source, compiled, Code::Directory("/".to_owned()))?;
-            (spec.extension.is_plain, spec.extension.has_prompts) = (is_plain, spec.network.has_prompts());
+            (spec.is_plain, spec.has_prompts) = (is_plain, spec.network.has_prompts());
             if name.is_empty() {
                 app.max_concurrent = app.max_concurrent.into_iter().chain(spec.max_concurrent).min();
             }
@@ -275,15 +274,13 @@ impl RoleManifest {
             image: self.image,
             resources: self.resources,
             labels: self.labels,
-            extension: RoleExtension {
-                limits: ProcessLimits {
-                    memory_bytes: self.memory_bytes,
-                    open_files: self.open_files,
-                    cpu_thousandths: self.cpu_thousandths,
-                    processes: self.max_processes,
-                },
-                secrets: self.secrets.into_iter().map(|(name, secret)| (name, secret.into())).collect(),
+            limits: ProcessLimits {
+                memory_bytes: self.memory_bytes,
+                open_files: self.open_files,
+                cpu_thousandths: self.cpu_thousandths,
+                processes: self.max_processes,
             },
+            secrets: self.secrets.into_iter().map(|(name, secret)| (name, secret.into())).collect(),
         }
     }
 }
@@ -367,16 +364,14 @@ impl Manifest {
             source: if network.families.is_empty() { ProtocolSource::default() } else { source },
             needs_sizes: defaulted,
             network,
-            extension: RevisionExtension {
-                max_concurrent_per_key: self.max_concurrent_per_key,
-                limits: self.limits,
-                env_files: self.env_files,
-                build: self.build,
-                policies,
-                stall_timeout_ms: self.stall_timeout_ms.filter(|ms| *ms > 0),
-                omits_arguments: self.record_arguments == Some(false),
-                ..RevisionExtension::default()
-            },
+            max_concurrent_per_key: self.max_concurrent_per_key,
+            limits: self.limits,
+            env_files: self.env_files,
+            build: self.build,
+            policies,
+            stall_timeout_ms: self.stall_timeout_ms.filter(|ms| *ms > 0),
+            omits_arguments: self.record_arguments == Some(false),
+            ..RevisionSpec::default()
         })
     }
 }

@@ -21,7 +21,7 @@ pub(crate) fn attach(cluster: &ClusterService, spec: &mut RevisionSpec, schemas:
         return Err(RequestError::invalid("the app's schemas are not a JSON object"));
     }
     if cluster.replica.state().level().has(Feature::Extensions) {
-        spec.extension.schemas = schemas;
+        spec.schemas = schemas;
     }
     Ok(())
 }
@@ -29,7 +29,7 @@ pub(crate) fn attach(cluster: &ClusterService, spec: &mut RevisionSpec, schemas:
 pub(crate) fn of_app(cluster: &ClusterService, app: &str) -> Result<v1::AppInterface, RequestError> {
     let state = cluster.replica.state();
     let (_, revision) = state.apps().latest(app).ok_or_else(|| unknown_app(app))?;
-    Ok(v1::AppInterface { schemas: revision.spec.extension.schemas.clone() })
+    Ok(v1::AppInterface { schemas: revision.spec.schemas.clone() })
 }
 
 pub(crate) fn allowed(cluster: &ClusterService, found: &Found) -> v1::AppAllowed {
@@ -39,7 +39,7 @@ pub(crate) fn allowed(cluster: &ClusterService, found: &Found) -> v1::AppAllowed
     };
     let messages = messages(unfinished, revision, &session.roles);
     let state = cluster.replica.state();
-    let schemas = state.apps().revision(unfinished.revision).map(|it| it.spec.extension.schemas.clone());
+    let schemas = state.apps().revision(unfinished.revision).map(|it| it.spec.schemas.clone());
     v1::AppAllowed { session: Some(session), messages, schemas: schemas.unwrap_or_default() }
 }
 

@@ -155,9 +155,9 @@ impl Found {
             Found::Unfinished(session, revision) => {
                 let network = session.network(&revision.spec);
                 let graphs = graph::graphs(network, &session.cursors(network));
-                v1::AppTimeline { graphs, ..timeline::timeline(&session.extension.timeline, &shown) }
+                v1::AppTimeline { graphs, ..timeline::timeline(&session.timeline, &shown) }
             }
-            Found::Finished(record) => timeline::timeline(&record.1.extension.timeline, &shown),
+            Found::Finished(record) => timeline::timeline(&record.1.timeline, &shown),
         }
     }
 

@@ -108,7 +108,7 @@ async fn continuation(
         let own = state.apps().revisions().find(|(_, it)| it.spec.app == *app && it.number == summary.revision);
         // Revision numbers restart at 1 if an app is deleted and redeployed, so ignore revisions newer than the session's end.
         let own = own.filter(|(_, it)| summary.finished.is_none_or(|finished| it.deployed <= finished));
-        let own = own.and_then(|(revision, it)| Some((revision, it.spec.workflow(&saved.extension.workflow)?)));
+        let own = own.and_then(|(revision, it)| Some((revision, it.spec.workflow(&saved.workflow)?)));
         let (revision, own) = own.ok_or_else(|| {
             Refusal::Invalid(format!(
                 "revision {} of app `{app}`, which ran session `{id}`, no longer exists\nhint: pass `--upgrade` to use the latest",
@@ -137,7 +137,7 @@ fn forked(id: SessionId, revision: RevisionId, original: Summary, mut saved: Sav
 
 async fn fork(service: &AppsService, caller: &Caller, mut restore: Restore) -> Result<AppReply, RequestError> {
     service.cluster.check_history_budget(&restore.id.0)?;
-    let (apps, inherited) = (caller.access()?.apps, &mut restore.saved.extension.apps);
+    let (apps, inherited) = (caller.access()?.apps, &mut restore.saved.apps);
     // Keep the stricter app prefix. Both are prefixes of the app's name, so the longer one implies the other.
     if apps.len() > inherited.len() {
         *inherited = apps;

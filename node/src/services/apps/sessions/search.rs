@@ -125,7 +125,7 @@ impl Search {
             if let Some(revision) = self.apps.revision(session.revision)
                 && self.matches(
                     &session.id,
-                    (&revision.spec.app, &session.extension.workflow),
+                    (&revision.spec.app, &session.workflow),
                     Status::of(&session.phase),
                     &session.labels,
                 )
@@ -186,7 +186,7 @@ impl Search {
             return Ok(false);
         }
         // The disk may be ahead of this copy of the state, and an earlier release may have left summaries of deleted sessions.
-        if self.matches(&summary.id, (&summary.app, &summary.extension.workflow), summary.status, &summary.labels)
+        if self.matches(&summary.id, (&summary.app, &summary.workflow), summary.status, &summary.labels)
             && self.apps.session(summary.generation).is_none()
             && store.find(&self.apps, &summary.id)?.is_some_and(|known| known.generation == summary.generation)
         {

@@ -8,7 +8,6 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_statemachine::apps::blobs::REFERENCE;
 use rekindle_statemachine::apps::command::{AppCommand, AppReply, Refusal};
-use rekindle_statemachine::apps::extensions::StartExtension;
 use rekindle_statemachine::apps::inbox::{Delivery, RequestKey, callback_name};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::session::Phase;
@@ -32,16 +31,18 @@ fn inline(wire: Option<v1::Payload>, what: &str) -> Result<Payload, RequestError
     Ok(payload)
 }
 
-/// Extracts the signal and `reuse` option of a start request. With either, or with debouncing, the session id alone
+/// Extracts the signal of a start request. With a signal, `reuse` or debouncing, the session id alone
 /// does not make a retry idempotent, so the request id is returned too.
-pub(crate) fn for_start(start: &v1::AppStartRequest) -> Result<(Option<RequestId>, StartExtension), RequestError> {
-    let mut extension = StartExtension { reuses_finished: start.reuse_finished, ..StartExtension::default() };
+pub(crate) fn for_start(
+    start: &v1::AppStartRequest,
+) -> Result<(Option<RequestId>, Option<Box<Delivery>>), RequestError> {
+    let mut signal = None;
     if !start.signal.is_empty() {
         let (name, payload) = (start.signal.clone(), inline(start.signal_payload.clone(), "the signal")?);
-        extension.signal = Some(Box::new(Delivery { name, payload, ..Delivery::default() }));
+        signal = Some(Box::new(Delivery { name, payload, ..Delivery::default() }));
     }
-    let needs_id = extension.reuses_finished || extension.signal.is_some() || start.debounce_ms > 0;
-    Ok((needs_id.then(|| request::request_id(&start.request_id)).transpose()?, extension))
+    let needs_id = start.reuse_finished || signal.is_some() || start.debounce_ms > 0;
+    Ok((needs_id.then(|| request::request_id(&start.request_id)).transpose()?, signal))
 }
 
 /// The deduplication key of a request: the same for each retry, and different for a later session with the same id.
@@ -131,10 +132,10 @@ pub(crate) async fn query(
 fn published(found: Found, role: &str) -> Result<(v1::AppQueryReply, bool), RequestError> {
     let is_active = found.unfinished().is_some_and(|it| matches!(it.phase, Phase::Ready | Phase::Running(_)));
     let (named, details) = (found.role(role)?, found.into_details());
-    let values = &details.extension.published;
+    let values = &details.published;
     let id = values.keys().next().filter(|_| role.is_empty() && !values.contains_key(&named)).unwrap_or(&named);
     let role = details.roles.get(id.index()).map(|role| role.name.clone()).unwrap_or_default();
-    let is_asking = !details.extension.waits.is_empty() || details.roles.iter().any(|role| role.question.is_some());
+    let is_asking = !details.waits.is_empty() || details.roles.iter().any(|role| role.question.is_some());
     Ok((v1::AppQueryReply { value: values.get(id).cloned().map(Into::into), role }, is_active && !is_asking))
 }
 

@@ -1,0 +1,110 @@
+//! The layouts of the application types that have gained fields since feature level 5, in storage and between nodes and agents.
+//!
+//! Below [`Feature::Extensions`], every field of an [extension](super::extension) has its default value.
+
+use super::extension::layout;
+use crate::apps::command::{Action, AppCommand, Start};
+use crate::apps::directive::Assignment;
+use crate::apps::journal::{ChildRequest, Record};
+use crate::apps::revision::RevisionSpec;
+use crate::apps::roles::RoleSettings;
+use crate::apps::saved::Saved;
+use crate::apps::session::AppSession;
+use crate::apps::summary::{Details, Summary};
+use crate::features::Feature;
+
+layout! {
+    RevisionSpec: app, network, source, needs_sizes, roles, result_role, code, command, environment, timeout_ms,
+        keep_ms, max_concurrent, max_queued, max_restarts, evict_after_ms, abort_timeout_ms, durable_messages, spread,
+        schedules;
+    extension: schemas if is_set, stall_timeout_ms, policies, workflows, scheduled, has_prompts, workflow, is_plain,
+        pools, omits_arguments, max_concurrent_per_key, env_files if is_set, build if is_set, limits, apps;
+}
+
+layout! {
+    RoleSettings: name, hosting, checkpoint_interval_ms, standby, replicas, restart_every_ms, restart_every_sessions,
+        restart_above_bytes, relies_on, command, image, resources, labels;
+    extension: limits, secrets;
+}
+
+layout! {
+    Start: app, id, input, timeout_ms, delay_ms, labels, seed, host, network;
+    extension: signal, reuses_finished, trace, flow, debounce, apps;
+}
+
+layout! {
+    ChildRequest: app, id, input, timeout_ms, on_start, on_finish, detached, sizes;
+    extension: flow;
+}
+
+layout! {
+    Assignment: id, generation, epoch, revision, network, seed, started, input, journals, children, steps, sequence,
+        recoveries, loss, notices;
+    extension: level, stable_keys, follows_eviction, rollbacks, workflow, public_url, trace;
+}
+
+layout! {
+    Saved: app, network, seed, input, started, roles, timers, signals, signalled, steps, past_steps, version, external;
+    extension: stable_keys, rollbacks, workflow, inbox, flow, apps;
+}
+
+layout! {
+    Summary: id, generation, app, revision, status, reason, started, finished, labels, agent;
+    extension: workflow, flow if is_set;
+}
+
+layout! {
+    Details: input, result, result_role, roles, steps, branches, recoveries, log;
+    extension: rollbacks, orphaned, published, waits, exchanges, timeline;
+}
+
+layout! {
+    AppSession: id, generation, revision, network, reshape, parent, children, seed, input, labels, started, not_before,
+        deadline, phase, layout, admitted, epoch, sequence, version, stop, pause, roles, timers, signals, signalled,
+        steps, past_steps, branches, recoveries, recovered, epoch_after_loss, log, bytes, spilled_bytes;
+    extension: apps, level, stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline,
+        traces, flow if is_set, relocations if is_set;
+    unstored: dropped_children;
+    shape: { id, generation, revision, network, reshape, parent, children, seed, input, labels, started, not_before,
+        deadline, phase, layout, admitted, epoch, sequence, version, stop, pause, roles, timers, signals, signalled,
+        steps, past_steps, branches, recoveries, recovered, epoch_after_loss, log, bytes, spilled_bytes, apps, level,
+        stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline, traces, flow, relocations,
+        dropped_children }
+}
+
+impl AppCommand {
+    /// The feature that must be in force before the command can be applied.
+    pub fn needs(&self) -> Feature {
+        let is_extended = match self {
+            AppCommand::Deploy(spec) => spec.is_extended() || spec.roles.iter().any(RoleSettings::is_extended),
+            AppCommand::Start(start) => start.is_extended(),
+            AppCommand::Restore(restore) => restore.saved.is_extended(),
+            AppCommand::Send { .. }
+            | AppCommand::Callback { .. }
+            | AppCommand::Schedule(_)
+            | AppCommand::Vacated(..)
+            | AppCommand::Rewind(_)
+            | AppCommand::Relocate(_)
+            | AppCommand::Archive(_)
+            | AppCommand::Control { action: Action::ResumeWithRollback, .. } => true,
+            AppCommand::Report(report) => report.records.iter().any(Record::is_extended),
+            _ => false,
+        };
+        if is_extended { Feature::Extensions } else { Feature::Applications }
+    }
+}
+
+impl Record {
+    /// Whether it needs [`Feature::Extensions`].
+    fn is_extended(&self) -> bool {
+        match self {
+            Record::Rollback(_)
+            | Record::Note { .. }
+            | Record::Permit { .. }
+            | Record::Timeline { .. }
+            | Record::ChildTrace { .. } => true,
+            Record::Child { request, .. } => request.is_extended(),
+            _ => false,
+        }
+    }
+}
