@@ -1,6 +1,6 @@
 //! The encoding of entries and snapshots, each versioned separately.
 //!
-//! The formats of earlier releases are still read: [`v1`] is converted to [`v2`], and that to the current one. Unknown
+//! The formats of earlier releases are still read: entries by [`old_entries`], and snapshots by [`v1`] to [`v4`]. Unknown
 //! versions are rejected.
 //!
 //! A snapshot uses the format of its feature level, so older builds can read it while that level is in force. At the
@@ -10,8 +10,9 @@
 
 mod access;
 mod apps;
+mod deployment;
 mod extension;
-mod roles;
+mod old_entries;
 mod v1;
 mod v2;
 mod v3;
@@ -21,19 +22,20 @@ use serde::de::DeserializeOwned;
 use serde::ser::{Serialize, SerializeTuple, Serializer};
 
 use self::extension::Head;
-use crate::apps::flow::FlowState;
 use crate::apps::history::StoredIndex;
-use crate::apps::{AppIndex, Apps};
-use crate::bytes;
+use crate::apps::model::FlowState;
+use crate::apps::state::Apps;
+use crate::apps::state::index::AppIndex;
+use crate::cluster::features::{Feature, Level};
 use crate::command::{Command, Entry};
 use crate::deployment::index::Index;
-use crate::features::{Feature, Level};
+use crate::encoding::bytes;
 use crate::machine::StateMachine;
+use crate::machine::state::State;
+use crate::machine::view::View;
 use crate::shared::SharedMap;
-use crate::state::State;
-use crate::view::View;
 
-pub use crate::bytes::DecodeError;
+pub use crate::encoding::bytes::DecodeError;
 
 /// The format version of entries.
 const ENTRY_VERSION: u8 = 5;
@@ -57,10 +59,7 @@ pub fn encode_entry(entry: &Entry) -> Vec<u8> {
 /// Decodes an entry of any supported version.
 pub fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     match bytes::split(bytes)? {
-        (v1::VERSION, body) => bytes::decode::<v1::Entry>(body).map(|old| v2::Entry::from(old).into()),
-        (v2::VERSION, body) => bytes::decode::<v2::Entry>(body).map(Entry::from),
-        (v3::VERSION, body) => bytes::decode::<v3::Entry>(body).map(Entry::from),
-        (v4::VERSION, body) => v4::decode_entry(body),
+        (version @ v1::VERSION..=v4::VERSION, body) => old_entries::decode(version, body),
         (ENTRY_VERSION, body) => bytes::decode(body).and_then(check_entry_level),
         (ENTRY_WITH_LOOKUPS_VERSION, body) => {
             let (entry, lookups) = bytes::decode(body)?;
@@ -89,7 +88,7 @@ impl Serialize for FullState<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let FullState(state) = self;
         if self.version() == EXTENDED_SNAPSHOT_VERSION {
-            let released = (state.level, state, &state.credentials, roles::extensions(state), &state.apps);
+            let released = (state.level, state, &state.credentials, deployment::extensions(state), &state.apps);
             let extension = Head::of("", &state.apps.flow);
             return match state.apps.history.stored.as_ref().filter(|index| **index != StoredIndex::default()) {
                 Some(index) => (released, extension, Head::of("", index)).serialize(serializer),
@@ -146,7 +145,7 @@ fn extended(body: &[u8]) -> Result<State, DecodeError> {
         apps.history.stored = Some(optional_part(&mut end)?);
     }
     bytes::decode::<()>(end)?;
-    roles::attach(State { credentials, level, apps, ..state }, roles)
+    deployment::attach(State { credentials, level, apps, ..state }, roles)
 }
 
 /// Reads the next tagged part from the end of a snapshot. A part that is absent has its default value.

@@ -1,35 +1,25 @@
 //! Log entries and their commands, grouped by sender.
 
-mod agent;
-mod arguments;
-mod rejection;
-mod reply;
-mod report;
-mod tagged;
-
 use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::recovery::table::RecoveryTable;
 use serde::{Deserialize, Serialize};
 
-use crate::access::{Access, TokenDigest};
-use crate::apps::command::AppCommand;
 use crate::apps::history::Lookups;
-use crate::features::{Feature, Level};
+use crate::apps::model::AppCommand;
+use crate::cluster::access::{Access, TokenDigest};
+use crate::cluster::features::{Feature, Level};
+pub use crate::cluster::leases::Duty;
+use crate::cluster::traits::AgentProfile;
+pub use crate::deployment::command::{AgentReport, ExternalMessage, FailureCause, Hold, ResumeFrom, Version, Warning};
+use crate::deployment::saved::{SavedRole, SavedStep};
+use crate::deployment::spec::SessionSpec;
+use crate::encoding::tagged;
 use crate::ids::{
     AgentId, AgentInstance, EntryTime, Generation, NodeId, ProtocolId, RequestId, SessionId, SessionSecret, StoreId,
     TokenName,
 };
-use crate::saved::{SavedRole, SavedStep};
-use crate::spec::SessionSpec;
-use crate::traits::AgentProfile;
-
-pub use self::{
-    agent::AgentReport,
-    arguments::{Duty, ExternalMessage, ResumeFrom, Version},
-    rejection::{Outcome, Rejection},
-    reply::{Reply, Step},
-    report::{FailureCause, Hold, Warning, signal_name, truncate_front},
-};
+pub use crate::printable::{signal_name, truncate_front};
+pub use crate::reply::{Outcome, Quoted, Rejection, Reply, Step};
 
 /// One entry of the replicated log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

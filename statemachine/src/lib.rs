@@ -9,42 +9,40 @@
 //! * effects may be lost with a leader: [`StateMachine::outstanding`] returns every directive that is still
 //!   outstanding.
 //!
-//! The two engines are [`apps`], for applications, and `deployment`, for deployment files.
-//!
-//! Modules form layers, each of which uses only those below: the vocabulary (ids, limits, specification, commands,
-//! directives, events, the data of agents, recoveries and sessions), the stored state, the rules, and on top the
-//! machine that calls the rules and its codec. `tests/it/layering.rs` checks that.
+//! Modules form layers, each of which uses only those before it: ids and limits, `reply`, `cluster`, the two engines ([`apps`], for
+//! applications, and `deployment`, for deployment files), [`command`], the [`machine`] that dispatches entries, and its [`codec`].
 
-pub mod access;
-pub mod agents;
 pub mod apps;
 pub mod backoff;
-mod bytes;
-mod clients;
+mod cluster;
 pub mod codec;
 pub mod command;
 mod cost;
 mod deployment;
-pub mod features;
+mod encoding;
 pub mod ids;
-mod labels;
 pub mod limits;
 pub mod machine;
-mod named;
 pub mod printable;
-pub mod reasons;
-pub mod saved;
+mod reply;
 pub mod shared;
-mod silent_agents;
-pub mod spec;
-mod state;
-pub mod tokens;
-pub mod traits;
-mod view;
-pub mod waiting;
 
+pub use cluster::{access, features, tokens, traits};
+pub use deployment::command::waiting;
 pub use deployment::rules::start::check_spec;
-pub use deployment::{effect, events, protocols, recovery, session};
+pub use deployment::views::Refusal;
+pub use deployment::{effect, events, protocols, recovery, saved, session, spec};
+pub use machine::queries::Outstanding;
+pub use machine::silent_agents::SilentAgents;
+pub use machine::view::View;
 pub use machine::{Applied, StateMachine};
-pub use silent_agents::SilentAgents;
-pub use view::{Outstanding, Refusal, View};
+
+pub mod agents {
+    pub use crate::cluster::agents::{Agent, check_agent, check_label};
+    pub use crate::deployment::views::{AckKind, AwaitedAck, DiskProgress, RoleProgress};
+}
+
+pub mod reasons {
+    pub use crate::deployment::reasons::{DeadlockRemedy, FailureReason, StopReason};
+    pub use crate::reply::reasons::{Immovable, InvalidReason, Quantity};
+}

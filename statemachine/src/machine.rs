@@ -5,14 +5,14 @@
 //! number of sessions, agents, protocols and recorded requests. The `costs` tests check this for each command.
 
 mod applications;
+pub(crate) mod clients;
 mod cluster_restore;
-mod imported_steps;
+mod deployment;
 mod leases;
-mod output_retention;
-mod pending_acks;
-mod queries;
-mod registry;
-mod reports;
+pub(crate) mod queries;
+pub(crate) mod silent_agents;
+pub(crate) mod state;
+pub(crate) mod view;
 
 #[cfg(test)]
 mod tests {
@@ -20,10 +20,12 @@ mod tests {
     mod costs;
 }
 
-use crate::agents::Agent;
-use crate::apps::AppIndex;
-use crate::apps::command::{AppEffect, Refusal};
-use crate::command::{Command, Entry, Rejection, Reply};
+use crate::apps::model::AppEffect;
+use crate::apps::state::index::AppIndex;
+use crate::cluster::agents::Agent;
+use crate::cluster::features::{Feature, Level};
+use crate::cluster::tokens::{self, Token};
+use crate::command::{Command, Entry};
 use crate::deployment::effect::Effect;
 use crate::deployment::events::EmittedEvent;
 use crate::deployment::index::Index;
@@ -31,11 +33,10 @@ use crate::deployment::rules::context::{EntryMeta, RuleContext};
 use crate::deployment::rules::start::Launch;
 use crate::deployment::rules::{cancel, checkpoint_request, directives, pause, relocation, signal};
 use crate::deployment::session::Session;
-use crate::features::{Feature, Level};
 use crate::ids::{Generation, NodeId, SessionId};
 use crate::limits;
-use crate::state::State;
-use crate::tokens::{self, Token};
+use crate::machine::state::State;
+use crate::reply::{Refusal, Rejection, Reply};
 
 /// The whole replicated state.
 ///

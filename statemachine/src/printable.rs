@@ -3,6 +3,8 @@
 use std::borrow::Cow;
 use std::fmt::Write;
 
+use crate::limits;
+
 /// The text with its control characters written as escapes; letters of every script, and tabs, stay.
 pub fn printable(text: &str) -> Cow<'_, str> {
     if !text.chars().any(is_control) {
@@ -41,6 +43,34 @@ pub fn lines(text: &str, longest: usize) -> String {
 fn is_control(char: char) -> bool {
     let turns = matches!(char, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
     turns || (char.is_control() && char != '\t')
+}
+
+/// The signals that end processes in practice, as numbered on Linux.
+pub fn signal_name(signal: i32) -> Option<&'static str> {
+    Some(match signal {
+        1 => "SIGHUP",
+        2 => "SIGINT",
+        3 => "SIGQUIT",
+        4 => "SIGILL",
+        6 => "SIGABRT",
+        7 => "SIGBUS",
+        8 => "SIGFPE",
+        9 => "SIGKILL",
+        11 => "SIGSEGV",
+        13 => "SIGPIPE",
+        15 => "SIGTERM",
+        24 => "SIGXCPU",
+        25 => "SIGXFSZ",
+        31 => "SIGSYS",
+        _ => return None,
+    })
+}
+
+/// The last [`limits::MESSAGE_BYTES`] of a text, at most.
+pub fn truncate_front(text: &str) -> String {
+    let start = text.len().saturating_sub(limits::MESSAGE_BYTES);
+    let start = (start..=text.len()).find(|&start| text.is_char_boundary(start));
+    text[start.unwrap_or(text.len())..].to_owned()
 }
 
 #[cfg(test)]

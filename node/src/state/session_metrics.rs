@@ -77,9 +77,9 @@ impl SessionMetrics {
         let known = std::mem::take(&mut *ready_since);
         let queues = index.queues().map(|(_, queue)| queue).chain(index.ready().map(|(_, ready)| ready));
         for session in queues.filter_map(|queue| apps.session(*queue.first()?)) {
-            let key = (session.generation, session.epoch);
-            let since = if session.epoch.0 == 0 {
-                session.not_before
+            let key = (session.generation, session.placement.epoch);
+            let since = if session.placement.epoch.0 == 0 {
+                session.lifecycle.not_before
             } else {
                 *ready_since.entry(key).or_insert(known.get(&key).copied().unwrap_or(now))
             };

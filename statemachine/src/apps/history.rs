@@ -4,35 +4,32 @@
 //! is in the store, and each entry carries the [`Lookups`] that it needs, so the state does not grow with the history.
 
 mod archive;
-mod audit;
 mod lookups;
 mod memory_index;
 mod records;
 mod stored_index;
+pub(crate) mod summary;
 
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
 
-pub use self::archive::{Archive, Draft, Page, Segment};
-pub use self::audit::Audit;
+pub use self::archive::{Draft, Page, Segment};
 pub use self::lookups::{Lookups, Query, Store};
 use self::memory_index::MemoryIndex;
+use self::records::{EXPIRY_BATCH_SIZE, archived_details, encode, expiry_key, id_key};
 pub use self::records::{
     Finished, Kind, SUMMARIES_END, decode, details_key, finished_key, journals_key, outputs_key, segment_of,
     snapshot_key, summary_generation, summary_key, values,
 };
-use self::records::{IdHash, encode, expiry_key, id_key};
-pub(super) use self::records::{app_hash, delete_details, id_hash, spill};
+pub(crate) use self::records::{Key, app_hash, delete_details, spill};
 pub(crate) use self::stored_index::StoredIndex;
-use super::command::{AppEffect, HistoryWrite};
-use super::saved::Saved;
-use super::summary::{Details, Summary};
-use super::workflows::qualified;
+use self::summary::{Details, Summary};
+use crate::apps::model::blobs::id_hash;
+use crate::apps::model::revision::workflows::qualified;
+use crate::apps::model::{AppEffect, Archive, HistoryWrite, IdHash, Saved};
 use crate::ids::{EntryTime, Generation, SessionId};
 
-/// The maximum number of sessions that one entry expires.
-const EXPIRY_BATCH_SIZE: usize = 256;
 /// The number of index entries that one entry moves from the state to the store.
 const MIGRATION_BATCH_SIZE: usize = 1_024;
 
@@ -63,7 +60,7 @@ impl History {
     }
 
     /// Whether a session whose id has this hash is in the history. `is_stored` tells whether the store has a key.
-    pub(super) fn has_hash(&self, hash: &IdHash, is_stored: impl FnOnce(&[u8]) -> bool) -> bool {
+    pub(crate) fn has_hash(&self, hash: &IdHash, is_stored: impl FnOnce(&[u8]) -> bool) -> bool {
         self.by_hash(hash).is_some() || is_stored(&id_key(hash))
     }
 
@@ -75,6 +72,17 @@ impl History {
     /// The subset of `sessions` that the index in the state has. A backup of level 5 may also hold the records of deleted sessions.
     pub fn among(&self, sessions: &BTreeSet<Generation>) -> BTreeSet<Generation> {
         self.memory.iter().map(|finished| finished.generation).filter(|it| sessions.contains(it)).collect()
+    }
+
+    /// The index entries that are in the state.
+    pub(crate) fn in_memory(&self) -> &MemoryIndex {
+        &self.memory
+    }
+
+    /// Adopts the totals of an audit.
+    pub(crate) fn correct(&mut self, count: u64, bytes: u64, first_expiry_second: Option<u64>) {
+        (self.count, self.bytes) = (count, bytes);
+        self.stored.iter_mut().for_each(|index| index.release_all(first_expiry_second));
     }
 
     pub fn count(&self) -> u64 {
@@ -105,7 +113,7 @@ impl History {
     }
 
     /// Stores a session of an app.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         (summary, details, journals): (&Summary, &Details, Option<&Saved>),
         spilled_bytes: u64,
@@ -164,7 +172,7 @@ impl History {
         }
     }
 
-    pub(super) fn expire(&mut self, now: EntryTime, effects: &mut Vec<AppEffect>) {
+    pub(crate) fn expire(&mut self, now: EntryTime, effects: &mut Vec<AppEffect>) {
         let Some(index) = &mut self.stored else {
             let expired = self.memory.take_earliest(now.0 / 1_000, EXPIRY_BATCH_SIZE);
             return expired.into_iter().for_each(|finished| self.remove(finished, effects));
@@ -182,12 +190,33 @@ impl History {
     }
 
     /// The deletions of the records that this index has and `later` does not. Both must be in the state.
-    pub(super) fn obsolete_in(&self, later: &History) -> impl Iterator<Item = HistoryWrite> {
+    pub(crate) fn obsolete_in(&self, later: &History) -> impl Iterator<Item = HistoryWrite> {
         let is_kept = |old: &Finished| match (old.kind, later.by_hash(&old.hash)) {
             // A later session of the same id has overwritten the record.
             (Kind::Deployment { .. }, Some(Finished { kind: Kind::Deployment { .. }, .. })) => true,
             (_, new) => new.is_some_and(|new| new.generation == old.generation),
         };
         self.memory.iter().filter(move |old| !is_kept(old)).flat_map(Finished::deletions)
+    }
+
+    /// Skips the sessions that have gone or moved since their records were read, and all of them if the lookups are outdated.
+    pub(crate) fn archive(&mut self, archive: &Archive, effects: &mut Vec<AppEffect>) {
+        let stub = archived_details(&archive.segment);
+        for moved in &archive.sessions {
+            let finished = self.stored.as_ref().and_then(|index| index.get(&moved.hash));
+            let Some(finished) = finished.filter(|it| it.generation == moved.generation) else { continue };
+            let Kind::App { app, spilled } = finished.kind else { continue };
+            let bytes = finished.bytes.saturating_sub(moved.bytes) + stub.len() as u64;
+            self.bytes = self.bytes.saturating_sub(finished.bytes) + bytes;
+            // A reader that misses the journals must find the reference, so it is written first.
+            let put = HistoryWrite::Put { key: details_key(moved.generation), value: stub.clone() };
+            effects.extend([put, HistoryWrite::Delete { key: journals_key(moved.generation) }].map(AppEffect::History));
+            self.index(Finished { bytes, kind: Kind::Archived { app, spilled }, ..finished }, effects);
+        }
+    }
+
+    /// Whether a session that expires by this second may be left.
+    pub(crate) fn may_have_until(&self, second: u64) -> bool {
+        self.next_expiry().is_some_and(|first| first.0 / 1_000 <= second)
     }
 }

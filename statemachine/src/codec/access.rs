@@ -3,7 +3,7 @@
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::extension::Head;
-use crate::access::Access;
+use crate::cluster::access::Access;
 
 /// The fields of [`Access`] since feature level 6.
 #[derive(Default, PartialEq, Serialize, Deserialize)]

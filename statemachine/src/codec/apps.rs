@@ -2,16 +2,17 @@
 //!
 //! Below [`Feature::Extensions`], every field of an [extension](super::extension) has its default value.
 
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
 use super::extension::layout;
-use crate::apps::command::{Action, AppCommand, Start};
-use crate::apps::directive::Assignment;
-use crate::apps::journal::{ChildRequest, Record};
-use crate::apps::revision::RevisionSpec;
-use crate::apps::roles::RoleSettings;
-use crate::apps::saved::Saved;
-use crate::apps::session::AppSession;
-use crate::apps::summary::{Details, Summary};
-use crate::features::Feature;
+use crate::apps::history::summary::{Details, Summary};
+use crate::apps::model::{
+    Action, Activity, AppCommand, AppSession, ChildRequest, Children, Lifecycle, Placement, Record, RevisionSpec,
+    RoleSettings, Saved, Signals, Start, Workflow, read_bytes, write_bytes,
+};
+use crate::apps::views::directive::Assignment;
+use crate::cluster::features::Feature;
+use crate::encoding::bytes;
 
 layout! {
     RevisionSpec: app, network, source, needs_sizes, roles, result_role, code, command, environment, timeout_ms,
@@ -65,11 +66,28 @@ layout! {
     extension: apps, level, stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline,
         traces, flow if is_set, relocations if is_set;
     unstored: dropped_children;
-    shape: { id, generation, revision, network, reshape, parent, children, seed, input, labels, started, not_before,
-        deadline, phase, layout, admitted, epoch, sequence, version, stop, pause, roles, timers, signals, signalled,
-        steps, past_steps, branches, recoveries, recovered, epoch_after_loss, log, bytes, spilled_bytes, apps, level,
-        stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline, traces, flow, relocations,
-        dropped_children }
+    shape: {
+        id, generation, revision, workflow, network, reshape, seed, stable_keys, input, labels, apps, roles, steps,
+        rollbacks, timers, flow, traces, version, bytes, spilled_bytes,
+        lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause },
+        placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations },
+        signals: Signals { buffered: signals, count: signalled, inbox },
+        children: Children { parent, unfinished: children, refused: refused_children, dropped: dropped_children },
+        activity: Activity { past_steps, reruns, branches, recoveries, recovered, log, timeline },
+    }
+}
+
+/// A workflow keeps its postcard encoding inside an extension.
+impl Serialize for Workflow {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        write_bytes(&bytes::encode(&*self.0).into(), to)
+    }
+}
+
+impl<'de> Deserialize<'de> for Workflow {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        bytes::decode(&read_bytes(from)?).map(|spec: RevisionSpec| Workflow(spec.into())).map_err(de::Error::custom)
+    }
 }
 
 impl AppCommand {

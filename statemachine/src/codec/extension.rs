@@ -11,7 +11,7 @@ use ::bytes::Bytes;
 use serde::de::{self, DeserializeOwned, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
-use crate::apps::payload::{Payload, read_bytes, write_bytes};
+use crate::apps::model::{Payload, read_bytes, write_bytes};
 use crate::ids::SessionId;
 
 const MARKER: u8 = 0xFF;
@@ -171,7 +171,7 @@ pub(super) use layout;
 mod tests {
     use serde::Serialize;
 
-    use crate::bytes::{decode, encode};
+    use crate::encoding::bytes::{decode, encode};
 
     #[derive(Serialize)]
     struct Released {

@@ -7,132 +7,20 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rekindle_protocol::image::RoleId;
-use rekindle_protocol::recovery::policy::FailureKind;
 use rekindle_protocol::recovery::table::RecoveryTable;
 use serde::Deserialize;
 
 use super::v2::{self, Agent, Decision, Ending, Gathering, History, Image, RecoveryLine, Restoring, Role, SessionSpec};
-use crate::clients::Clients;
-use crate::command::{FailureCause, Outcome};
 use crate::deployment::events::SessionEvent;
+use crate::deployment::reasons::StopReason;
 use crate::deployment::recovery::{Acknowledged, FailedRole, Opening, Scope};
 use crate::deployment::session;
-use crate::ids::{
-    AgentId, AgentInstance, EntryTime, Epoch, Generation, Incarnation, NodeId, ProtocolId, RecoveryNumber, RequestId,
-    SessionId,
-};
-use crate::reasons::StopReason;
+use crate::ids::{AgentId, EntryTime, Epoch, Generation, NodeId, ProtocolId, RecoveryNumber, SessionId};
+use crate::machine::clients::Clients;
+use crate::reply::Outcome;
 
 /// The version byte of entries and of snapshots.
 pub(super) const VERSION: u8 = 1;
-
-/// An entry of the log.
-#[derive(Deserialize)]
-pub(super) struct Entry {
-    time: EntryTime,
-    proposer: NodeId,
-    request: Option<RequestId>,
-    command: Command,
-}
-
-#[derive(Deserialize)]
-enum Command {
-    RegisterProtocol {
-        image: Image,
-    },
-    StartSession {
-        session: SessionId,
-        protocol: ProtocolId,
-        spec: SessionSpec,
-        table: RecoveryTable,
-    },
-    CancelSession {
-        session: SessionId,
-    },
-    RegisterAgent {
-        agent: AgentId,
-        instance: AgentInstance,
-        address: String,
-    },
-    ExpireAgent {
-        agent: AgentId,
-        instance: AgentInstance,
-    },
-    ReportFailure {
-        session: SessionId,
-        role: RoleId,
-        incarnation: Incarnation,
-        kind: FailureKind,
-        cause: FailureCause,
-        history: History,
-        age_ms: u64,
-    },
-    ReportPosition {
-        session: SessionId,
-        role: RoleId,
-        incarnation: Incarnation,
-        recovery: RecoveryNumber,
-        history: History,
-    },
-    AcknowledgeRestore {
-        session: SessionId,
-        role: RoleId,
-        incarnation: Incarnation,
-        recovery: RecoveryNumber,
-    },
-    FinishRole {
-        session: SessionId,
-        role: RoleId,
-        incarnation: Incarnation,
-        history: History,
-    },
-    StoreCheckpoint {
-        session: SessionId,
-        role: RoleId,
-        incarnation: Incarnation,
-        after: u64,
-        steps: Vec<u16>,
-        data: Vec<u8>,
-    },
-}
-
-impl From<Entry> for v2::Entry {
-    fn from(old: Entry) -> Self {
-        let Entry { time, proposer, request, command } = old;
-        v2::Entry { time, proposer, request, command: command.into() }
-    }
-}
-
-impl From<Command> for v2::Command {
-    fn from(old: Command) -> Self {
-        use v2::Command as New;
-        let generation = Generation::UNNAMED;
-        match old {
-            Command::RegisterProtocol { image } => New::RegisterProtocol { image },
-            Command::StartSession { session, protocol, spec, table } => {
-                New::StartSession { session, protocol, spec, table, generation: Some(Generation::LEGACY) }
-            }
-            Command::CancelSession { session } => New::CancelSession { session },
-            Command::RegisterAgent { agent, instance, address } => New::RegisterAgent { agent, instance, address },
-            Command::ExpireAgent { agent, instance } => New::ExpireAgent { agent, instance },
-            Command::ReportFailure { session, role, incarnation, kind, cause, history, age_ms } => {
-                New::ReportFailure { session, generation, role, incarnation, kind, cause, history, age_ms }
-            }
-            Command::ReportPosition { session, role, incarnation, recovery, history } => {
-                New::ReportPosition { session, generation, role, incarnation, recovery, history }
-            }
-            Command::AcknowledgeRestore { session, role, incarnation, recovery } => {
-                New::AcknowledgeRestore { session, generation, role, incarnation, recovery, revision: None }
-            }
-            Command::FinishRole { session, role, incarnation, history } => {
-                New::FinishRole { session, generation, role, incarnation, history }
-            }
-            Command::StoreCheckpoint { session, role, incarnation, after, steps, data } => {
-                New::StoreCheckpoint { session, generation, role, incarnation, after, steps, data }
-            }
-        }
-    }
-}
 
 /// A snapshot.
 #[derive(Deserialize)]

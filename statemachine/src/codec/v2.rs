@@ -3,213 +3,40 @@
 //! In this format, histories start at position 0 and are never garbage-collected, machines have no borders, and message
 //! counts are dense lists indexed by role. Sessions have no secret, so their agents accept unauthenticated messages.
 //! Cancel and delete commands have no generation. The data keeps its original meaning.
+//!
+//! Later formats reuse these types. A type parameter stands for a part that they change.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::history::{self, Base};
 use rekindle_protocol::image::{self, Edge, RoleId, StateId};
-use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
+use rekindle_protocol::recovery::policy::{Mode, Retention};
 use rekindle_protocol::recovery::run::{self, Cause, InTransit};
 use rekindle_protocol::recovery::table::RecoveryTable;
 use serde::Deserialize;
 
-use crate::agents;
-use crate::clients::Clients;
-use crate::command::{self, AgentReport, FailureCause, Outcome};
-use crate::deployment::effect;
+use crate::cluster::agents;
+use crate::cluster::traits::AgentProfile;
 use crate::deployment::events::SessionEvent;
+use crate::deployment::reasons::StopReason;
 use crate::deployment::recovery::{self, Acknowledged, Opening};
 use crate::deployment::session::{self, IssuedOrder};
 use crate::deployment::tables::{table_id, tables_of};
+use crate::deployment::{effect, spec};
 use crate::ids::{
-    AgentId, AgentInstance, EntryTime, Epoch, Generation, Incarnation, NodeId, ProtocolId, RecoveryNumber, RequestId,
-    SessionId, StoreId,
+    AgentId, AgentInstance, EntryTime, Epoch, Generation, Incarnation, NodeId, ProtocolId, SessionId, StoreId,
 };
-use crate::reasons::StopReason;
+use crate::machine::clients::Clients;
+use crate::machine::state;
+use crate::reply::Outcome;
 use crate::shared::Shared;
-use crate::spec;
-use crate::state;
-use crate::traits::AgentProfile;
-
-use super::v3::{self, RestartBudget};
 
 /// The version byte of entries and of snapshots.
 pub(super) const VERSION: u8 = 2;
 
-/// An entry of the log.
-#[derive(Deserialize)]
-pub(super) struct Entry {
-    pub(super) time: EntryTime,
-    pub(super) proposer: NodeId,
-    pub(super) request: Option<RequestId>,
-    pub(super) command: Command,
-}
-
-#[derive(Deserialize)]
-pub(super) enum Command {
-    RegisterProtocol {
-        image: Image,
-    },
-    StartSession {
-        session: SessionId,
-        protocol: ProtocolId,
-        spec: SessionSpec,
-        table: RecoveryTable,
-        generation: Option<Generation>,
-    },
-    CancelSession {
-        session: SessionId,
-    },
-    RegisterAgent {
-        agent: AgentId,
-        instance: AgentInstance,
-        address: String,
-    },
-    ExpireAgent {
-        agent: AgentId,
-        instance: AgentInstance,
-    },
-    ReportFailure {
-        session: SessionId,
-        generation: Generation,
-        role: RoleId,
-        incarnation: Incarnation,
-        kind: FailureKind,
-        cause: FailureCause,
-        history: History,
-        age_ms: u64,
-    },
-    ReportPosition {
-        session: SessionId,
-        generation: Generation,
-        role: RoleId,
-        incarnation: Incarnation,
-        recovery: RecoveryNumber,
-        history: History,
-    },
-    AcknowledgeRestore {
-        session: SessionId,
-        generation: Generation,
-        role: RoleId,
-        incarnation: Incarnation,
-        recovery: RecoveryNumber,
-        revision: Option<u64>,
-    },
-    FinishRole {
-        session: SessionId,
-        generation: Generation,
-        role: RoleId,
-        incarnation: Incarnation,
-        history: History,
-    },
-    StoreCheckpoint {
-        session: SessionId,
-        generation: Generation,
-        role: RoleId,
-        incarnation: Incarnation,
-        after: u64,
-        steps: Vec<u16>,
-        data: Vec<u8>,
-    },
-    DeleteSession {
-        session: SessionId,
-    },
-    DeleteProtocol {
-        protocol: ProtocolId,
-    },
-}
-
-impl From<Entry> for command::Entry {
-    fn from(old: Entry) -> Self {
-        let Entry { time, proposer, request, command } = old;
-        command::Entry { time, proposer, request, command: command.into(), lookups: None }
-    }
-}
-
-impl From<Command> for command::Command {
-    fn from(old: Command) -> Self {
-        use command::Command as New;
-        let unnamed = Generation::UNNAMED;
-        match old {
-            Command::RegisterProtocol { image } => New::RegisterProtocol { image: image.into() },
-            Command::StartSession { session, protocol, spec, table, generation } => New::StartSession {
-                session,
-                protocol,
-                spec: spec.into(),
-                table,
-                generation,
-                secret: None,
-                from: Vec::new(),
-            },
-            Command::CancelSession { session } => New::CancelSession { session, generation: unnamed },
-            Command::RegisterAgent { agent, instance, address } => {
-                let (store, traits) = (StoreId::NONE, AgentProfile::default());
-                New::RegisterAgent { agent, instance, address, store, traits }
-            }
-            Command::ExpireAgent { agent, instance } => New::ExpireAgent { agent, instance },
-            Command::ReportFailure { session, generation, role, incarnation, kind, cause, history, age_ms } => {
-                let history = history.into();
-                let stderr_tail = String::new();
-                New::Report(AgentReport::ReportFailure {
-                    session,
-                    generation,
-                    role,
-                    incarnation,
-                    kind,
-                    cause,
-                    history,
-                    age_ms,
-                    stderr_tail,
-                })
-            }
-            Command::ReportPosition { session, generation, role, incarnation, recovery, history } => {
-                New::Report(AgentReport::ReportPosition {
-                    session,
-                    generation,
-                    role,
-                    incarnation,
-                    recovery,
-                    history: history.into(),
-                })
-            }
-            Command::AcknowledgeRestore { session, generation, role, incarnation, recovery, revision } => {
-                New::Report(AgentReport::AcknowledgeRestore {
-                    session,
-                    generation,
-                    role,
-                    incarnation,
-                    recovery,
-                    revision,
-                })
-            }
-            Command::FinishRole { session, generation, role, incarnation, history } => {
-                New::Report(AgentReport::FinishRole {
-                    session,
-                    generation,
-                    role,
-                    incarnation,
-                    history: history.into(),
-                    fault: None,
-                })
-            }
-            Command::StoreCheckpoint { session, generation, role, incarnation, after, steps, data } => {
-                New::Report(AgentReport::StoreCheckpoint {
-                    session,
-                    generation,
-                    role,
-                    incarnation,
-                    after,
-                    steps,
-                    raised: None,
-                    data: data.into(),
-                })
-            }
-            Command::DeleteSession { session } => New::DeleteSession { session, generation: unnamed },
-            Command::DeleteProtocol { protocol } => New::DeleteProtocol { protocol },
-        }
-    }
-}
+/// How long sessions waited for a silent agent before that became a setting.
+const LOST_AFTER_MS: u64 = 5_000;
 
 /// All events of a role from its start.
 #[derive(Default, Deserialize)]
@@ -253,10 +80,10 @@ impl From<Image> for image::Image {
 }
 
 #[derive(Deserialize)]
-pub(super) struct SessionSpec {
+pub(super) struct SessionSpec<R = RoleSpec, B = RestartBudget> {
     pub(super) retention: Retention,
-    pub(super) roles: Vec<RoleSpec>,
-    pub(super) budget: RestartBudget,
+    pub(super) roles: Vec<R>,
+    pub(super) budget: B,
     pub(super) folder: String,
 }
 
@@ -269,24 +96,43 @@ pub(super) struct RoleSpec {
     pub(super) stall_timeout_ms: Option<u64>,
 }
 
-impl From<SessionSpec> for spec::SessionSpec {
-    fn from(old: SessionSpec) -> Self {
-        let role = |old: RoleSpec| spec::RoleSpec {
+/// Past `max_restarts`, the recovery was widened twice, and then the session failed.
+#[derive(Deserialize)]
+pub(super) struct RestartBudget {
+    max_restarts: u32,
+    window_ms: u64,
+}
+
+impl From<RestartBudget> for spec::RestartBudget {
+    fn from(old: RestartBudget) -> Self {
+        let RestartBudget { max_restarts, window_ms } = old;
+        spec::RestartBudget { max_restarts, window_ms, widen: true, backoff: None }
+    }
+}
+
+impl From<RoleSpec> for spec::RoleSpec {
+    fn from(old: RoleSpec) -> Self {
+        spec::RoleSpec {
             mode: old.mode,
             command: old.command,
             environment: old.environment,
             agent: old.agent,
             stall_timeout_ms: old.stall_timeout_ms,
             fresh_at_borders: false,
-            process: v3::process(),
-        };
+            process: spec::ProcessSpec { must_exit_with_0: true, ..spec::ProcessSpec::default() },
+        }
+    }
+}
+
+impl<R: Into<spec::RoleSpec>, B: Into<spec::RestartBudget>> From<SessionSpec<R, B>> for spec::SessionSpec {
+    fn from(old: SessionSpec<R, B>) -> Self {
         spec::SessionSpec {
             retention: old.retention,
-            roles: old.roles.into_iter().map(role).collect(),
+            roles: old.roles.into_iter().map(Into::into).collect(),
             budget: old.budget.into(),
             folder: old.folder,
             checkpoint_every: 1,
-            lost_after_ms: v3::LOST_AFTER_MS,
+            lost_after_ms: LOST_AFTER_MS,
             sizes: spec::Sizes::default(),
             rules: spec::Rules::Before5,
             strategy: spec::Strategy::Protocol,
@@ -334,42 +180,42 @@ pub(super) struct Session {
 }
 
 #[derive(Deserialize)]
-pub(super) enum Phase {
-    Gathering(Gathering),
-    Restoring(Restoring),
+pub(super) enum Phase<H = History, L = RecoveryLine> {
+    Gathering(Gathering<H>),
+    Restoring(Restoring<L>),
     Running,
     Ended { outcome: Outcome, reason: Option<StopReason>, time: EntryTime },
 }
 
 #[derive(Deserialize)]
-pub(super) struct Gathering {
+pub(super) struct Gathering<H = History> {
     pub(super) opening: Opening,
-    pub(super) positions: BTreeMap<RoleId, History>,
+    pub(super) positions: BTreeMap<RoleId, H>,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Restoring {
+pub(super) struct Restoring<L = RecoveryLine> {
     pub(super) opening: Opening,
-    pub(super) decision: Decision,
+    pub(super) decision: Decision<L>,
     pub(super) acknowledged: BTreeMap<RoleId, Acknowledged>,
 }
 
 #[derive(Deserialize)]
-pub(super) struct Recovery {
+pub(super) struct Recovery<L = RecoveryLine> {
     pub(super) opening: Opening,
-    pub(super) ending: Ending,
+    pub(super) ending: Ending<L>,
 }
 
 #[derive(Deserialize)]
-pub(super) enum Ending {
-    Resumed { decision: Decision, time: EntryTime, by: NodeId },
-    Superseded { decision: Option<Decision> },
-    Abandoned { decision: Option<Decision> },
+pub(super) enum Ending<L = RecoveryLine> {
+    Resumed { decision: Decision<L>, time: EntryTime, by: NodeId },
+    Superseded { decision: Option<Decision<L>> },
+    Abandoned { decision: Option<Decision<L>> },
 }
 
 #[derive(Deserialize)]
-pub(super) struct Decision {
-    pub(super) line: RecoveryLine,
+pub(super) struct Decision<L = RecoveryLine> {
+    pub(super) line: L,
     pub(super) time: EntryTime,
     pub(super) by: NodeId,
 }
@@ -448,14 +294,14 @@ impl From<RecoveryLine> for run::RecoveryLine {
     }
 }
 
-impl From<Decision> for recovery::Decision {
-    fn from(old: Decision) -> Self {
+impl<L: Into<run::RecoveryLine>> From<Decision<L>> for recovery::Decision {
+    fn from(old: Decision<L>) -> Self {
         recovery::Decision { line: old.line.into(), time: old.time, by: old.by, undone: Vec::new() }
     }
 }
 
-impl From<Recovery> for recovery::Recovery {
-    fn from(old: Recovery) -> Self {
+impl<L: Into<run::RecoveryLine>> From<Recovery<L>> for recovery::Recovery {
+    fn from(old: Recovery<L>) -> Self {
         let ending = match old.ending {
             Ending::Resumed { decision, time, by } => recovery::Ending::Resumed { decision: decision.into(), time, by },
             Ending::Superseded { decision } => recovery::Ending::Superseded { decision: decision.map(Into::into) },
@@ -465,8 +311,8 @@ impl From<Recovery> for recovery::Recovery {
     }
 }
 
-impl From<Phase> for session::Phase {
-    fn from(old: Phase) -> Self {
+impl<H: Into<history::History>, L: Into<run::RecoveryLine>> From<Phase<H, L>> for session::Phase {
+    fn from(old: Phase<H, L>) -> Self {
         match old {
             Phase::Gathering(Gathering { opening, positions }) => {
                 let positions = positions.into_iter().map(|(role, history)| (role, history.into())).collect();

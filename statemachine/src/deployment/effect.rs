@@ -13,13 +13,14 @@ use rekindle_protocol::history::History;
 use rekindle_protocol::image::{Image, RoleId};
 use serde::{Deserialize, Serialize};
 
-use crate::agents::Agent;
-use crate::command::{Duty, Version};
+use crate::cluster::agents::Agent;
+use crate::cluster::features::Level;
+use crate::cluster::leases::Duty;
+use crate::deployment::command::Version;
 pub use crate::deployment::outputs::RestartOutputs;
-use crate::features::Level;
+use crate::deployment::saved::{BlobName, SavedState};
+use crate::deployment::spec::SessionSpec;
 use crate::ids::{AgentId, AgentInstance, Epoch, Generation, Incarnation, RecoveryNumber, SessionId, SessionSecret};
-use crate::saved::{BlobName, SavedState};
-use crate::spec::SessionSpec;
 
 /// Work for the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]

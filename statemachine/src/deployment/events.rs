@@ -4,9 +4,10 @@ use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::recovery::policy::FailureKind;
 use serde::{Deserialize, Serialize};
 
-use crate::command::{FailureCause, Hold, Outcome, ResumeFrom, Warning};
+use crate::deployment::command::{FailureCause, Hold, ResumeFrom, Warning};
+use crate::deployment::reasons::StopReason;
 use crate::ids::{EntryTime, Generation, Incarnation, RecoveryNumber, SessionId};
-use crate::reasons::StopReason;
+use crate::reply::Outcome;
 use crate::shared::Shared;
 
 /// A session event with the context needed to display it, even after its session is deleted.

@@ -8,13 +8,13 @@ use std::iter::once;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::Retention;
 
-use crate::agents::Agent;
-use crate::command::Duty;
+use crate::cluster::agents::Agent;
+use crate::cluster::leases::Duty;
+use crate::cluster::traits::AgentProfile;
 use crate::deployment::session::{Phase, Role, Session};
+use crate::deployment::spec::{RoleSpec, SessionSpec};
 use crate::ids::{AgentId, ProtocolId, SessionId, StoreId, TableId};
 use crate::shared::SharedMap;
-use crate::spec::{RoleSpec, SessionSpec};
-use crate::traits::AgentProfile;
 
 /// A set of sessions that is cheap to clone into a view.
 pub(crate) type SharedSet = SharedMap<SessionId, ()>;

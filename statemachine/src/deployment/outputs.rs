@@ -10,9 +10,9 @@ use std::collections::VecDeque;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::Rejection;
-use crate::features::{Feature, Level};
+use crate::cluster::features::{Feature, Level};
 use crate::limits;
+use crate::reply::Rejection;
 use crate::shared::Shared;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

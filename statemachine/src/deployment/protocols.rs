@@ -6,10 +6,10 @@ use rekindle_protocol::image::{Image, Machine, RoleId, State};
 
 use serde::{Serialize, Serializer};
 
-use crate::bytes;
-use crate::command::Rejection;
+use crate::encoding::bytes;
 use crate::ids::ProtocolId;
 use crate::limits;
+use crate::reply::Rejection;
 
 /// The id of a protocol: its name and a digest of its image.
 pub fn protocol_id(image: &Image) -> ProtocolId {

@@ -18,9 +18,9 @@ use rekindle_protocol::recovery::line::RecoveryLine;
 use rekindle_protocol::recovery::policy::FailureKind;
 use serde::{Deserialize, Serialize};
 
-use crate::command::FailureCause;
+use crate::deployment::command::FailureCause;
+use crate::deployment::spec::Strategy;
 use crate::ids::{EntryTime, Epoch, Incarnation, NodeId, RecoveryNumber};
-use crate::spec::Strategy;
 
 /// The facts that are fixed when a recovery opens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,16 +21,16 @@ use std::collections::{BTreeMap, VecDeque};
 use rekindle_protocol::image::{Image, RoleId};
 use serde::{Deserialize, Serialize};
 
-use crate::command::Outcome;
 use crate::deployment::events::{SessionEvent, SessionEventKind};
+use crate::deployment::reasons::StopReason;
 use crate::deployment::recovery::{Ending, Gathering, Opening, Record, Recovery, Restoring};
+use crate::deployment::saved::{SavedRole, SavedState};
+use crate::deployment::spec::SessionSpec;
 use crate::ids::{
     AgentId, EntryTime, Epoch, Generation, Incarnation, ProtocolId, RecoveryNumber, SessionId, SessionSecret, TableId,
 };
 use crate::limits;
-use crate::reasons::StopReason;
-use crate::saved::{SavedRole, SavedState};
-use crate::spec::SessionSpec;
+use crate::reply::Outcome;
 
 pub use placement::RolePlacement;
 pub(crate) use placement::{Home, PendingMove};

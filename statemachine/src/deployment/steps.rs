@@ -11,10 +11,10 @@
 use rekindle_protocol::mutants::Mutant;
 use serde::{Deserialize, Serialize};
 
-use crate::command::{Rejection, Step};
+use crate::deployment::saved::SavedStep;
 use crate::ids::Incarnation;
 use crate::limits;
-use crate::saved::SavedStep;
+use crate::reply::{Rejection, Step};
 use crate::shared::{Shared, SharedMap};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,7 +3,7 @@
 
 use rekindle_protocol::recovery::table::RecoveryTable;
 
-use crate::bytes;
+use crate::encoding::bytes;
 use crate::ids::TableId;
 use crate::shared::{Shared, SharedMap};
 

@@ -2,48 +2,25 @@
 
 use std::collections::BTreeMap;
 
-use crate::agents::Agent;
-use crate::apps::command::{AppCommand, Host, Refusal};
-use crate::apps::history::{Audit, Kind, Query};
-use crate::apps::{AppIndex, ApplyContext, Apps, Cluster};
-use crate::command::{Command, Duty, Outcome, Rejection, Reply};
+use crate::apps::history::{Kind, Query};
+use crate::apps::model::AppCommand;
+use crate::apps::rules::context::ApplyContext;
+use crate::apps::state::Apps;
+use crate::apps::state::index::AppIndex;
+use crate::apps::views::audit::Audit;
+use crate::cluster::leases::{Host, Leases};
+use crate::command::Command;
 use crate::deployment::session::{Phase, Session};
-use crate::ids::{AgentId, EntryTime, Generation, SessionId};
+use crate::ids::{EntryTime, Generation, SessionId};
 use crate::limits;
 use crate::machine::StateMachine;
+use crate::machine::state::State;
+use crate::machine::view::View;
+use crate::reply::{Outcome, Refusal, Rejection, Reply};
 use crate::shared::{Shared, SharedMap};
-use crate::state::State;
-use crate::view::View;
 
 /// A history entry stores the index into this list.
 const OUTCOMES: [Outcome; 3] = [Outcome::Completed, Outcome::Failed, Outcome::Cancelled];
-
-struct ClusterView<'a> {
-    agents: &'a SharedMap<AgentId, Agent>,
-    duties: &'a SharedMap<AgentId, Duty>,
-    sessions: &'a SharedMap<SessionId, Shared<Session>>,
-}
-
-impl ClusterView<'_> {
-    fn agent(&self, host: &Host) -> Option<&Agent> {
-        self.agents.get(&host.agent).filter(|agent| agent.holds_lease() && agent.instance == host.instance)
-    }
-}
-
-impl Cluster for ClusterView<'_> {
-    fn holds_lease(&self, host: &Host) -> bool {
-        self.agent(host).is_some()
-    }
-
-    fn accepts(&self, host: &Host, session: &SessionId) -> bool {
-        !self.duties.contains_key(&host.agent)
-            && self.agent(host).is_some_and(|agent| agent.traits.serves(session.namespace()))
-    }
-
-    fn has_session(&self, id: &SessionId) -> bool {
-        self.sessions.contains_key(id)
-    }
-}
 
 impl Command {
     /// The id whose presence in the history decides the command's result.
@@ -87,24 +64,26 @@ impl StateMachine {
         &self.app_index
     }
 
-    fn rest(&self) -> ClusterView<'_> {
-        ClusterView { agents: &self.state.agents, duties: &self.state.duties, sessions: &self.state.sessions }
+    fn leases(&self) -> Leases<'_> {
+        Leases { agents: &self.state.agents, duties: &self.state.duties }
     }
 
     pub fn holds_lease(&self, host: &Host) -> bool {
-        self.rest().holds_lease(host)
+        self.leases().holds_lease(host)
     }
 
     /// Whether an agent may be given this application session, capacity aside.
     pub fn accepts(&self, host: &Host, session: &SessionId) -> bool {
-        self.rest().accepts(host, session)
+        self.leases().accepts(host, session)
     }
 
     pub(super) fn apply_to_apps(&mut self, entry: u64, command: &AppCommand) -> Result<Reply, Rejection> {
         let State { agents, duties, sessions, apps, time, level, .. } = &mut self.state;
-        let cluster = &ClusterView { agents, duties, sessions };
+        let leases = Leases { agents, duties };
+        let is_reserved = &|id: &SessionId| sessions.contains_key(id);
         let (index, effects) = (&mut self.app_index, &mut self.app_effects);
-        let mut context = ApplyContext { state: apps, index, effects, now: *time, entry, cluster, level: *level };
+        let mut context =
+            ApplyContext { state: apps, index, effects, now: *time, entry, leases, is_reserved, level: *level };
         context.apply(command).map(Reply::App).map_err(Rejection::App)
     }
 

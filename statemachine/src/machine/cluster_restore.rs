@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::apps::command::AppEffect;
+use crate::apps::model::AppEffect;
 use crate::ids::{AgentId, NodeId, SessionSecret};
 use crate::machine::StateMachine;
 

@@ -4,20 +4,22 @@ use std::collections::VecDeque;
 
 use rekindle_protocol::image::RoleId;
 
-use crate::access::TokenDigest;
-use crate::agents::{Agent, AgentCredential, DiskProgress, RoleProgress, check_agent, check_name};
-use crate::command::{Duty, Rejection, Reply};
+use crate::cluster::access::TokenDigest;
+use crate::cluster::agents::{Agent, check_agent, check_name};
+use crate::cluster::features::Feature;
+use crate::cluster::leases::{AgentCredential, Duty};
+use crate::cluster::traits::AgentProfile;
 use crate::deployment::effect::Effect;
-use crate::deployment::rules::agent_loss::AgentLoss;
+use crate::deployment::rules::agent_loss::{self, AgentLoss};
 use crate::deployment::rules::context::EntryMeta;
-use crate::deployment::rules::{agent_loss, placement, relocation};
+use crate::deployment::rules::{placement, relocation};
 use crate::deployment::session::{Phase, Role, Session};
-use crate::features::Feature;
+use crate::deployment::views::{DiskProgress, RoleProgress};
 use crate::ids::{AgentId, AgentInstance, SessionId, StoreId};
 use crate::limits;
 use crate::machine::StateMachine;
-use crate::reasons::{InvalidReason, Quantity};
-use crate::traits::AgentProfile;
+use crate::reply::reasons::{InvalidReason, Quantity};
+use crate::reply::{Rejection, Reply};
 
 impl StateMachine {
     /// Checks whether an agent may get a lease, as of the last applied entry. A rejected registration need not be

@@ -3,13 +3,17 @@
 use rekindle_protocol::image::Image;
 
 use super::StateMachine;
-use crate::agents::Agent;
+use crate::cluster::agents::Agent;
+use crate::cluster::features::Level;
+use crate::cluster::tokens::Token;
+use crate::deployment::effect::Order;
+use crate::deployment::index::SharedSet;
+use crate::deployment::rules::directives;
 use crate::deployment::session::Session;
-use crate::features::Level;
 use crate::ids::{AgentId, EntryTime, ProtocolId, SessionId, TokenName};
+use crate::machine::state::State;
+use crate::machine::view::View;
 use crate::shared::SharedMap;
-use crate::tokens::Token;
-use crate::view::{Outstanding, View};
 
 impl StateMachine {
     /// A view of the current state that stays readable while later entries are applied.
@@ -83,3 +87,29 @@ impl StateMachine {
         Outstanding { state: self.state.clone(), agent: agent.clone(), sessions }
     }
 }
+
+/// See [`StateMachine::outstanding`]. Each directive is built lazily.
+#[derive(Debug)]
+pub struct Outstanding {
+    state: State,
+    agent: AgentId,
+    sessions: SharedSet,
+}
+
+impl Iterator for Outstanding {
+    type Item = Order;
+
+    fn next(&mut self) -> Option<Order> {
+        let (id, ()) = self.sessions.pop_first()?;
+        let session = self.state.sessions.get(&id)?;
+        let image = self.state.protocols.get(&session.protocol)?;
+        directives::build_order(session, image, &self.state.agents, &self.agent, self.state.level)
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        (self.sessions.len(), Some(self.sessions.len()))
+    }
+}
+
+// Invariant: every session in the agent's full list has a directive for it.
+impl ExactSizeIterator for Outstanding {}

@@ -183,9 +183,9 @@ mod tests {
                 prop_assert!(map.iter().eq(known.iter()));
                 prop_assert!(map.iter_from(&100).eq(known.range(100..)));
                 prop_assert_eq!(map.len(), known.len());
-                let bytes = crate::bytes::encode(&map);
-                prop_assert_eq!(&bytes, &crate::bytes::encode(&known));
-                prop_assert_eq!(crate::bytes::decode::<SharedMap<u16, u32>>(&bytes), Ok(map));
+                let bytes = crate::encoding::bytes::encode(&map);
+                prop_assert_eq!(&bytes, &crate::encoding::bytes::encode(&known));
+                prop_assert_eq!(crate::encoding::bytes::decode::<SharedMap<u16, u32>>(&bytes), Ok(map));
             }
         }
     }

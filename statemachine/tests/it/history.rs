@@ -266,7 +266,7 @@ fn a_child_waits_for_the_lookup_of_its_id_and_avoids_one_in_the_store() {
     node.run("child");
     node.commit(AppCommand::Start(Box::new(Start { host: Some(host), ..start("parent", "", 0) })));
     let parent = node.machine.apps().find(&SessionId("parent".to_owned())).expect("it has started");
-    let (session, epoch) = (parent.generation, parent.epoch);
+    let (session, epoch) = (parent.generation, parent.placement.epoch);
     let wake = AppCommand::Wake { session, host: None };
     let (early, _) = node.propose(Command::App(wake.clone()), None);
     let request = ChildRequest {

@@ -1,30 +1,16 @@
-//! This crate's modules are layered: each only uses those below it, which prevents dependency cycles.
+//! The deployment engine's modules are layered: each only uses those below it, which prevents dependency cycles.
 
 use std::path::Path;
 
 use crate::layers::{check, uses};
 
 /// Lowest layer first.
-const LAYERS: [&str; 37] = [
-    "cost",
-    "features",
-    "printable",
-    "reasons",
-    "ids",
-    "bytes",
-    "named",
-    "shared",
+const LAYERS: [&str; 16] = [
     "tables",
-    "limits",
-    "labels",
     "saved",
     "spec",
-    "apps",
-    "access",
-    "waiting",
-    "traits",
+    "reasons",
     "command",
-    "agents",
     "outputs",
     "effect",
     "events",
@@ -33,16 +19,9 @@ const LAYERS: [&str; 37] = [
     "questions",
     "session",
     "protocols",
-    "clients",
-    "tokens",
     "index",
-    "state",
     "rules",
-    "view",
-    "machine",
-    "silent_agents",
-    "codec",
-    "lib",
+    "views",
 ];
 
 /// The layers of the rules: shared helpers first, then one handler per command.
@@ -81,13 +60,9 @@ const RULES: [&str; 30] = [
 
 #[test]
 fn modules_use_only_those_below() {
-    // Each module of the deployment engine is a layer of its own.
-    let first =
-        |path: &str| path.trim_start_matches("deployment::").split("::").next().map(|name| name.trim().to_owned());
-    let named =
-        |path: &str| first(path).filter(|name| name.chars().all(|letter| letter.is_lowercase() || letter == '_'));
+    let named = |path: &str| path.strip_prefix("deployment::")?.split("::").next().map(|name| name.trim().to_owned());
     let module = |below: &Path| {
-        let name = below.strip_prefix("deployment").unwrap_or(below).components().next()?.as_os_str().to_str()?;
+        let name = below.strip_prefix("deployment").ok()?.components().next()?.as_os_str().to_str()?;
         Some(name.trim_end_matches(".rs").to_owned())
     };
     let arrows = uses(named, module);
@@ -108,7 +83,7 @@ fn rules_use_only_those_below() {
 }
 
 #[test]
-#[should_panic(expected = "module `ids` uses `session`, which is not below it")]
+#[should_panic(expected = "module `spec` uses `session`, which is not below it")]
 fn a_cycle_is_detected() {
-    check(&LAYERS, &[("session".to_owned(), "ids".to_owned()), ("ids".to_owned(), "session".to_owned())]);
+    check(&LAYERS, &[("session".to_owned(), "spec".to_owned()), ("spec".to_owned(), "session".to_owned())]);
 }

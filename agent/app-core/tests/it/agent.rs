@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rekindle_app_core::{Effect, Engine, ProcessId};
 use rekindle_statemachine::apps::command::{AppCommand, Host};
-use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader};
+use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader, relocation_directive};
 use rekindle_statemachine::apps::journal::Report;
 use rekindle_statemachine::apps::spread::{DelegationId, Stage};
 use rekindle_statemachine::ids::Generation;
@@ -65,7 +65,7 @@ impl<W: Workers> Agent<W> {
             Some(session) => {
                 self.from_leader.push_back(ToAgent::Revision(session.revision, Arc::clone(apps.spec_of(session))));
                 self.from_leader.push_back(ToAgent::Assign(Box::new(session.into())));
-                self.from_leader.extend(session.relocation_directive());
+                self.from_leader.extend(relocation_directive(session));
             }
             None => self.from_leader.push_back(ToAgent::Revoke { session: generation, epoch: None }),
         }

@@ -109,7 +109,8 @@ fn sessions(cluster: &Cluster) -> impl Iterator<Item = &AppSession> {
 }
 
 pub(crate) fn delegations(cluster: &Cluster, host: &Host) -> Vec<(DelegationId, Stage)> {
-    let of = |session: &AppSession| session.delegation_to(host).map(|it| (it.id(session.generation), it.stage));
+    let of =
+        |session: &AppSession| session.placement.delegation_to(host).map(|it| (it.id(session.generation), it.stage));
     sessions(cluster).filter_map(of).collect()
 }
 
@@ -130,6 +131,7 @@ pub(crate) fn place(cluster: &mut Cluster, hosts: &[Host], random: &mut StdRng) 
         return;
     }
     let home = session.host().or(shares.first().map(|share| &share.host)).unwrap_or(&hosts[0]).clone();
-    let place = Place { session: session.generation, planned_for: (session.epoch, session.revision), home, shares };
+    let place =
+        Place { session: session.generation, planned_for: (session.placement.epoch, session.revision), home, shares };
     drop(cluster.apply(AppCommand::Place(Box::new(place))));
 }

@@ -23,7 +23,12 @@ fn wake(cluster: &mut Cluster, name: &str, host: &Host) {
 /// The first report of the session's current assignment.
 fn report(cluster: &mut Cluster, name: &str, records: Vec<Record>) -> AppCommand {
     let session = cluster.machine.apps().find(&id(name)).expect("unfinished");
-    let report = AppCommand::Report(Report { session: session.generation, epoch: session.epoch, sequence: 1, records });
+    let report = AppCommand::Report(Report {
+        session: session.generation,
+        epoch: session.placement.epoch,
+        sequence: 1,
+        records,
+    });
     cluster.apply(report.clone()).expect("applied");
     report
 }

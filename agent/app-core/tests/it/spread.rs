@@ -68,7 +68,7 @@ impl World {
     }
 
     fn delegation(&self) -> DelegationId {
-        self.session().delegations()[0].id(self.session().generation)
+        self.session().placement.delegations()[0].id(self.session().generation)
     }
 
     fn place(&mut self, seats: &[(Host, Seat)]) -> Result<AppReply, Refusal> {
@@ -77,7 +77,12 @@ impl World {
             Share { host: host.clone(), address, token, seats: [*seat].into() }
         };
         let (session, home, shares) = (self.session(), self.home.clone(), seats.iter().map(share).collect());
-        let place = Place { session: session.generation, planned_for: (session.epoch, session.revision), home, shares };
+        let place = Place {
+            session: session.generation,
+            planned_for: (session.placement.epoch, session.revision),
+            home,
+            shares,
+        };
         self.cluster.apply(AppCommand::Place(Box::new(place)))
     }
 
@@ -166,7 +171,7 @@ fn an_unreachable_role_restarts_only_after_its_agent_has_confirmed_the_exit() {
     assert_eq!(world.settle(), []);
     world.cluster.now.0 += 3_600_000;
     assert_eq!(world.settle(), []);
-    assert_eq!(world.session().delegations()[0].stage, Stage::Closing);
+    assert_eq!(world.session().placement.delegations()[0].stage, Stage::Closing);
     assert_eq!(world.place(&at_home), Err(Refusal::Stale));
 
     world.cluster.apply(AppCommand::Delegation(world.delegation(), Stage::Ended)).expect("confirmed");
@@ -197,7 +202,10 @@ fn a_session_that_is_paused_without_a_home_waits_for_the_end_of_its_workers() {
         world.cluster.control("s", action).expect("accepted");
     }
     assert!(world.cluster.directives.iter().any(|(host, _)| *host == world.other));
-    assert_eq!((&world.session().phase, world.session().delegations()[0].stage), (&Phase::Ready, Stage::Closing));
+    assert_eq!(
+        (&world.session().lifecycle.phase, world.session().placement.delegations()[0].stage),
+        (&Phase::Ready, Stage::Closing)
+    );
     let all: Vec<_> = world.seats.iter().map(|seat| (world.home.clone(), *seat)).collect();
     assert_eq!(world.place(&all), Err(Refusal::Stale));
 
@@ -268,7 +276,7 @@ fn a_terminated_session_keeps_its_key_until_each_of_its_agents_has_stopped_it() 
         let phase = |cluster: &mut Cluster| {
             let session = cluster.machine.apps().find(&id("next")).expect("unfinished").generation;
             cluster.apply(AppCommand::Wake { session, host: None }).expect("woken");
-            cluster.machine.apps().session(session).expect("unfinished").phase.clone()
+            cluster.machine.apps().session(session).expect("unfinished").lifecycle.phase.clone()
         };
         for host in hosts {
             assert_eq!(phase(&mut world.cluster), Phase::Queued);
@@ -285,10 +293,10 @@ fn a_session_gives_up_its_agents_if_a_role_finds_none() {
     world.cluster.register("other", 2);
     world.wake();
     assert_eq!(world.settle(), []);
-    assert_eq!(world.session().unplaced().collect::<Vec<_>>(), [world.seats[1]]);
+    assert_eq!(world.session().placement.unplaced().collect::<Vec<_>>(), [world.seats[1]]);
     world.cluster.now.0 += 30_000;
     assert_eq!(world.settle(), []);
-    assert_eq!((&world.session().phase, world.session().unplaced().count()), (&Phase::Ready, 0));
+    assert_eq!((&world.session().lifecycle.phase, world.session().placement.unplaced().count()), (&Phase::Ready, 0));
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use rekindle_statemachine::apps::Apps;
 use rekindle_statemachine::apps::command::Host;
-use rekindle_statemachine::apps::directive::{Assignment, ToAgent};
+use rekindle_statemachine::apps::directive::{Assignment, ToAgent, relocation_directive};
 use rekindle_statemachine::apps::revision::RevisionId;
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::features::Feature;
@@ -52,9 +52,9 @@ impl Directives {
             directives.extend(self.revision_of(apps, session));
             // `Notify` cannot carry a rewind, so resend the assignment. An agent that already runs the session reads
             // only the notices and the rewind from it.
-            let is_known = self.assigned.insert(generation, session.epoch) == Some(session.epoch);
+            let is_known = self.assigned.insert(generation, session.placement.epoch) == Some(session.placement.epoch);
             directives.push(if is_known && session.rollbacks.as_ref().is_none_or(|it| it.request.is_none()) {
-                ToAgent::Notify { session: generation, epoch: session.epoch, notices: session.into() }
+                ToAgent::Notify { session: generation, epoch: session.placement.epoch, notices: session.into() }
             } else {
                 let mut assignment = Box::new(Assignment::from(session));
                 if assignment.public_url.is_empty() && assignment.level.has(Feature::Extensions) {
@@ -62,7 +62,7 @@ impl Directives {
                 }
                 ToAgent::Assign(assignment)
             });
-            directives.extend(session.relocation_directive());
+            directives.extend(relocation_directive(session));
         }
         directives
     }
@@ -74,7 +74,8 @@ impl Directives {
     }
 
     fn delegate(&mut self, apps: &Apps, generation: Generation, directives: &mut Vec<ToAgent>) {
-        let found = apps.session(generation).and_then(|session| Some((session, session.delegation_to(&self.host)?)));
+        let found =
+            apps.session(generation).and_then(|session| Some((session, session.placement.delegation_to(&self.host)?)));
         if let Some((session, delegation)) = found {
             self.delegated.insert(generation);
             directives.extend(self.revision_of(apps, session));

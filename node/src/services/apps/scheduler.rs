@@ -17,7 +17,6 @@ use rekindle_net::backoff::Backoff;
 use rekindle_statemachine::StateMachine;
 use rekindle_statemachine::apps::command::{AppCommand, Host, Tick};
 use rekindle_statemachine::apps::revision::RevisionId;
-use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::{EntryTime, Generation};
 use tokio::task::JoinSet;
@@ -206,7 +205,7 @@ fn wakes_on(state: &StateMachine, hosts: Vec<Offer>, now: EntryTime) -> Vec<AppC
     for session in woken {
         commands.extend(wake(session, false));
         // Each entry starts at most one child.
-        let children = apps.session(session).map_or(0, AppSession::requested_children).min(BATCH);
+        let children = apps.session(session).map_or(0, |session| session.children.requested()).min(BATCH);
         commands.extend((1..children).map(|_| AppCommand::Wake { session, host: None }));
     }
     commands

@@ -11,27 +11,18 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::History;
 use super::records::{
-    DETAILS_END, Finished, IdHash, Key, Kind, archived_details, decode, details_key, encode, finished_key,
-    journals_key, segment_of, summary_key, values,
+    DETAILS_END, Finished, Key, decode, details_key, encode, finished_key, journals_key, segment_of, summary_key,
+    values,
 };
-use crate::apps::blobs::{ARCHIVE_PERIOD_SECONDS, Name, Reference};
-use crate::apps::command::{AppEffect, HistoryWrite};
-use crate::apps::saved::Saved;
-use crate::apps::summary::{Details, Summary};
-use crate::bytes::DecodeError;
+use super::summary::{Details, Summary};
+use crate::apps::model::{ARCHIVE_PERIOD_SECONDS, Archive, Moved, Name, Reference, Saved};
+use crate::encoding::bytes::DecodeError;
 use crate::ids::{EntryTime, Generation};
 
 /// The stored records of some sessions.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Segment(BTreeMap<Generation, Records>);
-
-#[derive(Debug, Serialize, Deserialize)]
-struct Records {
-    details: Vec<u8>,
-    journals: Option<Vec<u8>>,
-}
 
 impl Segment {
     pub fn encode(&self) -> Vec<u8> {
@@ -47,25 +38,10 @@ impl Segment {
     }
 }
 
-/// Records that these sessions are in a segment, which is complete and synced.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Archive {
-    segment: Reference,
-    sessions: Vec<Moved>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Moved {
-    hash: IdHash,
-    generation: Generation,
-    /// The size by which the session's records shrink, apart from the reference.
-    bytes: u64,
-}
-
-impl Archive {
-    pub(super) fn ids(&self) -> impl Iterator<Item = IdHash> {
-        self.sessions.iter().map(|moved| moved.hash)
-    }
+#[derive(Debug, Serialize, Deserialize)]
+struct Records {
+    details: Vec<u8>,
+    journals: Option<Vec<u8>>,
 }
 
 /// A segment that has yet to be uploaded.
@@ -145,28 +121,5 @@ impl Page {
             draft.add(&finished, Records { details: details.to_vec(), journals });
         }
         Ok(Page { drafts: drafts.into_values().collect(), next })
-    }
-}
-
-impl History {
-    /// Skips the sessions that have gone or moved since their records were read, and all of them if the lookups are outdated.
-    pub(in crate::apps) fn archive(&mut self, archive: &Archive, effects: &mut Vec<AppEffect>) {
-        let stub = archived_details(&archive.segment);
-        for moved in &archive.sessions {
-            let finished = self.stored.as_ref().and_then(|index| index.get(&moved.hash));
-            let Some(finished) = finished.filter(|it| it.generation == moved.generation) else { continue };
-            let Kind::App { app, spilled } = finished.kind else { continue };
-            let bytes = finished.bytes.saturating_sub(moved.bytes) + stub.len() as u64;
-            self.bytes = self.bytes.saturating_sub(finished.bytes) + bytes;
-            // A reader that misses the journals must find the reference, so it is written first.
-            let put = HistoryWrite::Put { key: details_key(moved.generation), value: stub.clone() };
-            effects.extend([put, HistoryWrite::Delete { key: journals_key(moved.generation) }].map(AppEffect::History));
-            self.index(Finished { bytes, kind: Kind::Archived { app, spilled }, ..finished }, effects);
-        }
-    }
-
-    /// Whether a session that expires by this second may be left.
-    pub(in crate::apps) fn may_have_until(&self, second: u64) -> bool {
-        self.next_expiry().is_some_and(|first| first.0 / 1_000 <= second)
     }
 }

@@ -3,12 +3,12 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::EXPIRY_BATCH_SIZE;
-use super::records::{Finished, IdHash};
+use super::records::{EXPIRY_BATCH_SIZE, Finished};
+use crate::apps::model::IdHash;
 use crate::shared::{Shared, SharedMap};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct MemoryIndex {
+pub(crate) struct MemoryIndex {
     /// Sharded by the first two bytes of the id's hash; each shard is sorted.
     shards: SharedMap<[u8; 2], Shared<Vec<Finished>>>,
     /// Batches of id hashes, by the second in which they expire.
@@ -16,12 +16,12 @@ pub(super) struct MemoryIndex {
 }
 
 impl MemoryIndex {
-    pub(super) fn get(&self, hash: &IdHash) -> Option<Finished> {
+    pub(crate) fn get(&self, hash: &IdHash) -> Option<Finished> {
         let shard = self.shards.get(&[hash[0], hash[1]])?;
         shard.binary_search_by_key(hash, |finished| finished.hash).ok().map(|at| shard[at])
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Finished> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Finished> {
         self.shards.values().flat_map(|shard| shard.iter())
     }
 

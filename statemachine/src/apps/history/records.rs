@@ -15,12 +15,10 @@ use rekindle_protocol::image::RoleId;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::apps::blobs::Reference;
-use crate::apps::command::{AppEffect, HistoryWrite};
-use crate::apps::payload::Payload;
-use crate::apps::session::Outputs;
-use crate::apps::summary::Details;
-use crate::bytes::{self, DecodeError};
+use super::summary::Details;
+use crate::apps::model::blobs::{id_hash, prefix};
+use crate::apps::model::{AppEffect, HistoryWrite, IdHash, Outputs, Payload, Reference};
+use crate::encoding::bytes::{self, DecodeError};
 use crate::ids::{Generation, SessionId};
 
 /// The format version of the values in the store, other than snapshots.
@@ -33,19 +31,50 @@ const SNAPSHOTS: u8 = 2;
 const IDS: u8 = 3;
 const EXPIRIES: u8 = 4;
 const JOURNALS: [u8; 1] = [u8::MAX];
-pub(super) const DETAILS_END: [u8; 1] = [DETAILS + 1];
-pub(super) const EXPIRIES_END: [u8; 1] = [EXPIRIES + 1];
-
-pub(super) type IdHash = [u8; 16];
+pub(crate) const DETAILS_END: [u8; 1] = [DETAILS + 1];
+pub(crate) const EXPIRIES_END: [u8; 1] = [EXPIRIES + 1];
+/// The key after the last summary.
+pub const SUMMARIES_END: [u8; 1] = [SUMMARIES + 1];
+/// The maximum number of sessions that one entry expires.
+pub(crate) const EXPIRY_BATCH_SIZE: usize = 256;
 
 /// The index entry of a finished session: enough to refuse its id, find its records and delete them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Finished {
-    pub(super) hash: IdHash,
+    pub(crate) hash: IdHash,
     pub generation: Generation,
-    pub(super) expires_second: u64,
-    pub(super) bytes: u64,
+    pub(crate) expires_second: u64,
+    pub(crate) bytes: u64,
     pub kind: Kind,
+}
+
+impl Finished {
+    /// Deletes the session's records, other than those of the index.
+    pub(crate) fn deletions(&self) -> Vec<HistoryWrite> {
+        let summary = || HistoryWrite::Delete { key: summary_key(self.generation) };
+        match self.kind {
+            Kind::Deployment { .. } => vec![HistoryWrite::Delete { key: [&[SNAPSHOTS], &self.hash[..]].concat() }],
+            // Range tombstones slow every read, so they are used only where the keys are not known.
+            Kind::App { spilled: true, .. } | Kind::Archived { spilled: true, .. } => {
+                vec![summary(), delete_details(self.generation)]
+            }
+            Kind::App { .. } | Kind::Archived { .. } => {
+                let others = [details_key, journals_key].map(|key| HistoryWrite::Delete { key: key(self.generation) });
+                [summary()].into_iter().chain(others).collect()
+            }
+        }
+    }
+
+    pub(crate) fn index_puts(&self) -> [HistoryWrite; 2] {
+        [
+            HistoryWrite::Put { key: id_key(&self.hash), value: encode(self) },
+            HistoryWrite::Put { key: expiry_key(self.expires_second, &self.hash), value: Vec::new() },
+        ]
+    }
+
+    pub(crate) fn index_deletions(&self) -> [HistoryWrite; 2] {
+        [id_key(&self.hash), expiry_key(self.expires_second, &self.hash)].map(|key| HistoryWrite::Delete { key })
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,50 +93,47 @@ impl Kind {
     }
 }
 
-pub(in crate::apps) fn app_hash(name: &str) -> [u8; 4] {
+/// What a key holds.
+pub(crate) enum Key {
+    /// The summary, the details or the journals of a finished session.
+    Session(Generation),
+    Outputs {
+        session: Generation,
+        role: RoleId,
+        last: u64,
+    },
+    Id,
+    Expiry {
+        second: u64,
+    },
+}
+
+impl Key {
+    /// `None` for the record of a deployment file's session.
+    pub(crate) fn parse(key: &[u8]) -> Option<Self> {
+        let (&kind, rest) = key.split_first()?;
+        let (number, rest) = rest.split_first_chunk().map(|(number, rest)| (u64::from_be_bytes(*number), rest))?;
+        match (kind, rest.split_first_chunk()) {
+            (SUMMARIES, _) => Some(Key::Session(Generation(!number))),
+            (DETAILS, None) => Some(Key::Session(Generation(number))),
+            (DETAILS, Some((role, last))) => Some(Key::Outputs {
+                session: Generation(number),
+                role: RoleId(u16::from_be_bytes(*role)),
+                last: u64::from_be_bytes(last.try_into().ok()?),
+            }),
+            (IDS, _) => Some(Key::Id),
+            (EXPIRIES, _) => Some(Key::Expiry { second: number }),
+            _ => None,
+        }
+    }
+}
+
+pub(crate) fn app_hash(name: &str) -> [u8; 4] {
     prefix(name)
 }
 
-pub(in crate::apps) fn id_hash(id: &SessionId) -> IdHash {
-    prefix(&id.0)
-}
-
-fn prefix<const N: usize>(text: &str) -> [u8; N] {
-    let hash = blake3::hash(text.as_bytes());
-    std::array::from_fn(|at| hash.as_bytes()[at])
-}
-
-impl Finished {
-    /// Deletes the session's records, other than those of the index.
-    pub(super) fn deletions(&self) -> Vec<HistoryWrite> {
-        let summary = || HistoryWrite::Delete { key: summary_key(self.generation) };
-        match self.kind {
-            Kind::Deployment { .. } => vec![HistoryWrite::Delete { key: [&[SNAPSHOTS], &self.hash[..]].concat() }],
-            // Range tombstones slow every read, so they are used only where the keys are not known.
-            Kind::App { spilled: true, .. } | Kind::Archived { spilled: true, .. } => {
-                vec![summary(), delete_details(self.generation)]
-            }
-            Kind::App { .. } | Kind::Archived { .. } => {
-                let others = [details_key, journals_key].map(|key| HistoryWrite::Delete { key: key(self.generation) });
-                [summary()].into_iter().chain(others).collect()
-            }
-        }
-    }
-
-    pub(super) fn index_puts(&self) -> [HistoryWrite; 2] {
-        [
-            HistoryWrite::Put { key: id_key(&self.hash), value: encode(self) },
-            HistoryWrite::Put { key: expiry_key(self.expires_second, &self.hash), value: Vec::new() },
-        ]
-    }
-
-    pub(super) fn index_deletions(&self) -> [HistoryWrite; 2] {
-        [id_key(&self.hash), expiry_key(self.expires_second, &self.hash)].map(|key| HistoryWrite::Delete { key })
-    }
-}
-
 /// Deletes a session's details and outputs.
-pub(in crate::apps) fn delete_details(generation: Generation) -> HistoryWrite {
+pub(crate) fn delete_details(generation: Generation) -> HistoryWrite {
     let (from, to) = (details_key(generation), details_key(Generation(generation.0.saturating_add(1))));
     HistoryWrite::DeleteRange { from, to }
 }
@@ -120,9 +146,6 @@ pub fn summary_key(generation: Generation) -> Vec<u8> {
 pub fn summary_generation(key: &[u8]) -> Option<Generation> {
     Some(Generation(!u64::from_be_bytes(key.strip_prefix(&[SUMMARIES])?.try_into().ok()?)))
 }
-
-/// The key after the last summary.
-pub const SUMMARIES_END: [u8; 1] = [SUMMARIES + 1];
 
 pub fn details_key(generation: Generation) -> Vec<u8> {
     [&[DETAILS][..], &generation.0.to_be_bytes()].concat()
@@ -141,7 +164,7 @@ pub fn snapshot_key(id: &SessionId) -> Vec<u8> {
     [&[SNAPSHOTS][..], &id_hash(id)].concat()
 }
 
-pub(super) fn id_key(hash: &IdHash) -> Vec<u8> {
+pub(crate) fn id_key(hash: &IdHash) -> Vec<u8> {
     [&[IDS][..], hash].concat()
 }
 
@@ -150,57 +173,17 @@ pub fn finished_key(id: &SessionId) -> Vec<u8> {
     id_key(&id_hash(id))
 }
 
-pub(super) fn expiry_key(second: u64, hash: &IdHash) -> Vec<u8> {
+pub(crate) fn expiry_key(second: u64, hash: &IdHash) -> Vec<u8> {
     [&[EXPIRIES][..], &second.to_be_bytes(), hash].concat()
 }
 
-pub(super) fn split_expiry_key(key: &[u8]) -> Option<(u64, IdHash)> {
+pub(crate) fn split_expiry_key(key: &[u8]) -> Option<(u64, IdHash)> {
     let (second, hash) = key.strip_prefix(&[EXPIRIES])?.split_first_chunk()?;
     Some((u64::from_be_bytes(*second), hash.try_into().ok()?))
 }
 
-/// What a key holds.
-pub(super) enum Key {
-    /// The summary, the details or the journals of a finished session.
-    Session(Generation),
-    Outputs {
-        session: Generation,
-        role: RoleId,
-        last: u64,
-    },
-    Id,
-    Expiry {
-        second: u64,
-    },
-}
-
-impl Key {
-    /// `None` for the record of a deployment file's session.
-    pub(super) fn parse(key: &[u8]) -> Option<Self> {
-        let (&kind, rest) = key.split_first()?;
-        let (number, rest) = rest.split_first_chunk().map(|(number, rest)| (u64::from_be_bytes(*number), rest))?;
-        match (kind, rest.split_first_chunk()) {
-            (SUMMARIES, _) => Some(Key::Session(Generation(!number))),
-            (DETAILS, None) => Some(Key::Session(Generation(number))),
-            (DETAILS, Some((role, last))) => Some(Key::Outputs {
-                session: Generation(number),
-                role: RoleId(u16::from_be_bytes(*role)),
-                last: u64::from_be_bytes(last.try_into().ok()?),
-            }),
-            (IDS, _) => Some(Key::Id),
-            (EXPIRIES, _) => Some(Key::Expiry { second: number }),
-            _ => None,
-        }
-    }
-}
-
 /// Moves a role's recent outputs to the store, and returns their size there.
-pub(in crate::apps) fn spill(
-    generation: Generation,
-    role: RoleId,
-    outputs: &mut Outputs,
-    effects: &mut Vec<AppEffect>,
-) -> u64 {
+pub(crate) fn spill(generation: Generation, role: RoleId, outputs: &mut Outputs, effects: &mut Vec<AppEffect>) -> u64 {
     let (key, value) = (outputs_key(generation, role, outputs.count), encode(outputs));
     outputs.recent = Vec::new();
     let bytes = (key.len() + value.len()) as u64;
@@ -209,7 +192,7 @@ pub(in crate::apps) fn spill(
 }
 
 /// The value that replaces the details of a session in this segment.
-pub(super) fn archived_details(segment: &Reference) -> Vec<u8> {
+pub(crate) fn archived_details(segment: &Reference) -> Vec<u8> {
     bytes::versioned(ARCHIVED, segment)
 }
 
@@ -234,11 +217,11 @@ pub fn values(key: &[u8], value: &[u8]) -> Option<(Generation, Vec<Payload>)> {
     Some((Generation(u64::from_be_bytes(*generation)), values))
 }
 
-pub(super) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
+pub(crate) fn encode<T: Serialize>(value: &T) -> Vec<u8> {
     bytes::versioned(VERSION, value)
 }
 
-/// Reads a [`Summary`](crate::apps::summary::Summary), [`Details`], [`Outputs`], [`Saved`](crate::apps::saved::Saved) or [`Finished`] from the store.
+/// Reads a [`Summary`](crate::apps::history::summary::Summary), [`Details`], [`Outputs`], [`Saved`](crate::apps::model::saved::Saved) or [`Finished`] from the store.
 pub fn decode<T: DeserializeOwned>(value: &[u8]) -> Result<T, DecodeError> {
     match bytes::split(value)? {
         (VERSION, body) => bytes::decode(body),

@@ -7,7 +7,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::lookups::Lookups;
-use super::records::{Finished, IdHash};
+use super::records::Finished;
+use crate::apps::model::IdHash;
 use crate::shared::SharedMap;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,23 +29,23 @@ pub(crate) struct StoredIndex {
 }
 
 impl StoredIndex {
-    pub(super) fn sequence(&self) -> u64 {
+    pub(crate) fn sequence(&self) -> u64 {
         self.sequence
     }
 
-    pub(super) fn has_changes(&self) -> bool {
+    pub(crate) fn has_changes(&self) -> bool {
         self.latest.len() > 0
     }
 
-    pub(super) fn first_expiry_second(&self) -> Option<u64> {
+    pub(crate) fn first_expiry_second(&self) -> Option<u64> {
         self.first_expiry_second
     }
 
-    pub(super) fn begin_entry(&mut self, lookups: Option<&Lookups>) {
+    pub(crate) fn begin_entry(&mut self, lookups: Option<&Lookups>) {
         self.lookups = lookups.filter(|it| it.sequence >= self.released).cloned();
     }
 
-    pub(super) fn end_entry(&mut self) {
+    pub(crate) fn end_entry(&mut self) {
         let Some(lookups) = self.lookups.take() else { return };
         self.released = self.released.max(lookups.release.min(self.sequence));
         while self.by_number.keys().next().is_some_and(|first| *first <= self.released)
@@ -55,26 +56,26 @@ impl StoredIndex {
     }
 
     /// Leaves every answer to the store, whose first session expires in this second.
-    pub(super) fn release_all(&mut self, first_expiry_second: Option<u64>) {
+    pub(crate) fn release_all(&mut self, first_expiry_second: Option<u64>) {
         *self =
             StoredIndex { sequence: self.sequence, released: self.sequence, first_expiry_second, ..Self::default() };
     }
 
     /// Whether [`StoredIndex::get`] gives the true answer for this id.
-    pub(super) fn knows(&self, hash: &IdHash) -> bool {
+    pub(crate) fn knows(&self, hash: &IdHash) -> bool {
         self.released == 0
             || self.latest.contains_key(hash)
             || self.lookups.as_ref().is_some_and(|it| it.found.contains_key(hash))
     }
 
-    pub(super) fn get(&self, hash: &IdHash) -> Option<Finished> {
+    pub(crate) fn get(&self, hash: &IdHash) -> Option<Finished> {
         match self.latest.get(hash) {
             Some((_, finished)) => *finished,
             None => *self.lookups.as_ref()?.found.get(hash)?,
         }
     }
 
-    pub(super) fn set(&mut self, hash: IdHash, finished: Option<Finished>) {
+    pub(crate) fn set(&mut self, hash: IdHash, finished: Option<Finished>) {
         self.sequence += 1;
         if let Some((earlier, _)) = self.latest.insert(hash, (self.sequence, finished)) {
             self.by_number.remove(&earlier);
@@ -85,7 +86,7 @@ impl StoredIndex {
     }
 
     /// The keys of at most `limit` sessions that expire by `last_second`, earliest first. The caller must delete them.
-    pub(super) fn take_due(&mut self, last_second: u64, limit: usize) -> Vec<(u64, IdHash)> {
+    pub(crate) fn take_due(&mut self, last_second: u64, limit: usize) -> Vec<(u64, IdHash)> {
         let (mut keys, next_stored) = match self.lookups.as_ref().and_then(|it| it.expiries.as_ref()) {
             Some(expiries) => (expiries.due.clone(), expiries.next_second),
             None if self.released == 0 => (Vec::new(), None),

@@ -2,7 +2,6 @@
 
 use rekindle_protocol::image::RoleId;
 
-use crate::command::{Rejection, Reply};
 use crate::deployment::effect::Effect;
 use crate::deployment::events::SessionEventKind;
 use crate::deployment::recovery::{Acknowledged, Ending, Restoring, Stage};
@@ -10,6 +9,7 @@ use crate::deployment::rules::context::{Process, RuleContext, require_current};
 use crate::deployment::rules::{directives, garbage_collection, transfer};
 use crate::deployment::session::{Phase, Role, Session};
 use crate::ids::RecoveryNumber;
+use crate::reply::{Rejection, Reply};
 
 /// Handles [`AgentReport::AcknowledgeRestore`](crate::command::AgentReport::AcknowledgeRestore).
 ///

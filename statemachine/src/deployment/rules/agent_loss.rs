@@ -12,17 +12,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{FailureKind, Retention};
 
-use crate::command::FailureCause;
+use crate::cluster::features::Feature;
+use crate::deployment::command::FailureCause;
 use crate::deployment::effect::Effect;
 use crate::deployment::recovery::FailedRole;
 use crate::deployment::rules::context::RuleContext;
-use crate::deployment::rules::placement::{is_there, owner};
+use crate::deployment::rules::placement::{self, is_there, owner};
 use crate::deployment::rules::recovery_start::{self, Failure};
-use crate::deployment::rules::{budget, crash_loop, directives, pause, placement, session_end, transfer};
+use crate::deployment::rules::{budget, crash_loop, directives, pause, session_end, transfer};
 use crate::deployment::session::{Phase, Role, Session};
-use crate::features::Feature;
+use crate::deployment::spec::Rules;
 use crate::ids::{AgentId, StoreId};
-use crate::spec::Rules;
 
 /// How much of an agent was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,7 +3,8 @@
 
 use rekindle_protocol::recovery::policy::FailureKind;
 
-use crate::command::{FailureCause, Hold, Rejection, Reply, Warning};
+use crate::cluster::features::Feature;
+use crate::deployment::command::{FailureCause, Hold, Warning};
 use crate::deployment::effect::Effect;
 use crate::deployment::events::SessionEventKind;
 use crate::deployment::recovery::{FailedRole, Scope};
@@ -11,7 +12,7 @@ use crate::deployment::rules::context::{Process, RuleContext, require_current};
 use crate::deployment::rules::recovery_start::{self, Failure};
 use crate::deployment::rules::{crash_loop, directives, garbage_collection};
 use crate::deployment::session::{Phase, Session};
-use crate::features::Feature;
+use crate::reply::{Rejection, Reply};
 
 /// Handles [`AgentReport::Warn`](crate::command::AgentReport::Warn).
 pub(crate) fn warn(

@@ -14,10 +14,10 @@
 //! With `max_restarts` 0, no worker is restarted without an operator: the first failure pauses the session, and so does
 //! the loss of an agent.
 
+use crate::deployment::reasons::StopReason;
 use crate::deployment::recovery::{FailedRole, Scope};
+use crate::deployment::spec::{RestartBudget, Rules, SessionSpec};
 use crate::ids::EntryTime;
-use crate::reasons::StopReason;
-use crate::spec::{RestartBudget, Rules, SessionSpec};
 
 /// Failures within this fraction of the window count as simultaneous: one second by default.
 const WINDOW_BUCKETS: u64 = 300;

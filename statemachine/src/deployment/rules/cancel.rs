@@ -1,11 +1,11 @@
 //! Cancels a session.
 
-use crate::command::{Outcome, Rejection, Reply};
 use crate::deployment::effect::Effect;
 use crate::deployment::rules::context::{RuleContext, require_live, require_named};
 use crate::deployment::rules::session_end;
 use crate::deployment::session::{Phase, Session};
 use crate::ids::Generation;
+use crate::reply::{Outcome, Rejection, Reply};
 
 /// Handles [`Command::CancelSession`](crate::command::Command::CancelSession).
 pub(crate) fn cancel(

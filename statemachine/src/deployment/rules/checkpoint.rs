@@ -11,15 +11,15 @@ use rekindle_protocol::history::{History, MAX_POSITION};
 use rekindle_protocol::image::{Machine, RoleId};
 use rekindle_protocol::recovery::policy::Mode;
 
-use crate::command::{Rejection, Reply};
 use crate::deployment::effect::Effect;
 use crate::deployment::rules::context::{Process, RuleContext, being_replaced, held_at, reconcile, require_current};
 use crate::deployment::rules::{directives, garbage_collection};
+use crate::deployment::saved::{Blob, SavedState};
 use crate::deployment::session::{Phase, Role, Session};
+use crate::deployment::spec::Rules;
 use crate::limits;
-use crate::saved::{Blob, SavedState};
+use crate::reply::{Rejection, Reply};
 use crate::shared::Shared;
-use crate::spec::Rules;
 
 /// Checkpoints per role that builds before format 3 kept.
 const LEGACY_KEPT_CHECKPOINTS: usize = 4;

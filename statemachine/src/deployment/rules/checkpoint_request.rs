@@ -10,13 +10,13 @@ use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_protocol::recovery::table::groups;
 
-use crate::command::{Rejection, Reply};
+use crate::cluster::features::Feature;
 use crate::deployment::effect::Effect;
 use crate::deployment::rules::context::{Process, RuleContext, require_current, require_live, require_named};
 use crate::deployment::rules::{directives, strategy};
 use crate::deployment::session::{Phase, Session};
-use crate::features::Feature;
 use crate::ids::Generation;
+use crate::reply::{Rejection, Reply};
 
 /// Handles [`Command::SaveSession`](crate::command::Command::SaveSession).
 pub(crate) fn save(

@@ -5,13 +5,13 @@ use rekindle_protocol::image::{Image, Machine, RoleId};
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::recovery::table::RecoveryTable;
 
-use crate::agents::Agent;
-use crate::command::Rejection;
+use crate::cluster::agents::Agent;
+use crate::cluster::features::{Feature, Level};
 use crate::deployment::index::Index;
 use crate::deployment::session::{Phase, Role, Session};
-use crate::features::{Feature, Level};
 use crate::ids::{AgentId, EntryTime, Generation, Incarnation, NodeId};
 use crate::limits;
+use crate::reply::Rejection;
 use crate::shared::SharedMap;
 
 /// The entry that is being applied, without its command.

@@ -10,16 +10,16 @@ use std::collections::BTreeSet;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{FailureKind, Retention};
 
-use crate::command::FailureCause;
+use crate::cluster::features::Feature;
+use crate::deployment::command::FailureCause;
+use crate::deployment::reasons::FailureReason;
 use crate::deployment::recovery::FailedRole;
 use crate::deployment::rules::context::RuleContext;
 use crate::deployment::rules::placement;
 use crate::deployment::session::{CrashLoop, Role, Session, UnsuitableAgent};
-use crate::features::Feature;
+use crate::deployment::spec::Backoff;
 use crate::ids::{AgentId, EntryTime};
 use crate::limits;
-use crate::reasons::FailureReason;
-use crate::spec::Backoff;
 
 /// Consecutive failures after which the host is suspected, if the role has completed no event there.
 const SUSPECT_HOST_FAILURES: u32 = 2;

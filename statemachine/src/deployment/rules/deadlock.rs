@@ -18,15 +18,16 @@ use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_protocol::recovery::table::groups;
 
-use crate::command::{Hold, Rejection, Reply};
+use crate::deployment::command::Hold;
+use crate::deployment::command::waiting::{Blocked, Limit, WaitReason, names};
 use crate::deployment::effect::Effect;
+use crate::deployment::reasons::{DeadlockRemedy, StopReason};
 use crate::deployment::recovery::Scope;
 use crate::deployment::rules::context::{Process, RuleContext, require_current};
 use crate::deployment::rules::{directives, garbage_collection, pause, recovery_start, strategy};
 use crate::deployment::session::{BlockedState, Phase, Role, Session};
-use crate::reasons::{DeadlockRemedy, StopReason};
-use crate::spec::{RoleSpec, Strategy};
-use crate::waiting::{Blocked, Limit, WaitReason, names};
+use crate::deployment::spec::{RoleSpec, Strategy};
+use crate::reply::{Rejection, Reply};
 
 /// Maximum number of roles that a deadlock message names. Many more may be waiting for them.
 const MAX_NAMED_ROLES: usize = 8;

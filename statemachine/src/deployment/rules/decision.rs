@@ -8,16 +8,16 @@ use rekindle_protocol::image::{Direction, Machine, RoleId};
 use rekindle_protocol::recovery::line::{ReasonOrder, RecoveryLine, RoleLine, RoleRun, Run, recovery_line_with};
 use rekindle_protocol::recovery::policy::{FailureKind, Mode};
 
+use crate::cluster::features::Feature;
 use crate::deployment::effect::{Effect, Floor};
 use crate::deployment::events::SessionEventKind;
+use crate::deployment::reasons::StopReason;
 use crate::deployment::recovery::{Decision, Gathering, Opening, Restoring, RollbackLoss};
 use crate::deployment::rules::context::RuleContext;
 use crate::deployment::rules::{directives, placement, session_end, strategy, version};
 use crate::deployment::session::{Phase, Role, Session};
-use crate::features::Feature;
+use crate::deployment::spec::{RoleSpec, Rules};
 use crate::ids::Incarnation;
-use crate::reasons::StopReason;
-use crate::spec::{RoleSpec, Rules};
 
 /// Computes the recovery line once all positions are known, and issues the directives to carry it out.
 ///

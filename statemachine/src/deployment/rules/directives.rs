@@ -9,14 +9,14 @@ use rekindle_protocol::image::{Image, RoleId};
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::recovery::policy::Retention;
 
-use crate::agents::Agent;
-use crate::command::FailureCause;
+use crate::cluster::agents::Agent;
+use crate::cluster::features::Level;
+use crate::deployment::command::FailureCause;
 use crate::deployment::effect::{Effect, Goal, Order, Place, RestartOrder, Restore, RoleOrder};
 use crate::deployment::recovery::Restoring;
+use crate::deployment::saved::SavedState;
 use crate::deployment::session::{IssuedOrder, Phase, Role, Session};
-use crate::features::Level;
 use crate::ids::AgentId;
-use crate::saved::SavedState;
 use crate::shared::SharedMap;
 
 /// Issues the directive for the current phase to every agent that runs a role of the session, or has a directive for

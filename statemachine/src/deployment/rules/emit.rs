@@ -1,9 +1,9 @@
 //! Records an output that a worker emits.
 
-use crate::command::{Rejection, Reply};
+use crate::cluster::features::Feature;
 use crate::deployment::rules::context::{Process, RuleContext, require_current};
 use crate::deployment::session::Session;
-use crate::features::Feature;
+use crate::reply::{Rejection, Reply};
 
 /// Handles [`AgentReport::EmitOutput`](crate::command::AgentReport::EmitOutput).
 pub(crate) fn emit_output(

@@ -4,17 +4,19 @@ use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::FailureKind;
 
-use crate::command::{FailureCause, Rejection, Reply, truncate_front};
+use crate::deployment::command::FailureCause;
 use crate::deployment::effect::Effect;
+use crate::deployment::reasons::StopReason;
 use crate::deployment::recovery::{FailedRole, Scope};
 use crate::deployment::rules::budget::{self, Verdict};
 use crate::deployment::rules::context::{Process, Report, RuleContext, reconcile, require_current};
 use crate::deployment::rules::recovery_start::{self, Failure};
 use crate::deployment::rules::{crash_loop, pause, placement, session_end, transfer, version};
 use crate::deployment::session::Session;
+use crate::deployment::spec::Rules;
 use crate::ids::EntryTime;
-use crate::reasons::StopReason;
-use crate::spec::Rules;
+use crate::printable::truncate_front;
+use crate::reply::{Rejection, Reply};
 
 /// A failure as the agent observed it.
 pub(crate) struct ObservedFailure<'a> {

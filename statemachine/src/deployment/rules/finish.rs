@@ -1,11 +1,12 @@
 //! Handles a worker that has performed its last event and exited.
 
-use crate::command::{FailureCause, Outcome, Rejection, Reply};
+use crate::deployment::command::FailureCause;
 use crate::deployment::effect::Effect;
 use crate::deployment::events::SessionEventKind;
 use crate::deployment::rules::context::{Report, RuleContext, being_replaced, reconcile, require_current};
 use crate::deployment::rules::{deadlock, garbage_collection, position, session_end};
 use crate::deployment::session::{Phase, Session};
+use crate::reply::{Outcome, Rejection, Reply};
 
 /// Handles [`AgentReport::FinishRole`](crate::command::AgentReport::FinishRole).
 pub(crate) fn finish(

@@ -12,14 +12,14 @@ use rekindle_protocol::recovery::line::{Lost, RoleRun, Run};
 use rekindle_protocol::recovery::policy::Mode;
 use rekindle_protocol::recovery::stable::stable_line;
 
-use crate::command::Hold;
+use crate::cluster::features::{Feature, Level};
+use crate::deployment::command::Hold;
 use crate::deployment::effect::Effect;
 use crate::deployment::events::SessionEventKind;
 use crate::deployment::rules::context::RuleContext;
 use crate::deployment::rules::{directives, strategy};
 use crate::deployment::session::{Phase, Role, Session};
-use crate::features::{Feature, Level};
-use crate::spec::{RoleSpec, Rules};
+use crate::deployment::spec::{RoleSpec, Rules};
 
 /// Checkpoints per role past the stable line after which the line should have advanced.
 const STALL_CHECKPOINTS: usize = 2;

@@ -4,18 +4,19 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::FailureKind;
 
-use crate::command::{FailureCause, Rejection, Reply, ResumeFrom};
+use crate::cluster::features::Feature;
+use crate::deployment::command::{FailureCause, ResumeFrom};
 use crate::deployment::effect::Effect;
 use crate::deployment::events::SessionEventKind;
+use crate::deployment::reasons::StopReason;
 use crate::deployment::recovery::{FailedRole, Scope};
 use crate::deployment::rules::context::{RuleContext, require_live, require_named};
-use crate::deployment::rules::recovery_start::Failure;
-use crate::deployment::rules::{directives, recovery_start};
+use crate::deployment::rules::directives;
+use crate::deployment::rules::recovery_start::{self, Failure};
 use crate::deployment::session::{Pause, Phase, Session};
-use crate::features::Feature;
 use crate::ids::Generation;
 use crate::printable::excerpt;
-use crate::reasons::StopReason;
+use crate::reply::{Rejection, Reply};
 
 const MAX_REASON_CHARS: usize = 1_000;
 

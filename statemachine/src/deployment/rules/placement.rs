@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{Mode, Retention};
 
-use crate::agents::Agent;
+use crate::cluster::agents::Agent;
+use crate::cluster::features::Feature;
 use crate::deployment::effect::Effect;
 use crate::deployment::index::{AgentGroup, AgentSelector, Index};
 use crate::deployment::rules::context::RuleContext;
 use crate::deployment::rules::directives;
 use crate::deployment::session::{Home, Role, Session};
-use crate::features::Feature;
+use crate::deployment::spec::{Rules, SessionSpec};
 use crate::ids::{AgentId, Incarnation};
 use crate::limits;
-use crate::spec::{Rules, SessionSpec};
 
 /// Called when an agent becomes available: places the session's waiting roles, and notifies all its agents.
 pub(crate) fn place_waiting(ctx: &RuleContext<'_>, session: &mut Session, effects: &mut Vec<Effect>) {

@@ -3,13 +3,13 @@
 use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;
 
-use crate::command::{Rejection, Reply};
 use crate::deployment::effect::Effect;
 use crate::deployment::recovery::Gathering;
 use crate::deployment::rules::context::{Report, RuleContext, reconcile, require_current};
 use crate::deployment::rules::decision;
 use crate::deployment::session::{Phase, Session};
 use crate::ids::RecoveryNumber;
+use crate::reply::{Rejection, Reply};
 
 /// Handles [`AgentReport::ReportPosition`](crate::command::AgentReport::ReportPosition). A duplicate, or a report after
 /// the decision, changes nothing.

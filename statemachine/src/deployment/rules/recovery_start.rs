@@ -6,15 +6,15 @@ use rekindle_protocol::history::History;
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{FailureKind, Retention};
 
-use crate::command::FailureCause;
+use crate::deployment::command::FailureCause;
 use crate::deployment::effect::Effect;
 use crate::deployment::events::SessionEventKind;
 use crate::deployment::recovery::{Ending, FailedRole, Gathering, Opening, Restoring, Scope};
 use crate::deployment::rules::context::RuleContext;
 use crate::deployment::rules::{decision, directives, strategy, transfer, version};
 use crate::deployment::session::{Phase, Role, Session};
+use crate::deployment::spec::Strategy;
 use crate::ids::{AgentId, EntryTime, Epoch, RecoveryNumber};
-use crate::spec::Strategy;
 
 /// A failed role and its known history. `None` means that its agent must be asked for it.
 pub(super) struct Failure {

@@ -7,8 +7,9 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{FailureKind, Retention};
 
-use crate::command::{FailureCause, Rejection, Reply};
+use crate::deployment::command::FailureCause;
 use crate::deployment::effect::Effect;
+use crate::deployment::reasons::FailureReason;
 use crate::deployment::recovery::{FailedRole, Scope};
 use crate::deployment::rules::context::{RuleContext, require_live, require_named};
 use crate::deployment::rules::crash_loop::mark_unsuitable;
@@ -16,7 +17,8 @@ use crate::deployment::rules::placement;
 use crate::deployment::rules::recovery_start::{self, Failure};
 use crate::deployment::session::Session;
 use crate::ids::{AgentId, Generation};
-use crate::reasons::{FailureReason, InvalidReason};
+use crate::reply::reasons::InvalidReason;
+use crate::reply::{Rejection, Reply};
 
 /// Handles [`AgentReport::ConfirmRelease`](crate::command::AgentReport::ConfirmRelease).
 pub(crate) fn confirm_release(

@@ -4,7 +4,7 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::{FailureKind, Mode};
 
-use crate::command::{FailureCause, Rejection, Reply};
+use crate::deployment::command::FailureCause;
 use crate::deployment::effect::Effect;
 use crate::deployment::index::AgentGroup;
 use crate::deployment::recovery::{FailedRole, Scope};
@@ -12,9 +12,10 @@ use crate::deployment::rules::context::{Report, RuleContext, reconcile, require_
 use crate::deployment::rules::recovery_start::{self, Failure};
 use crate::deployment::rules::{directives, placement};
 use crate::deployment::session::{PendingMove, Phase, Session};
+use crate::deployment::spec::Rules;
 use crate::ids::{AgentId, Generation};
-use crate::reasons::{Immovable, InvalidReason};
-use crate::spec::Rules;
+use crate::reply::reasons::{Immovable, InvalidReason};
+use crate::reply::{Rejection, Reply};
 
 /// Handles [`Command::RestartRole`](crate::command::Command::RestartRole). A second request does not wait for a
 /// suitable position, and restarts the role at once.

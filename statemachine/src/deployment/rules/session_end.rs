@@ -2,15 +2,15 @@
 
 use rekindle_protocol::history::{Base, History};
 
-use crate::command::Outcome;
 use crate::deployment::effect::Effect;
 use crate::deployment::events::SessionEventKind;
+use crate::deployment::reasons::StopReason;
 use crate::deployment::recovery::Ending;
 use crate::deployment::rules::context::RuleContext;
 use crate::deployment::rules::{directives, garbage_collection};
 use crate::deployment::session::{Phase, Session};
 use crate::deployment::steps::Steps;
-use crate::reasons::StopReason;
+use crate::reply::Outcome;
 
 /// Ends the session, and drops what only a live one needs.
 pub(super) fn end(

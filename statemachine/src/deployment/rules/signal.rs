@@ -7,7 +7,7 @@ use std::num::NonZeroU64;
 
 use rekindle_protocol::image::{Direction, RoleId};
 
-use crate::command::{ExternalMessage, Rejection, Reply, Warning};
+use crate::deployment::command::{ExternalMessage, Warning};
 use crate::deployment::effect::Effect;
 use crate::deployment::events::SessionEventKind;
 use crate::deployment::questions::Question;
@@ -16,7 +16,8 @@ use crate::deployment::rules::context::{Process, RuleContext, require_current, r
 use crate::deployment::session::Session;
 use crate::ids::Generation;
 use crate::limits;
-use crate::reasons::{InvalidReason, Quantity};
+use crate::reply::reasons::{InvalidReason, Quantity};
+use crate::reply::{Rejection, Reply};
 use crate::shared::Shared;
 
 /// Handles [`Command::SendSignal`](crate::command::Command::SendSignal), and

@@ -9,19 +9,20 @@ use rekindle_protocol::recovery::policy::Mode;
 use rekindle_protocol::recovery::stable::stable_line;
 use rekindle_protocol::recovery::table::RecoveryTable;
 
-use crate::agents::check_label;
-use crate::command::{Rejection, Reply};
+use crate::cluster::agents::check_label;
+use crate::cluster::workers::Secret;
 use crate::deployment::effect::Effect;
 use crate::deployment::events::SessionEventKind;
 use crate::deployment::recovery::{Decision, Opening, Restoring, Scope};
 use crate::deployment::rules::context::{EntryMeta, RuleContext};
 use crate::deployment::rules::{directives, placement, strategy};
+use crate::deployment::saved::{BlobName, SavedRole, SavedState};
 use crate::deployment::session::{Phase, Role, RoleProgress, Session};
+use crate::deployment::spec::{RoleSpec, SessionSpec};
 use crate::ids::{Epoch, Generation, Incarnation, ProtocolId, RecoveryNumber, SessionId, SessionSecret, TableId};
 use crate::limits;
-use crate::reasons::{InvalidReason, Quantity};
-use crate::saved::{BlobName, SavedRole, SavedState};
-use crate::spec::{RoleSpec, Secret, SessionSpec};
+use crate::reply::reasons::{InvalidReason, Quantity};
+use crate::reply::{Rejection, Reply};
 
 /// A request to start a session.
 pub(crate) struct Launch<'a> {
@@ -43,7 +44,8 @@ pub(crate) fn name_is_taken(existing: &Session, launch: &Launch<'_>) -> Result<R
         return if same { Ok(Reply::Done) } else { Err(Rejection::SessionExists(session)) };
     }
     if let Phase::Ended { outcome, reason, .. } = &existing.phase {
-        return Err(Rejection::NameTaken { session, outcome: *outcome, reason: reason.clone().map(Box::new) });
+        let reason = reason.as_ref().map(|reason| Box::new(reason.into()));
+        return Err(Rejection::NameTaken { session, outcome: *outcome, reason });
     }
     if same { Ok(Reply::AlreadyRunning) } else { Err(Rejection::SessionExists(session)) }
 }

@@ -1,12 +1,12 @@
 //! Steps: irreversible side effects. A worker asks before it runs one, and reports the result afterwards.
 
-use crate::command::{Rejection, Reply, Step};
+use crate::cluster::features::Feature;
 use crate::deployment::rules::context::{
     Process, RuleContext, being_replaced, require_current, require_live, require_named,
 };
 use crate::deployment::session::{Phase, Session};
 use crate::deployment::steps::StepRequest;
-use crate::features::Feature;
+use crate::reply::{Rejection, Reply, Step};
 
 /// Handles [`AgentReport::BeginStep`](crate::command::AgentReport::BeginStep).
 pub(crate) fn begin(

@@ -12,7 +12,7 @@ use rekindle_protocol::recovery::policy::{FailureKind, Mode};
 use crate::deployment::recovery::{Gathering, Opening};
 use crate::deployment::rules::context::RuleContext;
 use crate::deployment::session::Session;
-use crate::spec::Strategy;
+use crate::deployment::spec::Strategy;
 
 /// The roles that start over, unless the strategy uses the recovery line. Needs the histories of all roles.
 pub(super) fn start_over(ctx: &RuleContext<'_>, session: &Session, open: &Gathering) -> Option<RecoveryLine> {

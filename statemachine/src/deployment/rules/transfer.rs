@@ -11,7 +11,7 @@
 
 use rekindle_protocol::image::RoleId;
 
-use crate::command::FailureCause;
+use crate::deployment::command::FailureCause;
 use crate::deployment::recovery::FailedRole;
 use crate::deployment::rules::context::RuleContext;
 use crate::deployment::rules::{crash_loop, placement};

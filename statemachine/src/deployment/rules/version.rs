@@ -8,10 +8,11 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::recovery::policy::Mode;
 
-use crate::command::{FailureCause, Rejection, Reply, Version};
+use crate::deployment::command::{FailureCause, Version};
 use crate::deployment::recovery::{FailedRole, Opening};
 use crate::deployment::rules::context::{Process, RuleContext, require_current};
 use crate::deployment::session::Session;
+use crate::reply::{Rejection, Reply};
 
 /// Handles [`AgentReport::ReportVersion`](crate::command::AgentReport::ReportVersion).
 pub(crate) fn report(

@@ -9,7 +9,7 @@ use rekindle_protocol::recovery::policy::{FailureKind, Retention};
 use serde::{Deserialize, Serialize};
 
 use crate::deployment::effect::Floor;
-use crate::saved::{Blob, BlobName, SavedRole, SavedState};
+use crate::deployment::saved::{Blob, BlobName, SavedRole, SavedState};
 use crate::shared::Shared;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::command::FailureCause;
+use crate::deployment::command::FailureCause;
+use crate::deployment::reasons::FailureReason;
 use crate::ids::{AgentId, EntryTime};
 use crate::limits;
-use crate::reasons::FailureReason;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestartState {

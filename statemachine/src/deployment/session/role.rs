@@ -12,12 +12,12 @@ use super::placement::RolePlacement;
 use super::progress::RoleProgress;
 use super::restarts::RestartState;
 use super::waits::BlockedState;
-use crate::command::{ExternalMessage, Hold, Version};
+use crate::deployment::command::{ExternalMessage, Hold, Version};
 use crate::deployment::outputs::Outputs;
 use crate::deployment::questions::Questions;
+use crate::deployment::saved::SavedStep;
 use crate::deployment::steps::Steps;
 use crate::ids::{AgentId, Incarnation};
-use crate::saved::SavedStep;
 use crate::shared::Shared;
 
 /// One role of a session.

@@ -4,10 +4,10 @@ use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
 use super::Session;
-use crate::command::Hold;
+use crate::deployment::command::Hold;
+use crate::deployment::command::waiting::Blocked;
 use crate::deployment::events::SessionEventKind;
 use crate::ids::EntryTime;
-use crate::waiting::Blocked;
 
 /// The state of a role that has been blocked on other roles for a while.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

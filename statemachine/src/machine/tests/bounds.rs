@@ -3,9 +3,11 @@
 use rekindle_protocol::image::RoleId;
 
 use super::costs::{World, session};
-use crate::command::{AgentReport, Command, Rejection, Reply};
+use crate::command::Command;
+use crate::deployment::command::AgentReport;
 use crate::ids::{Generation, Incarnation};
 use crate::limits::CHECKPOINT_TOTAL_BYTES;
+use crate::reply::{Rejection, Reply};
 
 /// A checkpoint of a role, `events` events after the position `after`.
 fn save(number: u32, role: u16, after: u64, events: usize) -> Command {

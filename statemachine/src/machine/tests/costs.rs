@@ -7,13 +7,15 @@ use rekindle_protocol::image::{Action, Direction, Edge, Image, Machine, RoleId, 
 use rekindle_protocol::recovery::policy::{FailureKind, Mode, Retention};
 use rekindle_protocol::recovery::table::{Policy, recovery_table};
 
-use crate::command::{AgentReport, Command, Entry, FailureCause, Reply};
+use crate::cluster::traits::AgentProfile;
+use crate::command::{Command, Entry};
 use crate::cost;
+use crate::deployment::command::{AgentReport, FailureCause};
 use crate::deployment::protocols::protocol_id;
+use crate::deployment::spec::{Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy};
 use crate::ids::{AgentId, AgentInstance, EntryTime, Generation, Incarnation, NodeId, RequestId, SessionId, StoreId};
 use crate::machine::StateMachine;
-use crate::spec::{Placement, ProcessSpec, RestartBudget, RoleSpec, Rules, SessionSpec, Sizes, Strategy};
-use crate::traits::AgentProfile;
+use crate::reply::Reply;
 
 /// The size of the small state: more than one entry can process. The large state is many times that.
 const FEW: u32 = 80;

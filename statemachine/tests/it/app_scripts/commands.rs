@@ -144,7 +144,7 @@ impl Script {
             "wake" => AppCommand::Wake { session: generation, host: arguments.word("on").map(|it| self.host(it)) },
             "report" => AppCommand::Report(Report {
                 session: generation,
-                epoch: arguments.number("epoch").map_or(session.epoch, Epoch),
+                epoch: arguments.number("epoch").map_or(session.placement.epoch, Epoch),
                 sequence: arguments.number("sequence").unwrap_or(Assignment::from(session).sequence + 1),
                 records: input.lines().map(|line| self.record(id, line)).collect(),
             }),
@@ -153,7 +153,7 @@ impl Script {
                 AppCommand::Reshape { id: id.clone(), revision, network }
             }
             "start-child" => {
-                let child = session.sized_children().next().expect("a requested child");
+                let child = session.children.sized().next().expect("a requested child");
                 let network = Ok(self.compile_latest(&child.app, arguments));
                 AppCommand::StartChild(Box::new(StartChild { parent: generation, id: child.id.clone(), network }))
             }
@@ -166,7 +166,8 @@ impl Script {
                     seats: [Seat { role: self.role(id, &pair[0]), copy: 0 }].into(),
                 };
                 let shares = arguments.words("roles").chunks(2).map(share).collect();
-                let (planned_for, home) = ((session.epoch, session.revision), self.host(required(arguments, "home")));
+                let (planned_for, home) =
+                    ((session.placement.epoch, session.revision), self.host(required(arguments, "home")));
                 AppCommand::Place(Box::new(Place { session: generation, planned_for, home, shares }))
             }
             "delegation" => {
@@ -175,7 +176,7 @@ impl Script {
                     "closing" => Stage::Closing,
                     _ => Stage::Ended,
                 };
-                AppCommand::Delegation(session.delegations()[0].id(generation), stage)
+                AppCommand::Delegation(session.placement.delegations()[0].id(generation), stage)
             }
             "restore" => AppCommand::Restore(Box::new(Restore {
                 id: SessionId(required(arguments, "as")),

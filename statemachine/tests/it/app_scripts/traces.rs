@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use rekindle_statemachine::Applied;
 use rekindle_statemachine::apps::command::{AppEffect, HistoryWrite, Host};
-use rekindle_statemachine::apps::directive::{Assignment, ToAgent};
+use rekindle_statemachine::apps::directive::{Assignment, ToAgent, relocation_directive};
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::summary::{Details, Summary};
@@ -67,7 +67,7 @@ impl Script {
     fn directive(&self, host: &Host, generation: Generation) -> String {
         let apps = self.fixture.machine.apps();
         let Some(session) = apps.session(generation).filter(|session| session.host() == Some(host)) else {
-            return match apps.session(generation).and_then(|session| session.delegation_to(host)) {
+            return match apps.session(generation).and_then(|session| session.placement.delegation_to(host)) {
                 Some(delegation) => format!("delegation {:?}", delegation.stage),
                 None if apps.has_remnant(generation, host) => "vacate".to_owned(),
                 None => "revoke".to_owned(),
@@ -85,7 +85,7 @@ impl Script {
             Some(child) => format!("child({} {})", child.id, child.status.name()),
             None => format!("fired({})", timer.key),
         }));
-        if let Some(ToAgent::Relocate { relocations, .. }) = session.relocation_directive() {
+        if let Some(ToAgent::Relocate { relocations, .. }) = relocation_directive(session) {
             let name = |role| self.network(&session.id).role_name(role);
             words.extend(relocations.restarts.iter().map(|(role, entry)| format!("restart({} #{entry})", name(*role))));
             words.extend(relocations.destinations.iter().map(|(role, to)| format!("move({} to {to})", name(*role))));

@@ -185,7 +185,7 @@ impl Cluster {
     }
 
     pub(super) fn report(&mut self, id: &str, record: Record) {
-        let (session, epoch) = (self.session(id).generation, self.session(id).epoch);
+        let (session, epoch) = (self.session(id).generation, self.session(id).placement.epoch);
         let sequence = *self.sequences.entry((session, epoch)).and_modify(|last| *last += 1).or_insert(1);
         self.apply(AppCommand::Report(Report { session, epoch, sequence, records: vec![record] })).expect("current");
     }

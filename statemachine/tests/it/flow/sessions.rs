@@ -30,11 +30,11 @@ fn drain(cluster: &mut Cluster, count: usize) -> Vec<String> {
 
 /// Checks the sessions that the last entries have admitted.
 fn audit(cluster: &Cluster, admitted: &mut BTreeSet<SessionId>, (total, per_key): (u64, u64)) -> Result<(), String> {
-    for session in cluster.sessions().filter(|it| matches!(it.phase, Phase::Ready | Phase::Running(_))) {
-        let flow = session.flow();
+    for session in cluster.sessions().filter(|it| matches!(it.lifecycle.phase, Phase::Ready | Phase::Running(_))) {
+        let flow = session.flow.options();
         let comes_first = |other: &&AppSession| {
-            let its = other.flow();
-            other.phase == Phase::Queued
+            let its = other.flow.options();
+            other.lifecycle.phase == Phase::Queued
                 && its.key == flow.key
                 && (its.priority, session.generation) > (flow.priority, other.generation)
         };
@@ -46,7 +46,7 @@ fn audit(cluster: &Cluster, admitted: &mut BTreeSet<SessionId>, (total, per_key)
     }
     let mut active: BTreeMap<String, u64> = BTreeMap::new();
     for session in cluster.sessions().filter(|session| admitted.contains(&session.id)) {
-        *active.entry(session.flow().key).or_default() += 1;
+        *active.entry(session.flow.options().key).or_default() += 1;
     }
     let is_exceeded =
         active.values().sum::<u64>() > total || active.iter().any(|(key, n)| !key.is_empty() && *n > per_key);
@@ -208,7 +208,10 @@ fn the_last_start_of_a_burst_sets_the_labels_the_priority_and_the_timeout() {
     cluster.schedule();
     cluster.restore();
     let session = cluster.session("first");
-    assert_eq!((session.labels.keys().map(String::as_str).collect(), session.flow().priority), (vec!["last"], 7));
+    assert_eq!(
+        (session.labels.keys().map(String::as_str).collect(), session.flow.options().priority),
+        (vec!["last"], 7)
+    );
     assert_eq!(cluster.machine.app_index().next_due().map(|at| at.0 - cluster.now.0), Some(900));
 }
 

@@ -124,7 +124,8 @@ impl Run {
                 return Ok(());
             }
             let paused = self.cluster.machine.apps().sessions_from(Generation(u64::MAX));
-            let summaries = paused.filter(|it| it.phase == Phase::Paused).filter_map(|it| self.cluster.get(&it.id.0));
+            let summaries =
+                paused.filter(|it| it.lifecycle.phase == Phase::Paused).filter_map(|it| self.cluster.get(&it.id.0));
             if let Some(reason) = summaries.map(|it| it.0.reason).find(|it| !it.starts_with("paused by a client")) {
                 return Err(reason);
             }

@@ -248,8 +248,12 @@ impl World {
         };
         let (home, shares) = (self.agents[0].host.clone(), open.map(share).collect::<Vec<_>>());
         if !shares.is_empty() {
-            let place =
-                Place { session: session.generation, planned_for: (session.epoch, session.revision), home, shares };
+            let place = Place {
+                session: session.generation,
+                planned_for: (session.placement.epoch, session.revision),
+                home,
+                shares,
+            };
             drop(self.cluster.apply(AppCommand::Place(Box::new(place))));
         }
     }

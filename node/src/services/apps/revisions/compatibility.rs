@@ -95,7 +95,8 @@ pub(crate) async fn check_upgrade(cluster: &ClusterService, command: &AppCommand
     let apps = cluster.replica.state().apps().clone();
     // Skip the check for a session that is paused because replay already diverges on its current revision.
     let is_broken = |session: &AppSession| {
-        session.phase == Phase::Paused && Assignment::from(session).journals.iter().any(|it| it.failures.is_violation)
+        session.lifecycle.phase == Phase::Paused
+            && Assignment::from(session).journals.iter().any(|it| it.failures.is_violation)
     };
     let session = apps.find(id).filter(|session| session.revision != *revision && !is_broken(session));
     let Some((session, target)) = session.zip(apps.revision(*revision)) else { return Ok(String::new()) };
@@ -141,7 +142,7 @@ async fn replay(
 ) -> Result<Finding, RequestError> {
     let unchecked = |reason: &str| Ok(Finding::Unchecked(reason.to_owned()));
     let retry = |what: &'static str| RequestError::Overloaded { what: what.into() };
-    if session.epoch.0 == 0 {
+    if session.placement.epoch.0 == 0 {
         return Ok(Finding::Compatible);
     }
     let workflow = target.successor(session)?;

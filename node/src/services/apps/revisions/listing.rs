@@ -36,7 +36,7 @@ pub(crate) fn apps(replica: &Replica, access: &Access) -> v1::ListAppsReply {
             sessions: index.statuses(name).map(|(status, count)| (status.name().to_owned(), count)).collect(),
             deleted: app.latest.is_none(),
             max_concurrent: app.max_concurrent.unwrap_or(0),
-            queued_since_ms: next.map_or(0, |session| session.not_before.0),
+            queued_since_ms: next.map_or(0, |session| session.lifecycle.not_before.0),
         }
     };
     v1::ListAppsReply { apps: apps.apps().filter(|(name, _)| access.manages(name)).map(info).collect() }

@@ -33,7 +33,7 @@ impl SizedChild {
         let apps = state.apps();
         let parents = state.app_index().sizing().filter_map(|parent| apps.session(parent));
         let children = parents.flat_map(|parent| {
-            parent.sized_children().map(|request| {
+            parent.children.sized().map(|request| {
                 let revision = apps.resolve(&request.app).map(|(id, spec)| (id, Arc::clone(spec))).map_err(Into::into);
                 let sizes = request.sizes.clone().into_iter().collect();
                 SizedChild { parent: parent.generation, id: request.id.clone(), revision, sizes }

@@ -127,7 +127,7 @@ impl<'a> Placement<'a> {
     pub(crate) fn place(&mut self, session: &AppSession) -> Option<Host> {
         let (state, demand) = (self.state, demand_of(self.state, session));
         let roles = &state.apps().spec_of(session).roles;
-        let wanted = session.destinations().next().map(|(_, agent)| agent);
+        let wanted = session.placement.destinations().next().map(|(_, agent)| agent);
         if demand.is_empty() {
             return self.choose_for(&session.id, roles, wanted);
         }
@@ -157,23 +157,23 @@ impl<'a> Placement<'a> {
     /// Places a session's seats on several agents: all or none for a new session, and as many as fit for one that already has workers.
     pub(crate) fn spread(&mut self, session: &AppSession) -> Option<AppCommand> {
         let (state, has_home) = (self.state, session.host().is_some());
-        let is_new = !has_home && session.delegations().is_empty();
+        let is_new = !has_home && session.placement.delegations().is_empty();
         let spec = state.apps().spec_of(session);
         let (label, demand) = (spec.spread.as_ref()?, demand_of(state, session));
-        if (!has_home && session.awaits_delegates()) || (is_new && !self.has_in_total(&demand)) {
+        if (!has_home && session.placement.awaits_delegates()) || (is_new && !self.has_in_total(&demand)) {
             return None;
         }
         let (mut agents, mut targets) = (Vec::new(), Vec::new());
         for candidate in self.agents.iter_mut().filter(|it| it.load < SESSIONS_PER_AGENT) {
             let host = &candidate.offer.host;
-            let is_able = state.accepts(host, &session.id) && session.may_delegate_to(host);
+            let is_able = state.accepts(host, &session.id) && session.placement.may_delegate_to(host);
             let Some(agent) = state.agent(&host.agent).filter(|_| is_able) else { continue };
             let load = candidate.load + state.app_index().delegations(host);
             targets.push(Target { labels: &agent.traits.labels, free: candidate.free(state).cloned(), load });
             agents.push((candidate, &agent.address));
         }
         let target_of = |host: &Host| agents.iter().position(|(candidate, _)| candidate.offer.host == *host);
-        let wanted: BTreeMap<_, _> = session.destinations().filter(|_| is_new).collect();
+        let wanted: BTreeMap<_, _> = session.placement.destinations().filter(|_| is_new).collect();
         let (mut placed, mut open) = (Vec::new(), Vec::new());
         for (seat, role) in spread::seats(spec, session.network(spec)) {
             if let Some(host) = session.host_of(seat) {
@@ -204,7 +204,8 @@ impl<'a> Placement<'a> {
             let (host, token) = (candidate.offer.host.clone(), SessionSecret::new(rand::random()));
             Share { host, address: String::clone(address), token, seats }
         };
-        let (planned_for, shares) = ((session.epoch, session.revision), seats.into_iter().map(share).collect());
+        let (planned_for, shares) =
+            ((session.placement.epoch, session.revision), seats.into_iter().map(share).collect());
         Some(AppCommand::Place(Box::new(Place { session: session.generation, planned_for, home, shares })))
     }
 

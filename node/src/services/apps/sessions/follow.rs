@@ -110,7 +110,7 @@ pub(crate) async fn wait(
     let mut follower = Follower::new(cluster, caller, request.id, false).await?;
     loop {
         let found = follower.look().await?;
-        if found.unfinished().is_none_or(|session| request.or_paused && session.phase == Phase::Paused) {
+        if found.unfinished().is_none_or(|session| request.or_paused && session.lifecycle.phase == Phase::Paused) {
             let (summary, details) = (found.summary(), found.into_details());
             return Ok(if request.details {
                 convert::session(summary, details)

@@ -3,6 +3,7 @@
 use rekindle_proto::convert::apps as convert;
 use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
+use rekindle_statemachine::apps::cursors;
 use rekindle_statemachine::apps::revision::{Revision, RevisionSpec, unknown_app};
 use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::features::Feature;
@@ -46,10 +47,10 @@ pub(crate) fn allowed(cluster: &ClusterService, found: &Found) -> v1::AppAllowed
 fn messages(session: &AppSession, revision: &Revision, roles: &[v1::AppRole]) -> Vec<v1::AppAllowedMessage> {
     let network = session.network(&revision.spec);
     let mut messages = Vec::new();
-    for ((id, role), cursor) in network.role_ids().zip(roles).zip(session.cursors(network)) {
+    for ((id, role), cursor) in network.role_ids().zip(roles).zip(cursors(session, network)) {
         let actions = || cursor.answers(&network.roles[id.index()]).map(|it| &it.edge.action);
         // If a buffered signal already matches, the role is about to send it and leave this state.
-        if !role.external || actions().any(|action| session.has_buffered(id, &action.label)) {
+        if !role.external || actions().any(|action| session.signals.has_buffered(id, &action.label)) {
             continue;
         }
         messages.extend(actions().map(|action| v1::AppAllowedMessage {

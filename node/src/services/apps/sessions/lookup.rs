@@ -6,6 +6,7 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::command::Refusal;
+use rekindle_statemachine::apps::cursors;
 use rekindle_statemachine::apps::history;
 use rekindle_statemachine::apps::revision::{Revision, unknown_role};
 use rekindle_statemachine::apps::saved::Saved;
@@ -111,7 +112,9 @@ fn read<T: DeserializeOwned>(cluster: &ClusterService, key: &[u8]) -> Result<Opt
 fn shown_details(session: &AppSession, revision: &Revision) -> Details {
     let mut details = Details::of(session, revision);
     for (role, shown) in (0..).map(RoleId).zip(&mut details.roles) {
-        shown.question.take_if(|question| question.answers.iter().any(|label| session.has_buffered(role, label)));
+        shown
+            .question
+            .take_if(|question| question.answers.iter().any(|label| session.signals.has_buffered(role, label)));
     }
     details
 }
@@ -154,8 +157,8 @@ impl Found {
         match self {
             Found::Unfinished(session, revision) => {
                 let network = session.network(&revision.spec);
-                let graphs = graph::graphs(network, &session.cursors(network));
-                v1::AppTimeline { graphs, ..timeline::timeline(&session.timeline, &shown) }
+                let graphs = graph::graphs(network, &cursors(session, network));
+                v1::AppTimeline { graphs, ..timeline::timeline(&session.activity.timeline, &shown) }
             }
             Found::Finished(record) => timeline::timeline(&record.1.timeline, &shown),
         }
@@ -195,7 +198,7 @@ impl Found {
 
     pub(crate) fn log(&self) -> &Log {
         match self {
-            Found::Unfinished(session, _) => &session.log,
+            Found::Unfinished(session, _) => &session.activity.log,
             Found::Finished(record) => &record.1.log,
         }
     }

@@ -118,7 +118,8 @@ impl Search {
             return found;
         }
         // Sessions start in the order of their generations.
-        for session in self.apps.sessions_from(newest).take_while(|it| it.started.0 >= self.request.since_ms) {
+        for session in self.apps.sessions_from(newest).take_while(|it| it.lifecycle.started.0 >= self.request.since_ms)
+        {
             if !found.admits(session.generation, self.limit) {
                 break;
             }
@@ -126,7 +127,7 @@ impl Search {
                 && self.matches(
                     &session.id,
                     (&revision.spec.app, &session.workflow),
-                    Status::of(&session.phase),
+                    Status::of(&session.lifecycle.phase),
                     &session.labels,
                 )
                 && let Some(revision) = revision.seen_by(session)

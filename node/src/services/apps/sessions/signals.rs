@@ -94,7 +94,7 @@ pub(crate) async fn ask(
     let (key, mut unsent) = (key_of(follower.generation, &request), Some(request));
     loop {
         let (exchange, is_finished) = match follower.look().await? {
-            Found::Unfinished(session, _) => (session.exchange(&key).cloned(), false),
+            Found::Unfinished(session, _) => (session.signals.exchange(&key).cloned(), false),
             Found::Finished(record) => (record.1.exchange(&key).cloned(), true),
         };
         match (exchange.map(|exchange| exchange.reply), unsent.take()) {
@@ -130,7 +130,7 @@ pub(crate) async fn query(
 
 /// The role's published value, and whether the session is active and not waiting for input, so that it may publish one soon.
 fn published(found: Found, role: &str) -> Result<(v1::AppQueryReply, bool), RequestError> {
-    let is_active = found.unfinished().is_some_and(|it| matches!(it.phase, Phase::Ready | Phase::Running(_)));
+    let is_active = found.unfinished().is_some_and(|it| matches!(it.lifecycle.phase, Phase::Ready | Phase::Running(_)));
     let (named, details) = (found.role(role)?, found.into_details());
     let values = &details.published;
     let id = values.keys().next().filter(|_| role.is_empty() && !values.contains_key(&named)).unwrap_or(&named);
@@ -148,7 +148,8 @@ pub(crate) async fn call_back(
     let (request_id, payload) = (request::request_id(&request.request_id)?, inline(request.payload, "the callback")?);
     // The HTTP API forwards callbacks unauthenticated, so verify this one before it reaches the log.
     service.cluster.consensus.read_barrier().await?;
-    let is_open = service.cluster.replica.state().apps().find(&id).is_some_and(|it| it.callback_role(&name).is_some());
+    let is_open =
+        service.cluster.replica.state().apps().find(&id).is_some_and(|it| it.signals.callback_role(&name).is_some());
     if !is_open {
         return Err(Refusal::UnknownCallback.into());
     }

@@ -86,8 +86,8 @@ impl<'a> Observer<'a> {
                 Seen::Read(..) => {}
             }
         }
-        if session.epoch > self.epoch {
-            self.epoch = session.epoch;
+        if session.placement.epoch > self.epoch {
+            self.epoch = session.placement.epoch;
             self.reassign(&Assignment::from(session).journals)?;
         }
         Ok(())

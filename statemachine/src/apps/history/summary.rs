@@ -1,0 +1,235 @@
+//! The records that the history keeps of a session. Clients see an unfinished session in the same form.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
+use serde::{Deserialize, Serialize};
+
+use crate::apps::model::revision::resources::demand;
+use crate::apps::model::session::placement::seats;
+use crate::apps::model::{
+    AffectedStep, AppSession, BACKOFF_KEY, BranchSummary, DEADLINE_KEY, Event, Exchange, Flow, Log, LogLine, Outputs,
+    Payload, Phase, Question, Recovery, RequestKey, Revision, RevisionSpec, Rollback, Status, StepOutcome, StepSummary,
+    Timeline, Verdict, Wait,
+};
+use crate::ids::{AgentId, EntryTime, Generation, SessionId};
+
+/// A session's row in a listing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Summary {
+    pub id: SessionId,
+    pub generation: Generation,
+    pub app: String,
+    pub revision: u64,
+    pub status: Status,
+    pub reason: String,
+    pub started: EntryTime,
+    pub finished: Option<EntryTime>,
+    pub labels: BTreeMap<String, String>,
+    pub agent: Option<AgentId>,
+    pub workflow: String,
+    pub flow: Flow,
+}
+
+impl Summary {
+    pub fn of(session: &AppSession, revision: &Revision) -> Self {
+        let reason = match (&session.lifecycle.pause, &session.lifecycle.stop, &session.lifecycle.phase) {
+            (Some(pause), Some(_), _) => {
+                format!("{}; its cleanup is unfinished: upgrade and resume it, or terminate it", pause.reason)
+            }
+            (Some(pause), None, _) => pause.reason.clone(),
+            (_, Some(stop), _) => format!("stopping: {}", stop.reason),
+            (_, _, Phase::Queued) => queued_reason(session, &revision.spec),
+            (_, _, Phase::Ready) if session.placement.awaits_delegates() => {
+                "its agent was lost: waiting for its other agents to stop its workers".to_owned()
+            }
+            (_, _, Phase::Ready) => waiting_reason(&revision.spec, session.network(&revision.spec)),
+            _ if session.placement.unplaced().next().is_some() => {
+                "some of its roles are waiting for an agent".to_owned()
+            }
+            (_, _, Phase::Running(_)) if session.placement.destinations().next().is_some() => {
+                "moving: waiting for its roles' running steps and checkpoints".to_owned()
+            }
+            _ if session.children.full_queue().is_some() => {
+                format!(
+                    "a child session waits for space in the queue of app `{}`",
+                    session.children.full_queue().unwrap_or_default()
+                )
+            }
+            _ if session.reshape.is_some() => {
+                "resizing or upgrading: waiting for every role to call `ctx.checkpoint` at the head of its loop"
+                    .to_owned()
+            }
+            _ => {
+                session.flow.awaited_limit().map(|name| format!("a step waits for limit `{name}`")).unwrap_or_default()
+            }
+        };
+        Summary {
+            id: session.id.clone(),
+            generation: session.generation,
+            app: revision.spec.app.clone(),
+            revision: revision.number,
+            status: Status::of(&session.lifecycle.phase),
+            reason,
+            started: session.lifecycle.started,
+            finished: None,
+            labels: session.labels.clone(),
+            agent: session.host().map(|host| host.agent.clone()),
+            workflow: session.workflow.clone(),
+            flow: session.flow.options(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Details {
+    pub input: Payload,
+    pub result: Option<Payload>,
+    pub result_role: RoleId,
+    pub roles: Vec<RoleDetails>,
+    pub steps: Vec<StepSummary>,
+    pub branches: Vec<BranchSummary>,
+    pub recoveries: Vec<Recovery>,
+    pub log: Log,
+    pub rollbacks: Vec<Rollback>,
+    /// Steps that a rollback has displaced, and that no role has requested again.
+    pub orphaned: Vec<AffectedStep>,
+    pub published: BTreeMap<RoleId, Payload>,
+    /// The open questions of roles with code.
+    pub waits: Vec<Wait>,
+    /// The last requests and replies of a finished session.
+    pub exchanges: Vec<Exchange>,
+    /// Set only in the history; an unfinished session holds its timeline itself.
+    pub timeline: Timeline,
+}
+
+impl Details {
+    pub fn of(session: &AppSession, revision: &Revision) -> Self {
+        let spec = &revision.spec;
+        let network = session.network(spec);
+        let roles = || network.role_ids().zip(&session.roles);
+        let mut outcomes: Vec<(RoleId, &StepOutcome)> = Vec::new();
+        for (id, role) in roles() {
+            outcomes.extend(role.journal.events.iter().filter_map(|event| match event {
+                Event::Step(outcome) => Some((id, &**outcome)),
+                _ => None,
+            }));
+        }
+        outcomes.sort_by_key(|(_, outcome)| outcome.order);
+        let mut steps = session.activity.past_steps.clone();
+        let retried = retried(session);
+        for (role, outcome) in outcomes {
+            session.activity.reruns.fold(&mut steps, role, &outcome.attempt, Some(outcome));
+            if let Some(step) = steps.last_mut() {
+                step.retrying = outcome.verdict != Verdict::Ok && retried.contains(&(role, &outcome.attempt.key));
+            }
+        }
+        for (id, role) in roles() {
+            role.journal.begun.iter().for_each(|attempt| session.activity.reruns.fold(&mut steps, id, attempt, None));
+        }
+        let mut agents = vec![Vec::new(); network.roles.len()];
+        for (seat, _) in spec.spread.iter().flat_map(|_| seats(spec, network)) {
+            agents[seat.role.index()].extend(session.host_of(seat).map(|host| host.agent.clone()));
+        }
+        let deadlines = session.timers.iter().filter(|timer| timer.key.starts_with(DEADLINE_KEY));
+        let deadlines: BTreeMap<_, _> = deadlines.map(|timer| (timer.role, timer.due)).collect();
+        let details = roles().map(|(id, role)| RoleDetails {
+            name: network.role_name(id).to_owned(),
+            external: spec.is_external(network.role_name(id)),
+            question: role.question.clone(),
+            deadline: deadlines.get(&id).copied(),
+            outputs: role.outputs.clone(),
+            agents: std::mem::take(&mut agents[id.index()]),
+        });
+        Details {
+            input: session.input.clone(),
+            result: None,
+            result_role: spec.result_role_in(network),
+            roles: details.collect(),
+            steps,
+            branches: session.activity.branches.clone(),
+            recoveries: session.activity.recoveries.clone(),
+            log: session.activity.log.clone(),
+            rollbacks: session.rollbacks.as_ref().map(|it| it.history.clone()).unwrap_or_default(),
+            orphaned: session.rollbacks.iter().flat_map(|it| it.orphaned()).collect(),
+            published: session.signals.inbox().map(|inbox| inbox.published.clone()).unwrap_or_default(),
+            waits: session.open_waits().into_iter().cloned().collect(),
+            exchanges: Vec::new(),
+            timeline: Timeline::default(),
+        }
+    }
+
+    /// A request that a finished session has received.
+    pub fn exchange(&self, key: &RequestKey) -> Option<&Exchange> {
+        self.exchanges.iter().find(|it| it.key == *key)
+    }
+
+    /// Keeps the replies of a finishing session for clients to read, and logs a warning if it has unreceived signals.
+    pub(crate) fn close_inbox(&mut self, session: &AppSession, now: EntryTime) {
+        let Some(inbox) = session.signals.inbox() else { return };
+        self.waits.clear();
+        self.exchanges = inbox.exchanges.iter().filter(|it| it.reply.is_some()).cloned().collect();
+        if let Some(first) = session.signals.buffered.first() {
+            let (count, name) = (session.signals.buffered.len(), first.name());
+            let text = format!("the session finished before it received {count} of its signals, the first `{name}`");
+            self.log.push(LogLine { time: now, role: first.role, level: "warning".to_owned(), text });
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoleDetails {
+    pub name: String,
+    pub external: bool,
+    pub question: Option<Box<Question>>,
+    /// When the runtime takes the role's `after` branch.
+    #[serde(skip)]
+    pub deadline: Option<EntryTime>,
+    pub outputs: Outputs,
+    /// The agents that run the role if its session is spread, one for each voting copy.
+    #[serde(skip)]
+    pub agents: Vec<AgentId>,
+}
+
+/// The failed attempts, by role and key, whose backoff is running or has passed.
+fn retried(session: &AppSession) -> BTreeSet<(RoleId, &str)> {
+    let mut timers: Vec<_> = session.timers.iter().map(|timer| (timer.role, timer.key.as_str())).collect();
+    for (id, role) in (0..).map(RoleId).zip(&session.roles) {
+        // A cancellation or a runtime-taken branch abandons the steps before it.
+        let events = role.journal.events.iter().rev();
+        for event in events.take_while(|event| !matches!(event, Event::Cancelled | Event::Taken(_))) {
+            if let Event::Fired(timer) = event {
+                timers.push((id, timer.key.as_str()));
+            }
+        }
+    }
+    timers.into_iter().filter_map(|(role, key)| Some((role, key.strip_suffix(BACKOFF_KEY)?))).collect()
+}
+
+/// Why it is in [`Phase::Queued`].
+fn queued_reason(session: &AppSession, spec: &RevisionSpec) -> String {
+    if session.flow.max_concurrent_per_key().is_some() {
+        format!("key `{}` waits for its turn under `max_concurrent_per_key` or `max_concurrent`", session.flow.key())
+    } else if !session.workflow.is_empty() && spec.max_concurrent.is_some() {
+        "the workflow or its app has reached `max_concurrent`".to_owned()
+    } else {
+        "the app has reached `max_concurrent`".to_owned()
+    }
+}
+
+/// Why a session has no agent yet.
+fn waiting_reason(spec: &RevisionSpec, network: &Network) -> String {
+    let amounts: Vec<_> = demand(&spec.roles, network).iter().map(|(name, count)| format!("{name}={count}")).collect();
+    let labels: BTreeSet<&str> = spec.roles.iter().flat_map(|role| &role.labels).map(String::as_str).collect();
+    let (agents, labels) = (if spec.spread.is_some() { "agents" } else { "one agent" }, Vec::from_iter(labels));
+    let (amounts, labels) = (amounts.join(" and "), labels.join(", "));
+    match (amounts.is_empty(), labels.is_empty()) {
+        (true, true) => "waiting for an agent with free capacity".to_owned(),
+        (true, false) => format!("waiting for {agents} labelled {labels}; agents declare labels with `--label`"),
+        (false, true) => {
+            format!("waiting for {agents} with {amounts} free; agents declare resources with `--resource`")
+        }
+        (false, false) => format!("waiting for {agents} labelled {labels}, with {amounts} free"),
+    }
+}

@@ -1,0 +1,56 @@
+//! The data of applications. It imports no rules.
+
+pub mod blobs;
+pub(crate) mod command;
+pub(crate) mod effect;
+pub(crate) mod interactions;
+pub(crate) mod journal;
+pub mod limits;
+pub mod payload;
+pub(crate) mod report;
+pub mod revision;
+pub(crate) mod rollback;
+pub(crate) mod saved;
+pub(crate) mod session;
+
+pub(crate) use self::blobs::IdHash;
+pub use self::blobs::{ARCHIVE_PERIOD_SECONDS, Lifetime, Name, REFERENCE, Reference};
+pub(crate) use self::command::Moved;
+pub use self::command::{
+    Action, AppCommand, Archive, Place, RelocationRequest, Restore, RewindRequest, ScheduleAction, ScheduleControl,
+    SignalRequest, Start, StartChild, Tick,
+};
+pub use self::effect::{AppEffect, AppEvent, HistoryWrite, Measurement};
+pub(crate) use self::interactions::children::{Child, Parent};
+pub use self::interactions::children::{ChildRequest, Children};
+pub use self::interactions::effects::{Call, Consent, Effects, Fate};
+pub(crate) use self::interactions::inbox::{ADDRESS_SEPARATOR, CALLBACK_PREFIX};
+pub use self::interactions::inbox::{Delivery, Exchange, Inbox, Listener, Note, RequestKey, Signals, Wait};
+pub use self::interactions::permits::{Limit, PermitChange, Rate, StepLimit};
+pub(crate) use self::interactions::timers::{NEVER, Timer, Timers};
+pub use self::journal::{
+    Attempt, BACKOFF_KEY, Checkpoint, ChildOutcome, DEADLINE_KEY, Event, Failures, FiredTimer, Journal, LogLine,
+    Message, Progress, Question, Recovery, Signal, StepOutcome, StoredMessage, Taken, Verdict,
+};
+pub use self::payload::{JSON, Payload, truncated};
+pub(crate) use self::payload::{read_bytes, write_bytes};
+pub use self::report::{Record, Release, Report};
+pub(crate) use self::revision::PAUSED;
+pub use self::revision::resources::Resources;
+pub use self::revision::roles::{Hosting, ProtocolSource, RoleSettings};
+pub use self::revision::{App, Code, LastTick, Policy, Revision, RevisionId, RevisionSpec, Schedule, Workflow};
+pub(crate) use self::rollback::HeldReply;
+pub use self::rollback::{AffectedStep, Arrow, Change, Cut, Origin, Reason, Rewind, Rollback, Rollbacks, Target};
+pub use self::saved::Saved;
+pub use self::session::activity::{Activity, BranchSummary, Log};
+pub(crate) use self::session::flow::{BucketId, Deficit, FlowState, Remnant};
+pub use self::session::flow::{Debounce, Flow, SessionFlow};
+pub use self::session::lifecycle::{Lifecycle, Phase, Retry, Status};
+pub(crate) use self::session::lifecycle::{Pause, Stop};
+pub use self::session::placement::{Delegation, DelegationId, Layout, OVER_HOSTS, Placement, Relocations, Seat, Share};
+pub(crate) use self::session::steps::Reruns;
+pub use self::session::steps::StepSummary;
+pub use self::session::timeline::{Entry, Timeline};
+pub use self::session::trace::TraceContext;
+pub(crate) use self::session::trace::Traces;
+pub use self::session::{AppSession, Outputs, Reshape, RoleState};

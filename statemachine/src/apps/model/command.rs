@@ -1,0 +1,252 @@
+//! The commands of applications.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use rekindle_protocol::network::Network;
+use serde::{Deserialize, Serialize};
+
+use super::session::placement::Stage;
+use super::{
+    Debounce, DelegationId, Delivery, Flow, IdHash, Payload, Reference, Report, RevisionId, RevisionSpec, Rewind,
+    Saved, Share, TraceContext,
+};
+use crate::cluster::leases::Host;
+use crate::ids::{EntryTime, Epoch, Generation, SessionId};
+use crate::shared::Shared;
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AppCommand {
+    // From clients.
+    Deploy(#[serde(with = "crate::encoding::arc")] Arc<RevisionSpec>),
+    DeleteApp {
+        app: String,
+    },
+    Start(Box<Start>),
+    Signal(Box<SignalRequest>),
+    Control {
+        id: SessionId,
+        action: Action,
+        reason: String,
+    },
+    // From the leader.
+    Tick(Box<Tick>),
+    /// Performs the work that is due for a session: ends its delay, fires its timers, starts a child, admits it, or assigns it to `host`.
+    Wake {
+        session: Generation,
+        host: Option<Host>,
+    },
+    /// Deletes some of the history that has expired, and moves some of its index from the state to the store.
+    Expire,
+    // From agents.
+    Report(Report),
+    /// From clients: moves a session to a revision of its app, whose protocol the leader has compiled at the wanted sizes.
+    Reshape {
+        id: SessionId,
+        revision: RevisionId,
+        network: Shared<Network>,
+    },
+    /// From the leader: chooses agents for the roles of a spread session.
+    Place(Box<Place>),
+    /// From agents: a delegation has reached this stage.
+    Delegation(DelegationId, Stage),
+    /// From clients.
+    Restore(Box<Restore>),
+    /// From the leader: starts a requested child that has sizes of its own.
+    StartChild(Box<StartChild>),
+    /// From clients, once the leader has found the step.
+    Rewind(#[serde(with = "crate::encoding::named")] Box<RewindRequest>),
+    /// From clients: a signal or request for a role with code.
+    Send {
+        id: SessionId,
+        delivery: Box<Delivery>,
+    },
+    /// From clients: uses the callback with this [name](crate::apps::model::interactions::inbox::callback_name).
+    Callback {
+        id: SessionId,
+        name: String,
+        payload: Payload,
+    },
+    /// From clients.
+    Schedule(#[serde(with = "crate::encoding::named")] Box<ScheduleControl>),
+    /// From agents, or from the leader once the agent's lease has ended: no code of this terminated session runs there any more.
+    Vacated(Generation, Host),
+    /// From clients, once the leader has chosen the agent of a move.
+    Relocate(#[serde(with = "crate::encoding::named")] Box<RelocationRequest>),
+    /// From the leader, once it has uploaded a segment of the history.
+    Archive(Box<Archive>),
+}
+
+impl AppCommand {
+    /// The id whose presence in the history decides the command's result.
+    pub(crate) fn named_session(&self) -> Option<&SessionId> {
+        match self {
+            AppCommand::Start(start) => Some(&start.id),
+            AppCommand::Restore(restore) => Some(&restore.id),
+            AppCommand::Tick(tick) => Some(&tick.id),
+            AppCommand::Signal(signal) => Some(&signal.id),
+            AppCommand::Rewind(request) => Some(&request.id),
+            AppCommand::Relocate(request) => Some(&request.id),
+            AppCommand::Control { id, .. } | AppCommand::Reshape { id, .. } | AppCommand::Send { id, .. } => Some(id),
+            AppCommand::Schedule(control) => match &control.action {
+                ScheduleAction::Start { id, .. } => Some(id),
+                ScheduleAction::Pause | ScheduleAction::Resume => None,
+            },
+            // A child whose id was not looked up stays requested.
+            AppCommand::Wake { .. }
+            | AppCommand::StartChild(_)
+            | AppCommand::Deploy(_)
+            | AppCommand::DeleteApp { .. }
+            | AppCommand::Expire
+            | AppCommand::Archive(_)
+            | AppCommand::Report(_)
+            | AppCommand::Place(_)
+            | AppCommand::Delegation(..)
+            | AppCommand::Callback { .. }
+            | AppCommand::Vacated(..) => None,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StartChild {
+    pub parent: Generation,
+    pub id: SessionId,
+    /// A revision and its protocol at the requested sizes, or why the sizes are invalid.
+    pub network: Result<(RevisionId, Shared<Network>), String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Start {
+    pub app: String,
+    pub id: SessionId,
+    pub input: Payload,
+    pub timeout_ms: Option<u64>,
+    pub delay_ms: u64,
+    pub labels: BTreeMap<String, String>,
+    /// Random; the source of the roles' random numbers and idempotency keys.
+    pub seed: [u8; 16],
+    /// The leader's choice, if the session can run at once.
+    pub host: Option<Host>,
+    /// If the sizes are not the app's own: a revision, and its protocol compiled at those sizes.
+    pub network: Option<(RevisionId, Shared<Network>)>,
+    /// A signal to deliver to the new session, or to the unfinished session that already has the id.
+    pub signal: Option<Box<Delivery>>,
+    /// Whether the start deletes a finished session that has the id.
+    pub reuses_finished: bool,
+    pub trace: Option<TraceContext>,
+    pub flow: Flow,
+    pub debounce: Option<Debounce>,
+    /// The prefix of the apps that the session and its descendants may start as children.
+    pub apps: String,
+}
+
+/// Starts a session for a schedule that is due.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Tick {
+    pub app: String,
+    pub schedule: String,
+    pub at: EntryTime,
+    pub id: SessionId,
+    pub seed: [u8; 16],
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SignalRequest {
+    pub id: SessionId,
+    pub role: String,
+    pub label: String,
+    pub payload: Payload,
+    /// If set, the signal is accepted only as the answer to the question with this number.
+    pub question: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    Cancel,
+    Terminate,
+    Pause,
+    Resume,
+    Upgrade,
+    Delete,
+    /// Resumes the session and accepts a divergent replay: the role continues on its new path, and its dependants roll back.
+    ResumeWithRollback,
+}
+
+/// Records that these sessions are in a segment, which is complete and synced.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Archive {
+    pub(crate) segment: Reference,
+    pub(crate) sessions: Vec<Moved>,
+}
+
+impl Archive {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = IdHash> {
+        self.sessions.iter().map(|moved| moved.hash)
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Moved {
+    pub(crate) hash: IdHash,
+    pub(crate) generation: Generation,
+    /// The size by which the session's records shrink, apart from the reference.
+    pub(crate) bytes: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RelocationRequest {
+    pub id: SessionId,
+    pub generation: Generation,
+    pub role: String,
+    /// `None` restarts the role where it is.
+    pub to: Option<Host>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RewindRequest {
+    pub id: SessionId,
+    pub rewind: Rewind,
+}
+
+/// Starts a session from a copy.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Restore {
+    pub id: SessionId,
+    /// The revision to run. The leader has checked that its protocol matches the saved session's.
+    pub revision: RevisionId,
+    pub timeout_ms: Option<u64>,
+    pub labels: BTreeMap<String, String>,
+    pub saved: Saved,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ScheduleControl {
+    pub app: String,
+    pub schedule: String,
+    pub action: ScheduleAction,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ScheduleAction {
+    Pause,
+    /// The ticks that have passed meanwhile do not fire.
+    Resume,
+    /// Starts a session now, even if the schedule is paused or an earlier session is unfinished.
+    Start {
+        id: SessionId,
+        seed: [u8; 16],
+        /// The `--apps` prefix of the client's token.
+        apps: String,
+    },
+}
+
+/// Assigns a ready session to `home` with all its seats, or places unplaced seats of a session that runs there.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Place {
+    pub session: Generation,
+    /// The session's epoch and revision when the leader chose the placement.
+    pub planned_for: (Epoch, RevisionId),
+    pub home: Host,
+    pub shares: Vec<Share>,
+}

@@ -1,0 +1,7 @@
+//! A role's dealings with the world outside its protocol, one module for each kind. A rollback must account for all of them.
+
+pub(crate) mod children;
+pub mod effects;
+pub mod inbox;
+pub mod permits;
+pub(crate) mod timers;

@@ -1,0 +1,142 @@
+//! The child sessions that roles have requested.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use crate::apps::model::{Flow, Payload};
+use crate::ids::{EntryTime, Generation, SessionId};
+
+/// A refused child start is retried after the time since the first refusal divided by this, clamped to the two bounds below.
+const RETRY_FRACTION: u64 = 8;
+const MIN_RETRY_MS: u64 = 100;
+const MAX_RETRY_MS: u64 = 30_000;
+
+/// A session's parent and children.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Children {
+    pub(crate) parent: Option<Parent>,
+    pub(crate) unfinished: Vec<Child>,
+    pub(crate) refused: Option<Box<Refused>>,
+    /// Children that a rollback has dropped and that must be cancelled. Empty between entries.
+    pub(crate) dropped: Vec<Generation>,
+}
+
+impl Children {
+    pub(crate) fn has_unstarted(&self, id: &SessionId) -> bool {
+        self.unfinished.iter().any(|child| child.request.id == *id && child.generation.is_none())
+    }
+
+    fn is_refused(&self, child: &Child) -> bool {
+        let refused = self.refused.as_ref();
+        child.generation.is_none() && refused.is_some_and(|it| it.apps.contains(&child.request.app))
+    }
+
+    pub(crate) fn awaits_wake(&self, child: &Child) -> bool {
+        child.generation.is_none() && child.request.sizes.is_empty() && !self.is_refused(child)
+    }
+
+    pub(crate) fn awaits_protocol(&self, child: &Child) -> bool {
+        child.generation.is_none() && !child.request.sizes.is_empty() && !self.is_refused(child)
+    }
+
+    /// The name of an app whose full queue delays one of the session's children.
+    pub(crate) fn full_queue(&self) -> Option<&str> {
+        self.unfinished.iter().find(|child| self.is_refused(child)).map(|child| child.request.app.as_str())
+    }
+
+    pub(crate) fn retry_time(&self) -> Option<EntryTime> {
+        self.refused.as_ref().filter(|it| !it.apps.is_empty()).map(|it| it.retry_at)
+    }
+
+    pub(crate) fn postpone(&mut self, app: String, now: EntryTime) {
+        let first = || Box::new(Refused { since: now, retry_at: now, apps: BTreeSet::new() });
+        let refused = self.refused.get_or_insert_with(first);
+        let delay_ms = (now.0.saturating_sub(refused.since.0) / RETRY_FRACTION).clamp(MIN_RETRY_MS, MAX_RETRY_MS);
+        refused.retry_at = EntryTime(now.0.saturating_add(delay_ms));
+        refused.apps.insert(app);
+    }
+
+    pub(crate) fn retry(&mut self) {
+        self.refused.iter_mut().for_each(|refused| refused.apps.clear());
+    }
+
+    pub(crate) fn end_backoff(&mut self) {
+        self.refused.take_if(|refused| refused.apps.is_empty());
+    }
+
+    /// Children without sizes that are requested and not started. Each takes one `Wake`.
+    pub fn requested(&self) -> usize {
+        self.unfinished.iter().filter(|child| self.awaits_wake(child)).count()
+    }
+
+    /// The id of the child that the next `Wake` starts, after `earlier` others.
+    pub(crate) fn requested_id(&self, earlier: usize) -> Option<&SessionId> {
+        self.unfinished.iter().filter(|child| self.awaits_wake(child)).map(|child| &child.request.id).nth(earlier)
+    }
+
+    /// Children with sizes that are requested and not started. Each takes one `StartChild`.
+    pub fn sized(&self) -> impl Iterator<Item = &ChildRequest> {
+        self.unfinished.iter().filter(|child| self.awaits_protocol(child)).map(|child| &child.request)
+    }
+
+    pub(crate) fn awaited(&self) -> impl Iterator<Item = (RoleId, String)> {
+        self.unfinished.iter().flat_map(|child| child.request.keys().map(|key| (child.role, key.clone())))
+    }
+
+    /// Records that the role no longer waits for this key.
+    pub(crate) fn ignore(&mut self, role: RoleId, key: &str) {
+        for child in self.unfinished.iter_mut().filter(|child| child.role == role) {
+            child.request.on_start.take_if(|own| own == key);
+            child.request.on_finish.take_if(|own| own == key);
+        }
+    }
+}
+
+/// The backoff state of a session whose child starts have been refused since the last successful one.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Refused {
+    since: EntryTime,
+    retry_at: EntryTime,
+    /// No child of these apps starts before the retry.
+    apps: BTreeSet<String>,
+}
+
+/// A parent's record of an unfinished child.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Child {
+    pub(crate) role: RoleId,
+    /// The input is removed once the child has started.
+    pub(crate) request: ChildRequest,
+    pub(crate) generation: Option<Generation>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Parent {
+    pub(crate) generation: Generation,
+    /// The child's nesting depth: 1 if its parent is a top-level session.
+    pub(crate) depth: u16,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChildRequest {
+    pub app: String,
+    pub id: SessionId,
+    pub input: Payload,
+    pub timeout_ms: Option<u64>,
+    /// The keys under which the role waits for the child's start and end.
+    pub on_start: Option<String>,
+    pub on_finish: Option<String>,
+    /// If set, the child is not cancelled with its parent, and the parent does not get its result.
+    pub detached: bool,
+    /// The size of each family. If there are any, the leader compiles the child's protocol before it starts the child.
+    pub sizes: BTreeMap<String, u32>,
+    pub flow: Flow,
+}
+
+impl ChildRequest {
+    pub fn keys(&self) -> impl Iterator<Item = &String> {
+        self.on_start.iter().chain(&self.on_finish)
+    }
+}

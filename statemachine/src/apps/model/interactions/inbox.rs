@@ -1,0 +1,273 @@
+//! Interactions between clients and a role with code outside the protocol: signals, requests, callbacks, published values and labels.
+//!
+//! A signal waits in the session's buffer until the agent delivers it to the role, which is an event of the role's journal. A role's wait
+//! for a signal is a numbered question, and lasts as long as the timer with its key.
+//!
+//! Invariants
+//! * a signal that names a question is accepted only while that question is open and unanswered, and reaches no other wait;
+//! * a request has at most one reply, and a client gets it only when no failure can roll back the events before it;
+//! * a callback is open until it is used or closed, and only its hash is stored.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use crate::apps::model::{Payload, Signal, Timer, Timers, limits};
+use crate::ids::EntryTime;
+use crate::printable::excerpt;
+use crate::reply::Refusal;
+
+/// The prefix of the name of a callback's signal. No client can send such a name.
+pub(crate) const CALLBACK_PREFIX: &str = "@callback/";
+/// Shown to clients in place of a callback's name.
+const CALLBACK_LABEL: &str = "callback";
+/// Separates the parts of the label of a signal that answers a question: the name, the wait's key, and a digest of its subject.
+pub(crate) const ADDRESS_SEPARATOR: char = '\n';
+/// The estimated size of an inbox entry, excluding its strings and values.
+const ENTRY_BYTES: usize = 128;
+
+/// Identifies a request and its retries.
+pub type RequestKey = [u8; 16];
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Inbox {
+    pub(crate) waits: Vec<Wait>,
+    /// The number of questions so far.
+    pub(crate) asked: u64,
+    pub(crate) callbacks: BTreeMap<String, RoleId>,
+    /// The base of the session's callback URLs, so that a replay makes the same ones.
+    pub(crate) public_url: String,
+    /// Oldest first.
+    pub(crate) exchanges: VecDeque<Exchange>,
+    pub(crate) published: BTreeMap<RoleId, Payload>,
+    /// The highest count that each role has reported.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) dead_letters: BTreeMap<RoleId, u64>,
+}
+
+impl Inbox {
+    /// An estimate of its memory.
+    pub(crate) fn bytes(&self) -> usize {
+        let waits = self.waits.iter().map(|wait| wait.listener.bytes());
+        let values = self.published.values().map(Payload::size).chain(self.exchanges.iter().map(Exchange::bytes));
+        waits.chain(values).sum::<usize>() + self.callbacks.len() * ENTRY_BYTES
+    }
+
+    /// Deletes the oldest replies beyond the limits. A request without a reply goes last, because its client may still wait.
+    pub(crate) fn trim_exchanges(&mut self) {
+        let mut bytes: usize = self.exchanges.iter().map(Exchange::bytes).sum();
+        while self.exchanges.len() > limits::REPLIES || bytes > limits::SIGNALS_BYTES {
+            let oldest = self.exchanges.iter().position(|it| it.reply.is_some()).unwrap_or(0);
+            bytes -= self.exchanges.remove(oldest).map_or(bytes, |it| it.bytes());
+        }
+    }
+}
+
+/// A role waits for a signal.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Wait {
+    pub number: u64,
+    pub role: RoleId,
+    pub listener: Listener,
+    pub due: Option<EntryTime>,
+}
+
+impl Wait {
+    pub(crate) fn timer<'a>(&self, timers: &'a Timers) -> Option<&'a Timer> {
+        timers.get(self.role, &self.listener.key)
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Listener {
+    pub key: String,
+    pub name: String,
+    /// The expected type, for display.
+    pub type_name: String,
+    /// The subject of the question. If set, only a signal that names the question answers it.
+    pub about: Option<Payload>,
+}
+
+impl Listener {
+    /// Its name for display.
+    pub fn label(&self) -> &str {
+        shown_name(&self.name)
+    }
+
+    /// The label of an answer. After a rollback, a wait with the same key may ask about something else.
+    pub(crate) fn address(&self) -> String {
+        let subject = self.about.as_ref().map(|about| format!("{:.32}", blake3::hash(&about.data).to_hex()));
+        format!("{}{ADDRESS_SEPARATOR}{}{ADDRESS_SEPARATOR}{}", self.name, self.key, subject.unwrap_or_default())
+    }
+
+    /// Whether this listener may receive a signal that is addressed to its role.
+    pub fn accepts(&self, signal: &Signal) -> bool {
+        self.has_received(signal) && (!signal.label.contains(ADDRESS_SEPARATOR) || signal.label == self.address())
+    }
+
+    /// Whether a replay delivers this journaled signal to this listener. Ignores the subject, which a new revision may word differently.
+    pub fn has_received(&self, signal: &Signal) -> bool {
+        match signal.label.split_once(ADDRESS_SEPARATOR) {
+            Some((_, address)) => address.rsplit_once(ADDRESS_SEPARATOR).is_some_and(|(key, _)| key == self.key),
+            None => self.about.is_none() && signal.label == self.name,
+        }
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.key.len() + self.about.as_ref().map_or(0, Payload::size)
+    }
+}
+
+/// A request, and the role's reply or the reason why it rejected the request.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Exchange {
+    pub(crate) key: RequestKey,
+    pub(crate) signal: u64,
+    pub reply: Option<Result<Payload, String>>,
+}
+
+impl Exchange {
+    pub(crate) fn bytes(&self) -> usize {
+        ENTRY_BYTES + self.reply.as_ref().map_or(0, |reply| reply.as_ref().map_or_else(String::len, Payload::size))
+    }
+}
+
+/// An agent's report of a change to a role's inbox. A replay may repeat it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Note {
+    Listen {
+        listener: Listener,
+        timeout_ms: Option<u64>,
+    },
+    Publish(Payload),
+    Label {
+        key: String,
+        value: String,
+    },
+    /// A reply to a request. With `held_for`, it is withheld until the stable line has passed the role's event at that position.
+    Reply {
+        signal: u64,
+        reply: Result<Payload, String>,
+        held_for: Option<u64>,
+    },
+    OpenCallback {
+        name: String,
+        public_url: String,
+    },
+    CloseCallback {
+        name: String,
+    },
+    /// The number of the role's dead letters so far.
+    DeadLetters(u64),
+}
+
+impl Note {
+    /// An estimate of its size in an entry.
+    pub(crate) fn bytes(&self) -> usize {
+        match self {
+            Note::Listen { listener, .. } => listener.bytes(),
+            Note::Publish(value) | Note::Reply { reply: Ok(value), .. } => ENTRY_BYTES + value.size(),
+            _ => 4 * ENTRY_BYTES,
+        }
+    }
+}
+
+/// A client's signal for a role with code.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Delivery {
+    /// If empty, the role that waits for this name or may send it, or else the role whose return value is the session's result.
+    pub role: String,
+    pub name: String,
+    pub payload: Payload,
+    /// If set, the signal is accepted only as the answer to the question with this number.
+    pub question: Option<u64>,
+    /// Set if the client waits for a reply.
+    pub request: Option<RequestKey>,
+}
+
+impl Signal {
+    /// Its name for display.
+    pub fn name(&self) -> &str {
+        shown_name(self.label.split_once(ADDRESS_SEPARATOR).map_or(&self.label, |(name, _)| name))
+    }
+}
+
+/// A session's signals, and the waits, callbacks and requests that they belong to.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Signals {
+    /// The signals that no role has consumed yet.
+    pub(crate) buffered: Vec<Signal>,
+    pub(crate) count: u64,
+    pub(crate) inbox: Option<Box<Inbox>>,
+}
+
+impl Signals {
+    pub(crate) fn inbox(&self) -> Option<&Inbox> {
+        self.inbox.as_deref()
+    }
+
+    pub(crate) fn inbox_mut(&mut self) -> &mut Inbox {
+        self.inbox.get_or_insert_default()
+    }
+
+    pub fn exchange(&self, key: &RequestKey) -> Option<&Exchange> {
+        self.inbox()?.exchanges.iter().find(|it| it.key == *key)
+    }
+
+    /// The waits that have not timed out, and that no buffered signal answers.
+    pub(crate) fn open_waits(&self, timers: &Timers) -> Vec<&Wait> {
+        let mut waits: Vec<&Wait> = self.waits().collect();
+        waits.retain(|wait| wait.timer(timers).is_some_and(|timer| !timer.fired));
+        for signal in &self.buffered {
+            if let Some(at) = waits.iter().position(|wait| wait.role == signal.role && wait.listener.accepts(signal)) {
+                waits.remove(at);
+            }
+        }
+        waits
+    }
+
+    /// The role that receives the callback, if that is open.
+    pub fn callback_role(&self, name: &str) -> Option<RoleId> {
+        self.inbox()?.callbacks.get(name).copied()
+    }
+
+    /// The dead letters that a role has reported.
+    pub(crate) fn dead_letters(&self, role: RoleId) -> u64 {
+        self.inbox().and_then(|inbox| inbox.dead_letters.get(&role)).copied().unwrap_or(0)
+    }
+
+    pub(crate) fn next_number(&mut self) -> u64 {
+        self.count += 1;
+        self.count
+    }
+
+    pub(crate) fn waits(&self) -> std::slice::Iter<'_, Wait> {
+        self.inbox().map(|inbox| inbox.waits.iter()).unwrap_or_default()
+    }
+
+    /// Whether a signal with this label waits for the role to send it.
+    pub fn has_buffered(&self, role: RoleId, label: &str) -> bool {
+        self.buffered.iter().any(|signal| signal.role == role && signal.label == label)
+    }
+}
+
+/// The name of the signal that a callback delivers.
+pub fn callback_name(token: &str) -> String {
+    format!("{CALLBACK_PREFIX}{:.32}", blake3::hash(token.as_bytes()).to_hex())
+}
+
+pub fn check_name(name: &str) -> Result<(), Refusal> {
+    if (1..=limits::NAME_BYTES).contains(&name.len()) && !name.starts_with('@') && !name.chars().any(char::is_control) {
+        return Ok(());
+    }
+    let (name, limit) = (excerpt(name, limits::NAME_BYTES), limits::NAME_BYTES);
+    Err(Refusal::Invalid(format!(
+        "`{name}` cannot name a signal: use 1 to {limit} bytes, without control characters or a leading `@`"
+    )))
+}
+
+fn shown_name(name: &str) -> &str {
+    if name.starts_with(CALLBACK_PREFIX) { CALLBACK_LABEL } else { name }
+}

@@ -1,0 +1,72 @@
+//! Limits of applications. Every node applies the same ones.
+
+/// Length of a session id, in bytes.
+pub const ID_BYTES: usize = 256;
+/// Length of an app's or schedule's name, in bytes.
+pub const NAME_BYTES: usize = crate::limits::APP_BYTES;
+/// Bytes of an input, result, step outcome, output, signal or checkpoint. Large ones are in the blob store.
+pub const BLOB_BYTES: usize = 256 << 20;
+/// Bytes of such a value in the log, or of a stream item.
+pub const VALUE_BYTES: usize = 4 << 20;
+/// Bytes of a step outcome, checkpoint or message in the log, if there is a blob store.
+pub const INLINE_BYTES: usize = 512 << 10;
+/// Bytes of a message between roles.
+pub const MESSAGE_BYTES: usize = 256 << 20;
+/// A revision's compressed code in the log. Larger code needs the blob store.
+pub const BUNDLE_BYTES: usize = 6 << 20;
+pub const REVISIONS: usize = 1_024;
+/// Roles of a session, counting each member of a family.
+pub const ROLES: usize = 4_096;
+/// Bytes of a compiled protocol.
+pub const NETWORK_BYTES: usize = 1 << 20;
+/// The nesting depth of child sessions.
+pub const CHILD_DEPTH: u16 = 32;
+pub const WORKFLOWS: usize = 256;
+pub const SCHEDULES: usize = 64;
+pub const LABELS: usize = 32;
+/// A label's key or value, or a content type.
+pub const LABEL_BYTES: usize = 256;
+/// The key of a session or of a step's limit.
+pub const FLOW_KEY_BYTES: usize = 256;
+/// Limits of steps that one app declares.
+pub const STEP_LIMITS: usize = 64;
+pub const KEY_BYTES: usize = 1_024;
+/// An error, reason or log line; longer ones are truncated.
+pub const TEXT_BYTES: usize = 4 << 10;
+/// Unfinished sessions.
+pub const SESSIONS: usize = 4_000_000;
+/// Bytes of the journals and inputs of all unfinished sessions, above which new sessions are rejected. A snapshot has at most 4 GiB.
+pub const LIVE_BYTES: u64 = 3 << 30;
+/// Sessions that one agent hosts at a time.
+pub const SESSIONS_PER_AGENT: usize = 4_096;
+/// Buffered signals of one session.
+pub const SIGNALS: usize = 1_024;
+pub const SIGNALS_BYTES: usize = 8 << 20;
+/// Open callbacks of one session.
+pub const CALLBACKS: usize = 1_024;
+/// Requests of one session whose retries get the same reply. Their replies have at most [`SIGNALS_BYTES`].
+pub const REPLIES: usize = 2_048;
+/// Events of one role since its last checkpoint.
+pub const JOURNAL_EVENTS: usize = 500_000;
+/// Step outcomes, signals and stored messages of one session since its last checkpoints.
+pub const JOURNAL_BYTES: usize = 128 << 20;
+/// Messages that an agent retains for one session.
+pub const RETAINED_BYTES: usize = 1 << 30;
+/// Bytes of one instance's frames that an agent keeps for a new home agent. An instance that exceeds this does not outlive its home agent.
+pub const TRANSCRIPT_BYTES: usize = 512 << 20;
+/// Steps and recoveries in a session's summary.
+pub const SUMMARY_ENTRIES: usize = 64;
+/// The tail of a session's log.
+pub const LOG_BYTES: usize = 128 << 10;
+/// Rollbacks in a session's summary.
+pub const ROLLBACKS: usize = 16;
+/// Steps and children of a role that earlier rollbacks have displaced, and that are kept for a later request.
+pub const DISPLACED_CALLS: usize = 1_024;
+/// The journals that a finished session keeps for forks, and that a fork or a snapshot starts with.
+pub const SAVED_BYTES: usize = 7 << 20;
+/// Entries of a session's timeline. A step has one for the start and one for the end of each attempt.
+pub const TIMELINE_ENTRIES: usize = 2_048;
+pub const TIMELINE_BYTES: usize = 256 << 10;
+/// The arguments, result or error of a step in the timeline, or the value of a signal or child.
+pub const PREVIEW_BYTES: usize = 1_024;
+pub const MESSAGE_PREVIEW_BYTES: usize = 256;

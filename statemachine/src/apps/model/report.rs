@@ -1,0 +1,160 @@
+//! An agent's records about a session.
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use super::{
+    Attempt, Change, Checkpoint, ChildRequest, Entry, Event, Failures, Lifetime, LogLine, Note, Payload, PermitChange,
+    Progress, Question, Recovery, Retry, StoredMessage, TraceContext,
+};
+use crate::ids::{Epoch, Generation, SessionId};
+
+/// A batch of an agent's records about a session, committed as one log entry.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Report {
+    pub session: Generation,
+    /// Identifies the assignment.
+    pub epoch: Epoch,
+    /// Counts from 1 within the assignment.
+    pub sequence: u64,
+    pub records: Vec<Record>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Record {
+    Event {
+        role: RoleId,
+        event: Event,
+    },
+    /// An [`Event::Output`] with its value.
+    Output {
+        role: RoleId,
+        payload: Payload,
+    },
+    Begin {
+        role: RoleId,
+        attempt: Attempt,
+    },
+    /// Starts a timer, unless it exists.
+    SetTimer {
+        role: RoleId,
+        key: String,
+        duration_ms: u64,
+    },
+    DropTimer {
+        role: RoleId,
+        key: String,
+    },
+    Child {
+        role: RoleId,
+        request: Box<ChildRequest>,
+    },
+    Store {
+        to: RoleId,
+        message: StoredMessage,
+    },
+    Checkpoint {
+        role: RoleId,
+        checkpoint: Box<Checkpoint>,
+    },
+    Question {
+        role: RoleId,
+        question: Box<Question>,
+    },
+    Recovery(Recovery),
+    Log(LogLine),
+    /// A role has failed the session; cleanup follows.
+    Fail {
+        reason: String,
+    },
+    /// The last record of an assignment: no instance of the session is left on the agent.
+    Release(Release),
+    /// The last record of a session. `result` is `None` if the session was stopped.
+    Finish {
+        result: Option<Payload>,
+    },
+    /// A role's instance has failed. The step outcomes with the `order`s in `retried` are deleted, so that those steps run again.
+    Failed {
+        role: RoleId,
+        failures: Failures,
+        retried: Vec<u64>,
+    },
+    Rollback(#[serde(with = "crate::encoding::named")] Box<Change>),
+    Note {
+        role: RoleId,
+        note: Box<Note>,
+    },
+    /// Steps and messages for display. The agent has dropped `omitted` messages before them.
+    Timeline {
+        entries: Vec<Entry>,
+        omitted: u64,
+    },
+    /// The span that requested a child. Follows the record of that request.
+    ChildTrace {
+        id: SessionId,
+        context: TraceContext,
+    },
+    Permit {
+        role: RoleId,
+        change: PermitChange,
+    },
+}
+
+impl Record {
+    /// An estimate of its size in an entry.
+    pub fn bytes(&self) -> usize {
+        match self {
+            Record::Event { event, .. } => event.bytes(),
+            Record::Output { payload, .. } | Record::Finish { result: Some(payload) } => 32 + payload.size(),
+            Record::Store { message, .. } => message.bytes(),
+            Record::Checkpoint { checkpoint, .. } => 128 + checkpoint.state.size(),
+            Record::Question { question, .. } => 128 + question.payload.size(),
+            Record::Child { request, .. } => 512 + request.input.size(),
+            Record::Rollback(change) => match &**change {
+                Change::Late { outcome, .. } => 256 + outcome.value.size(),
+                Change::Cut { rollback, .. } => 4096 + 128 * rollback.cuts.len(),
+                _ => 256,
+            },
+            Record::Log(line) => line.bytes(),
+            Record::Note { note, .. } => note.bytes(),
+            Record::Timeline { entries, .. } => entries.iter().map(Entry::bytes).sum(),
+            _ => 256,
+        }
+    }
+
+    /// The value that may have to go to the blob store, and its name in an error message.
+    pub fn value_mut(&mut self) -> Option<(&mut Payload, Lifetime, &'static str)> {
+        match self {
+            Record::Event { event: Event::Step(outcome), .. } => {
+                Some((&mut outcome.value, Lifetime::Journal, "the outcome of a step"))
+            }
+            Record::Rollback(change) => match &mut **change {
+                Change::Late { outcome, .. } => Some((&mut outcome.value, Lifetime::Journal, "the outcome of a step")),
+                _ => None,
+            },
+            Record::Store { message, .. } => Some((&mut message.message.payload, Lifetime::Journal, "a message")),
+            Record::Checkpoint { checkpoint, .. } => Some((&mut checkpoint.state, Lifetime::Journal, "a checkpoint")),
+            Record::Output { payload, .. } => Some((payload, Lifetime::History, "an output")),
+            Record::Child { request, .. } => {
+                Some((&mut request.input, Lifetime::History, "the input of a child session"))
+            }
+            Record::Finish { result: Some(payload) } => Some((payload, Lifetime::History, "the result")),
+            _ => None,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Release {
+    /// Every role waits. `seen` is the version of the last notices that the agent acted on.
+    Evicted { seen: u64 },
+    /// The agent is draining, or an operator has paused the session.
+    Moved,
+    /// The session cannot continue without an operator.
+    Paused { reason: String, retry: Option<Retry> },
+    /// Every role is at the head of the loop `border`, as the pending change with this number requires.
+    ///
+    /// `leaving` are the members that it removes and that have no checkpoint there. If a later request has replaced the change, they
+    /// continue from their journals.
+    Reshaped { number: u64, border: String, leaving: Vec<(RoleId, Progress)> },
+}

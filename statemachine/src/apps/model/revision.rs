@@ -1,0 +1,262 @@
+//! Apps and their immutable revisions.
+
+pub mod resources;
+pub mod roles;
+pub mod workflows;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ::bytes::Bytes;
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::{Network, declared_name};
+use serde::{Deserialize, Serialize};
+
+use super::{Hosting, Limit, Payload, ProtocolSource, Reference, RoleSettings, limits, read_bytes, write_bytes};
+use crate::ids::{EntryTime, Generation};
+use crate::printable::excerpt;
+use crate::reply::Refusal;
+use crate::shared::Shared;
+
+/// The time of a paused schedule's last tick. No tick is later, so none fires.
+pub(crate) const PAUSED: EntryTime = EntryTime(u64::MAX);
+
+/// The index of the entry that deployed a revision.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub struct RevisionId(pub u64);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct App {
+    /// `None` once the app is deleted. The app's record stays until its last session has finished.
+    pub latest: Option<RevisionId>,
+    /// The number of the newest revision.
+    pub deployed: u64,
+    /// The newest revision's limit, which applies to the sessions of all revisions.
+    pub max_concurrent: Option<u64>,
+    pub ticks: BTreeMap<String, LastTick>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LastTick {
+    /// The time of the last tick, or of the deployment that added the schedule; see also [`LastTick::is_paused`].
+    pub at: EntryTime,
+    pub session: Option<Generation>,
+}
+
+impl LastTick {
+    pub fn is_paused(&self) -> bool {
+        self.at == PAUSED
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Revision {
+    /// Counts from 1 within its app.
+    pub number: u64,
+    pub deployed: EntryTime,
+    #[serde(with = "crate::encoding::arc")]
+    pub spec: Arc<RevisionSpec>,
+}
+
+/// The keys are those of the manifest in `docs/reference/worker-protocol-2.md`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[allow(clippy::struct_excessive_bools, reason = "independent settings of the manifest")]
+pub struct RevisionSpec {
+    pub app: String,
+    /// The protocol at the app's default sizes. A session may differ: see [`AppSession::network`](crate::apps::model::session::AppSession::network).
+    pub network: Shared<Network>,
+    /// Empty unless the protocol has families.
+    pub source: ProtocolSource,
+    /// Families without a default size, for which each start must give one.
+    pub needs_sizes: Vec<String>,
+    /// One for each role or family, in the order of their declaration.
+    pub roles: Vec<RoleSettings>,
+    /// The role whose return value is the result.
+    pub result_role: String,
+    pub code: Code,
+    pub command: Vec<String>,
+    pub environment: BTreeMap<String, String>,
+    pub timeout_ms: Option<u64>,
+    pub keep_ms: u64,
+    pub max_concurrent: Option<u64>,
+    pub max_queued: u64,
+    pub max_restarts: u32,
+    pub evict_after_ms: Option<u64>,
+    pub abort_timeout_ms: u64,
+    pub durable_messages: bool,
+    /// The label over whose values a session's roles are spread, or [`OVER_HOSTS`](crate::apps::model::session::placement::OVER_HOSTS).
+    pub spread: Option<String>,
+    pub schedules: Vec<Schedule>,
+    /// JSON schemas of the payloads and inputs, for clients. The state machine does not read them.
+    pub schemas: String,
+    /// A worker whose event loop is blocked for this long is killed.
+    pub stall_timeout_ms: Option<u64>,
+    /// The recovery policy of each role or family that does not use the default.
+    pub policies: BTreeMap<String, Policy>,
+    /// In a revision's spec: the spec of each workflow. Empty if the app has only its own protocol.
+    pub workflows: BTreeMap<String, Workflow>,
+    /// In a revision's spec: the workflow of each schedule that names one.
+    pub scheduled: BTreeMap<String, String>,
+    /// Its protocol has prompts for external roles, which agents send from level 6 on.
+    pub has_prompts: bool,
+    /// In a workflow's spec: its name within the app.
+    pub workflow: String,
+    /// In a workflow's spec: whether it has one role and no protocol.
+    pub is_plain: bool,
+    /// In a workflow's spec: for each role, the index of its process pool among the revision's roles.
+    pub pools: Vec<usize>,
+    /// The timeline has no step arguments, message payloads or inputs of children.
+    pub omits_arguments: bool,
+    pub max_concurrent_per_key: Option<u64>,
+    /// `.env` files on the agents' hosts, for secrets whose variable an agent lacks.
+    pub env_files: Vec<String>,
+    /// Distinguishes revisions whose code is not in a bundle, so that each gets new worker processes.
+    pub build: String,
+    /// The limits that steps may name.
+    pub limits: BTreeMap<String, Limit>,
+    /// The `--apps` prefix of the token that deployed it. Its sessions can start children only of apps with this prefix.
+    pub apps: String,
+}
+
+impl RevisionSpec {
+    /// The settings of a role, or of a member's family.
+    pub fn settings(&self, role: &str) -> Option<&RoleSettings> {
+        self.roles.iter().find(|settings| settings.name == declared_name(role))
+    }
+
+    /// Whether every agent keeps processes loaded for it.
+    pub fn has_standby(&self) -> bool {
+        self.roles.iter().any(|role| role.standby > 0)
+    }
+
+    /// Whether its sessions have placement constraints, so that the least loaded agent may not do.
+    pub fn constrains_placement(&self) -> bool {
+        self.spread.is_some() || self.roles.iter().any(|role| !role.resources.is_empty() || !role.labels.is_empty())
+    }
+
+    pub fn external_roles(&self) -> Vec<String> {
+        self.roles.iter().filter(|role| role.hosting == Hosting::External).map(|role| role.name.clone()).collect()
+    }
+
+    pub fn is_external(&self, role: &str) -> bool {
+        self.settings(role).is_some_and(|settings| settings.hosting == Hosting::External)
+    }
+
+    /// The role whose return value is the result; of a family, the first member.
+    pub fn result_role_in(&self, network: &Network) -> RoleId {
+        let member = || network.family(&self.result_role)?.members.first().copied();
+        member().or_else(|| network.role(&self.result_role)).unwrap_or(RoleId(0))
+    }
+
+    pub fn missing_size(&self, family: &str) -> Refusal {
+        Refusal::Invalid(format!(
+            "family `{family}` of app `{}` has no size\nhint: pass `--size {family}=N` or `sizes=`, or declare the role with `count=N`",
+            self.name()
+        ))
+    }
+
+    /// The recovery policy of a role, or of a member's family.
+    pub fn policy(&self, role: &str) -> Policy {
+        self.policies.get(rekindle_protocol::network::declared_name(role)).copied().unwrap_or_default()
+    }
+
+    pub fn has_nondeterministic_role(&self) -> bool {
+        self.policies.values().any(|policy| *policy == Policy::Checkpoint)
+    }
+
+    /// The empty name stands for the app's only schedule.
+    pub fn schedule(&self, name: &str) -> Result<&Schedule, Refusal> {
+        let is_meant = |schedule: &&Schedule| schedule.name == name || (name.is_empty() && self.schedules.len() == 1);
+        self.schedules.iter().find(is_meant).ok_or_else(|| {
+            let known = self.schedules.iter().map(|it| it.name.as_str()).collect::<Vec<_>>().join(", ");
+            let (app, name) = (&self.app, excerpt(name, limits::NAME_BYTES));
+            Refusal::Invalid(match (known.is_empty(), name.is_empty()) {
+                (true, _) => format!("app `{app}` has no schedule"),
+                (_, true) => format!("app `{app}` has several schedules\nhint: name one of {known}"),
+                _ => format!("app `{app}` has no schedule `{name}`; its schedules are {known}"),
+            })
+        })
+    }
+
+    /// Whether the workers of its sessions on other agents can outlive the home agent. Voting copies are restarted instead.
+    pub fn survives_its_home(&self) -> bool {
+        self.spread.is_some() && self.roles.iter().all(|role| role.replicas.is_none_or(|copies| copies < 2))
+    }
+}
+
+#[derive(Clone, Debug, Eq, Serialize, Deserialize)]
+pub enum Code {
+    /// A gzip-compressed tar archive.
+    Bundle(#[serde(serialize_with = "write_bytes", deserialize_with = "read_bytes")] Bytes),
+    /// An absolute path that exists on every agent.
+    Directory(String),
+    /// An archive that is too large for the log.
+    Stored(Reference),
+}
+
+impl Default for Code {
+    fn default() -> Self {
+        Code::Directory(String::new())
+    }
+}
+
+/// Compares by content, because each upload has its own name in the blob store.
+impl PartialEq for Code {
+    fn eq(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Code::Bundle(one), Code::Bundle(other)) => one == other,
+            (Code::Directory(one), Code::Directory(other)) => one == other,
+            (Code::Stored(one), Code::Stored(other)) => one.hash == other.hash,
+            _ => false,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Schedule {
+    pub name: String,
+    pub cron: String,
+    pub timezone: String,
+    pub input: Payload,
+    /// Whether a tick starts a session while that of the previous tick is unfinished.
+    pub overlap: bool,
+}
+
+/// How a role recovers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Policy {
+    /// The role replays its journal, and a divergence pauses the session.
+    #[default]
+    Replay,
+    /// The role replays its journal, and a divergence rolls its dependants back.
+    ReplayOrRollBack,
+    /// It is not deterministic, and resumes at a checkpoint.
+    Checkpoint,
+}
+
+/// The spec of one workflow.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Workflow(pub Arc<RevisionSpec>);
+
+pub fn unknown_role<S: std::borrow::Borrow<str>>(name: &str, roles: &[S]) -> Refusal {
+    let family = declared_name(name);
+    let members = roles.iter().map(S::borrow).filter(|role| *role != family && declared_name(role) == family).count();
+    let mut declared: Vec<&str> = roles.iter().map(|role| declared_name(role.borrow())).collect();
+    declared.dedup();
+    let (name, roles) = (excerpt(name, limits::NAME_BYTES), excerpt(&declared.join(", "), limits::KEY_BYTES));
+    if members > 0 {
+        return Refusal::Invalid(format!(
+            "`{name}` is not a member of the family `{family}`: name one of `{family}[1]` to `{family}[{members}]`"
+        ));
+    }
+    Refusal::Invalid(format!("the protocol has no role `{name}`; its roles are {roles}"))
+}
+
+pub fn unknown_app(name: &str) -> Refusal {
+    Refusal::UnknownApp(excerpt(name, limits::NAME_BYTES))
+}
+
+pub(crate) fn find_role(network: &Network, name: &str) -> Result<RoleId, Refusal> {
+    let names = || network.roles.iter().map(|role| role.name.as_str()).collect::<Vec<_>>();
+    network.role(name).ok_or_else(|| unknown_role(name, &names()))
+}

@@ -1,0 +1,382 @@
+//! Rollbacks of application sessions: cutting the journals to a recovery line.
+//!
+//! A nondeterministic role resumes only at a checkpoint, so its failure rolls back the roles that have consumed its later messages. A
+//! divergent replay, a rewind and a fork do the same from another starting point. The session's agent has every journal, so it computes the
+//! line ([`Trace`]) without freezing a role, and one [`Change::Cut`] records it.
+//!
+//! Invariants
+//! * the checkpoints in the journals are on or before the *stable line*, the line that would result if every role failed;
+//! * checkpoints that rely on each other are staged, and replace the earlier ones together;
+//! * an output or a reply is held until the stable line has passed it.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::counts::Counts;
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
+use serde::{Deserialize, Serialize};
+
+use super::{Attempt, Call, Checkpoint, Consent, Effects, Event, Fate, Payload, RevisionId, StepOutcome, limits};
+use crate::ids::EntryTime;
+use crate::shared::Shared;
+
+/// A session's rollback state.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rollbacks {
+    pub count: u64,
+    pub effects: BTreeMap<RoleId, Effects>,
+    /// A rewind that the agent has yet to perform.
+    pub request: Option<Rewind>,
+    /// Until its agent releases the session, every role has the policy [`Policy::ReplayOrRollBack`] at least.
+    pub accepts_divergence: bool,
+    /// Step outcomes up to this `order` are those of the session from which it was forked.
+    pub inherited: u64,
+    /// Step outcomes up to this `order` are from before feature level 6, and have no [`Call`].
+    pub unrecorded: u64,
+    /// Outputs that the stable line has not passed, with their roles and positions.
+    pub(crate) held: Vec<(RoleId, u64, Payload)>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) replies: Vec<HeldReply>,
+    /// The number of a role's last outputs that a divergence has taken out of its journal, and that it has not emitted again.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) displaced_outputs: BTreeMap<RoleId, usize>,
+    pub(crate) staged: Vec<(RoleId, Checkpoint)>,
+    /// The next checkpoint is staged.
+    pub(crate) is_staging: bool,
+    /// The most recent rollbacks, oldest first.
+    pub history: Vec<Rollback>,
+}
+
+impl Rollbacks {
+    pub fn effects_of(&self, role: RoleId) -> Option<&Effects> {
+        self.effects.get(&role)
+    }
+
+    /// Applies a change that needs no journal.
+    pub fn apply(&mut self, change: &Change) {
+        match change {
+            Change::Call { role, key, attempt, call } => self.of(*role).note(key, call, attempt),
+            Change::Late { role, outcome } => self.of(*role).complete(outcome),
+            Change::Forget { role, key } | Change::DropChild { role, key } => {
+                self.of(*role).displaced.remove(key);
+            }
+            Change::Blocked { role, key } => {
+                self.of(*role).displaced.get_mut(key).into_iter().for_each(|step| step.consent = Consent::Asked);
+            }
+            Change::Refused => self.request = None,
+            Change::Cut { .. } | Change::Stage | Change::Commit | Change::Stable(_) => {}
+        }
+    }
+
+    /// Applies [`Change::Cut`]. `cut_journal` cuts a role's journal, and returns the removed events and its open attempts.
+    pub fn cut(
+        &mut self,
+        rollback: &mut Rollback,
+        execution: &str,
+        mut cut_journal: impl FnMut(&Cut) -> (Vec<Event>, Vec<Attempt>),
+    ) {
+        self.count += 1;
+        if rollback.origin.is_manual() {
+            self.request = None;
+            self.displaced_outputs.clear();
+        }
+        for cut in &rollback.cuts {
+            let ((removed, open), orders) = (cut_journal(cut), (self.inherited, self.unrecorded));
+            let held = self.held.extract_if(.., |(role, position, _)| *role == cut.role && *position >= cut.to).count();
+            let released = removed.iter().filter(|event| matches!(event, Event::Output)).count().saturating_sub(held);
+            if released > 0 && !rollback.origin.is_manual() {
+                *self.displaced_outputs.entry(cut.role).or_default() += released;
+            }
+            self.replies.retain(|held| held.role != cut.role || held.position < cut.to);
+            let effects = self.of(cut.role);
+            let steps = effects.cut((cut, rollback.origin), (&removed, &open), orders);
+            execution.clone_into(&mut effects.execution);
+            let affected = |(key, name, fate)| AffectedStep { role: cut.role, key, name, fate };
+            rollback.steps.extend(steps.into_iter().map(affected));
+        }
+    }
+
+    /// The steps whose effects stay although a rollback has displaced them, and that no role has requested again.
+    pub fn orphaned(&self) -> impl Iterator<Item = AffectedStep> {
+        let displaced = self.effects.iter().flat_map(|(role, it)| it.displaced.iter().map(move |step| (*role, step)));
+        let steps =
+            displaced.filter(|(_, (_, it))| !it.call.is_child && (it.open.is_some() || !it.outcomes.is_empty()));
+        steps.take(limits::SUMMARY_ENTRIES).map(|(role, (key, step))| AffectedStep {
+            role,
+            key: key.clone(),
+            name: step.call.name.clone(),
+            fate: if step.has_effect() { Fate::Uncompensated } else { Fate::Kept },
+        })
+    }
+
+    /// The roles of the outputs and replies that are held, with their positions.
+    pub fn held_outputs(&self) -> impl Iterator<Item = (RoleId, u64)> {
+        let replies = self.replies.iter().map(|held| (held.role, held.position));
+        self.held.iter().map(|(role, position, _)| (*role, *position)).chain(replies)
+    }
+
+    pub(crate) fn of(&mut self, role: RoleId) -> &mut Effects {
+        self.effects.entry(role).or_default()
+    }
+
+    /// Marks every pending consent as given, because an operator has resumed the session.
+    pub(crate) fn give_consent(&mut self) {
+        let steps = self.effects.values_mut().flat_map(|effects| effects.displaced.values_mut());
+        steps.filter(|step| step.consent == Consent::Asked).for_each(|step| step.consent = Consent::Given);
+    }
+
+    /// Stages a checkpoint if it has to wait for [`Change::Commit`], and returns whether it did.
+    pub(crate) fn stage(&mut self, role: RoleId, checkpoint: &Checkpoint) -> bool {
+        let is_staged = std::mem::take(&mut self.is_staging);
+        self.staged.extend(is_staged.then(|| (role, checkpoint.clone())));
+        is_staged
+    }
+
+    pub(crate) fn hold(&mut self, role: RoleId, position: u64, output: &Payload) {
+        self.held.push((role, position, output.clone()));
+    }
+
+    /// Whether an output equals the one that was released at this point before a rollback. `recent` are the role's last outputs.
+    ///
+    /// A deterministic role's outputs are released at once, so a rollback after a divergence may return to before them.
+    pub(crate) fn repeats_output(&mut self, role: RoleId, output: &Payload, recent: &[Payload]) -> bool {
+        let Some(count) = self.displaced_outputs.remove(&role) else { return false };
+        let is_repeated = recent.len().checked_sub(count).and_then(|at| recent.get(at)) == Some(output);
+        if is_repeated && count > 1 {
+            self.displaced_outputs.insert(role, count - 1);
+        }
+        is_repeated
+    }
+
+    /// Holds a reply until the stable line passes it. Ignores a duplicate from a replay.
+    pub(crate) fn hold_reply(&mut self, held: HeldReply) {
+        if self.replies.iter().all(|other| other.signal != held.signal) {
+            self.replies.push(held);
+        }
+    }
+
+    /// The values that may be in the blob store.
+    pub(crate) fn values(&self) -> impl Iterator<Item = &Payload> {
+        let staged = self.staged.iter().map(|(_, checkpoint)| &checkpoint.state);
+        self.effects.values().flat_map(Effects::values).chain(self.held.iter().map(|(.., value)| value)).chain(staged)
+    }
+
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Payload> {
+        self.effects.values_mut().flat_map(Effects::values_mut).chain(self.held.iter_mut().map(|(.., value)| value))
+    }
+
+    /// An estimate of its memory.
+    pub(crate) fn bytes(&self) -> usize {
+        let calls = self.effects.values().flat_map(|effects| effects.calls.values()).map(Call::bytes);
+        let replies = self.replies.iter().filter_map(|held| held.reply.as_ref().ok());
+        calls.chain(self.values().chain(replies).map(Payload::size)).sum()
+    }
+}
+
+/// A reply that is withheld, because a failure could still roll it back.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HeldReply {
+    pub(crate) role: RoleId,
+    /// The position of the role's last event before the reply.
+    pub(crate) position: u64,
+    /// The number of its request.
+    pub(crate) signal: u64,
+    pub(crate) reply: Result<Payload, String>,
+}
+
+/// The record of one rollback.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rollback {
+    pub time: EntryTime,
+    pub origin: Origin,
+    pub cause: String,
+    /// One for each role that rolls back; all others continue.
+    pub cuts: Vec<Cut>,
+    /// The last messages before it, for display.
+    pub messages: Vec<Arrow>,
+    /// The last steps past the line. [`Rollbacks::cut`] adds them.
+    pub steps: Vec<AffectedStep>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    #[default]
+    Failure,
+    Divergence,
+    Rewind,
+    Fork,
+}
+
+impl Origin {
+    pub fn is_manual(self) -> bool {
+        matches!(self, Origin::Rewind | Origin::Fork)
+    }
+
+    /// The name that clients see.
+    pub fn name(self) -> &'static str {
+        match self {
+            Origin::Failure => "failure",
+            Origin::Divergence => "divergence",
+            Origin::Rewind => "rewind",
+            Origin::Fork => "fork",
+        }
+    }
+}
+
+/// How far one role rolls back. Positions count the events since its start.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Cut {
+    pub role: RoleId,
+    pub from: u64,
+    pub to: u64,
+    /// The number of messages that the role has sent to each peer at position `to`.
+    pub sent: Counts,
+    pub reason: Reason,
+    /// Whether the role is external, so that its signals are protocol messages.
+    pub is_external: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reason {
+    /// The role is not deterministic, and its instance is gone.
+    Lost,
+    /// The role's replay diverges at that position.
+    Diverged,
+    /// The role stays down, and its peers keep only those of its messages that no failure can roll back.
+    StaysDown,
+    /// An operator has named this step, or the role alone.
+    Requested { step: Option<String> },
+    /// The session from which this one was forked was stopped at that position.
+    Stopped,
+    /// The role has received a message whose send is rolled back.
+    Orphan { from: RoleId, label: String },
+}
+
+impl Reason {
+    /// Completes a sentence about the role. `name` returns the name of a role.
+    pub fn describe(&self, name: impl Fn(RoleId) -> String) -> String {
+        match self {
+            Reason::Lost => "it is not deterministic, and resumes at its checkpoint".to_owned(),
+            Reason::Diverged => "its replay differs there".to_owned(),
+            Reason::StaysDown => "it stays down, and its later messages were not final".to_owned(),
+            Reason::Requested { step: Some(step) } => format!("it is rewound to before step `{step}`"),
+            Reason::Requested { step: None } => "it is rewound to its checkpoint".to_owned(),
+            Reason::Stopped => "the original was stopped there".to_owned(),
+            Reason::Orphan { from, label } => {
+                format!("it received `{label}` from `{}`, and that send is rolled back", name(*from))
+            }
+        }
+    }
+}
+
+/// A message in the chart of a rollback.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Arrow {
+    pub from: RoleId,
+    pub to: RoleId,
+    pub label: String,
+    pub sent: Option<u64>,
+    pub received: Option<u64>,
+    /// Whether the rollback has undone its send.
+    pub is_undone: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AffectedStep {
+    pub role: RoleId,
+    pub key: String,
+    pub name: String,
+    pub fate: Fate,
+}
+
+/// An agent's record about rollbacks. A `key` is that of a step or child, and not of one attempt.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Change {
+    /// The role has requested this attempt of a step, or a child.
+    Call {
+        role: RoleId,
+        key: String,
+        attempt: String,
+        call: Call,
+    },
+    Cut {
+        rollback: Rollback,
+        execution: String,
+    },
+    /// The outcome of a step that was running when its role was rolled back.
+    Late {
+        role: RoleId,
+        outcome: StepOutcome,
+    },
+    /// A step that a rollback removed from the journal has been compensated, or never ran.
+    Forget {
+        role: RoleId,
+        key: String,
+    },
+    /// The session pauses because this step can be neither reused nor undone. Resuming it counts as the operator's consent to continue.
+    Blocked {
+        role: RoleId,
+        key: String,
+    },
+    /// The role has requested another child under this key, so the earlier one is cancelled.
+    DropChild {
+        role: RoleId,
+        key: String,
+    },
+    /// The next checkpoint takes effect with [`Change::Commit`].
+    Stage,
+    Commit,
+    /// The stable line has reached these positions.
+    Stable(Vec<(RoleId, u64)>),
+    /// The pending rewind is no longer possible.
+    Refused,
+}
+
+impl Change {
+    /// The roles that it names.
+    pub(crate) fn roles(&self) -> Vec<RoleId> {
+        match self {
+            Change::Call { role, .. }
+            | Change::Late { role, .. }
+            | Change::Forget { role, .. }
+            | Change::Blocked { role, .. }
+            | Change::DropChild { role, .. } => vec![*role],
+            Change::Cut { rollback, .. } => rollback.cuts.iter().map(|cut| cut.role).collect(),
+            Change::Stable(positions) => positions.iter().map(|(role, _)| *role).collect(),
+            Change::Stage | Change::Commit | Change::Refused => Vec::new(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Rewind {
+    /// Distinguishes this request from the session's earlier ones.
+    pub number: u64,
+    /// A fork without a target continues from the point that its original has reached, or at which it was stopped.
+    pub target: Option<Target>,
+    pub is_fork: bool,
+    /// The session first moves to this revision, with this protocol.
+    pub upgrade: Option<(RevisionId, Shared<Network>)>,
+}
+
+impl Rewind {
+    /// The origin and the cause of its rollback.
+    pub fn describe(&self) -> (Origin, String) {
+        let (origin, cause) = if self.is_fork {
+            (Origin::Fork, "the session is a fork")
+        } else {
+            (Origin::Rewind, "a client asked for a rewind")
+        };
+        (origin, cause.to_owned())
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Target {
+    pub role: RoleId,
+    /// The key of the step before which the role resumes. With `None`, it resumes at its checkpoint.
+    pub step: Option<String>,
+}

@@ -1,0 +1,123 @@
+//! A copy of an unfinished session, from which another session continues.
+//!
+//! The journals are consistent after every entry, so taking a copy stops no role. The new session replays them as after the loss of
+//! an agent. It keeps the seed, and so the roles' random numbers and idempotency keys.
+
+use rekindle_protocol::network::Network;
+
+use super::revision::workflows::qualified;
+use super::{
+    AppSession, Event, Flow, Inbox, Journal, Payload, Question, RevisionSpec, Rollbacks, Signal, StepSummary, Timers,
+};
+use crate::cluster::features::Feature;
+use crate::ids::EntryTime;
+use crate::reply::Refusal;
+use crate::shared::Shared;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Saved {
+    pub app: String,
+    pub network: Shared<Network>,
+    pub(crate) seed: [u8; 16],
+    pub(crate) input: Payload,
+    /// The time at which the roles' logical clocks started.
+    pub(crate) started: EntryTime,
+    pub(crate) roles: Vec<(Journal, Option<Box<Question>>)>,
+    pub(crate) timers: Timers,
+    pub(crate) signals: Vec<Signal>,
+    pub(crate) signalled: u64,
+    pub(crate) steps: u64,
+    pub(crate) past_steps: Vec<StepSummary>,
+    /// Counts the resizes of role families, to distinguish a member that is added again from its predecessor.
+    pub(crate) version: u64,
+    /// The external roles, whose journals differ in kind from those of roles with code.
+    pub(crate) external: Vec<String>,
+    /// See [`AppSession::stable_keys`].
+    pub stable_keys: bool,
+    /// Absent in a copy from before level 6.
+    pub rollbacks: Option<Box<Rollbacks>>,
+    pub workflow: String,
+    pub inbox: Option<Box<Inbox>>,
+    pub flow: Flow,
+    /// See [`AppSession::apps`].
+    pub apps: String,
+}
+
+impl Saved {
+    pub fn of(session: &AppSession, spec: &RevisionSpec) -> Result<Self, Refusal> {
+        let id = &session.id;
+        if session.lifecycle.stop.is_some() {
+            return Err(Refusal::Invalid(format!("session `{id}` is stopping, so no session could continue from it")));
+        }
+        if !session.children.unfinished.is_empty() {
+            return Err(Refusal::Invalid(format!(
+                "session `{id}` has unfinished child sessions, which a snapshot cannot include\n\
+                 hint: retry when they have finished, or use `rekindle cluster snapshot save`"
+            )));
+        }
+        Ok(Saved::copy(session, spec))
+    }
+
+    /// Copies a session without its children. A role that was waiting for one requests it again.
+    pub fn copy(session: &AppSession, spec: &RevisionSpec) -> Self {
+        Saved {
+            app: spec.app.clone(),
+            network: session.network(spec).clone(),
+            seed: session.seed,
+            input: session.input.clone(),
+            started: session.lifecycle.not_before,
+            roles: session.roles.iter().map(|role| (role.journal.clone(), role.question.clone())).collect(),
+            timers: session.timers.clone(),
+            signals: session.signals.buffered.clone(),
+            signalled: session.signals.count,
+            steps: session.steps,
+            past_steps: session.activity.past_steps.clone(),
+            version: session.version,
+            external: spec.external_roles(),
+            workflow: session.workflow.clone(),
+            inbox: session.signals.inbox.clone(),
+            apps: session.apps.clone(),
+            stable_keys: session.stable_keys,
+            rollbacks: session
+                .placement
+                .level
+                .has(Feature::Extensions)
+                .then(|| session.rollbacks().unwrap_or_default()),
+            flow: session.flow.options(),
+        }
+    }
+
+    pub(crate) fn journals(&self) -> impl Iterator<Item = &Journal> {
+        self.roles.iter().map(|(journal, _)| journal)
+    }
+
+    /// The name by which clients start its workflow.
+    pub fn name(&self) -> String {
+        qualified(&self.app, &self.workflow)
+    }
+
+    /// Each role with the number of its events so far.
+    pub fn positions(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.network.roles.iter().zip(&self.roles).map(|(role, (journal, _))| (role.name.as_str(), journal.end()))
+    }
+
+    /// The values that may be in the blob store.
+    pub fn values_mut(&mut self) -> Vec<&mut Payload> {
+        let mut values = vec![&mut self.input];
+        values.extend(self.signals.iter_mut().map(|signal| &mut signal.payload));
+        values.extend(self.timers.results_mut());
+        values.extend(self.rollbacks.iter_mut().flat_map(|rollbacks| rollbacks.values_mut()));
+        for (journal, _) in &mut self.roles {
+            values.extend(journal.checkpoint.as_mut().map(|checkpoint| &mut checkpoint.state));
+            values.extend(journal.stored.iter_mut().map(|stored| &mut stored.message.payload));
+            values.extend(journal.events.iter_mut().filter_map(|event| match event {
+                Event::Step(outcome) => Some(&mut outcome.value),
+                Event::Signal(signal) => Some(&mut signal.payload),
+                Event::Taken(taken) => Some(&mut taken.payload),
+                Event::Fired(timer) => Some(&mut timer.outcome.as_mut()?.result),
+                Event::Sent { .. } | Event::Received { .. } | Event::Output | Event::Cancelled => None,
+            }));
+        }
+        values
+    }
+}

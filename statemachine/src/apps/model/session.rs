@@ -1,0 +1,228 @@
+//! An unfinished session of an application.
+
+pub(crate) mod activity;
+pub(crate) mod flow;
+pub(crate) mod lifecycle;
+pub(crate) mod placement;
+pub(crate) mod steps;
+pub mod timeline;
+pub mod trace;
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
+use serde::{Deserialize, Serialize};
+
+use self::placement::seats;
+use super::{
+    Activity, AppEffect, ChildRequest, Children, Inbox, Journal, Lifecycle, LogLine, Payload, Phase, Placement,
+    Question, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow, Signals, Timers, Traces, Wait, limits,
+};
+use crate::cluster::features::Feature;
+use crate::cluster::leases::Host;
+use crate::ids::{AgentId, EntryTime, Generation, SessionId};
+use crate::shared::Shared;
+
+/// The estimated memory of an empty session. Estimates are replicated, so this does not follow the size of the type.
+const SESSION_BYTES: usize = 560;
+/// The estimated memory of one role of a network.
+const PARTICIPANT_BYTES: usize = 1 << 10;
+
+/// Each part owns its fields. A change that spans parts is a rule.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct AppSession {
+    pub id: SessionId,
+    pub generation: Generation,
+    pub revision: RevisionId,
+    /// Empty for the app's own protocol.
+    pub workflow: String,
+    /// The session's protocol, if it differs from the revision's.
+    pub(crate) network: Option<Shared<Network>>,
+    /// A resize or upgrade that waits for a border.
+    pub reshape: Option<Box<Reshape>>,
+    pub(crate) seed: [u8; 16],
+    /// Whether the session began at level 6 or later. If so, a checkpoint changes the keys that a role generates, such as step keys, only
+    /// if the role has used one since its previous checkpoint.
+    pub stable_keys: bool,
+    pub(crate) input: Payload,
+    pub labels: BTreeMap<String, String>,
+    /// The prefix of the apps that it and its descendants may start as children.
+    pub apps: String,
+    pub lifecycle: Lifecycle,
+    pub placement: Placement,
+    pub roles: Vec<RoleState>,
+    /// The number of step outcomes so far.
+    pub(crate) steps: u64,
+    pub rollbacks: Option<Box<Rollbacks>>,
+    pub(crate) timers: Timers,
+    pub signals: Signals,
+    pub children: Children,
+    pub flow: SessionFlow,
+    pub(crate) traces: Traces,
+    pub activity: Activity,
+    /// The version of its [`Notices`](crate::apps::views::directive::Notices).
+    pub(crate) version: u64,
+    /// An estimate of its memory.
+    pub(crate) bytes: u64,
+    /// The size of its outputs in the history store.
+    pub(crate) spilled_bytes: u64,
+}
+
+impl AppSession {
+    /// The session's protocol, at its sizes. `spec` is that of its revision.
+    pub fn network<'a>(&'a self, spec: &'a RevisionSpec) -> &'a Shared<Network> {
+        self.network.as_ref().unwrap_or(&spec.network)
+    }
+
+    /// The revision that it runs, and the one to which it is about to move.
+    pub(crate) fn revisions(&self) -> [Option<RevisionId>; 2] {
+        [Some(self.revision), self.reshape.as_ref().map(|reshape| reshape.revision).filter(|id| *id != self.revision)]
+    }
+
+    pub fn host(&self) -> Option<&Host> {
+        match &self.lifecycle.phase {
+            Phase::Running(host) => Some(host),
+            _ => None,
+        }
+    }
+
+    /// The next time at which the leader has to wake it.
+    pub(crate) fn due(&self) -> Option<EntryTime> {
+        let deadline = self.lifecycle.deadline.filter(|_| self.lifecycle.stop.is_none());
+        let other = match self.lifecycle.phase {
+            Phase::Delayed => Some(self.lifecycle.not_before),
+            Phase::Running(_) | Phase::Waiting => self.timers.next_due(),
+            Phase::Queued | Phase::Ready | Phase::Paused => None,
+        };
+        let child = (self.children.requested() > 0).then_some(self.lifecycle.started).or(self.children.retry_time());
+        deadline.into_iter().chain(other).chain(child).min()
+    }
+
+    /// Announces a change of the session's notices: sends its agent a directive, or makes a waiting session ready for an agent.
+    pub(crate) fn notify(&mut self, effects: &mut Vec<AppEffect>) {
+        self.version += 1;
+        match &self.lifecycle.phase {
+            Phase::Running(host) => effects.push(AppEffect::Direct { host: host.clone(), session: self.generation }),
+            Phase::Waiting => self.lifecycle.phase = Phase::Ready,
+            Phase::Delayed | Phase::Queued | Phase::Ready | Phase::Paused => {}
+        }
+    }
+
+    pub(crate) fn log_line(&mut self, role: RoleId, level: &str, text: String, time: EntryTime) {
+        self.bytes += self.activity.log.push(LogLine { time, role, level: level.to_owned(), text });
+    }
+
+    /// Recomputes [`AppSession::bytes`]. Between calls it only grows.
+    pub(crate) fn measure(&mut self) {
+        let roles = self.roles.iter().map(|role| size_of::<RoleState>() + role.journal.bytes());
+        let outputs = self.roles.iter().flat_map(|role| &role.outputs.recent).map(Payload::size);
+        let signals = self.signals.buffered.iter().map(|signal| signal.payload.size());
+        let network = self.network.as_ref().map_or(0, |network| network.roles.len() * PARTICIPANT_BYTES);
+        let own = SESSION_BYTES + self.input.size() + network;
+        let own = own + self.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
+        let own = own + self.signals.inbox().map_or(0, Inbox::bytes);
+        let own = own + self.activity.timeline.bytes();
+        self.bytes = (own + roles.chain(outputs).chain(signals).sum::<usize>()) as u64 + self.activity.log.bytes;
+    }
+
+    /// The id that a child gets, and the one that it gets if an earlier session holds the first.
+    pub(crate) fn possible_child_ids(&self, id: &SessionId) -> [SessionId; 2] {
+        [id.clone(), with_suffix(id, self.generation)]
+    }
+
+    /// Whether the request is a duplicate. A replaying role repeats the requests that are still unanswered.
+    pub(crate) fn knows_child(&self, role: RoleId, request: &ChildRequest) -> bool {
+        self.children.unfinished.iter().any(|child| child.role == role && child.request.id == request.id)
+            || self.timers.iter().any(|timer| timer.role == role && request.keys().any(|key| *key == timer.key))
+    }
+
+    pub fn open_waits(&self) -> Vec<&Wait> {
+        self.signals.open_waits(&self.timers)
+    }
+
+    pub(crate) fn is_debouncing(&self) -> bool {
+        self.lifecycle.phase == Phase::Delayed && self.flow.is_debounced()
+    }
+
+    /// The agent that runs a role, or its first voting copy.
+    pub fn host_of_role(&self, role: RoleId) -> Option<&Host> {
+        self.host_of(Seat { role, copy: 0 })
+    }
+
+    /// The rollback state for an assignment or a saved copy. Omits staged checkpoints, which are void once their assignment has ended.
+    pub fn rollbacks(&self) -> Option<Box<Rollbacks>> {
+        let mut rollbacks = self.rollbacks.clone();
+        if let Some(rollbacks) = &mut rollbacks {
+            (rollbacks.staged, rollbacks.is_staging) = (Vec::new(), false);
+        }
+        if !self.placement.level.has(Feature::Extensions) && self.steps > 0 {
+            rollbacks.get_or_insert_default().unrecorded = self.steps;
+        }
+        rollbacks
+    }
+
+    pub(crate) fn rollbacks_mut(&mut self) -> &mut Rollbacks {
+        self.rollbacks.get_or_insert_default()
+    }
+
+    pub fn host_of(&self, seat: Seat) -> Option<&Host> {
+        let is_unplaced = self.placement.layout.as_ref().is_some_and(|layout| layout.unplaced.contains(&seat));
+        let mut shares = self.placement.delegations().iter().map(|delegation| &delegation.share);
+        let remote = shares.find(|share| share.seats.contains(&seat)).map(|share| &share.host);
+        remote.or_else(|| self.host().filter(|_| !is_unplaced))
+    }
+
+    /// The roles with code that an agent runs, once for each copy.
+    pub fn roles_on<'a>(&'a self, spec: &'a RevisionSpec, agent: &'a AgentId) -> impl Iterator<Item = &'a str> {
+        let network = self.network(spec);
+        let here =
+            seats(spec, network).filter(move |(seat, _)| self.host_of(*seat).is_some_and(|it| it.agent == *agent));
+        here.map(|(seat, _)| network.role_name(seat.role))
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Reshape {
+    /// Distinguishes this request from earlier ones.
+    pub number: u64,
+    pub revision: RevisionId,
+    /// The target protocol, renumbered to the session's role ids.
+    pub network: Shared<Network>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RoleState {
+    pub(crate) journal: Journal,
+    pub(crate) question: Option<Box<Question>>,
+    pub outputs: Outputs,
+}
+
+/// A role's outputs. Older ones are in the history store.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Outputs {
+    pub count: u64,
+    /// The most recent outputs. The last one has the number `count`.
+    pub recent: Vec<Payload>,
+}
+
+impl Outputs {
+    /// The number of outputs before the recent ones.
+    pub fn before(&self) -> u64 {
+        self.count.saturating_sub(self.recent.len() as u64)
+    }
+
+    /// The recent outputs after a number, with their numbers.
+    pub fn after(&self, after: u64) -> impl Iterator<Item = (u64, &Payload)> {
+        (self.before() + 1..).zip(&self.recent).filter(move |(number, _)| *number > after)
+    }
+}
+
+/// Appends the parent's generation to an id. If the result would be too long, a hash replaces the end of the id.
+pub(crate) fn with_suffix(id: &SessionId, parent: Generation) -> SessionId {
+    let mut suffix = format!("@{}", parent.0);
+    if id.0.len() + suffix.len() > limits::ID_BYTES {
+        suffix.insert_str(0, &blake3::hash(id.0.as_bytes()).to_hex()[..32]);
+    }
+    SessionId(format!("{}{suffix}", &id.0[..id.0.floor_char_boundary(limits::ID_BYTES - suffix.len())]))
+}

@@ -1,0 +1,80 @@
+//! A session's past steps, branches, recoveries and log lines.
+
+use std::collections::VecDeque;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Trigger;
+use serde::{Deserialize, Serialize};
+
+use crate::apps::model::{LogLine, Recovery, Reruns, StepSummary, Timeline, limits};
+use crate::ids::EntryTime;
+
+/// A session's bounded record of its past.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Activity {
+    /// Summaries of the steps before the roles' checkpoints.
+    pub(crate) past_steps: Vec<StepSummary>,
+    pub(crate) reruns: Reruns,
+    pub(crate) branches: Vec<BranchSummary>,
+    pub(crate) recoveries: Vec<Recovery>,
+    pub(crate) recovered: u64,
+    pub log: Log,
+    pub timeline: Timeline,
+}
+
+impl Activity {
+    pub(crate) fn note_branch(&mut self, branch: BranchSummary) {
+        if self.branches.len() >= limits::SUMMARY_ENTRIES {
+            self.branches.remove(0);
+        }
+        self.branches.push(branch);
+    }
+
+    pub(crate) fn note_recovery(&mut self, recovery: Recovery) {
+        self.recovered += 1;
+        if self.recoveries.len() >= limits::SUMMARY_ENTRIES {
+            self.recoveries.remove(0);
+        }
+        self.recoveries.push(recovery);
+    }
+}
+
+/// The most recent log lines of a session's roles.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Log {
+    count: u64,
+    pub(crate) bytes: u64,
+    lines: VecDeque<LogLine>,
+}
+
+impl Log {
+    /// Returns by how much the log has grown.
+    pub(crate) fn push(&mut self, line: LogLine) -> u64 {
+        let before = self.bytes;
+        self.count += 1;
+        self.bytes += line.bytes() as u64;
+        self.lines.push_back(line);
+        while self.bytes > limits::LOG_BYTES as u64
+            && let Some(oldest) = self.lines.pop_front()
+        {
+            self.bytes = self.bytes.saturating_sub(oldest.bytes() as u64);
+        }
+        self.bytes.saturating_sub(before)
+    }
+
+    /// The lines after a number, with their numbers.
+    pub fn after(&self, after: u64) -> impl Iterator<Item = (u64, &LogLine)> {
+        let first = self.count.saturating_sub(self.lines.len() as u64) + 1;
+        (first..).zip(&self.lines).filter(move |(number, _)| *number > after)
+    }
+}
+
+/// A branch that the runtime took for a role.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BranchSummary {
+    pub time: EntryTime,
+    pub role: RoleId,
+    pub trigger: Trigger,
+    /// The number of the question that it closed.
+    pub question: Option<u64>,
+}

@@ -1,0 +1,212 @@
+//! Keys, priorities and permits as sessions store them, and the deficits and remnants that outlive sessions.
+
+use std::collections::BTreeSet;
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use crate::apps::model::interactions::permits::{GRANT_KEY, Permit, Stage};
+use crate::apps::model::{FiredTimer, PermitChange, Phase, StepLimit};
+use crate::cluster::leases::Host;
+use crate::ids::{EntryTime, Generation};
+use crate::shared::SharedMap;
+
+/// A session's queueing key and priority, as given at its start.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Flow {
+    /// Empty if the session has no key.
+    pub key: String,
+    /// Higher ones come first.
+    pub priority: i32,
+}
+
+impl Flow {
+    pub fn is_default(&self) -> bool {
+        *self == Flow::default()
+    }
+}
+
+/// Delays a start, and lets a later start with the same id or key replace its input and options.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Debounce {
+    pub quiet_ms: u64,
+    /// The id prefix to which the client is limited. The start cannot replace the input of a session outside it.
+    pub scope: String,
+}
+
+/// The flow control state that outlives sessions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct FlowState {
+    pub(crate) deficits: SharedMap<BucketId, Deficit>,
+    pub(crate) remnants: SharedMap<Generation, Remnant>,
+}
+
+/// A session's flow control state. Most sessions have none.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SessionFlow(Option<Box<Queueing>>);
+
+impl SessionFlow {
+    pub fn options(&self) -> Flow {
+        self.0.as_ref().map(|state| state.flow.clone()).unwrap_or_default()
+    }
+
+    fn state_mut(&mut self) -> &mut Queueing {
+        self.0.get_or_insert_default()
+    }
+
+    pub(crate) fn key(&self) -> &str {
+        self.0.as_ref().map_or("", |state| &state.flow.key)
+    }
+
+    pub(crate) fn priority(&self) -> i32 {
+        self.0.as_ref().map_or(0, |state| state.flow.priority)
+    }
+
+    /// The session's lane in the fair queue, which is its key. Sessions without a key share the empty lane.
+    pub(crate) fn lane(&self) -> String {
+        self.key().to_owned()
+    }
+
+    /// Applies the key, priority and debounce options of a start to the new session.
+    pub(crate) fn join(&mut self, flow: Flow, max_concurrent_per_key: Option<u64>, is_debounced: bool) {
+        if is_debounced || !flow.is_default() {
+            let max_concurrent_per_key = max_concurrent_per_key.filter(|_| !flow.key.is_empty());
+            *self.state_mut() = Queueing { flow, max_concurrent_per_key, is_debounced, ..Queueing::default() };
+        }
+    }
+
+    pub(crate) fn max_concurrent_per_key(&self) -> Option<u64> {
+        self.0.as_ref()?.max_concurrent_per_key
+    }
+
+    pub(crate) fn is_debounced(&self) -> bool {
+        self.0.as_ref().is_some_and(|state| state.is_debounced)
+    }
+
+    pub(crate) fn turn(&self) -> u64 {
+        self.0.as_ref().map_or(0, |state| state.turn)
+    }
+
+    pub(crate) fn set_turn(&mut self, entry: u64) {
+        self.state_mut().turn = entry;
+    }
+
+    pub(crate) fn set_priority(&mut self, priority: i32) {
+        self.state_mut().flow.priority = priority;
+    }
+
+    pub(crate) fn grant_permits(&mut self, numbers: &BTreeSet<u64>) {
+        let granted = self.state_mut().permits.iter_mut().filter(|permit| numbers.contains(&permit.number));
+        granted.for_each(|permit| permit.stage = Stage::Granted);
+    }
+
+    pub(crate) fn permits(&self) -> &[Permit] {
+        self.0.as_ref().map_or(&[], |state| &state.permits)
+    }
+
+    pub(crate) fn permit_mut(&mut self, number: u64) -> Option<&mut Permit> {
+        self.0.as_mut()?.permits.iter_mut().find(|permit| permit.number == number)
+    }
+
+    pub(crate) fn change_permit(&mut self, role: RoleId, change: &PermitChange, entry: u64) {
+        let state = self.state_mut();
+        match change {
+            PermitChange::Request { attempt, limit } => {
+                state.permits.retain(|it| it.role != role || it.attempt != *attempt || it.limit == *limit);
+                if !state.permits.iter().any(|it| it.role == role && it.attempt == *attempt) {
+                    state.requested += 1;
+                    let (attempt, limit, number) = (attempt.clone(), limit.clone(), state.requested);
+
+                    state.permits.push(Permit {
+                        role,
+                        attempt,
+                        limit,
+                        number,
+                        since: entry,
+                        turn: entry,
+                        stage: Stage::Waiting,
+                    });
+                }
+            }
+            PermitChange::Start { number } => {
+                if let Some(permit) = self.permit_mut(*number).filter(|permit| permit.stage == Stage::Granted) {
+                    permit.stage = Stage::Started;
+                }
+            }
+            PermitChange::Release { number } => state.permits.retain(|permit| permit.number != *number),
+        }
+    }
+
+    /// Returns all permits to waiting after the loss of the session's agent, which may have used any grant. The replay requests the permits
+    /// again, and they keep their places in the queues.
+    pub(crate) fn revoke_permits(&mut self) {
+        let permits = self.0.iter_mut().flat_map(|state| &mut state.permits);
+        permits.for_each(|permit| permit.stage = Stage::Waiting);
+    }
+
+    /// Drops the permits that the session cannot use in its current phase.
+    pub(crate) fn drop_idle_permits(&mut self, phase: &Phase) {
+        let Some(state) = &mut self.0 else { return };
+        state.permits.retain(|permit| match phase {
+            Phase::Running(_) => true,
+            Phase::Ready => permit.stage != Stage::Started,
+            Phase::Waiting => permit.stage == Stage::Waiting,
+            Phase::Delayed | Phase::Queued | Phase::Paused => false,
+        });
+    }
+
+    pub(crate) fn grant_notices(&self) -> impl Iterator<Item = (RoleId, FiredTimer)> {
+        self.permits().iter().filter(|permit| permit.stage == Stage::Granted).map(|permit| {
+            let key = format!("{GRANT_KEY}{}/{}", permit.number, permit.attempt);
+            (permit.role, FiredTimer { key, time: EntryTime::default(), outcome: None })
+        })
+    }
+
+    /// The name of a limit for which one of its steps waits.
+    pub fn awaited_limit(&self) -> Option<&str> {
+        self.permits().iter().find(|permit| permit.stage == Stage::Waiting).map(|permit| permit.limit.name.as_str())
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+struct Queueing {
+    flow: Flow,
+    /// The limit of the revision with which the session started.
+    max_concurrent_per_key: Option<u64>,
+    /// Its place in the round-robin between keys: the log index at which the previous session of its key was admitted. Set only if other
+    /// keys were in use.
+    turn: u64,
+    is_debounced: bool,
+    permits: Vec<Permit>,
+    /// The number of permits requested so far.
+    requested: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct BucketId {
+    pub(crate) app: String,
+    pub(crate) limit: StepLimit,
+}
+
+/// The tokens that a bucket lacks. A full bucket needs no record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Deficit {
+    pub(crate) full_at_us: u64,
+    /// The refill interval when this was recorded. If the rate has changed since, the bucket counts as full.
+    pub(crate) interval_us: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Remnant {
+    /// The agents that have yet to confirm. Never empty.
+    pub(crate) hosts: BTreeSet<Host>,
+    pub(crate) app: String,
+    pub(crate) workflow: String,
+    /// Set if `max_concurrent_per_key` applies to it.
+    pub(crate) key: Option<String>,
+    /// One for each attempt that may be running.
+    pub(crate) limits: Vec<StepLimit>,
+}

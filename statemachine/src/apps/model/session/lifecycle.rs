@@ -1,0 +1,123 @@
+//! Where a session is between its start and its end.
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::leases::Host;
+use crate::ids::EntryTime;
+
+/// A session's phase, and the times and requests that change it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Lifecycle {
+    pub started: EntryTime,
+    /// The end of its delay.
+    pub not_before: EntryTime,
+    pub(crate) deadline: Option<EntryTime>,
+    pub phase: Phase,
+    /// Whether it counts against `max_concurrent`.
+    pub(crate) admitted: bool,
+    pub(crate) stop: Option<Box<Stop>>,
+    /// Set from the request for a pause until the resume.
+    pub(crate) pause: Option<Box<Pause>>,
+}
+
+impl Lifecycle {
+    pub(crate) fn resume(&mut self) {
+        if self.phase == Phase::Paused {
+            self.phase = if self.admitted { Phase::Ready } else { Phase::Delayed };
+        }
+    }
+
+    /// Extends its delay. Its timeout counts from the end of the delay.
+    pub(crate) fn postpone(&mut self, until: EntryTime) {
+        let extension = until.0.saturating_sub(self.not_before.0);
+        self.not_before.0 += extension;
+        self.deadline = self.deadline.map(|deadline| EntryTime(deadline.0.saturating_add(extension)));
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Phase {
+    #[default]
+    Delayed,
+    /// Waits for `max_concurrent` or `max_concurrent_per_key`.
+    Queued,
+    /// Waits for an agent.
+    Ready,
+    Running(Host),
+    /// Waits for a timer or a signal, on no agent.
+    Waiting,
+    Paused,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Stop {
+    /// The session's final status, after its cleanup.
+    pub(crate) status: Status,
+    pub(crate) reason: String,
+    pub(crate) reached_children: bool,
+    /// The session was stopped while paused for a violation, so cleanup starts even if the replay diverges.
+    pub(crate) cuts_replay: bool,
+}
+
+impl Stop {
+    pub(crate) fn new(status: Status, reason: String) -> Self {
+        Stop { status, reason, reached_children: false, cuts_replay: false }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Pause {
+    pub(crate) reason: String,
+    pub(crate) retry: Option<Retry>,
+}
+
+/// Failed steps that run again when their session is resumed.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Retry {
+    pub role: RoleId,
+    /// The `order` of each outcome.
+    pub steps: Vec<u64>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Status {
+    Delayed,
+    Queued,
+    Running,
+    Waiting,
+    Paused,
+    Completed,
+    Failed,
+    Cancelled,
+    TimedOut,
+    Terminated,
+}
+
+impl Status {
+    /// The name that clients see.
+    pub fn name(self) -> &'static str {
+        match self {
+            Status::Delayed => "delayed",
+            Status::Queued => "queued",
+            Status::Running => "running",
+            Status::Waiting => "waiting",
+            Status::Paused => "paused",
+            Status::Completed => "completed",
+            Status::Failed => "failed",
+            Status::Cancelled => "cancelled",
+            Status::TimedOut => "timed_out",
+            Status::Terminated => "terminated",
+        }
+    }
+
+    pub fn of(phase: &Phase) -> Self {
+        match phase {
+            Phase::Delayed => Status::Delayed,
+            Phase::Queued | Phase::Ready => Status::Queued,
+            Phase::Running(_) => Status::Running,
+            Phase::Waiting => Status::Waiting,
+            Phase::Paused => Status::Paused,
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Summaries of steps, which count the failed attempts whose outcomes a restart or a resume has deleted from the journal.
+//!
+//! Such an attempt runs again under its old key and number, so the journal alone would report too few.
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use crate::apps::model::{Attempt, Event, Journal, StepOutcome, Verdict, limits};
+use crate::ids::EntryTime;
+
+/// The maximum number of errors in a step's summary.
+pub(crate) const MAX_ERRORS: usize = 8;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Reruns(Vec<Rerun>);
+
+impl Reruns {
+    /// Counts the outcomes with these `order`s, which are about to be deleted.
+    pub(crate) fn note(&mut self, role: RoleId, journal: &Journal, steps: &[u64]) {
+        for event in journal.events.iter().filter(|event| event.is_outcome_of(steps)) {
+            let Event::Step(outcome) = event else { continue };
+            let earlier = self.0.iter().position(|it| it.role == role && it.attempt == outcome.attempt);
+            let count = earlier.map_or(0, |at| self.0.remove(at).count).saturating_add(1);
+            if self.0.len() >= limits::SUMMARY_ENTRIES {
+                self.0.remove(0);
+            }
+            self.0.push(Rerun { role, attempt: outcome.attempt.clone(), count, error: outcome.error.clone() });
+        }
+    }
+
+    /// Adds an attempt to the summary of its step, after the deleted runs of that attempt.
+    pub(crate) fn fold(
+        &self,
+        steps: &mut Vec<StepSummary>,
+        role: RoleId,
+        attempt: &Attempt,
+        outcome: Option<&StepOutcome>,
+    ) {
+        let is_earlier = |it: &&Rerun| {
+            it.role == role && it.attempt.number <= attempt.number && step_key(&it.attempt) == step_key(attempt)
+        };
+        let number = self.0.iter().filter(is_earlier).fold(attempt.number, |sum, it| sum.saturating_add(it.count));
+        let own = self.0.iter().filter(|it| it.role == role && it.attempt == *attempt);
+        let errors = own.flat_map(|it| (0..it.count).take(MAX_ERRORS).map(|_| it.error.clone()));
+        fold(steps, role, (&attempt.name, number), errors, outcome);
+    }
+
+    /// Drops the counts of the attempts that a checkpoint has folded into the step summaries.
+    pub(crate) fn prune(&mut self, role: RoleId, folded: &[Attempt]) {
+        self.0.retain(|it| it.role != role || !folded.contains(&it.attempt));
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Rerun {
+    role: RoleId,
+    attempt: Attempt,
+    count: u32,
+    /// The error of the last deleted outcome.
+    error: String,
+}
+
+/// A step with all its attempts.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StepSummary {
+    pub role: RoleId,
+    pub name: String,
+    pub attempts: u32,
+    /// The verdict of the last attempt; `None` while it runs.
+    pub verdict: Option<Verdict>,
+    pub errors: Vec<String>,
+    pub time: EntryTime,
+    /// The last attempt failed, and another follows.
+    #[serde(skip)]
+    pub retrying: bool,
+}
+
+/// The part of an attempt's key that all attempts of its step share.
+fn step_key(attempt: &Attempt) -> &str {
+    attempt.key.strip_suffix(&format!("/{}", attempt.number)).unwrap_or(&attempt.key)
+}
+
+/// Adds an attempt to the summary of its step, after the `deleted` errors of its earlier runs.
+pub(crate) fn fold(
+    steps: &mut Vec<StepSummary>,
+    role: RoleId,
+    (name, attempts): (&str, u32),
+    deleted: impl Iterator<Item = String>,
+    outcome: Option<&StepOutcome>,
+) {
+    let is_earlier_attempt = |step: &StepSummary| {
+        step.role == role && step.name == name && step.attempts < attempts && step.verdict != Some(Verdict::Ok)
+    };
+    let earlier = steps.iter().rposition(is_earlier_attempt).map(|at| steps.remove(at));
+    let mut errors = earlier.map(|step| step.errors).unwrap_or_default();
+    errors.extend(deleted);
+    errors.extend(outcome.filter(|outcome| outcome.verdict != Verdict::Ok).map(|outcome| outcome.error.clone()));
+    errors.drain(..errors.len().saturating_sub(MAX_ERRORS));
+    if steps.len() >= limits::SUMMARY_ENTRIES {
+        steps.remove(0);
+    }
+    let (verdict, time) = (outcome.map(|outcome| outcome.verdict), outcome.map(|outcome| outcome.time));
+    let name = name.to_owned();
+    steps.push(StepSummary { role, name, attempts, verdict, errors, time: time.unwrap_or_default(), retrying: false });
+}

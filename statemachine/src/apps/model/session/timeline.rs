@@ -1,0 +1,211 @@
+//! A session's most recent activity, for display. Replay never reads it.
+//!
+//! The agent describes steps and messages in records that travel with reports it sends anyway, so the timeline costs no log entry. Timers,
+//! signals and children follow from the other records. Entries are only appended; a reader pairs the start of a step or timer with its end.
+
+use ::bytes::Bytes;
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+
+use crate::apps::model::{Attempt, JSON, Payload, REFERENCE, Status, Verdict, limits, read_bytes};
+use crate::encoding::bytes;
+use crate::ids::{EntryTime, SessionId};
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Entry {
+    pub time: EntryTime,
+    pub role: RoleId,
+    /// The number of events that the role had by then.
+    pub position: u64,
+    pub kind: Kind,
+}
+
+impl Entry {
+    /// An estimate of its encoded size.
+    pub fn bytes(&self) -> usize {
+        32 + match &self.kind {
+            Kind::StepStarted { attempt, arguments: text } | Kind::StepEnded { attempt, value: text, .. } => {
+                attempt.key.len() + attempt.name.len() + text.len()
+            }
+            Kind::Message { to, label, payload } => 2 * to.len() + label.len() + payload.len(),
+            _ => limits::PREVIEW_BYTES,
+        }
+    }
+}
+
+/// Values are [previews](preview), and empty if there is no value or the app does not record it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Kind {
+    StepStarted {
+        attempt: Attempt,
+        arguments: String,
+    },
+    StepEnded {
+        attempt: Attempt,
+        verdict: Verdict,
+        duration_ms: u64,
+        /// The result, or the error.
+        value: String,
+    },
+    Message {
+        to: Vec<RoleId>,
+        label: String,
+        payload: String,
+    },
+    Signal {
+        label: String,
+        payload: String,
+    },
+    TimerSet {
+        key: String,
+        duration_ms: u64,
+    },
+    TimerFired {
+        key: String,
+    },
+    /// The role no longer waits for the timer or child with this key.
+    Dropped {
+        key: String,
+    },
+    ChildRequested {
+        /// The key of the last notification that the role waits for: the child's end, or else its start.
+        key: String,
+        app: String,
+        id: SessionId,
+        input: String,
+    },
+    ChildAnswered {
+        key: String,
+        id: SessionId,
+        status: Status,
+        /// The result, or the reason why there is none.
+        value: String,
+    },
+    /// A rollback has taken the role back to the entry's position. The entry has the time of its recovery.
+    RolledBack,
+    /// The role waits for a signal. A timeout ends the wait like a timer.
+    WaitBegun {
+        key: String,
+        name: String,
+        timeout_ms: Option<u64>,
+    },
+    WaitAnswered {
+        key: String,
+    },
+}
+
+/// Entries are kept encoded, because most are never read and a waiting session should take little memory.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Timeline {
+    #[serde(serialize_with = "write_encoded", deserialize_with = "read_encoded")]
+    encoded: Vec<u8>,
+    count: usize,
+    omitted: u64,
+}
+
+impl Timeline {
+    /// Oldest first.
+    pub fn entries(&self) -> impl Iterator<Item = Entry> {
+        let mut rest = &self.encoded[..];
+        std::iter::from_fn(move || take_entry(&mut rest))
+    }
+
+    /// The number of entries that did not fit.
+    pub fn omitted(&self) -> u64 {
+        self.omitted
+    }
+
+    pub(crate) fn omit(&mut self, count: u64) {
+        self.omitted = self.omitted.saturating_add(count);
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.encoded.len()
+    }
+
+    pub(crate) fn push(&mut self, entry: &Entry) {
+        self.encoded.extend(bytes::encode(entry));
+        self.count += 1;
+        if self.count <= limits::TIMELINE_ENTRIES && self.encoded.len() <= limits::TIMELINE_BYTES {
+            return;
+        }
+        // Drop a quarter at once, to amortize the cost of moving the rest.
+        let mut rest = &self.encoded[..];
+        while (self.count > limits::TIMELINE_ENTRIES / 4 * 3 || rest.len() > limits::TIMELINE_BYTES / 4 * 3)
+            && take_entry(&mut rest).is_some()
+        {
+            self.count = self.count.saturating_sub(1);
+            self.omitted = self.omitted.saturating_add(1);
+        }
+        self.encoded = rest.to_vec();
+    }
+}
+
+fn write_encoded<S: Serializer>(encoded: &[u8], to: S) -> Result<S::Ok, S::Error> {
+    to.serialize_bytes(encoded)
+}
+
+fn read_encoded<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {
+    read_bytes(from).map(Bytes::into)
+}
+
+fn take_entry(encoded: &mut &[u8]) -> Option<Entry> {
+    let (entry, rest) = postcard::take_from_bytes(encoded).ok()?;
+    *encoded = rest;
+    Some(entry)
+}
+
+/// The start of a JSON or text value in at most `limit` bytes, and the type and size of any other.
+pub fn preview(Payload { content_type, data }: &Payload, limit: usize) -> String {
+    // Strip the parameters, which the content type has if an outcome describes its compensation.
+    let content_type = content_type.split(';').next().unwrap_or_default();
+    if content_type.is_empty() {
+        String::new()
+    } else if content_type == JSON || content_type.starts_with("text/") {
+        // The extra bytes complete the last character, and show whether more follows.
+        cut(&String::from_utf8_lossy(&data[..data.len().min(limit + 4)]), limit)
+    } else if content_type == REFERENCE {
+        "<a value in the blob store>".to_owned()
+    } else {
+        cut(&format!("<{} bytes of {content_type}>", data.len()), limit)
+    }
+}
+
+/// The text in at most `limit` bytes.
+pub fn cut(text: &str, limit: usize) -> String {
+    if text.len() <= limit {
+        return text.to_owned();
+    }
+    format!("{}…", &text[..text.floor_char_boundary(limit.saturating_sub('…'.len_utf8()))])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn signal(number: u64, payload: String) -> Entry {
+        let kind = Kind::Signal { label: "go".to_owned(), payload };
+        Entry { time: EntryTime(number), role: RoleId(0), position: 0, kind }
+    }
+
+    #[test]
+    fn the_newest_entries_stay_within_both_limits() {
+        for payload in [String::new(), "x".repeat(limits::PREVIEW_BYTES)] {
+            let mut timeline = Timeline::default();
+            (0..5_000).for_each(|number| timeline.push(&signal(number, payload.clone())));
+            let times: Vec<u64> = timeline.entries().map(|entry| entry.time.0).collect();
+            assert!((100..=limits::TIMELINE_ENTRIES).contains(&times.len()), "{} entries", times.len());
+            assert!(timeline.bytes() <= limits::TIMELINE_BYTES);
+            assert_eq!(times, (timeline.omitted()..5_000).collect::<Vec<_>>());
+        }
+    }
+
+    #[test]
+    fn a_preview_is_cut_between_characters() {
+        assert_eq!(preview(&Payload::json(r#""ééé""#), 8), r#""ééé""#);
+        assert_eq!(preview(&Payload::json(r#""éééé""#), 7), "\"é…");
+        let image = Payload { content_type: "image/png".to_owned(), data: vec![0xff; 3].into() };
+        assert_eq!(preview(&image, 64), "<3 bytes of image/png>");
+        assert_eq!(preview(&Payload::default(), 64), "");
+    }
+}

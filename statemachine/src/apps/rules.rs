@@ -1,0 +1,64 @@
+//! The rules that change the state, and the dispatch of each command to its rule.
+
+mod children;
+pub(crate) mod context;
+mod flow;
+mod invariants;
+pub(crate) mod lifecycle;
+mod observations;
+mod placement;
+pub(crate) mod recovery;
+mod reports;
+mod signals;
+mod timeline;
+
+use self::context::{ApplyContext, unfinished};
+use self::flow::remnants;
+use self::lifecycle::{control, reshaping, revisions, schedules, scheduling, starting};
+use self::placement::relocation;
+use self::recovery::rewind;
+use crate::apps::model::{AppCommand, AppEffect};
+use crate::reply::{AppReply, Refusal};
+
+impl ApplyContext<'_> {
+    pub(crate) fn apply(&mut self, command: &AppCommand) -> Result<AppReply, Refusal> {
+        let outcome = self.dispatch(command);
+        self.index.buckets.refresh(self.state, self.effects.contains(&AppEffect::RevisionsChanged));
+        outcome
+    }
+
+    fn dispatch(&mut self, command: &AppCommand) -> Result<AppReply, Refusal> {
+        match command {
+            AppCommand::Deploy(spec) => revisions::deploy(self, spec),
+            AppCommand::DeleteApp { app } => revisions::delete_app(self, app),
+            AppCommand::Start(start) => starting::start(self, start),
+            AppCommand::Restore(restore) => starting::restore(self, restore),
+            AppCommand::StartChild(start) => children::start_sized(self, start),
+            AppCommand::Tick(tick) => schedules::tick(self, tick),
+            AppCommand::Schedule(control) => schedules::control(self, control),
+            AppCommand::Wake { session, host } => scheduling::wake(self, *session, host.as_ref()),
+            AppCommand::Signal(signal) => signals::signal(self, signal),
+            AppCommand::Send { id, delivery } => signals::send(self, id, delivery),
+            AppCommand::Callback { id, name, payload } => signals::call_back(self, id, name, payload),
+            AppCommand::Control { id, action, reason } => control::control(self, id, *action, reason),
+            AppCommand::Reshape { id, revision, network } => {
+                let generation = unfinished(self, id)?.generation;
+                reshaping::request(self, generation, *revision, network)
+            }
+            AppCommand::Rewind(request) => rewind::request(self, request),
+            AppCommand::Relocate(request) => relocation::request(self, request),
+            AppCommand::Report(report) => reports::apply(self, report),
+            AppCommand::Place(place) => placement::place(self, place),
+            AppCommand::Delegation(id, stage) => placement::advance(self, id, *stage),
+            AppCommand::Vacated(session, host) => remnants::clear(self, *session, host),
+            AppCommand::Archive(archive) => {
+                self.state.history.archive(archive, self.effects);
+                Ok(AppReply::Done)
+            }
+            AppCommand::Expire => {
+                self.state.history.expire(self.now, self.effects);
+                Ok(AppReply::Done)
+            }
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Sessions that a role starts. To the parent, a child's start and end are timers that fire with an outcome.
+//!
+//! A report only requests a child. A later `Wake` of the parent starts it, because each session takes its generation from an entry of
+//! its own. A child with sizes waits for `StartChild` instead, which carries its compiled protocol. The child's id follows from the
+//! parent's and from the role's key, so it starts once however often the role replays.
+//!
+//! A child that finds its queue full stays requested, and the parent retries after a delay.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
+
+use super::context::ApplyContext;
+use super::lifecycle::{scheduling, starting};
+use crate::apps::model::session::with_suffix;
+use crate::apps::model::{
+    AppEffect, AppSession, Child, ChildOutcome, ChildRequest, FiredTimer, Parent, Payload, RevisionId, Start,
+    StartChild, Status, limits, truncated,
+};
+use crate::cluster::features::Feature;
+use crate::ids::{EntryTime, Generation, SessionId};
+use crate::reply::{AppReply, Refusal};
+use crate::shared::Shared;
+
+/// The label of a child that names its parent.
+const PARENT_LABEL: &str = "parent";
+/// Appended to a child's key to form the key under which the parent waits for the child's start.
+const STARTED_KEY: &str = "/started";
+
+pub(crate) fn request_child(session: &mut AppSession, role: RoleId, request: &ChildRequest) {
+    if !session.knows_child(role, request) {
+        session.bytes += request.input.size() as u64;
+        session.children.unfinished.push(Child { role, request: request.clone(), generation: None });
+    }
+}
+
+/// Drops the child with this key, which a rollback has replaced. [`cancel_dropped`] cancels it if it has started.
+pub(crate) fn drop_child(session: &mut AppSession, role: RoleId, key: &str) {
+    let is_its = |own: &str| own.strip_prefix(key).is_some_and(|rest| rest.is_empty() || rest == STARTED_KEY);
+    session.timers.remove(role, |timer| is_its(&timer.key));
+    let dropped =
+        session.children.unfinished.extract_if(.., |it| it.role == role && it.request.keys().any(|own| is_its(own)));
+    session.children.dropped.extend(dropped.filter_map(|child| child.generation));
+}
+
+fn tell_parent(session: &mut AppSession, role: RoleId, key: Option<String>, outcome: ChildOutcome, now: EntryTime) {
+    session.bytes += outcome.result.size() as u64;
+    if let Some(key) = key {
+        session.timers.add_fired(role, FiredTimer { key, time: now, outcome: Some(Box::new(outcome)) });
+    }
+}
+
+/// Starts the oldest requested child without sizes, if the session has one.
+pub(crate) fn start_next(context: &mut ApplyContext<'_>, generation: Generation) -> Result<(), Refusal> {
+    let retry_time = context.state.session(generation).and_then(|parent| parent.children.retry_time());
+    if retry_time.is_some_and(|at| at <= context.now) {
+        context.change(generation, |parent, _, _| parent.children.retry())?;
+    }
+    let parent = context.state.session(generation).ok_or(Refusal::Stale)?;
+    let next = parent.children.unfinished.iter().position(|child| parent.children.awaits_wake(child));
+    next.map_or(Ok(()), |at| start_child(context, generation, at, Ok(None)))
+}
+
+pub(crate) fn start_sized(context: &mut ApplyContext<'_>, child: &StartChild) -> Result<AppReply, Refusal> {
+    let parent = context.state.session(child.parent).ok_or(Refusal::Stale)?;
+    let at = parent
+        .children
+        .unfinished
+        .iter()
+        .position(|it| parent.children.awaits_protocol(it) && it.request.id == child.id);
+    // If a deploy has deleted the revision, the leader compiles the new one.
+    let is_current = child.network.iter().all(|(revision, _)| context.state.revision(*revision).is_some());
+    let network = child.network.clone().map(Some).map_err(Refusal::Invalid);
+    start_child(context, child.parent, at.filter(|_| is_current).ok_or(Refusal::Stale)?, network)?;
+    Ok(AppReply::Done)
+}
+
+/// Starts the child at this position of its parent's list, or tells the parent why it cannot start.
+fn start_child(
+    context: &mut ApplyContext<'_>,
+    generation: Generation,
+    at: usize,
+    network: Result<Option<(RevisionId, Shared<Network>)>, Refusal>,
+) -> Result<(), Refusal> {
+    let parent = context.state.session(generation).ok_or(Refusal::Stale)?;
+    let request = &parent.children.unfinished[at].request;
+    if !parent.possible_child_ids(&request.id).iter().all(|id| context.state.history.knows(id)) {
+        // The leader expected another child to be next. This one stays requested, so the leader proposes its start again.
+        return Ok(());
+    }
+    // An earlier session with the parent's id may have left a child with this id.
+    let unfinished = context.state.find(&request.id).map(|session| session.generation);
+    let holder = unfinished.or_else(|| context.state.history.in_state(&request.id).map(|finished| finished.generation));
+    let id = match holder {
+        Some(holder) if holder < generation => with_suffix(&request.id, generation),
+        _ => request.id.clone(),
+    };
+    let seed = blake3::Hasher::new().update(&parent.seed).update(request.id.0.as_bytes()).finalize();
+    let mut start = Start {
+        app: request.app.clone(),
+        id,
+        input: request.input.clone(),
+        timeout_ms: request.timeout_ms,
+        labels: BTreeMap::from([(PARENT_LABEL.to_owned(), parent.id.0.clone())]),
+        seed: seed.as_bytes().first_chunk().copied().unwrap_or_default(),
+        network: network.clone().unwrap_or_default(),
+        trace: parent.traces.of_child(&request.id),
+        flow: request.flow.clone(),
+        ..Start::default()
+    };
+    let depth = parent.children.parent.map_or(1, |parent| parent.depth + 1);
+    let deployer = context.state.revision(parent.revision).map(|revision| &revision.spec.apps);
+    let prefixes = || deployer.into_iter().chain([&parent.apps]);
+    // If the child's app has both prefixes, the longer one implies the other.
+    start.apps = prefixes().max_by_key(|prefix| prefix.len()).cloned().unwrap_or_default();
+    let started = if let Some(prefix) = prefixes().find(|prefix| !start.app.starts_with(*prefix)) {
+        Err(Refusal::Invalid(format!(
+            "the token that deployed or started its parent is limited to apps whose names begin with `{prefix}`"
+        )))
+    } else if depth > limits::CHILD_DEPTH {
+        Err(Refusal::Limit(format!("child sessions nest at most {} deep", limits::CHILD_DEPTH)))
+    } else {
+        network.and_then(|_| starting::start(context, &start)).and_then(|reply| match reply {
+            AppReply::Started { created: true } => Ok(Generation(context.entry)),
+            _ => Err(Refusal::Invalid(format!("a session `{}` already exists", start.id))),
+        })
+    };
+    if let Ok(child) = started {
+        context.change(child, |child, _, _| child.children.parent = Some(Parent { generation, depth }))?;
+    }
+    let now = context.now;
+    if matches!(started, Err(Refusal::QueueFull(_))) && context.level.has(Feature::Extensions) {
+        return context.change(generation, |parent, _, _| parent.children.postpone(start.app, now));
+    }
+    context.change(generation, |parent, _, effects| {
+        parent.children.end_backoff();
+        parent.traces.forget_child(&parent.children.unfinished[at].request.id.clone());
+        let child = &mut parent.children.unfinished[at];
+        (child.generation, child.request.input) = (started.as_ref().ok().copied(), Payload::default());
+        let (role, on_start, detached) = (child.role, child.request.on_start.take(), child.request.detached);
+        let (status, reason) = match &started {
+            Ok(_) => (Status::Queued, String::new()),
+            Err(refusal) => (Status::Failed, truncated(format!("it could not start: {refusal}"))),
+        };
+        let outcome = ChildOutcome { id: start.id, status, reason, result: Payload::default() };
+        let must_notify = on_start.is_some() || started.is_err();
+        tell_parent(parent, role, on_start, outcome.clone(), now);
+        if detached || started.is_err() {
+            let on_finish = parent.children.unfinished.remove(at).request.on_finish;
+            tell_parent(parent, role, on_finish, outcome, now);
+        }
+        if must_notify {
+            parent.notify(effects);
+        }
+    })
+}
+
+/// Handles a finished session: passes its outcome to its parent, and cancels its children.
+pub(crate) fn finished(context: &mut ApplyContext<'_>, session: &AppSession, outcome: ChildOutcome) {
+    let now = context.now;
+    let tell = |parent: &mut AppSession, effects: &mut Vec<AppEffect>| {
+        let Some(at) = parent.children.unfinished.iter().position(|child| child.generation == Some(session.generation))
+        else {
+            return;
+        };
+        let Child { role, request, .. } = parent.children.unfinished.remove(at);
+        if request.on_finish.is_some() {
+            tell_parent(parent, role, request.on_finish, outcome, now);
+            parent.notify(effects);
+        }
+    };
+    if let Some(parent) = session.children.parent {
+        // The parent may have finished first.
+        drop(context.change(parent.generation, |parent, _, effects| tell(parent, effects)));
+    }
+    cancel(context, &session.id, &session.children.unfinished);
+}
+
+/// Cancels the children that a session had when it began to stop. Children that its cleanup starts keep running.
+pub(crate) fn follow_stop(context: &mut ApplyContext<'_>, generation: Generation) {
+    let is_due = |session: &AppSession| session.lifecycle.stop.as_ref().is_some_and(|stop| !stop.reached_children);
+    if !context.state.session(generation).is_some_and(is_due) {
+        return;
+    }
+    let taken = context.change(generation, |session, _, _| {
+        session.lifecycle.stop.iter_mut().for_each(|stop| stop.reached_children = true);
+        (session.id.clone(), std::mem::take(&mut session.children.unfinished))
+    });
+    if let Ok((id, children)) = taken {
+        cancel(context, &id, &children);
+    }
+}
+
+/// Cancels the children that a report has dropped.
+pub(crate) fn cancel_dropped(context: &mut ApplyContext<'_>, generation: Generation) {
+    if context.state.session(generation).is_none_or(|session| session.children.dropped.is_empty()) {
+        return;
+    }
+    let dropped = context.change(generation, |session, _, _| std::mem::take(&mut session.children.dropped));
+    for child in dropped.unwrap_or_default() {
+        scheduling::cancel(context, child, "its parent was rolled back, and has started another child".to_owned());
+    }
+}
+
+fn cancel(context: &mut ApplyContext<'_>, parent: &SessionId, children: &[Child]) {
+    for child in children.iter().filter_map(|child| child.generation) {
+        scheduling::cancel(context, child, format!("its parent `{parent}` stopped"));
+    }
+}

@@ -1,0 +1,43 @@
+//! A terminated session keeps its key and its permits while its steps may still run. The record that holds them is its *remnant*.
+//!
+//! Termination finishes a session at once, and its agents learn of that later. The remnant lasts until each of them has confirmed that no
+//! code of the session runs, or has lost its lease.
+
+use crate::apps::model::Remnant;
+use crate::apps::model::interactions::permits::Stage;
+use crate::apps::rules::context::ApplyContext;
+use crate::cluster::leases::Host;
+use crate::ids::Generation;
+use crate::reply::{AppReply, Refusal};
+
+/// Creates a session's remnant. Called just before the session is terminated.
+pub(crate) fn leave(context: &mut ApplyContext<'_>, generation: Generation) {
+    let Some(session) = context.state.session(generation) else { return };
+    let delegates = session.placement.delegations().iter().map(|delegation| &delegation.share.host);
+    let held = session.flow.permits().iter().filter(|permit| permit.stage != Stage::Waiting);
+    let remnant = Remnant {
+        hosts: session.host().into_iter().chain(delegates).cloned().collect(),
+        app: context.state.spec_of(session).app.clone(),
+        workflow: session.workflow.clone(),
+        key: session.flow.max_concurrent_per_key().map(|_| session.flow.lane()),
+        limits: held.map(|permit| permit.limit.clone()).collect(),
+    };
+    if !remnant.hosts.is_empty() && (remnant.key.is_some() || !remnant.limits.is_empty()) {
+        remnant.count(context.index, true);
+        context.state.flow.remnants.insert(generation, remnant);
+    }
+}
+
+/// Records that no code of the session runs on this agent any more.
+pub(crate) fn clear(context: &mut ApplyContext<'_>, generation: Generation, host: &Host) -> Result<AppReply, Refusal> {
+    let remnants = &mut context.state.flow.remnants;
+    let remnant = remnants.get_mut(&generation).ok_or(Refusal::Stale)?;
+    if !remnant.hosts.remove(host) {
+        return Err(Refusal::Stale);
+    }
+    if remnant.hosts.is_empty() {
+        remnant.count(context.index, false);
+        remnants.remove(&generation);
+    }
+    Ok(AppReply::Done)
+}

@@ -1,0 +1,15 @@
+//! The life cycle of a session: its start, its assignment to agents, and its move into the history.
+//!
+//! Each assignment has a new epoch. Only reports of the current epoch are applied, once each and in sequence. An assignment ends when the
+//! agent releases the session (eviction, pause or drain) or loses its lease. The next agent receives the journals with its assignment. The
+//! leader derives timers, queues and schedules from the replicated state, so a new leader needs no handover.
+
+pub(crate) mod confinement;
+pub(crate) mod control;
+pub(crate) mod replication;
+pub mod reshaping;
+pub(crate) mod revisions;
+pub(crate) mod schedules;
+pub(crate) mod scheduling;
+pub(crate) mod starting;
+pub(crate) mod validation;

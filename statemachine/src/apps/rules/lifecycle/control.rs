@@ -1,0 +1,70 @@
+//! Client operations on a session: cancel, terminate, pause, resume, upgrade and delete.
+
+use super::reshaping;
+use super::scheduling::{cancel, finish, lift_pause};
+use crate::apps::model::revision::unknown_app;
+use crate::apps::model::{Action, Pause, Phase, Status, truncated};
+use crate::apps::rules::context::{ApplyContext, unfinished};
+use crate::apps::rules::flow::remnants;
+use crate::apps::rules::placement::dismiss_survivors;
+use crate::apps::rules::recovery::journals::retract;
+use crate::ids::{Generation, SessionId};
+use crate::reply::{AppReply, Refusal};
+
+pub(crate) fn control(
+    context: &mut ApplyContext<'_>,
+    id: &SessionId,
+    action: Action,
+    reason: &str,
+) -> Result<AppReply, Refusal> {
+    let reason = |default: &str| truncated(if reason.is_empty() { default } else { reason }.to_owned());
+    if action == Action::Delete && context.state.history.in_state(id).is_some() {
+        context.state.history.delete(id, context.effects);
+        return Ok(AppReply::Done);
+    }
+    let session = unfinished(context, id)?;
+    let generation = session.generation;
+    match action {
+        Action::Delete => return Err(Refusal::Unfinished(id.clone())),
+        Action::Terminate => {
+            remnants::leave(context, generation);
+            finish(context, generation, Status::Terminated, reason("terminated by a client"), None);
+        }
+        Action::Cancel => cancel(context, generation, reason("cancelled by a client")),
+        Action::Pause => context.change(generation, |session, _, effects| {
+            session
+                .lifecycle
+                .pause
+                .get_or_insert(Box::new(Pause { reason: reason("paused by a client"), retry: None }));
+            if session.host().is_none() {
+                session.lifecycle.phase = Phase::Paused;
+                dismiss_survivors(session, effects);
+            }
+            session.notify(effects);
+        })?,
+        Action::Resume | Action::ResumeWithRollback if session.lifecycle.pause.is_none() => {
+            return Err(Refusal::NotPaused(id.clone()));
+        }
+        Action::Resume | Action::ResumeWithRollback => context.change(generation, |session, _, effects| {
+            if action == Action::ResumeWithRollback {
+                session.rollbacks_mut().accepts_divergence = true;
+            }
+            if let Some(retry) = lift_pause(session).and_then(|pause| pause.retry) {
+                retract(session, retry.role, &retry.steps);
+            }
+            session.lifecycle.resume();
+            session.notify(effects);
+        })?,
+        Action::Upgrade => return upgrade(context, generation),
+    }
+    Ok(AppReply::Done)
+}
+
+/// Upgrades a session whose families have the app's default sizes. For any other session, the leader proposes `Reshape`.
+fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) -> Result<AppReply, Refusal> {
+    let session = context.state.session(generation).ok_or(Refusal::Stale)?;
+    let spec = context.state.spec_of(session);
+    let (revision, latest) = context.state.latest(&spec.app).ok_or_else(|| unknown_app(&spec.app))?;
+    let network = latest.spec.successor(session)?.network.clone();
+    reshaping::request(context, generation, revision, &network)
+}

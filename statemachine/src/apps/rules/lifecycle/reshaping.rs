@@ -1,0 +1,162 @@
+//! Moves a session to other family sizes or another revision.
+//!
+//! A session that has run changes at the head of a loop: its agent holds each role there, commits its checkpoint, and releases the
+//! session. The change is that one record, so a crash leaves the session either before it, with the request still pending, or after it.
+//!
+//! Invariant: a role keeps its id for the life of the session. A member that is removed stays, with nothing to do.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::{Cursor, Network};
+
+use super::{revisions, validation};
+use crate::apps::model::{
+    AppSession, Checkpoint, Hosting, Journal, Payload, Progress, Reshape, RevisionId, RevisionSpec, RoleState,
+};
+use crate::apps::rules::context::ApplyContext;
+use crate::apps::rules::placement::dismiss_survivors;
+use crate::ids::Generation;
+use crate::reply::{AppReply, Refusal};
+use crate::shared::Shared;
+
+/// How a session moves to another revision or size.
+pub struct Plan {
+    /// If set, the session moves at once: it keeps its journals, and the new code replays them. Otherwise it moves at the head of a loop.
+    pub at_once: bool,
+    /// The target protocol, renumbered to the session's role ids.
+    pub network: Shared<Network>,
+}
+
+pub(crate) fn request(
+    context: &mut ApplyContext<'_>,
+    generation: Generation,
+    revision: RevisionId,
+    network: &Shared<Network>,
+) -> Result<AppReply, Refusal> {
+    let session = context.state.session(generation).ok_or(Refusal::Stale)?;
+    let spec = context.state.spec_of(session);
+    let target = context.state.revision(revision).filter(|it| it.spec.app == spec.app).ok_or(Refusal::Stale)?;
+    let target = target.spec.successor(session)?;
+    let may_switch = session.host().is_none() || revision == session.revision;
+    let Plan { at_once, network } = plan(session, (spec, target), network, may_switch)?;
+    let own = (*network != *target.network).then(|| network.clone());
+    let before = session.revisions();
+    context.change(generation, |session, _, effects| {
+        session.reshape = None;
+        if at_once {
+            session.roles.resize_with(network.roles.len(), RoleState::default);
+            (session.revision, session.network) = (revision, own);
+            dismiss_survivors(session, effects);
+        } else {
+            session.reshape = Some(Box::new(Reshape { number: session.version + 1, revision, network }));
+        }
+        session.notify(effects);
+    })?;
+    before.into_iter().flatten().for_each(|old| revisions::collect(context, old));
+    Ok(AppReply::Done)
+}
+
+/// `may_switch` is false while an agent runs the session with other code than the target's.
+pub fn plan(
+    session: &AppSession,
+    (spec, target): (&RevisionSpec, &RevisionSpec),
+    network: &Shared<Network>,
+    may_switch: bool,
+) -> Result<Plan, Refusal> {
+    let id = &session.id;
+    validation::check_roles(&target.roles, network)?;
+    let current = session.network(spec);
+    let changes_kind = |name: &&str| {
+        let kinds = spec.settings(name).zip(target.settings(name));
+        kinds.is_some_and(|(old, new)| (old.hosting == Hosting::External) != (new.hosting == Hosting::External))
+    };
+    if let Some(role) = network.declared().into_iter().find(changes_kind) {
+        return Err(Refusal::Invalid(format!("role `{role}` is external in only one of the two revisions")));
+    }
+    let has_run = session.placement.epoch.0 > 0;
+    let network = if has_run { Shared::new(network.renumbered(current)) } else { network.clone() };
+    let is_same = *network == **current;
+    let at_once = !has_run || (is_same && may_switch);
+    if !at_once && borders(current, &network).next().is_none() {
+        return Err(Refusal::Invalid(if is_same {
+            format!("session `{id}` is running\nhint: pause it, upgrade it, then resume it")
+        } else {
+            format!(
+                "session `{id}` cannot change to another protocol or size: that needs a `rec` loop, with the same label before and \
+                 after, whose head all roles pass together, or a pool\nhint: let it finish; new sessions can have any size"
+            )
+        }));
+    }
+    Ok(Plan { at_once, network })
+}
+
+/// The labels of the loops at whose head a session can change from one network to the other.
+pub fn borders<'a>(from: &'a Network, to: &'a Network) -> impl Iterator<Item = &'a String> {
+    let labels = |network: &'a Network| network.roles.iter().map(|role| &role.loops).find(|loops| !loops.is_empty());
+    let other = labels(to);
+    labels(from).into_iter().flat_map(|loops| loops.keys()).filter(move |it| other.is_some_and(|o| o.contains_key(*it)))
+}
+
+/// Applies the pending change, after the agent has released the session with every role at the head of the loop `border`.
+pub(crate) fn complete(
+    session: &mut AppSession,
+    spec: &RevisionSpec,
+    (number, border): (u64, &str),
+    leaving: &[(RoleId, Progress)],
+) {
+    let Some(reshape) = session.reshape.take_if(|reshape| reshape.number == number) else { return };
+    let old = session.network(spec).clone();
+    let checkpoints = session.roles.iter().filter_map(|role| role.journal.checkpoint.as_ref());
+    let now = checkpoints.map(|checkpoint| checkpoint.progress.now).max().unwrap_or(session.lifecycle.not_before);
+    session.roles.resize_with(reshape.network.roles.len(), RoleState::default);
+    let mut joined = Vec::new();
+    for (at, (role, new)) in session.roles.iter_mut().zip(&reshape.network.roles).enumerate() {
+        let cursor = Cursor::at(new.loops.get(border).copied().unwrap_or(new.initial));
+        let was_active = old.roles.get(at).is_some_and(|old| old.loops.contains_key(border));
+        let journal = &mut role.journal;
+        if was_active && new.loops.contains_key(border) {
+            // A role with events after its checkpoint has the same machine in both networks, and replays them.
+            if let Some(checkpoint) = journal.checkpoint.as_mut().filter(|_| old.roles[at] != *new) {
+                checkpoint.progress.cursor = cursor;
+            }
+            continue;
+        }
+        let fresh = || Progress::start(cursor.clone(), now);
+        let reached = leaving.iter().find(|(role, _)| role.index() == at).map(|(_, progress)| progress.clone());
+        let mut progress = reached.or(journal.checkpoint.take().map(|it| it.progress)).unwrap_or_else(fresh);
+        (progress.cursor, progress.now, progress.down) = (cursor, now, !new.loops.contains_key(border));
+        progress.joined = number;
+        *journal = Journal {
+            checkpoint: Some(Box::new(Checkpoint { progress, state: Payload::default() })),
+            ..Journal::default()
+        };
+        role.question = None;
+        joined.extend(
+            reshape.network.role_ids().nth(at).filter(|_| new.loops.contains_key(border) && at < old.roles.len()),
+        );
+    }
+    for role in joined {
+        empty_channels(&mut session.roles, role);
+    }
+    (session.revision, session.network) = (reshape.revision, Some(reshape.network));
+    session.measure();
+}
+
+/// Empties a member's channels. If the member was down before its removal, it has missed messages and may have left some undelivered. Its
+/// successor gets none of them.
+fn empty_channels(roles: &mut [RoleState], member: RoleId) {
+    for peer in (0..).map(RoleId).take(roles.len()) {
+        let Ok([own, other]) = roles.get_disjoint_mut([member.index(), peer.index()]) else { continue };
+        // A peer with later events has no transition with the member, or its machine would have changed.
+        let is_at_checkpoint = other.journal.events.is_empty();
+        let checkpoints = own.journal.checkpoint.as_mut().zip(other.journal.checkpoint.as_mut());
+        let Some((own, its)) = checkpoints.filter(|_| is_at_checkpoint) else { continue };
+        let (own, its) = (&mut own.progress, &mut its.progress);
+        let inbound = own.received.get(peer).max(its.sent.get(member));
+        let outbound = own.sent.get(peer).max(its.received.get(member));
+        own.received.set(peer, inbound);
+        its.sent.set(member, inbound);
+        own.sent.set(peer, outbound);
+        its.received.set(member, outbound);
+        other.journal.stored.retain(|stored| stored.from != member);
+    }
+}

@@ -1,0 +1,151 @@
+//! Wakes, stops and finishes a session.
+
+use std::cmp::Reverse;
+
+use super::revisions;
+use crate::apps::history::summary::{Details, Summary};
+use crate::apps::model::{
+    AppEffect, AppSession, ChildOutcome, Failures, Pause, Payload, Phase, Recovery, Saved, Status, Stop, Verdict,
+    effect, limits,
+};
+use crate::apps::rules::context::ApplyContext;
+use crate::apps::rules::placement::{assign, direct_delegates, follow_leases};
+use crate::apps::rules::{children, flow, observations};
+use crate::apps::state::buckets::Reservations;
+use crate::cluster::features::{Feature, Level};
+use crate::cluster::leases::Host;
+use crate::ids::{EntryTime, Generation};
+use crate::reply::{AppReply, Refusal};
+
+pub(crate) fn wake(
+    context: &mut ApplyContext<'_>,
+    generation: Generation,
+    host: Option<&Host>,
+) -> Result<AppReply, Refusal> {
+    let now = context.now;
+    children::start_next(context, generation)?;
+    let session = context.state.session(generation).ok_or(Refusal::Stale)?;
+    let timed_out =
+        session.lifecycle.stop.is_none() && session.lifecycle.deadline.is_some_and(|deadline| deadline <= now);
+    if timed_out && session.placement.epoch.0 == 0 {
+        finish(context, generation, Status::TimedOut, "the session timed out before it ran".to_owned(), None);
+        return Ok(AppReply::Done);
+    }
+    let app = &context.state.spec_of(session).app;
+    let may_run = !session.lifecycle.admitted
+        && context.index.admissions.may_admit(context.state, session, app, context.index.active(app));
+    let lost = session.host().filter(|host| !context.leases.holds_lease(host)).map(|host| host.agent.clone());
+    let host = host.filter(|host| {
+        context.leases.accepts(host, &session.id) && context.index.load(host) < limits::SESSIONS_PER_AGENT
+    });
+    let (leases, level) = (context.leases, context.level);
+    let is_admitted = context.change(generation, |session, spec, effects| {
+        if let Some(agent) = lost {
+            session.flow.revoke_permits();
+            session.activity.note_recovery(Recovery {
+                time: now,
+                cause: format!("agent `{agent}` was lost"),
+                role: None,
+                stays_down: false,
+            });
+            session.placement.epoch_after_loss.0 = session.placement.epoch.0 + 1;
+            session.lifecycle.phase = if session.lifecycle.pause.is_some() { Phase::Paused } else { Phase::Ready };
+        }
+        follow_leases(session, spec, leases, effects);
+        if timed_out {
+            stop(session, Status::TimedOut, "the session timed out".to_owned(), level, effects);
+        }
+        if session.timers.fire(now) {
+            session.notify(effects);
+        }
+        if session.lifecycle.phase == Phase::Delayed && session.lifecycle.not_before <= now {
+            session.lifecycle.phase = Phase::Queued;
+        }
+        if session.lifecycle.phase == Phase::Queued && may_run {
+            (session.lifecycle.phase, session.lifecycle.admitted) = (Phase::Ready, true);
+        }
+        if let Some(host) =
+            host.filter(|_| session.lifecycle.phase == Phase::Ready && session.placement.layout.is_none())
+        {
+            assign(session, host, level);
+            effects.push(AppEffect::Direct { host: host.clone(), session: generation });
+        }
+        may_run && session.lifecycle.admitted
+    })?;
+    if is_admitted {
+        flow::pass_turn(context, generation)?;
+    }
+    flow::grant(context, generation)?;
+    children::follow_stop(context, generation);
+    Ok(AppReply::Done)
+}
+
+/// Begins a graceful stop, if the session is unfinished.
+pub(crate) fn cancel(context: &mut ApplyContext<'_>, generation: Generation, reason: String) {
+    let level = context.level;
+    if context.state.session(generation).is_some_and(|session| session.placement.epoch.0 == 0) {
+        finish(context, generation, Status::Cancelled, reason, None);
+    } else if context
+        .change(generation, |session, _, effects| stop(session, Status::Cancelled, reason, level, effects))
+        .is_ok()
+    {
+        children::follow_stop(context, generation);
+    }
+}
+
+/// Moves a session into the history.
+pub(crate) fn finish(
+    context: &mut ApplyContext<'_>,
+    generation: Generation,
+    status: Status,
+    reason: String,
+    result: Option<Payload>,
+) {
+    let Some(session) = context.state.sessions.remove(&Reverse(generation)) else { return };
+    let Some(revision) = context.state.revision(session.revision).and_then(|it| it.seen_by(&session)) else { return };
+    context.state.ids.remove(&session.id);
+    context.index.remove(&session, &revision.spec.app);
+    Reservations::of(&session, &revision.spec.app).spend(context.state, &mut context.index.buckets, context.now);
+    let ended = effect::Kind::Ended { status, reason: reason.clone() };
+    context.effects.push(observations::event(&session, &revision.spec, context.now, ended));
+    let finished = Some(context.now);
+    let summary = Summary { status, reason, finished, agent: None, ..Summary::of(&session, &revision) };
+    let mut details = Details { result, ..Details::of(&session, &revision) };
+    details.timeline = session.activity.timeline.clone();
+    details.roles.iter_mut().for_each(|role| (role.question, role.agents) = (None, Vec::new()));
+    details.steps.iter_mut().for_each(|step| step.verdict = step.verdict.or(Some(Verdict::Unknown)));
+    details.close_inbox(&session, context.now);
+    let expires = EntryTime(context.now.0.saturating_add(revision.spec.keep_ms));
+    let journal_bytes: usize = session.roles.iter().map(|role| role.journal.bytes()).sum();
+    let can_fork =
+        context.level.has(Feature::Extensions) && journal_bytes + session.input.size() <= limits::SAVED_BYTES;
+    let journals = can_fork.then(|| Saved::copy(&session, &revision.spec));
+    context.state.history.add((&summary, &details, journals.as_ref()), session.spilled_bytes, expires, context.effects);
+    context.effects.extend(session.host().map(|host| AppEffect::Direct { host: host.clone(), session: generation }));
+    direct_delegates(&session, context.effects);
+    context.effects.push(AppEffect::Changed(generation));
+    session.revisions().into_iter().flatten().for_each(|id| revisions::collect(context, id));
+    let (id, reason, result) = (summary.id, summary.reason, details.result.unwrap_or_default());
+    children::finished(context, &session, ChildOutcome { id, status, reason, result });
+}
+
+/// Begins a graceful stop. It overrides a pause, because cleanup has to run.
+fn stop(session: &mut AppSession, status: Status, reason: String, level: Level, effects: &mut Vec<AppEffect>) {
+    let stop = session.lifecycle.stop.get_or_insert(Box::new(Stop::new(status, reason)));
+    stop.cuts_replay |= session.roles.iter().any(|role| role.journal.failures.is_violation);
+    lift_pause(session);
+    if session.lifecycle.phase == Phase::Paused {
+        // A restored session has steps to compensate before it was ever admitted.
+        session.lifecycle.phase =
+            if session.lifecycle.admitted || !level.has(Feature::Extensions) { Phase::Ready } else { Phase::Delayed };
+    }
+    session.notify(effects);
+}
+
+/// Ends a pause, after which the roles' failures are counted from zero.
+pub(crate) fn lift_pause(session: &mut AppSession) -> Option<Box<Pause>> {
+    let pause = session.lifecycle.pause.take()?;
+    session.rollbacks.iter_mut().for_each(|rollbacks| rollbacks.give_consent());
+    session.roles.iter_mut().for_each(|role| role.journal.failures = Failures::default());
+    Some(pause)
+}

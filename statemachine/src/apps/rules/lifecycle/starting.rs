@@ -1,0 +1,242 @@
+//! Starts a session, from the beginning or from a saved copy.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+
+use super::scheduling::wake;
+use super::validation;
+use crate::apps::history::{Kind, app_hash};
+use crate::apps::model::{
+    AppSession, Journal, Lifecycle, Outputs, Question, Restore, RevisionId, RevisionSpec, RoleState, Saved, Start,
+    effect, limits,
+};
+use crate::apps::rules::context::ApplyContext;
+use crate::apps::rules::{flow, observations, signals};
+use crate::cluster::features::Feature;
+use crate::ids::{EntryTime, Epoch, Generation, SessionId};
+use crate::printable::excerpt;
+use crate::reply::{AppReply, Refusal};
+use crate::shared::Shared;
+
+impl Saved {
+    fn is_consistent(&self) -> bool {
+        let mut named = self.timers.iter().map(|timer| timer.role).chain(self.signals.iter().map(|signal| signal.role));
+        let rollbacks = self.rollbacks.iter();
+        let mut affected =
+            rollbacks.flat_map(|it| it.effects.keys().copied().chain(it.held_outputs().map(|(role, _)| role)));
+        self.roles.len() == self.network.roles.len()
+            && affected.all(|role| role.index() < self.roles.len())
+            && named.all(|role| role.index() < self.roles.len())
+            && self.version < u64::MAX / 2
+    }
+
+    /// Gives a new session this progress. Its outputs are numbered from 1, and its roles' failures are counted from zero.
+    pub(crate) fn copy_into(&self, session: &mut AppSession, now: EntryTime) {
+        let role = |(journal, question): &(Journal, Option<Box<Question>>)| RoleState {
+            journal: Journal { failures: <_>::default(), ..journal.clone() },
+            question: question.clone(),
+            outputs: Outputs::default(),
+        };
+        session.roles = self.roles.iter().map(role).collect();
+        session.timers.clone_from(&self.timers);
+        session.signals.buffered.clone_from(&self.signals);
+        session.signals.inbox.clone_from(&self.inbox);
+        session.activity.past_steps.clone_from(&self.past_steps);
+        (session.signals.count, session.steps, session.version) = (self.signalled, self.steps, self.version);
+        session.lifecycle.not_before = self.started.min(now);
+        if self.rollbacks.is_some() {
+            session.rollbacks.clone_from(&self.rollbacks);
+            session.placement.level = Feature::Extensions.since();
+            separate_from_original(session);
+        }
+        // The session counts as having run, so that a cancellation compensates its steps.
+        session.placement.epoch = Epoch(1);
+        session.measure();
+    }
+}
+
+pub(crate) fn start(context: &mut ApplyContext<'_>, start: &Start) -> Result<AppReply, Refusal> {
+    start_from(context, start, None)
+}
+
+fn start_from(context: &mut ApplyContext<'_>, start: &Start, saved: Option<&Saved>) -> Result<AppReply, Refusal> {
+    check(start)?;
+    flow::check(start)?;
+    if let Some(reply) = flow::debounce(context, start) {
+        return Ok(reply);
+    }
+    let resolved = context.state.resolve(&start.app);
+    let name = resolved.as_ref().map_or_else(|_| start.app.clone(), |(_, spec)| spec.name());
+    let is_reused = start.reuses_finished && context.state.history.in_state(&start.id).is_some();
+    match owner(context, &start.id, &name) {
+        Some(false) => {
+            let unknown = resolved.err().filter(|refusal| matches!(refusal, Refusal::UnknownWorkflow(_)));
+            return Err(unknown.unwrap_or_else(|| Refusal::IdInUse(start.id.clone())));
+        }
+        Some(true) if !is_reused => return send_signal(context, start).and(Ok(AppReply::Started { created: false })),
+        Some(true) | None => {}
+    }
+    let (id, spec) = resolved?;
+    // The leader compiled the sizes for the revision that was the latest then.
+    let (id, spec) = match &start.network {
+        Some((compiled_for, network)) => {
+            let retry = || Refusal::QueueFull(format!("app `{}` was deployed during the start", start.app));
+            let revision = context.state.revision(*compiled_for).ok_or_else(retry)?;
+            let spec = revision.spec.workflow(&spec.workflow).ok_or_else(retry)?;
+            validation::check_roles(&spec.roles, network)?;
+            (*compiled_for, spec)
+        }
+        None => match spec.needs_sizes.first() {
+            Some(family) => return Err(spec.missing_size(family)),
+            None => (id, spec),
+        },
+    };
+    // Concurrent starts would all count on the same free resources, so the scheduler places such a session.
+    let host = start.host.as_ref().filter(|_| !spec.constrains_placement());
+    let generation = Generation(context.entry);
+    let mut session = new_session(start, generation, (id, spec), context.now);
+    session.stable_keys = context.level.has(Feature::Extensions) && saved.is_none_or(|saved| saved.stable_keys);
+    check_capacity(context, &session, spec)?;
+    session.apps.clone_from(&start.apps);
+    if let Some(saved) = saved {
+        saved.copy_into(&mut session, context.now);
+    }
+    if let Some(delivery) = &start.signal {
+        delivery.check_for(&session, spec)?;
+    }
+    context.index.add(&session, &spec.app);
+    context.effects.push(observations::event(&session, spec, context.now, effect::Kind::Started));
+    if is_reused {
+        context.state.history.delete(&start.id, context.effects);
+    }
+    context.state.ids.insert(start.id.clone(), generation);
+    context.state.sessions.insert(Reverse(generation), Shared::new(session));
+    send_signal(context, start)?;
+    wake(context, generation, host)?;
+    Ok(AppReply::Started { created: true })
+}
+
+/// Sends the start's signal, if it has one.
+fn send_signal(context: &mut ApplyContext<'_>, start: &Start) -> Result<(), Refusal> {
+    start.signal.iter().try_for_each(|delivery| signals::send(context, &start.id, delivery).map(drop))
+}
+
+/// Whether the session with this id belongs to the app or workflow `name`. `None` if the id is free.
+fn owner(context: &ApplyContext<'_>, id: &SessionId, name: &str) -> Option<bool> {
+    if let Some(session) = context.state.find(id) {
+        return Some(context.state.spec_of(session).name() == name);
+    }
+    let finished = context.state.history.in_state(id).filter(|_| !Mutant::IdRunsTwice.is_injected());
+    match finished.map(|finished| finished.kind) {
+        Some(Kind::App { app, .. } | Kind::Archived { app, .. }) => Some(app == app_hash(name)),
+        Some(Kind::Deployment { .. }) => Some(false),
+        None => (context.is_reserved)(id).then_some(false),
+    }
+}
+
+fn check(start: &Start) -> Result<(), Refusal> {
+    let id = &start.id.0;
+    if !(1..=limits::ID_BYTES).contains(&id.len()) || id.chars().any(char::is_control) {
+        let (id, limit) = (excerpt(id, limits::NAME_BYTES), limits::ID_BYTES);
+        return Err(Refusal::Invalid(format!(
+            "`{id}` cannot be a session id: use 1 to {limit} bytes without control characters"
+        )));
+    }
+    if id == "." || id == ".." {
+        return Err(Refusal::Invalid(format!("`{id}` cannot be a session id, because no URL can name it")));
+    }
+    let is_too_long = |(key, value): (&String, &String)| key.len().max(value.len()) > limits::LABEL_BYTES;
+    if start.labels.len() > limits::LABELS || start.labels.iter().any(is_too_long) {
+        let (count, bytes) = (limits::LABELS, limits::LABEL_BYTES);
+        return Err(Refusal::Limit(format!(
+            "a session has at most {count} labels, with keys and values of at most {bytes} bytes"
+        )));
+    }
+    start.input.check_inline("the input")
+}
+
+fn check_capacity(context: &ApplyContext<'_>, session: &AppSession, spec: &RevisionSpec) -> Result<(), Refusal> {
+    let (app, limit) = (&spec.app, spec.max_queued);
+    let queued = context.index.queue(app).map_or(0, BTreeSet::len) as u64;
+    if queued >= limit && !context.index.admissions.may_admit(context.state, session, app, context.index.active(app)) {
+        return Err(Refusal::QueueFull(format!("the queue of app `{app}` is full (`max_queued` is {limit})")));
+    }
+    if context.state.sessions.len() >= limits::SESSIONS || context.index.bytes() >= limits::LIVE_BYTES {
+        let (count, bytes) = (limits::SESSIONS, limits::LIVE_BYTES);
+        return Err(Refusal::QueueFull(format!(
+            "the cluster has reached its limit for unfinished sessions ({count} sessions or {bytes} bytes)"
+        )));
+    }
+    Ok(())
+}
+
+/// Gives the new steps of a fork idempotency keys that differ from those of its original and of other forks.
+fn separate_from_original(session: &mut AppSession) {
+    let (execution, roles) = (format!("{}.0", session.generation), session.roles.len());
+    let rollbacks = session.rollbacks_mut();
+    if rollbacks.request.as_ref().is_some_and(|request| request.is_fork) {
+        (0..).map(RoleId).take(roles).for_each(|role| rollbacks.of(role).execution.clone_from(&execution));
+    }
+}
+
+pub(crate) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Result<AppReply, Refusal> {
+    let Restore { id, revision, timeout_ms, labels, saved } = restore;
+    if !saved.is_consistent() {
+        return Err(Refusal::Invalid("the snapshot is damaged: its roles are not those of its protocol".to_owned()));
+    }
+    let spec = context.state.revision(*revision).and_then(|it| it.spec.workflow(&saved.workflow));
+    if spec.is_some_and(|spec| spec.external_roles() != saved.external) {
+        return Err(Refusal::Invalid(format!(
+            "the latest revision of app `{}` has other external roles than the snapshot\nhint: deploy the roles that the session had",
+            saved.app
+        )));
+    }
+    let start = Start {
+        app: saved.name(),
+        id: id.clone(),
+        input: saved.input.clone(),
+        timeout_ms: *timeout_ms,
+        labels: labels.clone(),
+        seed: saved.seed,
+        network: Some((*revision, saved.network.clone())),
+        flow: saved.flow.clone(),
+        apps: saved.apps.clone(),
+        ..Start::default()
+    };
+    start_from(context, &start, Some(saved))
+}
+
+fn new_session(
+    start: &Start,
+    generation: Generation,
+    (revision, spec): (RevisionId, &RevisionSpec),
+    now: EntryTime,
+) -> AppSession {
+    let not_before = EntryTime(now.0.saturating_add(start.delay_ms));
+    let deadline = start.timeout_ms.or(spec.timeout_ms).map(|ms| EntryTime(not_before.0.saturating_add(ms)));
+    let network = start.network.as_ref().map(|(_, network)| network.clone());
+    let roles = network.as_ref().unwrap_or(&spec.network).roles.len();
+    let mut session = AppSession {
+        id: start.id.clone(),
+        generation,
+        revision,
+        network,
+        seed: start.seed,
+        input: start.input.clone(),
+        labels: start.labels.clone(),
+        lifecycle: Lifecycle { started: now, not_before, deadline, ..Lifecycle::default() },
+        roles: vec![RoleState::default(); roles],
+        workflow: spec.workflow.clone(),
+        ..AppSession::default()
+    };
+    session.traces.join(start.trace.as_ref());
+    session.flow.join(start.flow.clone(), spec.max_concurrent_per_key, start.debounce.is_some());
+    if let Some(debounce) = &start.debounce {
+        session.lifecycle.postpone(EntryTime(now.0.saturating_add(debounce.quiet_ms)));
+    }
+    session.measure();
+    session
+}

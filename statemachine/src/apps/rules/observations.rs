@@ -1,0 +1,123 @@
+//! Events for watchers and measurements for metrics. They are effects, so every node derives the same ones from the log, and a
+//! repeated report is counted once.
+
+use std::sync::Arc;
+
+use rekindle_protocol::network::Trigger;
+
+use crate::apps::model::effect::Kind;
+use crate::apps::model::session::timeline;
+use crate::apps::model::{AppEffect, AppEvent, AppSession, Event, Measurement, Note, Record, RevisionSpec, Status};
+use crate::ids::{EntryTime, Epoch};
+
+/// A session before a rule changes it.
+#[derive(Clone, Copy)]
+pub(crate) struct EventWatch {
+    epoch: Epoch,
+    status: Status,
+}
+
+impl EventWatch {
+    pub(crate) fn of(session: &AppSession) -> Self {
+        EventWatch { epoch: session.placement.epoch, status: Status::of(&session.lifecycle.phase) }
+    }
+
+    /// The events for the changes that a rule made. `recoveries` is the number of recoveries that the rule added.
+    pub(crate) fn changes(self, session: &AppSession, spec: &RevisionSpec, recoveries: usize) -> Vec<Kind> {
+        let (status, roles) = (Status::of(&session.lifecycle.phase), &session.network(spec).roles);
+        let added =
+            session.activity.recoveries.iter().skip(session.activity.recoveries.len().saturating_sub(recoveries));
+        let mut kinds = Vec::new();
+        for recovery in added {
+            let role = recovery.role.and_then(|role| roles.get(role.index())).map(|role| role.name.clone());
+            kinds.push(Kind::Recovery { cause: recovery.cause.clone(), role });
+        }
+        if self.status == Status::Paused && status != Status::Paused {
+            kinds.push(Kind::Continued);
+        }
+        kinds.extend(match status {
+            Status::Running if session.placement.epoch != self.epoch => {
+                session.host().map(|it| Kind::Running(it.agent.clone()))
+            }
+            _ if status == self.status => None,
+            Status::Waiting => Some(Kind::Waiting),
+            Status::Paused => {
+                session.lifecycle.pause.as_ref().map(|pause| Kind::Paused { reason: pause.reason.clone() })
+            }
+            _ => None,
+        });
+        kinds
+    }
+}
+
+/// A session's counters before a rule changes it.
+#[derive(Clone, Copy)]
+pub(crate) struct Counters {
+    epoch: Epoch,
+    recoveries: usize,
+    last_recovery: Option<EntryTime>,
+}
+
+impl Counters {
+    pub(crate) fn of(session: &AppSession) -> Self {
+        Counters {
+            epoch: session.placement.epoch,
+            recoveries: session.activity.recoveries.len(),
+            last_recovery: session.activity.recoveries.last().map(|it| it.time),
+        }
+    }
+
+    /// Emits the measurements for a rule's changes, and returns the number of new recoveries.
+    pub(crate) fn compare(
+        self,
+        session: &AppSession,
+        app: &str,
+        now: EntryTime,
+        effects: &mut Vec<AppEffect>,
+    ) -> usize {
+        if self.epoch.0 == 0 && session.placement.epoch.0 > 0 {
+            emit(effects, app, Measurement::Dequeued { wait_ms: now.0.saturating_sub(session.lifecycle.not_before.0) });
+        }
+        // The session's counter is unsuitable, because it also counts the rollback within a recovery. The list of recoveries is bounded, so
+        // once it is full, only the timestamps reveal new ones.
+        let later =
+            session.activity.recoveries.iter().rev().take_while(|it| Some(it.time) > self.last_recovery).count();
+        let new = later.max(session.activity.recoveries.len().saturating_sub(self.recoveries));
+        if new > 0 {
+            emit(effects, app, Measurement::Recoveries(new as u64));
+        }
+        new
+    }
+}
+
+pub(crate) fn event(session: &AppSession, spec: &RevisionSpec, now: EntryTime, kind: Kind) -> AppEffect {
+    let (id, generation, at_ms) =
+        (session.id.clone(), session.generation, now.0.saturating_sub(session.lifecycle.started.0));
+    AppEffect::Event(Arc::new(AppEvent { id, generation, app: spec.name(), at_ms, kind }))
+}
+
+fn emit(effects: &mut Vec<AppEffect>, app: &str, measurement: Measurement) {
+    effects.push(AppEffect::Measured { app: app.to_owned(), measurement });
+}
+
+/// Emits the measurements for a record. Called before the record is applied to the session.
+pub(crate) fn measure_record(record: &Record, session: &AppSession, app: &str, effects: &mut Vec<AppEffect>) {
+    match record {
+        Record::Timeline { entries, .. } => {
+            for entry in entries {
+                if let timeline::Kind::StepEnded { ref attempt, verdict, duration_ms, .. } = entry.kind {
+                    emit(effects, app, Measurement::Attempt { step: attempt.name.clone(), verdict, duration_ms });
+                }
+            }
+        }
+        Record::Event { event: Event::Taken(taken), .. } if matches!(taken.trigger, Trigger::Failure { .. }) => {
+            emit(effects, app, Measurement::DeadLetters(1));
+        }
+        Record::Note { role, note } => {
+            if let Note::DeadLetters(total) = **note {
+                emit(effects, app, Measurement::DeadLetters(total.saturating_sub(session.signals.dead_letters(*role))));
+            }
+        }
+        _ => {}
+    }
+}

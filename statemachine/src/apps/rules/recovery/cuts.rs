@@ -1,0 +1,118 @@
+//! Applies an agent's records about rollbacks to a session.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Trigger;
+
+use super::journals::{release_outputs, store_checkpoint};
+use crate::apps::model::{
+    AppEffect, AppSession, Attempt, BACKOFF_KEY, Change, Cut, Event, FiredTimer, Origin, Recovery, Rollback, Signal,
+    limits,
+};
+use crate::apps::rules::children::drop_child;
+use crate::apps::rules::signals::waits::withdraw_waits;
+use crate::apps::rules::timeline::note_rollback;
+
+pub(crate) fn apply(session: &mut AppSession, change: &Change, effects: &mut Vec<AppEffect>) {
+    session.rollbacks_mut().apply(change);
+    match change {
+        Change::Call { call, .. } => session.bytes += call.bytes() as u64,
+        Change::Late { outcome, .. } => {
+            session.steps = session.steps.max(outcome.order);
+            session.bytes += outcome.value.size() as u64;
+        }
+        Change::Cut { rollback, execution } => cut(session, rollback.clone(), execution, effects),
+        Change::Stage => session.rollbacks_mut().is_staging = true,
+        Change::Commit => {
+            for (role, checkpoint) in std::mem::take(&mut session.rollbacks_mut().staged) {
+                store_checkpoint(session, role, &checkpoint);
+            }
+            session.measure();
+        }
+        Change::Stable(line) => {
+            let is_stable = |role: RoleId, position: u64| line.iter().any(|(its, end)| *its == role && position < *end);
+            release_outputs(session, is_stable, effects);
+        }
+        Change::DropChild { role, key } => drop_child(session, *role, key),
+        Change::Forget { .. } | Change::Blocked { .. } | Change::Refused => {}
+    }
+}
+
+fn cut(session: &mut AppSession, mut rollback: Rollback, execution: &str, effects: &mut Vec<AppEffect>) {
+    let (mut rollbacks, origin) = (session.rollbacks.take().unwrap_or_default(), rollback.origin);
+    rollbacks.cut(&mut rollback, execution, |cut| cut_journal(session, cut, origin));
+    rollback.steps.drain(..rollback.steps.len().saturating_sub(limits::SUMMARY_ENTRIES));
+    note_recovery(session, &mut rollback, rollbacks.history.last());
+    note_rollback(session, &rollback);
+    if rollbacks.history.len() >= limits::ROLLBACKS {
+        rollbacks.history.remove(0);
+    }
+    rollbacks.history.push(rollback);
+    session.rollbacks = Some(rollbacks);
+    session.measure();
+    session.notify(effects);
+}
+
+/// Gives a rollback the time of the recovery that it belongs to. It counts as another recovery, because it restarts other roles.
+fn note_recovery(session: &mut AppSession, rollback: &mut Rollback, previous: Option<&Rollback>) {
+    let is_its = |recovery: &&Recovery| {
+        !rollback.origin.is_manual()
+            && previous.is_none_or(|previous| previous.time < recovery.time)
+            && recovery.role.is_none_or(|role| rollback.cuts.iter().any(|cut| cut.role == role))
+    };
+    if let Some(recovery) = session.activity.recoveries.last().filter(is_its) {
+        rollback.time = recovery.time;
+        session.activity.recovered += 1;
+    } else if let Some(first) = rollback.cuts.first() {
+        let (time, cause) = (rollback.time, rollback.cause.clone());
+        session.activity.note_recovery(Recovery { time, cause, role: Some(first.role), stays_down: false });
+    }
+}
+
+fn cut_journal(session: &mut AppSession, cut: &Cut, origin: Origin) -> (Vec<Event>, Vec<Attempt>) {
+    for (to, role) in (0..).map(RoleId).zip(&mut session.roles) {
+        role.journal.stored.retain(|stored| stored.from != cut.role || stored.index <= cut.sent.get(to));
+    }
+    let role = &mut session.roles[cut.role.index()];
+    let removed = role.journal.events.split_off(role.journal.index_of(cut.to));
+    let open = std::mem::take(&mut role.journal.begun);
+    if role.question.take().is_some() || !removed.is_empty() {
+        withdraw_answers(&mut session.signals.buffered, cut);
+        withdraw_waits(session, cut.role);
+    }
+    repeat_signals(&mut session.signals.buffered, cut, &removed, origin);
+    for event in &removed {
+        if let Event::Fired(timer) = event
+            && !(origin.is_manual() && timer.key.ends_with(BACKOFF_KEY))
+        {
+            session.timers.add_fired(cut.role, FiredTimer::clone(timer));
+        }
+    }
+    (removed, open)
+}
+
+/// Deletes the buffered answers to an external role's question. An answer for a role with code identifies its subject, so it stays.
+pub fn withdraw_answers(signals: &mut Vec<Signal>, cut: &Cut) {
+    signals.retain_mut(|signal| signal.role != cut.role || signal.question.take().is_none() || !cut.is_external);
+}
+
+/// Buffers the signals among a role's removed events again. An answer counts only for the question that was shown.
+pub fn repeat_signals(signals: &mut Vec<Signal>, cut: &Cut, removed: &[Event], origin: Origin) {
+    let mut follows_message = false;
+    signals.extend(removed.iter().filter_map(|event| {
+        follows_message |= matches!(event, Event::Received { .. });
+        match event {
+            Event::Signal(signal) if !cut.is_external => Some(Signal { question: None, ..(**signal).clone() }),
+            // Only a session that expects rollbacks binds each answer to the question that is open when it arrives.
+            Event::Signal(signal) if signal.question.is_some() || (follows_message && origin.is_manual()) => None,
+            // Number 0 stands for the answer of a member that the quorum did not wait for.
+            Event::Signal(signal) => Some((**signal).clone()).filter(|signal| signal.number > 0),
+            Event::Taken(taken) => {
+                let Trigger::Signal { name } = &taken.trigger else { return None };
+                let (label, payload, time) = (name.clone(), taken.payload.clone(), taken.progress.now);
+                Some(Signal { number: taken.signal?, role: cut.role, label, payload, time, question: None })
+            }
+            _ => None,
+        }
+    }));
+    signals.sort_by_key(|signal| signal.number);
+}

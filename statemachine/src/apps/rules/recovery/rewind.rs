@@ -1,0 +1,100 @@
+//! Rewinds and forks: rollbacks that an operator asks for.
+//!
+//! The session holds the request until its agent performs it, so a rewind takes the same path as the rollback after a failure. A fork
+//! is a session that starts from a copy with such a request.
+
+use rekindle_protocol::image::RoleId;
+
+use super::plan::Bound;
+use super::trace::{Timeline, Trace};
+use crate::apps::model::{Event, Reason, Rewind, RewindRequest, Rollbacks, Saved, Target};
+use crate::apps::rules::context::{ApplyContext, unfinished};
+use crate::apps::rules::lifecycle::reshaping;
+use crate::apps::rules::lifecycle::scheduling::lift_pause;
+use crate::ids::Generation;
+use crate::reply::{AppReply, Refusal};
+
+impl Rewind {
+    /// The positions to which roles must roll back. `is_open` returns whether the target role has begun the step with this key.
+    pub fn bounds(&self, trace: &Trace<'_>, is_open: impl Fn(RoleId, &str) -> bool) -> Result<Vec<Bound>, String> {
+        let stopped = trace.network.role_ids().zip(&trace.timelines).filter_map(|(role, timeline)| {
+            let (position, _) = timeline.numbered().find(|(_, event)| **event == Event::Cancelled)?;
+            Some(Bound { role, position, reason: Reason::Stopped })
+        });
+        let mut bounds: Vec<Bound> = stopped.collect();
+        if let Some(Target { role, step }) = &self.target {
+            let timeline = trace.timelines.get(role.index()).ok_or("the protocol no longer has the role")?;
+            let position = match step {
+                Some(key) => first_attempt(timeline, key).or(is_open(*role, key).then(|| timeline.end())),
+                None => Some(timeline.base.position),
+            };
+            let name = trace.network.role_name(*role);
+            if timeline.base.down {
+                return Err(format!("role `{name}` has crashed or was removed, and cannot run again"));
+            }
+            let position = position.ok_or_else(|| format!("role `{name}` has saved a checkpoint after the step"))?;
+            bounds.push(Bound { role: *role, position, reason: Reason::Requested { step: step.clone() } });
+        }
+        Ok(bounds)
+    }
+}
+
+impl Saved {
+    /// Turns this copy into the initial state of a fork.
+    pub fn fork(&mut self, rewind: Rewind) {
+        let (request, inherited, history, held) = (Some(rewind), self.steps, Vec::new(), Vec::new());
+        let rollbacks = Rollbacks { request, inherited, held, replies: Vec::new(), history, ..self.rollbacks() };
+        self.rollbacks = Some(Box::new(rollbacks));
+    }
+
+    pub(crate) fn rollbacks(&self) -> Rollbacks {
+        let unrecorded = || Rollbacks { unrecorded: self.steps, ..Rollbacks::default() };
+        self.rollbacks.as_deref().cloned().unwrap_or_else(unrecorded)
+    }
+}
+
+fn first_attempt(timeline: &Timeline<'_>, key: &str) -> Option<u64> {
+    let is_its = |event: &Event| event.outcome().is_some_and(|outcome| outcome.attempt.step() == key);
+    timeline.numbered().find(|(_, event)| is_its(event)).map(|(position, _)| position)
+}
+
+pub(crate) fn request(context: &mut ApplyContext<'_>, request: &RewindRequest) -> Result<AppReply, Refusal> {
+    let (session, id) = (unfinished(context, &request.id)?, &request.id);
+    if session.lifecycle.stop.is_some() {
+        return Err(Refusal::Invalid(format!("session `{id}` is stopping\nhint: fork it when it has finished")));
+    }
+    if session.rollbacks.as_ref().is_some_and(|it| it.request.is_some()) || session.reshape.is_some() {
+        return Err(Refusal::QueueFull(format!("session `{id}` has a rewind, resize or upgrade pending")));
+    }
+    let (generation, number) = (session.generation, context.entry);
+    context.change(generation, |session, _, effects| {
+        session.rollbacks_mut().request = Some(Rewind { number, is_fork: false, ..request.rewind.clone() });
+        lift_pause(session);
+        session.lifecycle.resume();
+        session.notify(effects);
+    })?;
+    upgrade(context, generation);
+    Ok(AppReply::Done)
+}
+
+/// Moves an unassigned session to the revision that its pending rewind names.
+pub(crate) fn upgrade(context: &mut ApplyContext<'_>, generation: Generation) {
+    let session = context.state.session(generation).filter(|session| session.host().is_none());
+    let pending = session.and_then(|session| session.rollbacks.as_ref()?.request.as_ref()?.upgrade.clone());
+    let Some((revision, network)) = pending else { return };
+    let outcome = reshaping::request(context, generation, revision, &network);
+    let now = context.now;
+    // The session exists: it was found above.
+    drop(context.change(generation, |session, _, _| match outcome {
+        Ok(_) => session.rollbacks_mut().request.iter_mut().for_each(|rewind| rewind.upgrade = None),
+        Err(refusal) => {
+            session.rollbacks_mut().request = None;
+            session.log_line(
+                RoleId(0),
+                "error",
+                format!("the rewind was dropped, because its upgrade failed: {refusal}"),
+                now,
+            );
+        }
+    }));
+}

@@ -1,0 +1,202 @@
+//! Applies an agent's records to a session.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+
+use super::children::{self, request_child};
+use super::context::ApplyContext;
+use super::lifecycle::scheduling::finish;
+use super::lifecycle::{reshaping, revisions};
+use super::placement::end_delegations;
+use super::recovery::journals::{append, release_output, release_outputs, retract, store_checkpoint};
+use super::recovery::{cuts, rewind};
+use super::signals::waits::{apply_note, prune_waits};
+use super::timeline::note_record;
+use super::{flow, observations};
+use crate::apps::model::{
+    AppEffect, AppSession, BranchSummary, Event, Pause, Phase, Record, Release, Report, RevisionSpec, Status, Stop,
+};
+use crate::cluster::features::Feature;
+use crate::ids::EntryTime;
+use crate::reply::{AppReply, Refusal};
+
+pub(crate) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<AppReply, Refusal> {
+    let session = context.state.session(report.session).filter(|session| session.placement.epoch == report.epoch);
+    let session = session.ok_or(Refusal::Stale)?;
+    if report.sequence <= session.placement.sequence {
+        return Ok(AppReply::Done);
+    }
+    if session.host().is_none() || report.sequence != session.placement.sequence + 1 {
+        return Err(Refusal::Stale);
+    }
+    let rolled_back = report.records.iter().flat_map(|record| match record {
+        Record::Rollback(change) => change.roles(),
+        _ => Vec::new(),
+    });
+    if report.records.iter().filter_map(role_of).chain(rolled_back).any(|role| role.index() >= session.roles.len()) {
+        return Err(Refusal::Invalid("a report names a role that the protocol does not have".to_owned()));
+    }
+    let (now, entry, revision) = (context.now, context.entry, session.revision);
+    let stop = context.change(report.session, |session, spec, effects| {
+        session.placement.sequence = report.sequence;
+        for record in &report.records {
+            if session.placement.level.has(Feature::Extensions) {
+                note_record(session, record, now, !spec.omits_arguments);
+            }
+            observations::measure_record(record, session, &spec.app, effects);
+            apply_record(session, spec, record, (now, entry), effects);
+        }
+        prune_waits(session);
+        if report.records.iter().any(|record| matches!(record, Record::Checkpoint { .. })) {
+            session.measure();
+        }
+        session.lifecycle.stop.clone()
+    })?;
+    follow_report(context, report);
+    flow::grant(context, report.session)?;
+    match (report.records.last(), stop) {
+        (Some(Record::Finish { result: None }), Some(stop)) => {
+            finish(context, report.session, stop.status, stop.reason, None);
+        }
+        // The session completed before its agent learned of a stop, so nothing was compensated.
+        (Some(Record::Finish { result }), _) => {
+            finish(context, report.session, Status::Completed, String::new(), result.clone());
+        }
+        (Some(Record::Release(Release::Reshaped { .. })), None) => revisions::collect(context, revision),
+        (_, Some(_)) => children::follow_stop(context, report.session),
+        _ => {}
+    }
+    Ok(AppReply::Done)
+}
+
+fn role_of(record: &Record) -> Option<RoleId> {
+    match record {
+        Record::Event { role, .. }
+        | Record::Output { role, .. }
+        | Record::Begin { role, .. }
+        | Record::SetTimer { role, .. }
+        | Record::DropTimer { role, .. }
+        | Record::Child { role, .. }
+        | Record::Store { to: role, .. }
+        | Record::Checkpoint { role, .. }
+        | Record::Failed { role, .. }
+        | Record::Note { role, .. }
+        | Record::Permit { role, .. }
+        | Record::Question { role, .. } => Some(*role),
+        Record::Rollback(_)
+        | Record::Timeline { .. }
+        | Record::ChildTrace { .. }
+        | Record::Recovery(_)
+        | Record::Log(_)
+        | Record::Fail { .. }
+        | Record::Release(_)
+        | Record::Finish { .. } => None,
+    }
+}
+
+fn apply_record(
+    session: &mut AppSession,
+    spec: &RevisionSpec,
+    record: &Record,
+    (now, entry): (EntryTime, u64),
+    effects: &mut Vec<AppEffect>,
+) {
+    match record {
+        Record::Event { role, event } => {
+            if let Event::Taken(taken) = event {
+                let question = session.roles[role.index()].question.as_ref().map(|question| question.number);
+                session.activity.note_branch(BranchSummary {
+                    time: now,
+                    role: *role,
+                    trigger: taken.trigger.clone(),
+                    question,
+                });
+            }
+            append(session, *role, event);
+        }
+        Record::Output { role, payload } => {
+            let position = session.roles[role.index()].journal.end();
+            append(session, *role, &Event::Output);
+            session.bytes += payload.data.len() as u64;
+            if spec.has_nondeterministic_role() && !Mutant::OutputReleasedEarly.is_injected() {
+                session.rollbacks_mut().hold(*role, position, payload);
+            } else {
+                release_output(session, *role, payload.clone(), effects);
+            }
+        }
+        Record::Rollback(change) => cuts::apply(session, change, effects),
+        Record::Begin { role, attempt } => session.roles[role.index()].journal.begun.push(attempt.clone()),
+        Record::SetTimer { role, key, duration_ms } => {
+            session.timers.set(*role, key, EntryTime(now.0.saturating_add(*duration_ms)));
+        }
+        Record::DropTimer { role, key } => {
+            session.timers.remove(*role, |timer| timer.key == *key);
+            session.children.ignore(*role, key);
+        }
+        Record::Child { role, request } => request_child(session, *role, request),
+        Record::Store { to, message } => {
+            session.bytes += message.bytes() as u64;
+            session.roles[to.index()].journal.stored.push(message.clone());
+        }
+        Record::Checkpoint { role, checkpoint } => {
+            if !session.rollbacks.as_mut().is_some_and(|it| it.stage(*role, checkpoint)) {
+                store_checkpoint(session, *role, checkpoint);
+            }
+        }
+        Record::Question { role, question } => session.roles[role.index()].question = Some(question.clone()),
+        Record::Failed { role, failures, retried } => {
+            session.roles[role.index()].journal.failures = *failures;
+            retract(session, *role, retried);
+        }
+        Record::Note { role, note } => apply_note(session, *role, note, now),
+        Record::Permit { role, change } => session.flow.change_permit(*role, change, entry),
+        Record::Recovery(recovery) => session.activity.note_recovery(recovery.clone()),
+        Record::Log(line) => session.bytes += session.activity.log.push(line.clone()),
+        Record::Fail { reason } => {
+            session.lifecycle.stop.get_or_insert_with(|| Box::new(Stop::new(Status::Failed, reason.clone())));
+        }
+        Record::Release(release) => {
+            effects.extend(
+                session.host().map(|host| AppEffect::Direct { host: host.clone(), session: session.generation }),
+            );
+            end_delegations(session, effects);
+            if let Release::Reshaped { number, border, leaving } = release
+                && session.lifecycle.stop.is_none()
+            {
+                reshaping::complete(session, spec, (*number, border), leaving);
+            }
+            session.rollbacks.iter_mut().for_each(|rollbacks| rollbacks.accepts_divergence = false);
+            session.lifecycle.phase = phase_after(session, release);
+        }
+        Record::ChildTrace { id, context } if session.children.has_unstarted(id) => {
+            session.traces.note_child(id, context);
+        }
+        Record::ChildTrace { .. } | Record::Timeline { .. } => {}
+        Record::Finish { .. } => release_outputs(session, |_, _| true, effects),
+    }
+}
+
+fn phase_after(session: &mut AppSession, release: &Release) -> Phase {
+    if let Release::Paused { reason, retry } = release {
+        session.lifecycle.pause = Some(Box::new(Pause { reason: reason.clone(), retry: retry.clone() }));
+    }
+    if matches!(release, Release::Evicted { .. }) && session.placement.level.has(Feature::Extensions) {
+        session.placement.evicted = Some(session.placement.epoch);
+    }
+    match release {
+        _ if session.lifecycle.pause.is_some() => Phase::Paused,
+        Release::Evicted { seen } if *seen == session.version => {
+            session.roles.iter_mut().for_each(|role| role.journal.events.shrink_to_fit());
+            Phase::Waiting
+        }
+        _ => Phase::Ready,
+    }
+}
+
+/// Applies the parts of a report that concern other sessions or revisions. Called after its records are applied to the session.
+fn follow_report(context: &mut ApplyContext<'_>, report: &Report) {
+    if matches!(report.records.last(), Some(Record::Release(_))) {
+        rewind::upgrade(context, report.session);
+    }
+    children::cancel_dropped(context, report.session);
+}

@@ -1,0 +1,131 @@
+//! Opens and closes the waits and callbacks of roles, and stores their replies and published values.
+
+use rekindle_protocol::image::RoleId;
+
+use crate::apps::model::session::timeline::Kind;
+use crate::apps::model::{
+    ADDRESS_SEPARATOR, AppSession, CALLBACK_PREFIX, HeldReply, Inbox, Listener, NEVER, Note, Payload, Signal, Wait,
+    limits,
+};
+use crate::apps::rules::timeline::note_entry;
+use crate::ids::EntryTime;
+
+/// Changes the inbox, and keeps the estimate of the session's memory up to date.
+pub(crate) fn change_inbox(session: &mut AppSession, change: impl FnOnce(&mut Inbox)) {
+    let inbox = session.signals.inbox_mut();
+    let before = inbox.bytes();
+    change(inbox);
+    let after = inbox.bytes();
+    session.bytes = (session.bytes + after as u64).saturating_sub(before as u64);
+}
+
+/// Ends the wait that a received signal answers. The agent selects the wait by the same rule.
+pub(crate) fn end_wait(session: &mut AppSession, signal: &Signal) {
+    let mut waits = session.signals.waits();
+    let wait =
+        waits.find(|it| it.role == signal.role && it.listener.accepts(signal) && it.timer(&session.timers).is_some());
+    if let Some(key) = wait.map(|wait| wait.listener.key.clone()) {
+        session.timers.remove(signal.role, |timer| timer.key == key);
+        note_entry(session, signal.time, signal.role, Kind::WaitAnswered { key });
+    }
+}
+
+/// Closes the questions of a role that is rolled back, because it may not ask them again.
+pub(crate) fn withdraw_waits(session: &mut AppSession, role: RoleId) {
+    let waits = session.signals.waits().filter(|wait| wait.role == role);
+    let keys: Vec<String> = waits.map(|wait| wait.listener.key.clone()).collect();
+    session.timers.remove(role, |timer| !timer.fired && keys.contains(&timer.key));
+    prune_waits(session);
+}
+
+/// Deletes the waits whose timers are gone, and the answers that they did not receive.
+pub(crate) fn prune_waits(session: &mut AppSession) {
+    let waits = session.signals.waits();
+    let ended: Vec<u64> = waits.filter(|wait| wait.timer(&session.timers).is_none()).map(|wait| wait.number).collect();
+    if !ended.is_empty() {
+        change_inbox(session, |inbox| inbox.waits.retain(|wait| !ended.contains(&wait.number)));
+        session.signals.buffered.retain(|signal| {
+            !signal.label.contains(ADDRESS_SEPARATOR) || signal.question.is_none_or(|it| !ended.contains(&it))
+        });
+    }
+}
+
+pub(crate) fn apply_note(session: &mut AppSession, role: RoleId, note: &Note, now: EntryTime) {
+    match note {
+        Note::Listen { listener, timeout_ms } => listen(session, role, listener, *timeout_ms, now),
+        Note::Publish(value) => change_inbox(session, |inbox| drop(inbox.published.insert(role, value.clone()))),
+        Note::Label { key, .. } if session.labels.len() >= limits::LABELS && !session.labels.contains_key(key) => {
+            session.log_line(
+                role,
+                "warning",
+                format!("label `{key}` is not set: a session has at most {}", limits::LABELS),
+                now,
+            );
+        }
+        Note::Label { key, value } => drop(session.labels.insert(key.clone(), value.clone())),
+        Note::Reply { signal, reply, held_for: None } => release_reply(session, *signal, reply.clone()),
+        Note::Reply { signal, reply, held_for: Some(position) } => {
+            let mut exchanges = session.signals.inbox().into_iter().flat_map(|inbox| &inbox.exchanges);
+            if exchanges.any(|it| it.signal == *signal && it.reply.is_none()) {
+                let held = HeldReply { role, position: *position, signal: *signal, reply: reply.clone() };
+                session.rollbacks_mut().hold_reply(held);
+            }
+        }
+        Note::DeadLetters(total) => {
+            let count = session.signals.inbox_mut().dead_letters.entry(role).or_default();
+            *count = (*count).max(*total);
+        }
+        Note::OpenCallback { name, public_url } => {
+            if session.signals.inbox_mut().public_url.is_empty() {
+                session.signals.inbox_mut().public_url.clone_from(public_url);
+            }
+            open_callback(session, role, name, now);
+        }
+        Note::CloseCallback { name } => {
+            change_inbox(session, |inbox| _ = inbox.callbacks.remove(name));
+            session.signals.buffered.retain(|signal| signal.label != *name);
+        }
+    }
+}
+
+/// Makes the reply to a request readable by the client, unless the request already has a reply.
+pub(crate) fn release_reply(session: &mut AppSession, signal: u64, reply: Result<Payload, String>) {
+    change_inbox(session, |inbox| {
+        if let Some(exchange) = inbox.exchanges.iter_mut().find(|it| it.signal == signal) {
+            exchange.reply.get_or_insert(reply);
+            inbox.trim_exchanges();
+        }
+    });
+}
+
+fn listen(session: &mut AppSession, role: RoleId, listener: &Listener, timeout_ms: Option<u64>, now: EntryTime) {
+    prune_waits(session);
+    if listener.name.starts_with(CALLBACK_PREFIX) {
+        open_callback(session, role, &listener.name, now);
+    }
+    if session.signals.waits().any(|wait| wait.role == role && wait.listener == *listener) {
+        return;
+    }
+    // A wait with the same key and another subject is a new question.
+    session.timers.remove(role, |timer| timer.key == listener.key);
+    prune_waits(session);
+    let due = timeout_ms.map(|ms| EntryTime(now.0.saturating_add(ms)));
+    session.timers.set(role, &listener.key, due.unwrap_or(NEVER));
+    change_inbox(session, |inbox| {
+        inbox.asked += 1;
+        inbox.waits.push(Wait { number: inbox.asked, role, listener: listener.clone(), due });
+    });
+}
+
+fn open_callback(session: &mut AppSession, role: RoleId, name: &str, now: EntryTime) {
+    if session.signals.callback_role(name).is_some()
+        || session.signals.buffered.iter().any(|signal| signal.label == name)
+    {
+        return;
+    }
+    if session.signals.inbox_mut().callbacks.len() >= limits::CALLBACKS {
+        let text = format!("a callback is not opened: a session has at most {} open ones", limits::CALLBACKS);
+        return session.log_line(role, "warning", text, now);
+    }
+    change_inbox(session, |inbox| _ = inbox.callbacks.insert(name.to_owned(), role));
+}

@@ -1,0 +1,78 @@
+//! Adds entries to a session's timeline.
+
+use rekindle_protocol::image::RoleId;
+
+use crate::apps::model::session::timeline::{Kind, cut, preview};
+use crate::apps::model::{AppSession, Entry, Event, Note, Payload, Record, Rollback, Status, limits};
+use crate::ids::EntryTime;
+
+/// Adds the timeline entries for a record. Called before the record is applied.
+pub(crate) fn note_record(session: &mut AppSession, record: &Record, now: EntryTime, records_arguments: bool) {
+    let has_timer = |role: &RoleId, key: &String| session.timers.get(*role, key).is_some();
+    match record {
+        Record::Timeline { entries, omitted } => {
+            session.activity.timeline.omit(*omitted);
+            for entry in entries {
+                append_entry(session, entry);
+            }
+        }
+        Record::SetTimer { role, key, duration_ms } if !has_timer(role, key) => {
+            note_entry(session, now, *role, Kind::TimerSet { key: key.clone(), duration_ms: *duration_ms });
+        }
+        Record::Note { role, note } => {
+            if let Note::Listen { listener, timeout_ms } = &**note
+                && !has_timer(role, &listener.key)
+            {
+                let (key, name) = (listener.key.clone(), listener.label().to_owned());
+                note_entry(session, now, *role, Kind::WaitBegun { key, name, timeout_ms: *timeout_ms });
+            }
+        }
+        Record::DropTimer { role, key } => note_entry(session, now, *role, Kind::Dropped { key: key.clone() }),
+        Record::Child { role, request } if !session.knows_child(*role, request) => {
+            let key = request.keys().last().cloned().unwrap_or_default();
+            let input = records_arguments.then(|| preview(&request.input, limits::PREVIEW_BYTES));
+            let (app, id, input) = (request.app.clone(), request.id.clone(), input.unwrap_or_default());
+            note_entry(session, now, *role, Kind::ChildRequested { key, app, id, input });
+        }
+        Record::Event { role, event: Event::Fired(timer) } => {
+            let key = timer.key.clone();
+            let kind = match timer.outcome.as_deref() {
+                None => Kind::TimerFired { key },
+                Some(outcome) => {
+                    let value = match outcome.status {
+                        Status::Completed => preview(&outcome.result, limits::PREVIEW_BYTES),
+                        _ => cut(&outcome.reason, limits::PREVIEW_BYTES),
+                    };
+                    Kind::ChildAnswered { key, id: outcome.id.clone(), status: outcome.status, value }
+                }
+            };
+            note_entry(session, timer.time, *role, kind);
+        }
+        _ => {}
+    }
+}
+
+pub(crate) fn note_signal(session: &mut AppSession, now: EntryTime, role: RoleId, label: &str, payload: &Payload) {
+    let (label, payload) = (label.to_owned(), preview(payload, limits::PREVIEW_BYTES));
+    note_entry(session, now, role, Kind::Signal { label, payload });
+}
+
+pub(crate) fn note_rollback(session: &mut AppSession, rollback: &Rollback) {
+    for cut in &rollback.cuts {
+        append_entry(session, &Entry { time: rollback.time, role: cut.role, position: cut.to, kind: Kind::RolledBack });
+    }
+}
+
+pub(crate) fn note_entry(session: &mut AppSession, time: EntryTime, role: RoleId, kind: Kind) {
+    let Some(journal) = session.roles.get(role.index()).map(|role| &role.journal) else { return };
+    let saved = journal.checkpoint.as_ref().map_or(0, |checkpoint| checkpoint.progress.position);
+    let position = saved.saturating_add(journal.events.len() as u64);
+    append_entry(session, &Entry { time, role, position, kind });
+}
+
+fn append_entry(session: &mut AppSession, entry: &Entry) {
+    let timeline = &mut session.activity.timeline;
+    let before = timeline.bytes() as u64;
+    timeline.push(entry);
+    session.bytes = (session.bytes + timeline.bytes() as u64).saturating_sub(before);
+}

@@ -1,0 +1,197 @@
+//! The replicated state of applications, and the indexes that are derived from it.
+
+pub(crate) mod admissions;
+pub(crate) mod buckets;
+pub(crate) mod fair_queue;
+pub(crate) mod index;
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use serde::{Deserialize, Serialize};
+
+use crate::apps::history::{History, delete_details};
+use crate::apps::model::revision::unknown_app;
+use crate::apps::model::{App, AppSession, FlowState, HistoryWrite, Revision, RevisionId, RevisionSpec, limits};
+use crate::cluster::leases::Host;
+use crate::ids::{Generation, SessionId};
+use crate::printable::excerpt;
+use crate::reply::Refusal;
+use crate::shared::{Shared, SharedMap};
+
+/// The replicated state of applications. A clone shares it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Apps {
+    pub(super) apps: SharedMap<String, App>,
+    pub(super) revisions: SharedMap<RevisionId, Revision>,
+    /// Unfinished sessions, newest first.
+    pub(super) sessions: SharedMap<Reverse<Generation>, Shared<AppSession>>,
+    pub(super) ids: SharedMap<SessionId, Generation>,
+    pub(crate) history: History,
+    #[serde(skip)]
+    pub(crate) flow: FlowState,
+}
+
+impl Apps {
+    pub fn app(&self, name: &str) -> Option<&App> {
+        self.apps.get(&name.to_owned())
+    }
+
+    pub fn apps(&self) -> impl Iterator<Item = (&String, &App)> {
+        self.apps.iter()
+    }
+
+    pub fn revision(&self, id: RevisionId) -> Option<&Revision> {
+        self.revisions.get(&id)
+    }
+
+    /// Oldest first.
+    pub fn revisions(&self) -> impl Iterator<Item = (RevisionId, &Revision)> {
+        self.revisions.iter().map(|(id, revision)| (*id, revision))
+    }
+
+    /// The revision that new sessions of an app use.
+    pub fn latest(&self, app: &str) -> Option<(RevisionId, &Revision)> {
+        let id = self.app(app)?.latest?;
+        Some((id, self.revision(id)?))
+    }
+
+    /// An unfinished session.
+    pub fn session(&self, generation: Generation) -> Option<&AppSession> {
+        self.sessions.get(&Reverse(generation)).map(|session| &**session)
+    }
+
+    /// An unfinished session.
+    pub fn find(&self, id: &SessionId) -> Option<&AppSession> {
+        self.session(*self.ids.get(id)?)
+    }
+
+    /// An unfinished session with its revision, as [`Revision::seen_by`] returns it.
+    pub fn share(&self, id: &SessionId) -> Option<(SessionRef, Revision)> {
+        let session = self.sessions.get(&Reverse(*self.ids.get(id)?))?;
+        Some((SessionRef(session.clone()), self.revision(session.revision)?.seen_by(session)?))
+    }
+
+    /// The unfinished sessions whose generation is at most `newest`, newest first.
+    pub fn sessions_from(&self, newest: Generation) -> impl Iterator<Item = &AppSession> {
+        self.sessions.iter_from(&Reverse(newest)).map(|(_, session)| &**session)
+    }
+
+    pub fn unfinished(&self) -> usize {
+        self.sessions.len()
+    }
+
+    pub fn history(&self) -> &History {
+        &self.history
+    }
+
+    /// The spec that an unfinished session follows: that of its workflow.
+    ///
+    /// # Panics
+    /// If the session is not of this state.
+    pub fn spec_of(&self, session: &AppSession) -> &Arc<RevisionSpec> {
+        // Invariant: a revision outlives its sessions; `check` verifies it for a snapshot.
+        let revision = self.revision(session.revision).expect("a session's revision exists");
+        revision.spec.workflow(&session.workflow).expect("a session's revision has its workflow")
+    }
+
+    /// The writes that delete from the history store the records that this state has and `later` does not. From level 6 on, the
+    /// leader sends these deletions before its snapshot.
+    pub fn obsolete_in(&self, later: &Apps) -> Vec<HistoryWrite> {
+        if later.history.is_indexed_in_store() {
+            return Vec::new();
+        }
+        let is_gone = |session: &&Shared<AppSession>| {
+            let finished = later.history.in_state(&session.id).map(|finished| finished.generation);
+            later.session(session.generation).is_none() && finished != Some(session.generation)
+        };
+        let spilled = self.sessions.values().filter(|session| session.spilled_bytes > 0).filter(is_gone);
+        let outputs = spilled.map(|session| delete_details(session.generation));
+        outputs.chain(self.history.obsolete_in(&later.history)).collect()
+    }
+
+    /// Verifies a state that was read from a snapshot.
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let invariants_hold = |(Reverse(generation), session): (&Reverse<Generation>, &Shared<AppSession>)| {
+            let spec = self.revision(session.revision).and_then(|it| it.spec.workflow(&session.workflow));
+            *generation == session.generation
+                && self.ids.get(&session.id) == Some(generation)
+                && spec.is_some_and(|spec| session.network(spec).roles.len() == session.roles.len())
+                && session.revisions().into_iter().flatten().all(|id| self.revision(id).is_some())
+        };
+        let has_app = |revision: &Revision| self.apps.contains_key(&revision.spec.app);
+        if self.ids.len() == self.sessions.len()
+            && self.sessions.iter().all(invariants_hold)
+            && self.revisions.values().all(has_app)
+        {
+            Ok(())
+        } else {
+            Err("the application sessions and their revisions are inconsistent".to_owned())
+        }
+    }
+
+    /// The terminated sessions that still hold a key or a permit, once for each agent that may still run their code.
+    pub fn remnants(&self) -> impl Iterator<Item = (Generation, &Host)> {
+        self.flow.remnants.iter().flat_map(|(session, remnant)| remnant.hosts.iter().map(|host| (*session, host)))
+    }
+
+    /// Whether a terminated session holds a key or a permit until this agent has stopped it.
+    pub fn has_remnant(&self, session: Generation, host: &Host) -> bool {
+        self.flow.remnants.get(&session).is_some_and(|remnant| remnant.hosts.contains(host))
+    }
+
+    /// Splits a name such as `shop.etl` into an app and a workflow. An app's own name, which may have dots, takes precedence.
+    pub fn split_name<'a>(&self, name: &'a str) -> (&'a str, &'a str) {
+        let has_workflows = |app: &str| self.latest(app).is_some_and(|(_, latest)| !latest.spec.workflows.is_empty());
+        let parts = name.rsplit_once('.').filter(|(app, _)| self.latest(name).is_none() && has_workflows(app));
+        parts.unwrap_or((name, ""))
+    }
+
+    /// The latest revision of the app that a start names, and the spec that the session follows.
+    pub fn resolve(&self, name: &str) -> Result<(RevisionId, &Arc<RevisionSpec>), Refusal> {
+        let (app, workflow) = self.split_name(name);
+        let (id, Revision { spec, .. }) = self.latest(app).ok_or_else(|| unknown_app(name))?;
+        Ok((id, if spec.workflows.is_empty() { spec } else { spec.choose(workflow)? }))
+    }
+}
+
+/// An unfinished session as it was at one entry. It stays readable while later entries are applied.
+#[derive(Debug)]
+pub struct SessionRef(Shared<AppSession>);
+
+impl std::ops::Deref for SessionRef {
+    type Target = AppSession;
+
+    fn deref(&self) -> &AppSession {
+        &self.0
+    }
+}
+
+impl RevisionSpec {
+    /// The spec to which a session moves when it is upgraded to this revision.
+    pub fn successor<'a>(self: &'a Arc<Self>, session: &AppSession) -> Result<&'a Arc<Self>, Refusal> {
+        let name = &session.workflow;
+        self.workflow(name).ok_or_else(|| {
+            let lacks = if name.is_empty() { "protocol of its own".to_owned() } else { format!("workflow `{name}`") };
+            Refusal::Invalid(format!(
+                "session `{}` cannot move to a revision of app `{}` that has no {lacks}\nhint: let it finish on its revision",
+                session.id, self.app
+            ))
+        })
+    }
+}
+
+impl Revision {
+    /// This revision with the spec of a session's workflow.
+    pub fn seen_by(&self, session: &AppSession) -> Option<Revision> {
+        let spec = Arc::clone(self.spec.workflow(&session.workflow)?);
+        Some(Revision { spec, ..self.clone() })
+    }
+}
+
+pub(crate) fn unfinished_in<'a>(apps: &'a Apps, id: &SessionId) -> Result<&'a AppSession, Refusal> {
+    apps.find(id).ok_or_else(|| match apps.history.in_state(id) {
+        Some(_) => Refusal::Finished(id.clone()),
+        None => Refusal::UnknownSession(SessionId(excerpt(&id.0, limits::ID_BYTES))),
+    })
+}

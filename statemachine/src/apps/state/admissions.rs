@@ -1,0 +1,115 @@
+//! The queues of sessions that wait for `max_concurrent` or `max_concurrent_per_key`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Apps;
+use super::fair_queue::{FairQueue, Item};
+use crate::apps::model::{AppSession, Phase};
+use crate::ids::Generation;
+
+/// The order in which the queued sessions of each app are admitted.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Admissions {
+    /// By app and workflow.
+    queues: BTreeMap<String, BTreeMap<String, Queue>>,
+    /// Debounced sessions that have a key and are still delayed, by app and key.
+    bursts: BTreeSet<(String, String, Generation)>,
+}
+
+impl Admissions {
+    pub(crate) fn update(&mut self, session: &AppSession, app: &str, is_added: bool) {
+        let (has_key, workflow) = (!session.flow.key().is_empty(), &session.workflow);
+        if has_key && session.is_debouncing() {
+            let burst = (app.to_owned(), session.flow.lane(), session.generation);
+            _ = if is_added { self.bursts.insert(burst) } else { self.bursts.remove(&burst) };
+        }
+        let is_counted = session.lifecycle.admitted && (has_key || !workflow.is_empty());
+        if session.lifecycle.phase != Phase::Queued && !is_counted {
+            return;
+        }
+        let queues = self.queues.entry(app.to_owned()).or_default();
+        let queue = queues.entry(workflow.clone()).or_default();
+        if is_counted {
+            queue.active = if is_added { queue.active + 1 } else { queue.active - 1 };
+            queue.sessions.set_active(session.flow.lane(), is_added);
+        } else {
+            queue.sessions.set_waiting(session.flow.lane(), queue_item(session), is_added);
+        }
+        if queue.sessions.is_empty() && queues.remove(workflow).is_some() && queues.is_empty() {
+            self.queues.remove(app);
+        }
+    }
+
+    /// Adds a terminated session to the count of its key, or removes it. It does not count against `max_concurrent`.
+    pub(crate) fn count_remnant(&mut self, (app, workflow): (&str, &str), key: &str, is_added: bool) {
+        let queues = self.queues.entry(app.to_owned()).or_default();
+        let queue = queues.entry(workflow.to_owned()).or_default();
+        queue.sessions.set_active(key.to_owned(), is_added);
+        if queue.sessions.is_empty() && queues.remove(workflow).is_some() && queues.is_empty() {
+            self.queues.remove(app);
+        }
+    }
+
+    /// Up to `max` sessions that an app with `active` active sessions can admit, in admission order.
+    pub(crate) fn next(&self, apps: &Apps, app: &str, active: u64, max: usize) -> Vec<Generation> {
+        let at_most = |free: u64| usize::try_from(free).unwrap_or(usize::MAX).min(max);
+        let limit = apps.app(app).and_then(|app| app.max_concurrent).unwrap_or(u64::MAX);
+        let count = at_most(limit.saturating_sub(active));
+        let queues = self.queues.get(app).into_iter().flatten();
+        let own = |(workflow, queue): (&String, &Queue)| {
+            queue.sessions.next(count.min(at_most(free_slots(apps, (app, workflow), queue.active))))
+        };
+        let mut ranks: Vec<_> = queues.flat_map(own).collect();
+        ranks.sort_unstable();
+        ranks.into_iter().take(count).map(|(.., session)| session).collect()
+    }
+
+    /// Whether a new, delayed or queued session may be admitted now.
+    pub(crate) fn may_admit(&self, apps: &Apps, session: &AppSession, app: &str, active: u64) -> bool {
+        let limit = apps.app(app).and_then(|app| app.max_concurrent);
+        let allows = |(workflow, queue): (&String, &Queue)| {
+            let (lane, item) = (session.flow.lane(), queue_item(session));
+            let free = free_slots(apps, (app, workflow), queue.active);
+            // Keys compete only for a `max_concurrent`, and workflows only for that of their app.
+            if *workflow != session.workflow {
+                return limit.is_none() || free == 0 || queue.sessions.leads_others(None, &item);
+            }
+            let competes = limit.is_some() || free < u64::MAX;
+            free > 0
+                && queue.sessions.leads_lane(&lane, &item)
+                && (!competes || queue.sessions.leads_others(Some(&lane), &item))
+        };
+        limit.is_none_or(|limit| active < limit) && self.queues.get(app).into_iter().flatten().all(allows)
+    }
+
+    /// The next queued session of this session's key, if other keys or workflows compete with it.
+    pub(crate) fn successor(&self, session: &AppSession, app: &str) -> Option<Generation> {
+        let queues = self.queues.get(app)?;
+        let queue = queues.get(&session.workflow).filter(|queue| queue.sessions.lanes() > 1 || queues.len() > 1)?;
+        queue.sessions.first_in(session.flow.key())
+    }
+
+    pub(crate) fn bursts(&self, app: &str, key: &str) -> impl Iterator<Item = Generation> {
+        let bound = |generation| (app.to_owned(), key.to_owned(), Generation(generation));
+        self.bursts.range(bound(0)..=bound(u64::MAX)).map(|(.., generation)| *generation)
+    }
+}
+
+/// The sessions of one workflow.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Queue {
+    sessions: FairQueue<Generation>,
+    active: u64,
+}
+
+fn queue_item(session: &AppSession) -> Item<Generation> {
+    let turn = session.flow.turn().max(session.generation.0);
+    Item::new(session.generation, session.flow.priority(), turn, session.flow.max_concurrent_per_key())
+}
+
+/// How many more sessions a workflow's own `max_concurrent` admits. The latest revision's limit applies to all revisions.
+fn free_slots(apps: &Apps, (app, workflow): (&str, &str), active: u64) -> u64 {
+    let spec = apps.latest(app).and_then(|(_, latest)| latest.spec.workflows.get(workflow));
+    let limit = spec.filter(|_| !workflow.is_empty()).and_then(|spec| spec.0.max_concurrent);
+    limit.map_or(u64::MAX, |limit| limit.saturating_sub(active))
+}

@@ -1,0 +1,8 @@
+//! Read-only derivations from the state, for agents, clients and the leader.
+
+pub(crate) mod audit;
+pub(crate) mod cursors;
+pub mod directive;
+pub(crate) mod garbage;
+pub(crate) mod lookups;
+pub(crate) mod rewinds;

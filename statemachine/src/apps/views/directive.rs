@@ -1,0 +1,237 @@
+//! The messages between the leader and an agent about applications. Directives are derived from the state, so losing or repeating one is
+//! harmless.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
+use serde::{Deserialize, Serialize};
+
+use crate::apps::model::session::placement::{Permit, Stage};
+use crate::apps::model::{
+    AppSession, Cut, DelegationId, FiredTimer, Journal, Layout, Payload, REFERENCE, Relocations, Report, Reshape,
+    Resources, RevisionId, RevisionSpec, Rollbacks, Signal, TraceContext,
+};
+use crate::cluster::features::{Feature, Level};
+use crate::cluster::leases::Host;
+use crate::ids::{EntryTime, Epoch, Generation, SessionId};
+use crate::shared::Shared;
+
+pub const TRIAL_CODE_KEPT: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ToAgent {
+    /// Precedes the first assignment of the revision on a stream.
+    Revision(RevisionId, #[serde(with = "crate::encoding::arc")] Arc<RevisionSpec>),
+    /// The revisions that still exist.
+    Revisions(BTreeSet<RevisionId>),
+    Assign(Box<Assignment>),
+    Notify {
+        session: Generation,
+        epoch: Epoch,
+        notices: Notices,
+    },
+    /// The session is no longer this agent's in this epoch, or in any epoch if that is `None`.
+    Revoke {
+        session: Generation,
+        epoch: Option<Epoch>,
+    },
+    /// The report with this sequence number has been applied.
+    Acknowledge {
+        session: Generation,
+        epoch: Epoch,
+        sequence: u64,
+    },
+    /// Follows the assignments and delegations with which a stream begins, and lists their sessions.
+    Synchronized(BTreeSet<Generation>),
+    /// Grants the agent a permit to run workers for another agent's session, or withdraws it with `None`.
+    Delegation(Generation, Option<Permit>),
+    /// From level 6. Precedes the trials of a revision, unless the last one was sent within [`TRIAL_CODE_KEPT`].
+    TrialCode(RevisionId, #[serde(with = "crate::encoding::arc")] Arc<RevisionSpec>),
+    /// From level 6. Replays a copy of a session against the revision that it names, without any effect.
+    Trial(Box<Assignment>),
+    /// From level 6. The session was terminated, and keeps its key and permits until the agent sends [`ToLeader::Vacated`].
+    Vacate(Generation),
+    /// From level 6. The restarts and moves that operators have asked for in this epoch.
+    Relocate {
+        session: Generation,
+        epoch: Epoch,
+        relocations: Box<Relocations>,
+    },
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ToLeader {
+    Hello(Host),
+    Report(Report),
+    Stream(Generation, StreamEvent),
+    /// Whether the agent is draining. A draining agent gets no new sessions, because it would release them at once.
+    Draining(bool),
+    /// The resources that the agent declares. `None` accepts every demand, as the embedded agent does by default.
+    Resources(Option<Resources>),
+    /// Asks to move a delegation to this stage.
+    Delegation(DelegationId, Stage),
+    /// Answers [`ToAgent::Trial`]; without a finding if the agent does not have the code.
+    Finding {
+        revision: RevisionId,
+        session: Generation,
+        finding: Option<Finding>,
+    },
+    /// Answers [`ToAgent::Vacate`] once no code of the session runs.
+    Vacated(Generation),
+}
+
+/// The result of a trial replay, which tests whether a session could move to another revision.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Finding {
+    Compatible,
+    /// The replay diverged. The text describes where and how.
+    Differs(String),
+    /// The session was not replayed, for this reason.
+    Unchecked(String),
+}
+
+/// Provisional output, which goes to the leader and not into the log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamEvent {
+    pub role: String,
+    /// The key of the step attempt that emitted it; empty outside steps.
+    pub scope: String,
+    pub index: u64,
+    /// `None` retracts the items of the scope from `index` on.
+    pub payload: Option<Payload>,
+}
+
+/// Everything that an agent needs to run a session.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Assignment {
+    pub id: SessionId,
+    pub generation: Generation,
+    pub epoch: Epoch,
+    pub revision: RevisionId,
+    /// The session's protocol, if it differs from the revision's.
+    pub network: Option<Shared<Network>>,
+    pub seed: [u8; 16],
+    /// The time at which the roles' logical clocks start.
+    pub started: EntryTime,
+    pub input: Payload,
+    pub journals: Vec<Journal>,
+    /// The keys under which roles wait for unfinished children.
+    pub children: BTreeSet<(RoleId, String)>,
+    /// The number of step outcomes so far.
+    pub steps: u64,
+    /// The number of reports applied in this epoch.
+    pub sequence: u64,
+    /// The number of recoveries so far.
+    pub recoveries: u64,
+    /// Set if the previous assignment ended with the loss of its agent.
+    pub loss: Option<String>,
+    pub notices: Notices,
+    /// The feature level. The agent sends only the kinds of record that this level supports.
+    pub level: Level,
+    /// See [`AppSession::stable_keys`].
+    pub stable_keys: bool,
+    /// The previous assignment ended while every role was waiting.
+    pub follows_eviction: bool,
+    pub rollbacks: Option<Box<Rollbacks>>,
+    pub workflow: String,
+    /// Where callbacks reach the HTTP API; empty if the cluster does not know.
+    pub public_url: String,
+    pub trace: Option<TraceContext>,
+}
+
+impl From<&AppSession> for Assignment {
+    fn from(session: &AppSession) -> Self {
+        let is_extended = session.placement.level.has(Feature::Extensions);
+        Assignment {
+            id: session.id.clone(),
+            generation: session.generation,
+            epoch: session.placement.epoch,
+            revision: session.revision,
+            network: session.network.clone(),
+            seed: session.seed,
+            started: session.lifecycle.not_before,
+            input: session.input.clone(),
+            journals: session.roles.iter().map(|role| role.journal.clone()).collect(),
+            children: session.children.awaited().collect(),
+            steps: session.steps,
+            sequence: session.placement.sequence,
+            recoveries: session.activity.recovered,
+            loss: session
+                .activity
+                .recoveries
+                .last()
+                .filter(|_| session.placement.epoch == session.placement.epoch_after_loss)
+                .map(|it| it.cause.clone()),
+            notices: session.into(),
+            level: session.placement.level,
+            rollbacks: session.rollbacks().filter(|it| is_extended || it.request.is_some()),
+            stable_keys: session.stable_keys,
+            follows_eviction: session.placement.evicted.is_some_and(|epoch| epoch.0 + 1 == session.placement.epoch.0),
+            workflow: session.workflow.clone(),
+            public_url: session.signals.inbox().map(|inbox| inbox.public_url.clone()).unwrap_or_default(),
+            trace: session.traces.parent().cloned(),
+        }
+    }
+}
+
+impl Assignment {
+    /// Whether its journals refer to blobs.
+    pub fn has_blobs(&self) -> bool {
+        let displaced = self.rollbacks.iter().flat_map(|rollbacks| rollbacks.values());
+        self.journals.iter().flat_map(Journal::values).chain(displaced).any(|value| value.content_type == REFERENCE)
+    }
+
+    /// Changes a copy for a trial replay to the state that the session would have after these cuts and their compensations.
+    pub fn cut(&mut self, cuts: &[Cut]) {
+        for cut in cuts {
+            for (role, journal) in (0..).map(RoleId).zip(&mut self.journals) {
+                journal.stored.retain(|stored| stored.from != cut.role || stored.index <= cut.sent.get(role));
+                if role == cut.role {
+                    journal.events.truncate(journal.index_of(cut.to));
+                    (journal.begun, journal.failures) = Default::default();
+                }
+            }
+        }
+    }
+}
+
+/// Inputs from the cluster that the session's journals do not contain yet, such as fired timers, signals and stop requests.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Notices {
+    /// Grows with each change.
+    pub version: u64,
+    /// Why the session is stopping.
+    pub stop: Option<String>,
+    /// Whether a role whose replay diverges from its journal is cancelled at that point.
+    pub cuts_replay: bool,
+    /// Whether the agent must release the session for a pause.
+    pub pause: bool,
+    pub fired: Vec<(RoleId, FiredTimer)>,
+    pub signals: Vec<Signal>,
+    pub reshape: Option<Box<Reshape>>,
+    pub layout: Option<Box<Layout>>,
+}
+
+impl From<&AppSession> for Notices {
+    fn from(session: &AppSession) -> Self {
+        Notices {
+            version: session.version,
+            stop: session.lifecycle.stop.as_ref().map(|stop| stop.reason.clone()),
+            cuts_replay: session.lifecycle.stop.as_ref().is_some_and(|stop| stop.cuts_replay),
+            pause: session.lifecycle.pause.is_some(),
+            fired: session.timers.fired().chain(session.flow.grant_notices()).collect(),
+            signals: session.signals.buffered.clone(),
+            reshape: session.reshape.clone(),
+            layout: session.placement.layout.clone(),
+        }
+    }
+}
+
+/// The directive with the pending requests, if any. It follows each assignment and notification.
+pub fn relocation_directive(session: &AppSession) -> Option<ToAgent> {
+    let relocations = session.placement.relocations.clone()?;
+    Some(ToAgent::Relocate { session: session.generation, epoch: session.placement.epoch, relocations })
+}

@@ -1,0 +1,98 @@
+//! Resolves and previews the rewind or fork that an operator asks for.
+
+use std::collections::BTreeSet;
+
+use rekindle_protocol::image::RoleId;
+
+use crate::apps::model::revision::unknown_role;
+use crate::apps::model::{
+    Attempt, Cut, Event, Journal, Policy, Reason, RevisionSpec, Rewind, Rollback, Saved, Target, Verdict, limits,
+};
+use crate::apps::rules::recovery::plan::Bound;
+use crate::apps::rules::recovery::trace::Trace;
+use crate::ids::EntryTime;
+use crate::printable::excerpt;
+use crate::reply::Refusal;
+
+/// How many steps an error message lists.
+const LISTED_STEPS: usize = 12;
+/// The `order` of an attempt without an outcome.
+const OPEN: u64 = u64::MAX;
+
+impl Saved {
+    /// Resolves the rewind target that an operator has named. `step` is a key, or a step name that stands for its last call. With neither a
+    /// role nor a step, the target is the latest failed step after which no step of its role has ended.
+    pub fn target(&self, role: Option<&str>, step: Option<&str>) -> Result<Option<Target>, Refusal> {
+        let names: Vec<&str> = self.network.roles.iter().map(|role| role.name.as_str()).collect();
+        let only = role.map(|name| self.network.role(name).ok_or_else(|| unknown_role(name, &names))).transpose()?;
+        let journals = self.network.role_ids().zip(self.journals());
+        let journals = journals.filter(|(id, _)| only.is_none_or(|only| only == *id));
+        let mut all: Vec<_> = journals.flat_map(|(id, it)| attempts(it).map(move |attempt| (id, attempt))).collect();
+        all.sort_by_key(|(_, (_, order, _))| *order);
+        let target = |role: RoleId, attempt: &Attempt| Target { role, step: Some(attempt.step().to_owned()) };
+        let Some(step) = step else {
+            let mut seen = BTreeSet::new();
+            let mut last = all.iter().rev().filter(|(id, (_, order, _))| *order != OPEN && seen.insert(*id));
+            let failed = last.find(|(_, (.., has_failed))| *has_failed).map(|(id, (it, ..))| target(*id, it));
+            return Ok(only.map(|role| Target { role, step: None }).or(failed));
+        };
+        all.dedup_by_key(|(id, (attempt, ..))| (*id, attempt.step()));
+        let mut found = all.iter().rev().filter(|(_, (attempt, ..))| attempt.step() == step || attempt.name == step);
+        let shown = excerpt(step, limits::NAME_BYTES);
+        let Some((role, (attempt, ..))) = found.next() else {
+            let describe = |(id, (attempt, ..)): &(RoleId, (&Attempt, u64, bool))| {
+                format!("`{}` of `{}`", excerpt(attempt.step(), limits::NAME_BYTES), names[id.index()])
+            };
+            let kept: Vec<String> = all[all.len().saturating_sub(LISTED_STEPS)..].iter().map(describe).collect();
+            let kept = if kept.is_empty() { "none".to_owned() } else { kept.join(", ") };
+            return Err(Refusal::Invalid(format!(
+                "no step `{shown}` has run since the last checkpoint; the steps that are available: {kept}"
+            )));
+        };
+        if let Some((other, _)) = found.find(|(other, _)| other != role) {
+            let (one, other) = (names[other.index()], names[role.index()]);
+            return Err(Refusal::Invalid(format!(
+                "roles `{one}` and `{other}` both have a step `{shown}`: name a role"
+            )));
+        }
+        Ok(Some(target(*role, attempt)))
+    }
+
+    /// Previews a rewind of the session as recorded in the log. Unless `is_running`, nondeterministic roles have lost their instances.
+    pub fn plan(
+        &self,
+        spec: &RevisionSpec,
+        rewind: &Rewind,
+        is_running: bool,
+        now: EntryTime,
+    ) -> Result<Rollback, Refusal> {
+        let journals: Vec<&Journal> = self.journals().collect();
+        let trace = Trace::of(spec, &self.network, &journals);
+        let is_open = |role: RoleId, key: &str| journals[role.index()].begun.iter().any(|it| it.step() == key);
+        let refuse = |why: String| Refusal::Invalid(format!("the session cannot go back that far: {why}"));
+        let mut bounds = rewind.bounds(&trace, is_open).map_err(refuse)?;
+        let cannot_replay = |role| spec.policy(self.network.role_name(role)) == Policy::Checkpoint;
+        let lost = self
+            .network
+            .role_ids()
+            .zip(&trace.timelines)
+            .filter(|(role, timeline)| !is_running && cannot_replay(*role) && !timeline.events.is_empty());
+        bounds.extend(lost.map(|(role, timeline)| Bound { role, position: timeline.end(), reason: Reason::Lost }));
+        let (origin, cause) = rewind.describe();
+        let planned = trace.plan(&bounds, |role| cannot_replay(role).then(Vec::new), (origin, cause, now));
+        let mut rollback = planned.map_err(|why| refuse(format!("{why}\nhint: name a later step")))?;
+        let cut_journal = |cut: &Cut| {
+            let journal = journals[cut.role.index()];
+            (journal.events[journal.index_of(cut.to)..].to_vec(), journal.begun.clone())
+        };
+        self.rollbacks().cut(&mut rollback, "", cut_journal);
+        Ok(rollback)
+    }
+}
+
+/// The attempts in a journal before any cleanup, oldest first, each with its `order` and whether it failed.
+fn attempts(journal: &Journal) -> impl Iterator<Item = (&Attempt, u64, bool)> {
+    let outcomes = journal.events.iter().take_while(|event| **event != Event::Cancelled).filter_map(Event::outcome);
+    let ended = outcomes.map(|outcome| (&outcome.attempt, outcome.order, outcome.verdict != Verdict::Ok));
+    ended.chain(journal.begun.iter().map(|attempt| (attempt, OPEN, false)))
+}

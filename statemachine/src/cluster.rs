@@ -1,0 +1,10 @@
+//! The state that both engines share: agents, leases, tokens and feature levels.
+
+pub mod access;
+pub(crate) mod agents;
+pub mod features;
+pub(crate) mod labels;
+pub(crate) mod leases;
+pub mod tokens;
+pub mod traits;
+pub(crate) mod workers;

@@ -1,0 +1,63 @@
+//! The leases and duties of agents.
+//!
+//! A lease begins with [`Command::RegisterAgent`](crate::command::Command::RegisterAgent) and ends with
+//! [`Command::ExpireAgent`](crate::command::Command::ExpireAgent) or with another instance of the same agent. The
+//! leader times it in memory. An agent whose lease has ended has stopped its workers and dropped its sessions, so every
+//! role that it ran has failed. If it ran more sessions than one entry can process, it stays in the state without a
+//! lease, and no new instance gets one, until [`Command::CatchUp`](crate::command::Command::CatchUp) has processed the
+//! rest.
+
+use serde::{Deserialize, Serialize};
+
+use crate::cluster::access::TokenDigest;
+use crate::cluster::agents::Agent;
+use crate::ids::{AgentId, AgentInstance, SessionId};
+use crate::shared::SharedMap;
+
+/// One run of an agent.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Host {
+    pub agent: AgentId,
+    pub instance: AgentInstance,
+}
+
+/// Whether an agent accepts roles.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Duty {
+    /// It runs its roles and accepts new ones.
+    #[default]
+    Open,
+    /// It keeps its roles, but gets no new ones.
+    Cordoned,
+    /// It gets no new roles, and its roles move away when they can.
+    Draining,
+}
+
+/// The token digest that authenticates an agent instance when it reattaches.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct AgentCredential {
+    pub(crate) instance: AgentInstance,
+    pub(crate) token: TokenDigest,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Leases<'a> {
+    pub(crate) agents: &'a SharedMap<AgentId, Agent>,
+    pub(crate) duties: &'a SharedMap<AgentId, Duty>,
+}
+
+impl Leases<'_> {
+    fn holder(&self, host: &Host) -> Option<&Agent> {
+        self.agents.get(&host.agent).filter(|agent| agent.holds_lease() && agent.instance == host.instance)
+    }
+
+    pub(crate) fn holds_lease(&self, host: &Host) -> bool {
+        self.holder(host).is_some()
+    }
+
+    /// Whether an agent may be given this session now.
+    pub(crate) fn accepts(&self, host: &Host, session: &SessionId) -> bool {
+        !self.duties.contains_key(&host.agent)
+            && self.holder(host).is_some_and(|agent| agent.traits.serves(session.namespace()))
+    }
+}

@@ -1,0 +1,137 @@
+//! Calls the rule for an agent's report.
+
+use crate::deployment::command::AgentReport;
+use crate::deployment::effect::Effect;
+use crate::deployment::rules::context::{EntryMeta, Process, Report};
+use crate::deployment::rules::{
+    acknowledgement, blocked, checkpoint, checkpoint_request, deadlock, emit, failure, finish, position, release,
+    relocation, signal, step, version,
+};
+use crate::ids::EntryTime;
+use crate::machine::StateMachine;
+use crate::reply::{Rejection, Reply};
+
+impl StateMachine {
+    #[allow(clippy::too_many_lines, reason = "one flat match")]
+    pub(crate) fn take_report(
+        &mut self,
+        meta: EntryMeta,
+        report: &AgentReport,
+        effects: &mut Vec<Effect>,
+    ) -> Result<Reply, Rejection> {
+        let process = |&generation, &role, &incarnation| Process { generation, role, incarnation };
+        match report {
+            AgentReport::ReportFailure {
+                session,
+                generation,
+                role,
+                incarnation,
+                kind,
+                cause,
+                history,
+                age_ms,
+                stderr_tail,
+            } => {
+                let report = Report { process: process(generation, role, incarnation), history };
+                let detected = EntryTime(meta.time.0.saturating_sub(*age_ms));
+                let seen = failure::ObservedFailure { kind: *kind, cause, detected, stderr_tail };
+                self.on(meta, session, |ctx, session| failure::report_failure(ctx, session, report, &seen, effects))
+            }
+            AgentReport::ReportPosition { session, generation, role, incarnation, recovery, history } => {
+                let report = Report { process: process(generation, role, incarnation), history };
+                self.on(meta, session, |ctx, session| {
+                    position::report_position(ctx, session, report, *recovery, effects)
+                })
+            }
+            AgentReport::AcknowledgeRestore { session, generation, role, incarnation, recovery, revision } => {
+                let process = process(generation, role, incarnation);
+                self.on(meta, session, |ctx, session| {
+                    acknowledgement::acknowledge(ctx, session, process, *recovery, *revision, effects)
+                })
+            }
+            AgentReport::FinishRole { session, generation, role, incarnation, history, fault } => {
+                let report = Report { process: process(generation, role, incarnation), history };
+                self.on(meta, session, |ctx, session| finish::finish(ctx, session, report, fault.as_ref(), effects))
+            }
+            AgentReport::LeaveRole { session, generation, role, incarnation, history } => {
+                let report = Report { process: process(generation, role, incarnation), history };
+                self.on(meta, session, |ctx, session| relocation::leave_role(ctx, session, report, effects))
+            }
+            AgentReport::StoreCheckpoint { session, generation, role, incarnation, after, steps, raised, data } => {
+                let process = process(generation, role, incarnation);
+                let saved = checkpoint::Saved { after: *after, steps, raised: raised.as_deref(), data, outputs: None };
+                self.on(meta, session, |ctx, session| {
+                    checkpoint::store_checkpoint(ctx, session, process, &saved, effects)
+                })
+            }
+            AgentReport::StoreCheckpointWithOutputs {
+                session,
+                generation,
+                role,
+                incarnation,
+                after,
+                steps,
+                raised,
+                data,
+                outputs,
+            } => {
+                let process = process(generation, role, incarnation);
+                let saved =
+                    checkpoint::Saved { after: *after, steps, raised: Some(raised), data, outputs: Some(*outputs) };
+                self.on(meta, session, |ctx, session| {
+                    checkpoint::store_checkpoint(ctx, session, process, &saved, effects)
+                })
+            }
+            AgentReport::RequestCheckpoints { session, generation, role, incarnation, stable, every } => {
+                let process = process(generation, role, incarnation);
+                self.on(meta, session, |ctx, session| {
+                    checkpoint_request::request_checkpoints(ctx, session, process, (*stable, *every), effects)
+                })
+            }
+            AgentReport::RecordQuestion { session, generation, role, incarnation, position, sent, digest } => {
+                let process = process(generation, role, incarnation);
+                self.on(meta, session, |ctx, session| {
+                    signal::record_question(ctx, session, process, (*position, *sent), *digest)
+                })
+            }
+            AgentReport::ConfirmRelease { session, generation, role, agent, revision } => {
+                self.on(meta, session, |ctx, session| {
+                    release::confirm_release(ctx, session, (*generation, *role), (agent, *revision), effects)
+                })
+            }
+            AgentReport::Warn { session, generation, role, incarnation, warning } => {
+                let process = process(generation, role, incarnation);
+                self.on(meta, session, |ctx, session| blocked::warn(ctx, session, process, warning))
+            }
+            AgentReport::ReportHold { session, generation, role, incarnation, hold: why } => {
+                let process = process(generation, role, incarnation);
+                self.on(meta, session, |ctx, session| {
+                    blocked::report_hold(ctx, session, process, why.as_ref(), effects)
+                })
+            }
+            AgentReport::ReportVersion { session, generation, role, incarnation, version } => {
+                let process = process(generation, role, incarnation);
+                self.on(meta, session, |ctx, session| version::report(ctx, session, process, *version))
+            }
+            AgentReport::ReportBlocked { session, generation, role, incarnation, blocked, revision } => {
+                let process = process(generation, role, incarnation);
+                self.on(meta, session, |ctx, session| {
+                    deadlock::report_blocked(ctx, session, process, blocked, *revision, effects)
+                })
+            }
+            AgentReport::BeginStep { session, generation, role, incarnation, number, key, position } => {
+                let process = process(generation, role, incarnation);
+                self.on(meta, session, |ctx, session| step::begin(ctx, session, process, (key, *number), *position))
+            }
+            AgentReport::EndStep { session, generation, role, incarnation, key, result, position } => {
+                let process = process(generation, role, incarnation);
+                self.on(meta, session, |_, session| step::end(session, process, key, result, *position))
+            }
+            AgentReport::EmitOutput { session, generation, role, incarnation, number, stands_from, data } => {
+                let process = process(generation, role, incarnation);
+                let place = (*number, *stands_from);
+                self.on(meta, session, |ctx, session| emit::emit_output(ctx, session, process, place, data))
+            }
+        }
+    }
+}
