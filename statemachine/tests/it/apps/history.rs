@@ -20,8 +20,8 @@ use rekindle_statemachine::command::{Command, Entry, Rejection, Reply};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, EntryTime, NodeId, SessionId, StoreId};
 
+use crate::apps::flow::cluster::{Random, seeds, spec, start};
 use crate::fixture::machine_at;
-use crate::flow::cluster::{Random, seeds, spec, start};
 
 const KEEP_MS: u64 = 20_000;
 const STALE: Reply = Reply::Rejected(Rejection::App(Refusal::StaleLookup));

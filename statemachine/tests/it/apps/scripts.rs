@@ -15,8 +15,8 @@ use rekindle_statemachine::apps::session::AppSession;
 use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, Generation, SessionId, StoreId};
 
+use crate::arguments::Arguments;
 use crate::fixture::Fixture;
-use crate::scripts::arguments::Arguments;
 
 #[test]
 fn every_script_has_its_trace() {

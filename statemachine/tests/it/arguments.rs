@@ -35,7 +35,7 @@ impl Arguments<'_> {
         SessionId(self.word("session").unwrap_or_else(|| "s1".to_owned()))
     }
 
-    pub(super) fn generation(&mut self) -> Generation {
+    pub(crate) fn generation(&mut self) -> Generation {
         self.number("generation").map_or(Generation::UNNAMED, Generation)
     }
 
@@ -43,26 +43,26 @@ impl Arguments<'_> {
         AgentId(self.word("agent").expect("agent="))
     }
 
-    pub(super) fn instance(&mut self) -> AgentInstance {
+    pub(crate) fn instance(&mut self) -> AgentInstance {
         AgentInstance(self.number("instance").unwrap_or(1))
     }
 
-    pub(super) fn incarnation(&mut self) -> Incarnation {
+    pub(crate) fn incarnation(&mut self) -> Incarnation {
         Incarnation(self.number("incarnation").expect("incarnation="))
     }
 
-    pub(super) fn recovery(&mut self) -> RecoveryNumber {
+    pub(crate) fn recovery(&mut self) -> RecoveryNumber {
         let number = self.number("recovery").expect("recovery=");
         RecoveryNumber(u32::try_from(number).expect("a small number"))
     }
 
-    pub(super) fn position(&mut self) -> usize {
+    pub(crate) fn position(&mut self) -> usize {
         usize::try_from(self.number("at").expect("at=")).expect("a small position")
     }
 }
 
 /// The failure cause for a report.
-pub(super) fn cause(arguments: &mut Arguments<'_>) -> FailureCause {
+pub(crate) fn cause(arguments: &mut Arguments<'_>) -> FailureCause {
     if let Some(position) = arguments.number("lost-checkpoint") {
         return FailureCause::CheckpointLost { position, message: "it is not there".to_owned() };
     }
@@ -79,7 +79,7 @@ pub(super) fn cause(arguments: &mut Arguments<'_>) -> FailureCause {
     }
 }
 
-pub(super) fn spec(arguments: &mut Arguments<'_>, image: &Image) -> SessionSpec {
+pub(crate) fn spec(arguments: &mut Arguments<'_>, image: &Image) -> SessionSpec {
     let mode = |text: &str| match text {
         "restart" => Mode::Restart,
         "checkpoint" => Mode::Checkpoint,

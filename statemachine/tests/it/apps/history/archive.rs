@@ -13,7 +13,7 @@ use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{EntryTime, Generation};
 
 use super::{KEEP_MS, Node, control, random_command, start_command};
-use crate::flow::cluster::{Random, seeds};
+use crate::apps::flow::cluster::{Random, seeds};
 
 /// The encoded segments.
 type BlobStore = BTreeMap<Name, Vec<u8>>;

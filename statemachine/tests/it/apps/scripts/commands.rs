@@ -20,8 +20,8 @@ use rekindle_statemachine::ids::{EntryTime, Epoch, Generation, SessionId, Sessio
 use rekindle_statemachine::shared::Shared;
 
 use super::Script;
-use crate::flow::cluster::{spec, start};
-use crate::scripts::arguments::Arguments;
+use crate::apps::flow::cluster::{spec, start};
+use crate::arguments::Arguments;
 
 /// The protocol of a `deploy` that gives none. A role named `manager` is external.
 const PROTOCOL: &str = "global protocol Order(role shop, role bank, role manager) {

@@ -5,8 +5,8 @@ use rekindle_statemachine::command::Command;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, NodeId, RequestId, StoreId};
 use rekindle_statemachine::traits::AgentProfile;
 
+use crate::deployment::images::image;
 use crate::fixture::Fixture;
-use crate::images::image;
 
 #[test]
 fn a_view_stays_as_it_was_when_it_was_taken() {

@@ -26,8 +26,8 @@ use rekindle_statemachine::spec::{
 use rekindle_statemachine::traits::AgentProfile;
 use rekindle_statemachine::waiting::{Blocked, WaitReason};
 
+use crate::deployment::images::{EXAMPLE_PROTOCOL, image};
 use crate::fixture::Fixture;
-use crate::images::{EXAMPLE_PROTOCOL, image};
 
 /// Small numbers, and values at which arithmetic overflows or loses precision.
 fn number() -> impl Strategy<Value = u64> {

@@ -4,7 +4,6 @@
 //! A script about behaviour after the launch starts with `preamble`, so that it only shows what it tests. `launch.txt`
 //! has the same steps in full.
 
-pub(crate) mod arguments;
 mod commands;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,10 +18,11 @@ use rekindle_statemachine::tokens::Token;
 use rekindle_statemachine::traits::AgentProfile;
 use rekindle_statemachine::{Applied, StateMachine};
 
-use self::arguments::Arguments;
+use crate::arguments::Arguments;
+use crate::compatibility::levels;
+use crate::deployment::images::{EXAMPLE_PROTOCOL, image};
 use crate::fixture::Fixture;
-use crate::images::{EXAMPLE_PROTOCOL, image};
-use crate::{levels, trace};
+use crate::trace;
 
 macro_rules! scripts {
     ($($name:ident)*) => {

@@ -16,7 +16,7 @@ use rekindle_statemachine::spec::{
 use rekindle_statemachine::traits::AgentProfile;
 use rekindle_statemachine::{StateMachine, limits};
 
-use crate::images::{history, image};
+use crate::deployment::images::{history, image};
 
 struct Harness {
     machine: StateMachine,

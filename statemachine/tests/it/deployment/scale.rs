@@ -16,8 +16,8 @@ use rekindle_statemachine::spec::{
 };
 use rekindle_statemachine::traits::AgentProfile;
 
+use crate::deployment::images::image;
 use crate::fixture::Fixture;
-use crate::images::image;
 
 const SESSIONS: usize = 10_000;
 const ROLES: usize = 100;

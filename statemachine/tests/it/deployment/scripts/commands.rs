@@ -17,9 +17,9 @@ use rekindle_statemachine::traits::{AgentProfile, namespace_label};
 use rekindle_statemachine::waiting::{Blocked, Limit, WaitReason};
 
 use super::Script;
-use super::arguments::{Arguments, cause, spec};
 use super::events;
-use crate::images::{history, image};
+use crate::arguments::{Arguments, cause, spec};
+use crate::deployment::images::{history, image};
 
 impl Script {
     #[expect(clippy::too_many_lines, reason = "one flat match")]

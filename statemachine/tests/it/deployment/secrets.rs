@@ -13,8 +13,8 @@ use rekindle_statemachine::spec::{
 };
 use rekindle_statemachine::traits::AgentProfile;
 
+use crate::deployment::images::image;
 use crate::fixture::Fixture;
-use crate::images::image;
 
 const TWO_ROLE_PROTOCOL: &str = "A: B!m\nB: A?m";
 

@@ -1,0 +1,5 @@
+//! The engine for applications.
+
+mod flow;
+mod history;
+mod scripts;

@@ -1,0 +1,11 @@
+//! The engine for deployment files.
+
+mod garbage;
+mod images;
+mod layering;
+mod limits;
+mod reasons;
+mod scale;
+mod scripts;
+mod secrets;
+mod views;
