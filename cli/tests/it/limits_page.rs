@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 const PAGE: &str = include_str!("../../../docs/reference/limits.md");
 const CLUSTER: &str = include_str!("../../../statemachine/src/limits.rs");
-const APPLICATIONS: &str = include_str!("../../../statemachine/src/apps/limits.rs");
+const APPLICATIONS: &str = include_str!("../../../statemachine/src/apps/model/limits.rs");
 const AGENT: &str = include_str!("../../../agent/wire/src/limits.rs");
 
 /// The value of an expression such as `64 * 1_024` or `1 << 20`.

@@ -12,7 +12,7 @@
 //! and an agent sends a new kind of report only after a directive has named a level that includes it.
 //!
 //! Invariants
-//! * the meaning of a released level never changes: `tests/it/levels.rs` has recorded logs of each;
+//! * the meaning of a released level never changes: `tests/it/compatibility/levels.rs` has recorded logs of each;
 //! * the level in force never decreases.
 //!
 //! [`Command::RaiseLevel`]: crate::command::Command::RaiseLevel

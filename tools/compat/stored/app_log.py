@@ -1,6 +1,6 @@
 """Records the log, snapshots, history records and archive segments of a release's node that runs every app command.
 
-`statemachine/tests/it/releases.rs` describes the files, and replays them with the current state machine.
+`statemachine/tests/it/compatibility/releases.rs` describes the files, and replays them with the current state machine.
 """
 
 import gzip

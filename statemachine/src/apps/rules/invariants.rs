@@ -1,6 +1,6 @@
 //! The invariants that every change of a session keeps. Debug builds and the simulations check them; release builds do not.
 //!
-//! Those that span many sessions are checked against models in `tests/it/flow/`. Those that rest on an agent's reports, such as the
+//! Those that span many sessions are checked against models in `tests/it/apps/flow/`. Those that rest on an agent's reports, such as the
 //! stable line, are checked in `agent/app-core/tests/it/`.
 
 use std::collections::BTreeSet;
