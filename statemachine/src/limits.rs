@@ -123,8 +123,8 @@ pub const STDERR_TAILS: usize = 16;
 
 /// Tokens of clients.
 pub const TOKENS: usize = 1_024;
-/// Bytes of an app's name.
-pub const APP_BYTES: usize = 64;
+/// Bytes of a token's app prefix.
+pub(crate) const APP_BYTES: usize = 64;
 /// Bytes of a token's name.
 pub const TOKEN_BYTES: usize = 64;
 

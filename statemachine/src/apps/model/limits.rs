@@ -3,7 +3,8 @@
 /// Length of a session id, in bytes.
 pub const ID_BYTES: usize = 256;
 /// Length of an app's or schedule's name, in bytes.
-pub const NAME_BYTES: usize = crate::limits::APP_BYTES;
+pub const NAME_BYTES: usize = 64;
+const _: () = assert!(NAME_BYTES == crate::limits::APP_BYTES, "a token can name any app");
 /// Bytes of an input, result, step outcome, output, signal or checkpoint. Large ones are in the blob store.
 pub const BLOB_BYTES: usize = 256 << 20;
 /// Bytes of such a value in the log, or of a stream item.
