@@ -2,7 +2,7 @@
 //!
 //! A nondeterministic role resumes only at a checkpoint, so its failure rolls back the roles that have consumed its later messages. A
 //! divergent replay, a rewind and a fork do the same from another starting point. The session's agent has every journal, so it computes the
-//! line ([`Trace`]) without freezing a role, and one [`Change::Cut`] records it.
+//! line (`Trace`) without freezing a role, and one [`Change::Cut`] records it.
 //!
 //! Invariants
 //! * the checkpoints in the journals are on or before the *stable line*, the line that would result if every role failed;
@@ -28,7 +28,7 @@ pub struct Rollbacks {
     pub effects: BTreeMap<RoleId, Effects>,
     /// A rewind that the agent has yet to perform.
     pub request: Option<Rewind>,
-    /// Until its agent releases the session, every role has the policy [`Policy::ReplayOrRollBack`] at least.
+    /// Until its agent releases the session, every role has the policy `Policy::ReplayOrRollBack` at least.
     pub accepts_divergence: bool,
     /// Step outcomes up to this `order` are those of the session from which it was forked.
     pub inherited: u64,

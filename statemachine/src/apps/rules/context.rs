@@ -13,7 +13,7 @@ use crate::cluster::leases::Leases;
 use crate::ids::{EntryTime, Generation, SessionId};
 use crate::reply::Refusal;
 
-/// The state that applying one [`AppCommand`] may read and change.
+/// The state that applying one `AppCommand` may read and change.
 pub(crate) struct ApplyContext<'a> {
     pub(crate) state: &'a mut Apps,
     pub(crate) index: &'a mut AppIndex,

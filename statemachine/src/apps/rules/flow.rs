@@ -1,6 +1,6 @@
 //! Flow control: which queued session is admitted next, and which step may run under a limit.
 //!
-//! Keys, priorities and [`permits`] are stored in their sessions, and the queues are derived from those. A key without unfinished sessions
+//! Keys, priorities and `permits` are stored in their sessions, and the queues are derived from those. A key without unfinished sessions
 //! therefore costs nothing.
 //!
 //! Invariants

@@ -10,7 +10,7 @@ use crate::ids::{Generation, SessionId};
 
 impl Apps {
     /// The query for a command that names the session `id`, and is `command` if it is for applications. `None` if its entry needs no
-    /// [`Lookups`]. `wakes` counts the batch's earlier `Wake` commands, each of which starts a session's next child.
+    /// `Lookups`. `wakes` counts the batch's earlier `Wake` commands, each of which starts a session's next child.
     pub(crate) fn query(
         &self,
         id: Option<&SessionId>,
