@@ -54,7 +54,7 @@ struct Received {
 
 impl Leader {
     pub(crate) async fn start(node_id: u64, ttl: Duration) -> Self {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let listener = tokio::net::TcpListener::bind(rekindle_testkit::reserve_address()).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let state = Arc::new(State {
             node_id,

@@ -19,6 +19,7 @@ use rekindle_proto::v1::agents_client::AgentsClient;
 use rekindle_proto::v1::raft_client::RaftClient;
 use rekindle_proto::v1::{self, RaftMessage, SnapshotChunk, agent_message};
 use rekindle_rpc::find_leader;
+use rekindle_testkit::reserve_port;
 use tokio_stream::StreamExt;
 use tonic::body::Body;
 use tonic::client::GrpcService;
@@ -26,8 +27,8 @@ use tonic::codegen::http;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Request, Status};
 
-use crate::cluster::{NODES, Site, ping, until};
-use crate::support::{Running, TEST_TIMEOUT, finish, free_port, rekindle, wait_for};
+use crate::cluster::{Cluster, NODES, ping, until};
+use crate::support::{Running, TEST_TIMEOUT, finish, rekindle, wait_for};
 
 const MESSAGE: Format = Format::wire("message of a node", 1);
 /// How often each forged message is sent.
@@ -89,45 +90,45 @@ async fn forge(channel: &Channel, node: usize) -> Vec<(&'static str, Status)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_flood_of_forged_messages_logs_one_line_per_kind_and_does_no_harm() {
-    let mut site = Site::start();
-    let client = site.client();
+    let mut site = Cluster::new(NODES).start(&[]);
+    let client = site.rpc();
     client.register_protocol(ping()).await.expect("registered");
-    let leader = find_leader(&site.endpoints(), TEST_TIMEOUT).await.expect("a leader").node_id;
+    let leader = find_leader(&site.endpoints, TEST_TIMEOUT).await.expect("a leader").node_id;
     let leader = usize::try_from(leader).expect("a node") - 1;
-    let (channel, begin) = (connect(&site.endpoints()[leader]).await, Instant::now());
+    let (channel, begin) = (connect(&site.endpoints[leader]).await, Instant::now());
     let mut kinds = Vec::new();
     for _ in 0..REPETITIONS {
         kinds = forge(&channel, leader).await;
         assert!(kinds.iter().all(|(_, status)| !status.message().is_empty()), "{kinds:?}");
     }
     let most = usize::try_from(1 + begin.elapsed().as_secs() / LOG_INTERVAL_SECS).expect("a short test");
-    let log = site.log(leader);
+    let log = site.node_log(leader);
     for (kind, _) in &kinds {
         let told = log.lines().filter(|line| line.contains(&format!("rejected {kind}"))).count();
         assert!((1..=most).contains(&told), "{kind}: {told} lines\n{log}");
     }
     for other in (0..NODES).filter(|other| *other != leader) {
-        assert!(!site.log(other).contains("rejected a"), "{}", site.log(other));
+        assert!(!site.node_log(other).contains("rejected a"), "{}", site.node_log(other));
     }
     site.all_run();
     // Nothing was stored: all nodes restart, reject the messages again, and keep working.
     for node in 0..NODES {
-        site.nodes[node] = None;
+        site.nodes[node].kill();
     }
     for node in 0..NODES {
-        site.run(node);
+        site.restart_node(node);
     }
     for node in 0..NODES {
         // A restarted node takes a moment to listen, and another to take part in consensus.
         until("the node to refuse the vote again", async || {
-            let endpoint = Endpoint::from_shared(format!("http://{}", site.endpoints()[node])).expect("an endpoint");
+            let endpoint = Endpoint::from_shared(format!("http://{}", site.endpoints[node])).expect("an endpoint");
             let Ok(channel) = endpoint.connect().await else { return false };
             let refused = RaftClient::new(channel).vote(to(node, vote())).await.expect_err("a stranger");
             refused.message().contains("node 99 is not a member")
         })
         .await;
         let status = v1::GetStatusRequest { stale: true, digest: false };
-        let status = site.client_of(node).get_status(status).await.expect("a status");
+        let status = site.rpc_to(node).get_status(status).await.expect("a status");
         assert!(status.term < 1_000, "the term of node {node} is a forged one");
     }
     assert_eq!(client.list_protocols(false).await.expect("a list").len(), 1);
@@ -143,7 +144,7 @@ impl SingleNode {
     /// Starts a node with this limit on open files.
     fn start(files: u32) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let endpoint = format!("127.0.0.1:{}", free_port());
+        let endpoint = format!("127.0.0.1:{}", reserve_port());
         let log = fs::File::create(folder.path().join("log")).expect("a log");
         let mut shell = Command::new("sh");
         shell.args(["-c", &format!("ulimit -n {files}; exec \"$0\" \"$@\""), env!("CARGO_BIN_EXE_rekindle")]);
@@ -161,7 +162,7 @@ impl SingleNode {
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.folder.path().join("log")).expect("a log")
+        fs::read_to_string(self.path("log")).expect("a log")
     }
 
     /// A numeric field of `/proc/PID/status`.

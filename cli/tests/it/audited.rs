@@ -18,11 +18,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use rekindle_testkit::has_python;
 use serde_json::{Value, json};
 
-use crate::installation::{Cluster, worker};
+use crate::cluster::{AGENTS, Cluster, NODES};
 use crate::relays::Cut;
-use crate::support::{Running, TEST_TIMEOUT, finish, last_json, rekindle, root, wait_for};
+use crate::support::{Running, TEST_TIMEOUT, finish, last_json, rekindle, root, wait_for, worker};
 
 /// The roles that have workers.
 const ROLES: [&str; 5] = ["gateway", "matcher", "payment", "ledger", "mailer"];
@@ -133,9 +134,10 @@ fn harm(cluster: &mut Cluster, fault: Fault, session: &str, random: &mut StdRng)
     let mut cut = |cut: Cut| {
         // Some partitions last longer than a lease.
         let lasts = Duration::from_millis(random.random_range(50..4_000));
-        cluster.network.set(Some(cut));
+        let network = cluster.network.as_ref().expect("relays");
+        network.set(Some(cut));
         std::thread::park_timeout(lasts);
-        cluster.network.set(None);
+        network.set(None);
     };
     match fault {
         Fault::CutFromNodes => cut(Cut::FromNodes(cluster.agents[agent].pid())),
@@ -148,12 +150,12 @@ fn harm(cluster: &mut Cluster, fault: Fault, session: &str, random: &mut StdRng)
         Fault::FreezeWorker => frozen(worker(session, ROLES[random.random_range(0..ROLES.len())]).as_slice()),
         Fault::KillAgent => {
             cluster.agents[agent].kill();
-            cluster.agents[agent] = cluster.agent(agent);
+            cluster.agents[agent] = cluster.agent(AGENTS[agent]);
         }
         Fault::EmptyAgent => {
             cluster.agents[agent].kill();
-            cluster.empty_agent(agent);
-            cluster.agents[agent] = cluster.agent(agent);
+            std::fs::remove_dir_all(cluster.path(AGENTS[agent])).expect("the agent is down");
+            cluster.agents[agent] = cluster.agent(AGENTS[agent]);
         }
         Fault::FreezeAgent => frozen(&[cluster.agents[agent].pid()]),
         Fault::KillKeeper => {
@@ -299,8 +301,7 @@ const MIN_CHARGES_FOR_RATIO: usize = 1_000;
 
 #[test]
 fn each_order_is_charged_once_under_any_failure() {
-    if !Command::new("python3").arg("--version").output().is_ok_and(|output| output.status.success()) {
-        println!("skipped: there is no python3");
+    if !has_python() {
         return;
     }
     let seed = setting("REKINDLE_SEED").unwrap_or_else(rand::random);
@@ -311,7 +312,7 @@ fn each_order_is_charged_once_under_any_failure() {
     );
     println!("seed {seed}, {wanted} faults");
     let mut random = StdRng::seed_from_u64(seed);
-    let mut cluster = Cluster::start(|_| Vec::new());
+    let mut cluster = Cluster::new(NODES).with_relays().start(&[]).with_agents();
     let file = cluster.path("orders.toml");
     let (mut done, mut round, mut tolls) = (Vec::new(), 0, BTreeMap::<Kind, FaultCosts>::new());
     while done.len() < wanted || round < KINDS.len() {
@@ -322,17 +323,18 @@ fn each_order_is_charged_once_under_any_failure() {
         cluster.settle();
         // Retrying is safe, because the session only starts once.
         wait_for("the session to begin", || {
-            finish(cluster.client(["session", "start", "--session", &session]).arg(&file)).status.success()
+            finish(cluster.client(&["session", "start", "--session", &session]).arg(&file)).status.success()
         });
         let begin = Instant::now();
         fs::create_dir_all(&results).expect("a folder");
         let manager = kind.managed.then(|| {
             let notes = File::create(results.join("decisions.jsonl")).expect("writable");
-            let manager = Manager { endpoints: cluster.endpoints(), session: session.clone(), notes, answers: 0 };
+            let manager =
+                Manager { endpoints: cluster.endpoints.join(","), session: session.clone(), notes, answers: 0 };
             std::thread::spawn(|| manager.work())
         });
         let shown = |cluster: &Cluster| -> Option<Value> {
-            let output = finish(&mut cluster.client(["session", "show", &session, "-o", "json"]));
+            let output = finish(&mut cluster.client(&["session", "show", &session, "-o", "json"]));
             output.status.success().then(|| last_json(&output))
         };
         let ended = |cluster: &Cluster| shown(cluster).is_some_and(|session| session["ended_at_ms"].is_u64());
@@ -362,7 +364,7 @@ fn each_order_is_charged_once_under_any_failure() {
         println!("{} faults, {:.1} s, {answers} decisions: {said}", done.len(), begin.elapsed().as_secs_f64());
         assert!(audit.status.success(), "seed {seed}, round {round}, {done:?}: {said}");
         let toll = tolls.entry(kind).or_default();
-        toll.count(kind, &last_json(&finish(&mut cluster.client(["recovery", "list", &session, "-o", "json"]))));
+        toll.count(kind, &last_json(&finish(&mut cluster.client(&["recovery", "list", &session, "-o", "json"]))));
         toll.read(&results);
     }
     done.sort();

@@ -6,14 +6,16 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
-use crate::support::{Running, finish, free_port, last_json, rekindle, wait_for};
+use rekindle_testkit::reserve_port;
+
+use crate::support::{Running, finish, last_json, rekindle, wait_for};
 
 fn said(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
 fn node(folder: &Path, listen: &str, more: &[&str]) -> Output {
-    let peers = format!("1=127.0.0.1:{}", free_port());
+    let peers = format!("1=127.0.0.1:{}", reserve_port());
     let data = folder.join("node");
     let data = data.to_str().expect("UTF-8");
     let mut arguments = vec!["node", "start", "--id", "1", "--peers", &peers, "--data-dir", data, "--listen", listen];
@@ -71,7 +73,7 @@ fn the_secret_is_not_sent_to_other_machines_in_plaintext() {
 #[test]
 fn a_node_out_of_descriptors_logs_it_once_and_keeps_running() {
     let folder = tempfile::tempdir().expect("a folder");
-    let port = free_port();
+    let port = reserve_port();
     let (endpoint, log) = (format!("127.0.0.1:{port}"), folder.path().join("log"));
     let start = format!(
         "ulimit -n 128; exec '{}' node start --id 1 --peers 1={endpoint} --data-dir '{}' --log info --color never 2>'{}'",

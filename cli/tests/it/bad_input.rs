@@ -7,9 +7,10 @@ use std::path::PathBuf;
 use std::process::{Output, Stdio};
 
 use nix::sys::signal::Signal;
+use rekindle_testkit::reserve_port;
 use tempfile::TempDir;
 
-use crate::support::{Running, finish, free_port, last_json, processes_with, rekindle, wait_for};
+use crate::support::{Running, finish, last_json, processes_with, rekindle, wait_for};
 
 const PROTOCOL: &str = "module pair;
 global protocol Pair(role A, role B) {
@@ -73,7 +74,7 @@ impl Site {
 fn with_json_an_error_is_an_object_too() {
     let site = Site::new();
     site.write("bad.scr", "module bad; global protocol Bad(role A, role B) { x() from A to C; }");
-    let nobody = format!("127.0.0.1:{}", free_port());
+    let nobody = format!("127.0.0.1:{}", reserve_port());
     for (arguments, status, wanted) in [
         (vec!["run", "missing.toml"], 1, "missing.toml"),
         (vec!["protocol", "project", "bad.scr"], 1, "invalid"),
@@ -244,7 +245,7 @@ fn the_data_directory_of_another_node_is_refused() {
     let folder = tempfile::tempdir().expect("a folder");
     let data = folder.path().join("node");
     let start = |id: &str| {
-        let port = free_port();
+        let port = reserve_port();
         let peers = format!("{id}=127.0.0.1:{port}");
         let mut command = rekindle(["node", "start", "--id", id, "--peers", &peers, "--data-dir"]);
         command.arg(&data).stderr(Stdio::piped());

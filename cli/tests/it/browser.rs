@@ -35,7 +35,7 @@ impl Browser {
         let answers =
             |name: &&&str| Command::new(name).arg("--version").output().is_ok_and(|said| said.status.success());
         let Some(name) = NAMES.iter().find(answers) else {
-            let _ = writeln!(std::io::stderr(), "skipped: there is no browser; `apt-get install chromium` brings one");
+            rekindle_testkit::skip("there is no browser; `apt-get install chromium` brings one");
             return None;
         };
         let turn = BROWSER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);

@@ -7,6 +7,7 @@ use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
+use rekindle_testkit::skip;
 use tempfile::TempDir;
 
 use crate::support::{finish, rekindle, root};
@@ -27,15 +28,10 @@ fn says(tool: &mut Command) -> Option<(bool, String)> {
             Some((status.success(), String::from_utf8_lossy(&stdout).into_owned() + &String::from_utf8_lossy(&stderr)))
         }
         Err(error) => {
-            skipped(&format!("{}: {error}", tool.get_program().display()));
+            skip(&format!("{}: {error}", tool.get_program().display()));
             None
         }
     }
-}
-
-/// Prints a skip notice. Avoids `eprintln!`, whose output is only shown if a test fails.
-fn skipped(why: &str) {
-    let _ = writeln!(io::stderr(), "skipped: {why}");
 }
 
 const SHOP: &str = r"from booking_b import End, Order, ReceiveOrderOrBye, Role, State
@@ -76,7 +72,7 @@ fn mypy_accepts_correct_workers_and_rejects_wrong_ones() {
     };
     let Some((accepted, text)) = mypy(SHOP) else { return };
     if text.contains("No module named mypy") {
-        return skipped("there is no mypy; `pip install mypy` brings it");
+        return skip("there is no mypy; `pip install mypy` brings it");
     }
     assert!(accepted, "{text}");
     let answers = "return message.then.send_price(3 * message.item)";

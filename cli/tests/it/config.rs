@@ -3,7 +3,9 @@
 
 use std::fs;
 
-use crate::support::{Running, finish, free_port, last_json, rekindle, root, wait_for};
+use rekindle_testkit::reserve_port;
+
+use crate::support::{Running, finish, last_json, rekindle, root, wait_for};
 
 /// The page's code blocks in this language.
 fn blocks(language: &str) -> Vec<String> {
@@ -39,7 +41,7 @@ fn the_documented_config_files_are_valid() {
 #[test]
 fn a_node_runs_with_a_file() {
     let folder = tempfile::tempdir().expect("a folder");
-    let (file, endpoint) = (folder.path().join("node.toml"), format!("127.0.0.1:{}", free_port()));
+    let (file, endpoint) = (folder.path().join("node.toml"), format!("127.0.0.1:{}", reserve_port()));
     let data = folder.path().join("data");
     fs::write(&file, format!("id = 1\npeers = [\"1={endpoint}\"]\ndata_dir = {data:?}\n")).expect("written");
     let _node = Running::start(rekindle(["node", "start", "--config"]).arg(&file));

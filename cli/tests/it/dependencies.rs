@@ -197,6 +197,7 @@ const ALLOWED: &[(&str, &[&str])] = &[
         ],
     ),
     ("rekindle-virtual", &[]),
+    ("rekindle-testkit", &[]),
 ];
 
 /// Crates that must not depend on anything in `IMPURE`.

@@ -13,8 +13,8 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
 
-use crate::installation::{Cluster, worker};
-use crate::support::{Lines, Running, example};
+use crate::cluster::{AGENTS, Cluster, NODES};
+use crate::support::{Lines, Running, example, worker};
 
 const ROLES: [&str; 6] = ["M", "F1", "F2", "P1", "P2", "I"];
 const DEFAULT_RUNS: usize = 16;
@@ -51,7 +51,7 @@ impl Plan {
 /// Starts a session and follows it, as a user would in a terminal.
 fn crawl(cluster: &Cluster, session: &str) -> (Running, Lines) {
     let file = example("crawler/crawler.toml");
-    let mut command = cluster.client(["session", "start", "--watch", "-o", "json", "--session", session]);
+    let mut command = cluster.client(&["session", "start", "--watch", "-o", "json", "--session", session]);
     let mut child = Running::start(command.arg(file).stdout(Stdio::piped()));
     let lines = Lines::of(&mut child);
     while !lines.next().expect("an event before the end").contains("\"running\"") {}
@@ -117,13 +117,13 @@ fn every_run_survives_a_worker_and_a_node() {
     println!("seed {seed}, {runs} runs, at least {wanted} of which must lose the leader in a recovery");
 
     let mut random = StdRng::seed_from_u64(seed);
-    let mut cluster = Cluster::start(|folder| {
-        let text = |path: &Path| path.to_str().expect("UTF-8").to_owned();
-        let delay = ("DELAY_MS".to_owned(), "10".to_owned());
-        // Long enough that the second fault finds the session running.
-        vec![("INDEX".to_owned(), text(&folder.join("index.json"))), ("TMPDIR".to_owned(), text(folder)), delay]
-    });
+    let mut cluster = Cluster::new(NODES).with_relays().start(&[]);
     let index = cluster.path("index.json");
+    cluster.set_variable("INDEX", &index);
+    cluster.set_variable("TMPDIR", cluster.path(""));
+    // Long enough that the second fault finds the session running.
+    cluster.set_variable("DELAY_MS", "10");
+    let mut cluster = cluster.with_agents();
     cluster.settle();
     let (_child, lines) = crawl(&cluster, "calm");
     let calm = summary(&lines);

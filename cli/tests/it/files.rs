@@ -10,10 +10,11 @@ use std::process::{Command, Output, Stdio};
 use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
+use rekindle_testkit::reserve_port;
 use serde_json::json;
 use tempfile::TempDir;
 
-use crate::support::{Running, free_port, rekindle, wait_for};
+use crate::support::{Running, rekindle, wait_for};
 
 fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
@@ -46,7 +47,7 @@ fn non_regular_files_are_refused_wherever_a_file_is_expected() {
     let manifest = folder.path().join("manifest.tsv");
     fs::write(&manifest, "").expect("writable");
     let node = folder.path().join("node");
-    let peers = format!("1=127.0.0.1:{}", free_port());
+    let peers = format!("1=127.0.0.1:{}", reserve_port());
     let start = ["node", "start", "--id", "1", "--peers", &peers, "--data-dir", text(&node), "--secret-file"];
     let commands: [&[&str]; 13] = [
         &["run"],
@@ -129,7 +130,7 @@ fn agent(data: &Path) -> Command {
 }
 
 fn node(data: &Path) -> Command {
-    let peers = format!("1=127.0.0.1:{}", free_port());
+    let peers = format!("1=127.0.0.1:{}", reserve_port());
     let mut command = rekindle(["node", "start", "--id", "1", "--peers", &peers, "--data-dir"]);
     command.arg(data);
     command

@@ -2,15 +2,16 @@
 
 use std::process::Stdio;
 
+use rekindle_testkit::reserve_port;
 use serde_json::json;
 
-use crate::support::{Running, finish, free_port, last_json, rekindle, wait_for};
+use crate::support::{Running, finish, last_json, rekindle, wait_for};
 
 #[test]
 fn health_reports_which_nodes_are_serving() {
     let folder = tempfile::tempdir().expect("a folder");
-    let endpoint = format!("127.0.0.1:{}", free_port());
-    let dead = format!("127.0.0.1:{}", free_port());
+    let endpoint = format!("127.0.0.1:{}", reserve_port());
+    let dead = format!("127.0.0.1:{}", reserve_port());
     let health = |endpoints: &str, more: &[&str]| {
         finish(rekindle(["health", "-o", "json", "--timeout", "2s", "--endpoints", endpoints]).args(more))
     };
@@ -44,7 +45,7 @@ fn health_reports_which_nodes_are_serving() {
 fn a_node_without_a_quorum_is_not_healthy() {
     for leader_survives in [true, false] {
         let folder = tempfile::tempdir().expect("a directory");
-        let endpoints = [(); 3].map(|()| format!("127.0.0.1:{}", free_port()));
+        let endpoints = [(); 3].map(|()| format!("127.0.0.1:{}", reserve_port()));
         let peers = format!("1={},2={},3={}", endpoints[0], endpoints[1], endpoints[2]);
         let start = |index: usize| {
             let id = (index + 1).to_string();

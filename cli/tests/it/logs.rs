@@ -8,8 +8,8 @@ use nix::unistd::Pid;
 use rekindle_proto::v1;
 use serde_json::Value;
 
-use crate::cluster::Site;
-use crate::support::{Lines, Running, finish, free_port, rekindle, wait_for};
+use crate::cluster::{Cluster, NODES};
+use crate::support::{Lines, Running, finish, rekindle, wait_for};
 
 const PROTOCOL: &str =
     "module ping;\nglobal protocol Ping(role A, role B) {\n  ping() from A to B;\n  pong() from B to A;\n}\n";
@@ -40,29 +40,31 @@ secrets = { TOKEN = { file = "SECRET" } }
 
 /// A cluster with one agent, and the files for the session `s`.
 struct Job {
-    site: Site,
+    site: Cluster,
     agent: Running,
 }
 
 impl Job {
     fn prepare(flags: &'static [&'static str]) -> Self {
-        let site = Site::start_with(flags);
-        let path = |name: &str| site.folder.path().join(name);
+        let site = Cluster::new(NODES).start(flags);
+        let path = |name: &str| site.path(name);
         let secret = path("secret");
         let deployment = DEPLOYMENT.replace("SECRET", secret.to_str().expect("UTF-8"));
         for (name, text) in [("secret", "hunter2\n"), ("ping.toml", &deployment), ("ping.scr", PROTOCOL)] {
             fs::write(path(name), text).expect("writable");
         }
-        let agent = start_agent(&site);
+        let agent = site.agent("east");
         Job { site, agent }
     }
 
     fn client(&self, arguments: &[&str]) -> Command {
-        client(&self.site, arguments)
+        let mut command = self.site.client(arguments);
+        command.env("REKINDLE_TIMEOUT", "60s");
+        command
     }
 
     fn start(&self, more: &[&str]) -> Output {
-        let file = self.site.folder.path().join("ping.toml");
+        let file = self.site.path("ping.toml");
         finish(self.client(&["session", "start", "--session", "s"]).arg(file).args(more))
     }
 
@@ -71,26 +73,13 @@ impl Job {
     }
 
     fn go(&self) {
-        fs::write(self.site.folder.path().join("go"), "").expect("writable");
+        fs::write(self.site.path("go"), "").expect("writable");
     }
 
     /// The number of sessions whose logs the agent keeps.
     fn kept(&self) -> usize {
-        fs::read_dir(self.site.folder.path().join("agent/logs")).expect("the folder").count()
+        fs::read_dir(self.site.path("east/logs")).expect("the folder").count()
     }
-}
-
-fn client(site: &Site, arguments: &[&str]) -> Command {
-    let mut command = rekindle(arguments);
-    command.env("REKINDLE_ENDPOINTS", site.endpoints().join(",")).env("REKINDLE_TIMEOUT", "60s");
-    command
-}
-
-fn start_agent(site: &Site) -> Running {
-    let listen = format!("127.0.0.1:{}", free_port());
-    let mut command = client(site, &["agent", "start", "--name", "east", "--listen", &listen, "--data-dir"]);
-    let log = File::options().create(true).append(true).open(site.folder.path().join("agent.log")).expect("a log");
-    Running::start(command.arg(site.folder.path().join("agent")).stdout(Stdio::null()).stderr(log))
 }
 
 fn talk(output: &Output) -> String {
@@ -126,12 +115,12 @@ fn worker_logs_outlive_the_worker_its_agent_and_the_leader() {
     assert!(previous.lines().count() == 1 && previous.contains(&format!("process {first} ")), "{previous}");
 
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let status = runtime.block_on(async { job.site.client().get_status(v1::GetStatusRequest::default()).await });
+    let status = runtime.block_on(async { job.site.rpc().get_status(v1::GetStatusRequest::default()).await });
     let leader = usize::try_from(status.expect("a leader").leader_id).expect("small") - 1;
-    job.site.nodes[leader].as_mut().expect("it runs").kill();
+    job.site.nodes[leader].kill();
     wait_for("the agent at the next leader", || job.logs(&["--role", "B"]).status.success());
     job.agent.kill();
-    job.agent = start_agent(&job.site);
+    job.agent = job.site.agent("east");
     let third = next_of_b(&heard);
     let previous = text(&job.logs(&["--previous", "--role", "B", "-o", "json"]));
     let previous: Value = serde_json::from_str(&previous).expect("one object");
@@ -162,7 +151,7 @@ fn logs_are_kept_until_the_session_is_deleted() {
     let why = talk(&silent);
     assert!(silent.status.code() == Some(1) && why.contains("agent `east` does not respond"), "{why}");
 
-    job.agent = start_agent(&job.site);
+    job.agent = job.site.agent("east");
     wait_for("the next agent", || job.logs(&[]).status.success());
     assert!(text(&job.logs(&[])).contains("A: one\n") && job.kept() == 1);
     text(&finish(&mut job.client(&["session", "delete", "s"])));

@@ -5,9 +5,10 @@ use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use rekindle_rpc::Client;
+use rekindle_testkit::reserve_port;
 use serde_json::Value;
 
-use crate::support::{REKINDLE, Running, TEST_TIMEOUT, finish, free_port, last_json, rekindle, wait_for};
+use crate::support::{REKINDLE, Running, TEST_TIMEOUT, finish, last_json, rekindle, wait_for};
 
 /// Runs `rekindle cluster …` against one node.
 fn cluster(endpoint: &str, arguments: &[&str]) -> Output {
@@ -44,7 +45,7 @@ fn start_as_printed(folder: &Path, text: &[u8]) -> Running {
 #[test]
 fn printed_commands_work_in_a_cluster_with_tls_and_host_names() {
     let folder = tempfile::tempdir().expect("a directory");
-    let endpoints = [free_port(), free_port(), free_port()].map(|port| format!("localhost:{port}"));
+    let endpoints = [reserve_port(), reserve_port(), reserve_port()].map(|port| format!("localhost:{port}"));
     let [first, second, restored] = &endpoints;
     let ask = |endpoint: &str, words: &str| {
         let mut command = rekindle(words.split(' '));
@@ -78,7 +79,7 @@ fn printed_commands_work_in_a_cluster_with_tls_and_host_names() {
 #[test]
 fn agents_and_clients_outlive_all_nodes_that_they_were_started_with() {
     let folder = tempfile::tempdir().expect("a directory");
-    let endpoints = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
+    let endpoints = [reserve_port(), reserve_port()].map(|port| format!("127.0.0.1:{port}"));
     let [first, second] = &endpoints;
     let agent = |name: &str| {
         let mut command = rekindle(["agent", "start", "--name", name, "--listen", "127.0.0.1:0", "--endpoints", first]);
@@ -107,7 +108,7 @@ fn agents_and_clients_outlive_all_nodes_that_they_were_started_with() {
 #[test]
 fn a_node_joins_leads_and_outlives_the_first_one() {
     let folder = tempfile::tempdir().expect("a folder");
-    let endpoints = [free_port(), free_port()].map(|port| format!("127.0.0.1:{port}"));
+    let endpoints = [reserve_port(), reserve_port()].map(|port| format!("127.0.0.1:{port}"));
     let [first, second] = &endpoints;
     let log = |name: &str| fs::read_to_string(folder.path().join(format!("{name}.log"))).expect("a log");
     let mut old = start(folder.path(), "old", &["--id", "1", "--peers", &format!("1={first}")]);

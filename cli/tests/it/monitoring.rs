@@ -4,7 +4,9 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Stdio;
 
-use crate::support::{Running, free_port, rekindle, wait_for};
+use rekindle_testkit::reserve_port;
+
+use crate::support::{Running, rekindle, wait_for};
 
 /// The status and body, or `None` if nothing is listening.
 pub(crate) fn get(port: u16, path: &str) -> Option<(u16, String)> {
@@ -23,7 +25,7 @@ pub(crate) fn value(metrics: &str, name: &str) -> Option<f64> {
 #[test]
 fn a_node_and_an_agent_report_their_health() {
     let folder = tempfile::tempdir().expect("a folder");
-    let [port, of_node, of_agent, listen] = [(); 4].map(|()| free_port());
+    let [port, of_node, of_agent, listen] = [(); 4].map(|()| reserve_port());
     let endpoint = format!("127.0.0.1:{port}");
     let quiet =
         |command: &mut std::process::Command| Running::start(command.stdout(Stdio::null()).stderr(Stdio::null()));

@@ -3,10 +3,11 @@
 use std::fs;
 use std::process::{Command, Stdio};
 
+use rekindle_testkit::reserve_port;
 use tempfile::TempDir;
 
 use crate::stream::Site;
-use crate::support::{REKINDLE, Running, finish, free_port, rekindle, wait_for};
+use crate::support::{REKINDLE, Running, finish, rekindle, wait_for};
 
 /// Starts a single node with a file size limit of 512 KiB, which simulates a full disk.
 fn confined(folder: &TempDir, port: u16) -> Running {
@@ -21,7 +22,7 @@ fn confined(folder: &TempDir, port: u16) -> Running {
 #[test]
 fn a_node_reports_a_full_disk_on_exit_and_at_its_next_start() {
     let folder = tempfile::tempdir().expect("a folder");
-    let port = free_port();
+    let port = reserve_port();
     let mut node = confined(&folder, port);
     let protocol = folder.path().join("big.scr");
     let endpoint = format!("127.0.0.1:{port}");
@@ -56,7 +57,7 @@ fn a_node_reports_a_full_disk_on_exit_and_at_its_next_start() {
 fn a_node_exits_if_its_data_directory_is_removed() {
     let mut site = Site::with("", "", "");
     wait_for("it to serve", || finish(&mut site.client(&["health"])).status.success());
-    fs::remove_dir_all(site.path("node")).expect("removed");
-    let (status, said) = (site.node.ended(), site.log("node"));
+    fs::remove_dir_all(site.path("node-1")).expect("removed");
+    let (status, said) = (site.nodes[0].ended(), site.node_log(0));
     assert!(status.code() == Some(12) && said.contains("was removed"), "{status}: {said}");
 }

@@ -6,11 +6,13 @@ use std::net::TcpListener;
 use std::process::{Command, Stdio};
 use std::sync::mpsc;
 
+use rekindle_testkit::reserve_port;
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::cluster::Cluster;
 use crate::monitoring::{get, value};
-use crate::support::{Lines, Running, TEST_TIMEOUT, finish, free_port, last_json, rekindle, wait_for};
+use crate::support::{Lines, Running, TEST_TIMEOUT, finish, last_json, rekindle, wait_for};
 
 const PROTOCOL: &str = "global protocol Pair(role A, role B) { ask() from A to B; answer() from B to A; }";
 /// B fails once after receiving the question, and never answers.
@@ -23,33 +25,27 @@ roles.B.command = ["sh", "-c", """read start; echo '{"type":"receive"}'; read as
 
 /// One node, and an agent for the namespace `ci`.
 struct Site {
-    _processes: [Running; 2],
-    folder: TempDir,
-    endpoint: String,
+    cluster: Cluster,
     agent_metrics: u16,
 }
 
 impl Site {
     fn start(node_flags: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        fs::write(folder.path().join("pair.scr"), PROTOCOL).expect("written");
-        fs::write(folder.path().join("pair.toml"), DEPLOYMENT).expect("written");
-        let (endpoint, agent_metrics) = (format!("127.0.0.1:{}", free_port()), free_port());
-        let start = |what: &str, flags: String, more: &[&str]| {
-            let mut command = rekindle([what, "start", "--data-dir", what, "--log", "info", "--log-format", "json"]);
-            let log = File::create(folder.path().join(what).with_extension("log")).expect("writable");
-            Running::start(command.args(flags.split(' ')).args(more).current_dir(&folder).stderr(log))
-        };
-        let node = start("node", format!("--id 1 --peers 1={endpoint}"), node_flags);
-        let flags =
-            format!("--name west --listen 127.0.0.1:0 --endpoints {endpoint} --metrics 127.0.0.1:{agent_metrics}");
-        let agent = start("agent", flags, &["--namespace", "ci"]);
-        Site { _processes: [node, agent], folder, endpoint, agent_metrics }
+        let logging = ["--log", "info", "--log-format", "json"];
+        let mut cluster = Cluster::new(1).start(&[&logging, node_flags].concat());
+        cluster.write("pair.scr", PROTOCOL);
+        cluster.write("pair.toml", DEPLOYMENT);
+        let agent_metrics = reserve_port();
+        let flags = ["--namespace", "ci", "--metrics", &format!("127.0.0.1:{agent_metrics}")];
+        cluster.agents.push(cluster.agent_with("west", &[logging, flags].concat()));
+        Site { cluster, agent_metrics }
     }
 
     fn client(&self, line: &str) -> Command {
         let mut command = rekindle(line.split(' '));
-        command.args(["--endpoints", &self.endpoint, "--timeout", "60s", "-o", "json"]).current_dir(&self.folder);
+        command
+            .args(["--endpoints", &self.cluster.endpoints[0], "--timeout", "60s", "-o", "json"])
+            .current_dir(&self.cluster.folder);
         command
     }
 
@@ -78,9 +74,9 @@ fn a_recovery_appears_in_the_watch_and_worker_output_in_the_log() {
     let events = site.recover();
     assert!(events[0]["event"] == "role_failed" && events[0]["session"] == "ci-1", "{events:?}");
     assert!(events.iter().map(|event| event["revision"].as_u64().expect("a revision")).is_sorted());
-    for (log, key, wanted) in [("agent.log", "role", "B"), ("node.log", "what", "ci-1")] {
+    for (log, key, wanted) in [("west", "role", "B"), ("node-1", "what", "ci-1")] {
         wait_for(log, || {
-            let text = fs::read_to_string(site.folder.path().join(log)).expect("a log");
+            let text = site.cluster.log(log);
             let whole = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
             let lines: Vec<Value> = whole.map(|line| serde_json::from_str(line).expect(line)).collect();
             assert!(lines.iter().all(|line| ["timestamp", "level", "message"].iter().all(|key| line[key].is_string())));
@@ -153,7 +149,7 @@ fn a_bundle_has_the_clusters_state_but_no_environment() {
     for file in ["cluster.json", "nodes/1/status.json", "sessions/ci-1.json", "logs/ci-1.jsonl"] {
         assert!(written["files"].as_array().expect("files").contains(&file.into()), "{written}");
     }
-    let all = finish(Command::new("tar").args(["-xzOf", "all.tar.gz"]).current_dir(&site.folder));
+    let all = finish(Command::new("tar").args(["-xzOf", "all.tar.gz"]).current_dir(&site.cluster.folder));
     let all = String::from_utf8(all.stdout).expect("text");
     assert!(
         all.contains("rekindle_events_undone_total 1") && all.contains("ouch") && !all.contains("hunter2"),

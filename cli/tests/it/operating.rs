@@ -6,7 +6,7 @@ use std::process::Command;
 use nix::sys::signal::{Signal, kill};
 use serde_json::{Value, json};
 
-use crate::installation::Cluster;
+use crate::cluster::{Cluster, NODES};
 use crate::snapshots::{A, B};
 use crate::stream::{Site, incarnations};
 use crate::support::{finish, last_json, processes_with, wait_for};
@@ -87,7 +87,7 @@ fn an_agent_whose_terminal_closes_leaves_nothing_behind() {
     let site = Site::with(DEPLOYMENT, A, B);
     let (_east, mut west) = (site.agent("east"), site.agent("west"));
     site.wait_for_agents();
-    let mark = site.endpoint.clone();
+    let mark = site.endpoints[0].clone();
     site.start_session(&["--session", "s", "--env", &format!("HUNG_UP={mark}")]);
     let pid = goes_on(&site, 0)["roles"][1]["now"]["pid"].as_i64();
     let is_there = || processes_with("HUNG_UP", &mark).iter().any(|it| Some(it.as_raw().into()) == pid);
@@ -99,12 +99,12 @@ fn an_agent_whose_terminal_closes_leaves_nothing_behind() {
 
 #[test]
 fn a_dead_node_is_shown_as_unreachable_and_the_others_report_their_own_status() {
-    let mut cluster = Cluster::start(|_| Vec::new());
+    let mut cluster = Cluster::new(NODES).start(&[]).with_agents();
     cluster.settle();
     let dead = cluster.leader() % 3;
     cluster.nodes[dead].kill();
     wait_for("the status to say so", || {
-        let output = finish(&mut cluster.client(["cluster", "status", "-o", "json"]));
+        let output = finish(&mut cluster.client(&["cluster", "status", "-o", "json"]));
         let status = if output.status.success() { last_json(&output) } else { Value::Null };
         let is_as_it_is = |at: usize| {
             let node = &status["nodes"][at];

@@ -5,20 +5,10 @@ use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::Command;
 
+use rekindle_testkit::has_python;
 use serde_json::Value;
 
 use crate::support::{example, finish, last_json, rekindle, root};
-
-/// Whether a suitable Python is installed. Prints a notice if not.
-fn has_python() -> bool {
-    let asks = Command::new("python3").args(["-c", "import sys; sys.exit(sys.version_info < (3, 9))"]).status();
-    let found = asks.is_ok_and(|status| status.success());
-    if !found {
-        // Not `eprintln!`, whose output is only shown if a test fails.
-        let _ = writeln!(io::stderr(), "skipped: there is no python3 of version 3.9 or later");
-    }
-    found
-}
 
 #[test]
 fn no_order_is_charged_twice_whichever_role_crashes() {

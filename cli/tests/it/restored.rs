@@ -7,9 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
+use rekindle_testkit::reserve_port;
 
 use crate::stream::{RECEIVER_SCRIPT, Site};
-use crate::support::{Running, TEST_TIMEOUT, finish, free_port, last_json, rekindle, wait_for};
+use crate::support::{Running, TEST_TIMEOUT, finish, last_json, rekindle, wait_for};
 
 const DEPLOYMENT: &str = "protocol = \"stream.scr\"\nmax_restarts = 100\n\
      roles.A = { command = [\"sh\", \"a.sh\"] }\nroles.B = { command = [\"sh\", \"b.sh\"] }\n";
@@ -41,9 +42,7 @@ fn register(endpoint: String, stop: &Arc<AtomicBool>) -> std::thread::JoinHandle
 
 /// Starts a node that bootstraps or joins a cluster.
 fn node(site: &Site, name: &str, arguments: &[&str]) -> Running {
-    let log = File::create(site.path(&format!("{name}.log"))).expect("writable");
-    let mut command = rekindle(["node", "start", "--data-dir"]);
-    Running::start(command.arg(site.path(name)).args(arguments).stdout(Stdio::null()).stderr(log))
+    site.spawn(name, rekindle(["node", "start"]).args(arguments))
 }
 
 #[test]
@@ -54,7 +53,7 @@ fn a_restored_cluster_resumes_the_saved_sessions() {
     wait_for("progress", || site.seen() > 20);
 
     let stop = Arc::new(AtomicBool::new(false));
-    let load = register(site.endpoint.clone(), &stop);
+    let load = register(site.endpoints[0].clone(), &stop);
     let file = site.path("saved");
     let file = file.to_str().expect("UTF-8");
     let save = |site: &Site| finish(&mut site.client(&["cluster", "snapshot", "save", file, "-o", "json"]));
@@ -67,9 +66,9 @@ fn a_restored_cluster_resumes_the_saved_sessions() {
     load.join().expect("every one was registered");
     // Anything that the old cluster does from now on is not in the backup.
     agents.iter_mut().for_each(Running::kill);
-    site.node.kill();
+    site.nodes[0].kill();
 
-    let at = format!("127.0.0.1:{}", free_port());
+    let at = format!("127.0.0.1:{}", reserve_port());
     let folder = site.path("new");
     let folder = folder.to_str().expect("UTF-8");
     let restore = ["cluster", "snapshot", "restore", file, "--data-dir", folder, "--at", &at, "-o", "json"];
@@ -80,8 +79,8 @@ fn a_restored_cluster_resumes_the_saved_sessions() {
     let again = finish(&mut rekindle(restore));
     assert!(again.status.code() == Some(1) && said(&again).contains("needs an empty directory"), "{}", said(&again));
 
-    let old = std::mem::replace(&mut site.endpoint, at.clone());
-    site.node = node(&site, "new", &["--id", "2", "--peers", &format!("2={at}")]);
+    let old = std::mem::replace(&mut site.endpoints[0], at.clone());
+    site.nodes[0] = node(&site, "new", &["--id", "2", "--peers", &format!("2={at}")]);
     wait_for("the session", || site.session().is_some());
     let listed = finish(&mut site.client(&["cluster", "snapshot", "save", file, "-o", "json"]));
     assert_eq!(protocols(&listed), protocols(&saved));
@@ -89,7 +88,7 @@ fn a_restored_cluster_resumes_the_saved_sessions() {
     // A node of the old cluster is rejected and exits.
     let mut stranger = node(&site, "node", &["--join", &at, "--listen", &old]);
     assert_eq!(stranger.ended().code(), Some(10));
-    let log = fs::read_to_string(site.path("node.log")).expect("a log");
+    let log = fs::read_to_string(site.path("node-1.log")).expect("a log");
     assert!(log.contains("belongs to a different cluster than node 2"), "{log}");
     // An agent is rejected too. It keeps its data, because the old cluster may come back.
     let stranger = site.agent("east");
@@ -175,7 +174,7 @@ fn a_backup_contains_the_checkpoints_of_the_blob_store() {
     let saved = save(&[]);
     assert_eq!(last_json(&saved)["missing_checkpoints"], 0, "{}", said(&saved));
     drop(agents);
-    site.node.kill();
+    site.nodes[0].kill();
     fs::remove_dir_all(&store).expect("the store is lost too");
 
     let (bytes, changed) = (fs::read(&file).expect("it is there"), site.path("changed"));
@@ -186,11 +185,19 @@ fn a_backup_contains_the_checkpoints_of_the_blob_store() {
         assert!(said(&finish(rekindle(["cluster", "snapshot", "verify"]).arg(&changed))).contains("cannot be used"));
     }
 
-    site.endpoint = format!("127.0.0.1:{}", free_port());
-    let restored =
-        finish(&mut rekindle(["cluster", "snapshot", "restore", &file, "--data-dir", &data, "--at", &site.endpoint]));
+    site.endpoints[0] = format!("127.0.0.1:{}", reserve_port());
+    let restored = finish(&mut rekindle([
+        "cluster",
+        "snapshot",
+        "restore",
+        &file,
+        "--data-dir",
+        &data,
+        "--at",
+        &site.endpoints[0],
+    ]));
     assert!(restored.status.success(), "{}", said(&restored));
-    site.node = node(&site, "new", &["--id", "2", "--peers", &format!("2={}", site.endpoint)]);
+    site.nodes[0] = node(&site, "new", &["--id", "2", "--peers", &format!("2={}", site.endpoints[0])]);
     let _agent = site.agent_with("north", &["--blobs", &url]);
     wait_for("both roles to resume from their checkpoints", || {
         ["resumed.A", "resumed.B"].iter().all(|name| site.path(name).exists())
@@ -201,8 +208,8 @@ fn a_backup_contains_the_checkpoints_of_the_blob_store() {
 fn a_wiped_node_that_joins_at_the_address_of_a_voter_exits_with_status_10() {
     let site = Site::start(DEPLOYMENT, RECEIVER_SCRIPT);
     wait_for("a leader", || finish(&mut site.client(&["cluster", "status"])).status.success());
-    let listen = format!("127.0.0.1:{}", free_port());
+    let listen = format!("127.0.0.1:{}", reserve_port());
     let mut wiped =
-        node(&site, "wiped", &["--join", &site.endpoint, "--listen", &listen, "--advertise", &site.endpoint]);
+        node(&site, "wiped", &["--join", &site.endpoints[0], "--listen", &listen, "--advertise", &site.endpoints[0]]);
     assert_eq!(wiped.ended().code(), Some(10), "{}", site.log("wiped"));
 }

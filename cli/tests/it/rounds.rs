@@ -16,7 +16,7 @@ use rekindle_proto::v1;
 use rekindle_rpc::{Client, find_leader};
 use tokio::task::JoinSet;
 
-use crate::cluster::{NODES, Site, ping, until};
+use crate::cluster::{Cluster, NODES, ping, until};
 use crate::support::TEST_TIMEOUT;
 
 const WRITERS: usize = 4;
@@ -50,8 +50,8 @@ fn time_until_a_restarted_majority_serves_requests() {
 fn absences(absences: &[Duration]) {
     let mut dice = dice();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let mut site = Site::start();
-    let protocol = runtime.block_on(site.client().register_protocol(ping())).expect("registered");
+    let mut site = Cluster::new(NODES).start(&[]);
+    let protocol = runtime.block_on(site.rpc().register_protocol(ping())).expect("registered");
     let mut took = Vec::new();
     for (round, absence) in (1..).zip(absences) {
         took.push(runtime.block_on(site.absence(round, *absence, &protocol, &mut dice)));
@@ -70,21 +70,21 @@ fn dice() -> StdRng {
 fn rounds(count: u32) {
     let mut dice = dice();
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
-    let mut site = Site::start();
-    let protocol = runtime.block_on(site.client().register_protocol(ping())).expect("registered");
+    let mut site = Cluster::new(NODES).start(&[]);
+    let protocol = runtime.block_on(site.rpc().register_protocol(ping())).expect("registered");
     for round in 1..=count {
         runtime.block_on(site.round(round, &protocol, &mut dice));
     }
 }
 
-impl Site {
+impl Cluster {
     /// Kills the leader or all nodes during writes, then checks what survived.
     async fn round(&mut self, round: u32, protocol: &str, dice: &mut StdRng) {
-        let leader = find_leader(&self.endpoints(), TEST_TIMEOUT).await.expect("a leader").node_id;
+        let leader = find_leader(&self.endpoints, TEST_TIMEOUT).await.expect("a leader").node_id;
         let leader = usize::try_from(leader).expect("a node") - 1;
         let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
         let mut writers: JoinSet<()> = (0..WRITERS)
-            .map(|writer| write(self.client(), round, writer, protocol.to_owned(), Arc::clone(&acknowledged)))
+            .map(|writer| write(self.rpc(), round, writer, protocol.to_owned(), Arc::clone(&acknowledged)))
             .collect();
         // Wait until some commands are committed and others are in flight.
         let some = dice.random_range(1..SESSIONS / 3);
@@ -94,14 +94,13 @@ impl Site {
         println!("round {round}: leader {leader}, killed and started again {victims:?}");
         // Kill them as close together as possible, so that no leader is elected in between.
         for victim in &victims {
-            let node = self.nodes[*victim].as_mut().expect("a node that runs");
-            node.0.kill().expect("a process to kill");
+            self.nodes[*victim].0.kill().expect("a process to kill");
         }
         for victim in &victims {
-            self.nodes[*victim] = None;
+            self.nodes[*victim].kill();
         }
         for victim in victims {
-            self.run(victim);
+            self.restart_node(victim);
         }
         while let Some(writer) = writers.join_next().await {
             writer.expect("no panic");
@@ -115,22 +114,22 @@ impl Site {
     async fn absence(&mut self, round: u32, absence: Duration, protocol: &str, dice: &mut StdRng) -> Duration {
         let acknowledged = Arc::new(Mutex::new(BTreeSet::new()));
         let mut writers: JoinSet<()> = (0..WRITERS)
-            .map(|writer| write(self.client(), round, writer, protocol.to_owned(), Arc::clone(&acknowledged)))
+            .map(|writer| write(self.rpc(), round, writer, protocol.to_owned(), Arc::clone(&acknowledged)))
             .collect();
         until("writers to have written", async || !acknowledged.lock().expect("no panic").is_empty()).await;
         let mut away: Vec<usize> = (0..NODES).collect();
         away.shuffle(dice);
         away.truncate(NODES / 2 + 1);
         for node in &away {
-            self.nodes[*node] = None;
+            self.nodes[*node].kill();
         }
         tokio::time::sleep(absence).await;
         let back = tokio::time::Instant::now();
         for node in away {
-            self.run(node);
+            self.restart_node(node);
         }
         let status = v1::GetStatusRequest { stale: false, digest: false };
-        self.client().get_status(status).await.expect("an answer of a leader that a majority has confirmed");
+        self.rpc().get_status(status).await.expect("an answer of a leader that a majority has confirmed");
         let took = back.elapsed();
         while let Some(writer) = writers.join_next().await {
             writer.expect("no panic");
@@ -143,7 +142,7 @@ impl Site {
 
     /// Waits until all nodes have converged, comparing digests whenever two have the same applied index.
     async fn replicas_are_the_same(&mut self, round: u32) {
-        let client = self.client();
+        let client = self.rpc();
         let mut before = Vec::new();
         until("the nodes to have applied the same", async || {
             self.all_run();
@@ -151,7 +150,7 @@ impl Site {
             let statuses: Vec<v1::Status> = statuses.filter(|status| !status.digest.is_empty()).collect();
             for (one, other) in statuses.iter().zip(statuses.iter().skip(1)) {
                 let same = one.applied_index != other.applied_index || one.digest == other.digest;
-                assert!(same, "round {round}: digests differ at {}\n{}", one.applied_index, self.logs());
+                assert!(same, "round {round}: digests differ at {}", one.applied_index);
             }
             let applied: Vec<_> = statuses.iter().map(|one| (one.node_id, one.term, one.applied_index)).collect();
             if applied != before {
@@ -165,7 +164,7 @@ impl Site {
 
     /// Checks that all acknowledged sessions exist, then cancels them to make room for the next round.
     async fn all_are_there(&self, round: u32, acknowledged: &BTreeSet<String>) {
-        let client = self.client();
+        let client = self.rpc();
         let present = client.list_sessions(false).await.expect("a list");
         let present: BTreeSet<String> = present.into_iter().map(|session| session.session).collect();
         let lost: Vec<&String> = acknowledged.difference(&present).collect();

@@ -1,16 +1,17 @@
 //! A job for tests with several agents: A sends numbers to B, which writes them to a file.
 
 use std::fs;
+use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::{Running, finish, free_port, last_json, rekindle, wait_for};
+use crate::cluster::Cluster;
+use crate::support::{Running, finish, last_json, rekindle, wait_for};
 
 const ITEMS: usize = 300;
-const LOG_END_BYTES: usize = 2_000;
 const PROTOCOL: &str = r"
 module Stream;
 global protocol Stream(role A, role B) {
@@ -49,11 +50,7 @@ done
 "#;
 
 /// A node, and a directory with the job.
-pub(crate) struct Site {
-    folder: TempDir,
-    pub(crate) endpoint: String,
-    pub(crate) node: Running,
-}
+pub(crate) struct Site(Cluster);
 
 impl Site {
     /// Starts a site with this script for B. A slows down until [`Site::completed`], so that the session outlasts a test's commands.
@@ -63,51 +60,12 @@ impl Site {
 
     /// Starts a site with these scripts for A and B.
     pub(crate) fn with(deployment: &str, a: &str, b: &str) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = |name: &str| folder.path().join(name);
-        let scripts = [("a.sh", a), ("b.sh", b)];
-        for (name, text) in [("stream.scr", PROTOCOL), ("stream.toml", deployment)] {
-            fs::write(path(name), text).expect("written");
-        }
-        for (name, text) in scripts {
-            fs::write(path(name), text).expect("written");
-        }
-        let endpoint = format!("127.0.0.1:{}", free_port());
-        let mut node = rekindle(["node", "start", "--id", "1", "--peers", &format!("1={endpoint}"), "--data-dir"]);
         // A long lease, so that it never expires just because the machine is slow.
-        node.arg(path("node")).args(["--lease-ttl", "10m"]);
-        let log = fs::File::create(path("node.log")).expect("writable");
-        let node = Running::start(node.stderr(log));
-        Site { folder, endpoint, node }
-    }
-
-    pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
-    }
-
-    /// A command for the site's cluster.
-    pub(crate) fn client(&self, arguments: &[&str]) -> Command {
-        let mut command = rekindle(arguments);
-        command.env("REKINDLE_ENDPOINTS", &self.endpoint);
-        command
-    }
-
-    /// Starts an agent.
-    pub(crate) fn agent(&self, name: &str) -> Running {
-        self.agent_with(name, &[])
-    }
-
-    /// Starts an agent with extra flags.
-    pub(crate) fn agent_with(&self, name: &str, flags: &[&str]) -> Running {
-        let listen = format!("127.0.0.1:{}", free_port());
-        let mut command = self.client(&["agent", "start", "--name", name, "--listen", &listen, "--data-dir"]);
-        let log = fs::File::options().create(true).append(true).open(self.path(&format!("{name}.log")));
-        Running::start(command.arg(self.path(name)).args(flags).stderr(log.expect("writable")).stdout(Stdio::null()))
-    }
-
-    /// An agent's log.
-    pub(crate) fn log(&self, agent: &str) -> String {
-        fs::read_to_string(self.path(&format!("{agent}.log"))).expect("UTF-8")
+        let cluster = Cluster::new(1).start(&["--lease-ttl", "10m"]);
+        for (name, text) in [("stream.scr", PROTOCOL), ("stream.toml", deployment), ("a.sh", a), ("b.sh", b)] {
+            cluster.write(name, text);
+        }
+        Site(cluster)
     }
 
     /// The output of `session show`.
@@ -160,19 +118,17 @@ impl Site {
     }
 }
 
-/// A failed test shows the end of each log, because the directory is deleted with it.
-impl Drop for Site {
-    #[allow(clippy::print_stderr, reason = "the test harness shows it with the failure")]
-    fn drop(&mut self) {
-        if !std::thread::panicking() {
-            return;
-        }
-        let files = fs::read_dir(self.folder.path()).into_iter().flatten().flatten().map(|entry| entry.path());
-        for log in files.filter(|path| path.extension().is_some_and(|extension| extension == "log")) {
-            let text = fs::read_to_string(&log).unwrap_or_default();
-            let end = &text[text.ceil_char_boundary(text.len().saturating_sub(LOG_END_BYTES))..];
-            eprintln!("--- {}\n{end}", log.display());
-        }
+impl Deref for Site {
+    type Target = Cluster;
+
+    fn deref(&self) -> &Cluster {
+        &self.0
+    }
+}
+
+impl DerefMut for Site {
+    fn deref_mut(&mut self) -> &mut Cluster {
+        &mut self.0
     }
 }
 

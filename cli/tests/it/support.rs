@@ -1,11 +1,9 @@
 //! Helpers to start processes and clean them up however a test ends.
 
 use std::io::{BufRead, BufReader};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{LazyLock, mpsc};
+use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -141,22 +139,6 @@ pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// A loopback port that no other test of this run gets, below the range of ephemeral ports.
-///
-/// A port is unbound while its process starts or restarts, so ports are handed out in turn. The probe connects instead of binding,
-/// because a child that another thread is spawning would hold on to a listener until its `exec`.
-pub(crate) fn free_port() -> u16 {
-    static NEXT_PORT: LazyLock<AtomicU16> = LazyLock::new(|| AtomicU16::new(rand::random_range(10_000..25_000)));
-    let mut ports = std::iter::repeat_with(|| NEXT_PORT.fetch_add(1, Ordering::Relaxed));
-    ports.find(|port| TcpStream::connect(("127.0.0.1", *port)).is_err()).expect("an endless iterator")
-}
-
-#[test]
-fn no_port_is_handed_out_twice() {
-    let ports: std::collections::BTreeSet<u16> = (0..500).map(|_| free_port()).collect();
-    assert_eq!(ports.len(), 500);
-}
-
 /// Processes that have an environment variable of this value.
 pub(crate) fn processes_with(variable: &str, value: &str) -> Vec<Pid> {
     let wanted = format!("{variable}={value}");
@@ -169,4 +151,13 @@ pub(crate) fn processes_with(variable: &str, value: &str) -> Vec<Pid> {
         })
         .map(Pid::from_raw)
         .collect()
+}
+
+/// The pid of a role's worker, or `None` if it is restarting or has finished.
+pub(crate) fn worker(session: &str, role: &str) -> Option<Pid> {
+    let role = format!("REKINDLE_ROLE={role}");
+    processes_with("REKINDLE_SESSION", session).into_iter().find(|pid| {
+        let environment = std::fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
+        environment.split(|byte| *byte == 0).any(|entry| entry == role.as_bytes())
+    })
 }

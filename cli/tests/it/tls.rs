@@ -10,9 +10,11 @@ use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     date_time_ymd,
 };
+use rekindle_testkit::reserve_port;
 use tempfile::TempDir;
 
-use crate::support::{REKINDLE, Running, TEST_TIMEOUT, finish, free_port, last_json, rekindle, wait_for};
+use crate::cluster::Cluster;
+use crate::support::{REKINDLE, Running, TEST_TIMEOUT, finish, last_json, rekindle, wait_for};
 use crate::web::call;
 
 /// A CA.
@@ -52,43 +54,37 @@ const FAR_FUTURE_YEAR: i32 = 4000;
 
 /// A TLS node with its own CA.
 struct Site {
-    folder: TempDir,
+    cluster: Cluster,
     authority: Authority,
-    endpoint: String,
     /// The port of its web UI.
     page: u16,
-    _node: Running,
 }
 
 impl Site {
     /// Starts a node with a certificate for `host`.
     fn start(host: &str) -> Self {
-        let (folder, authority) = (tempfile::tempdir().expect("a folder"), Authority::new("ours"));
-        authority.certify(&folder.path().join("node"), host, FAR_FUTURE_YEAR);
-        authority.certify(&folder.path().join("client"), "localhost", FAR_FUTURE_YEAR);
-        let (endpoint, page) = (format!("127.0.0.1:{}", free_port()), free_port());
-        let log = fs::File::create(folder.path().join("log")).expect("writable");
-        let mut node =
-            rekindle(["node", "start", "--id", "1", "--peers", &format!("1={endpoint}"), "--color", "never"]);
-        node.args(["--web", &format!("127.0.0.1:{page}")]);
-        node.args(["--log", "info", "--data-dir"]).arg(folder.path().join("data"));
-        node.arg("--tls-dir").arg(folder.path().join("node")).stdout(Stdio::null()).stderr(log);
-        let node = Running::start(&mut node);
-        wait_for("the node to listen", || TcpStream::connect(&endpoint).is_ok());
-        Site { folder, authority, endpoint, page, _node: node }
+        let (cluster, authority, page) = (Cluster::new(1), Authority::new("ours"), reserve_port());
+        let certificates = cluster.path("node");
+        authority.certify(&certificates, host, FAR_FUTURE_YEAR);
+        authority.certify(&cluster.path("client"), "localhost", FAR_FUTURE_YEAR);
+        let (web, certificates) = (format!("127.0.0.1:{page}"), certificates.to_str().expect("UTF-8"));
+        let cluster = cluster.start(&["--color", "never", "--log", "info", "--web", &web, "--tls-dir", certificates]);
+        wait_for("the node to listen", || TcpStream::connect(&cluster.endpoints[0]).is_ok());
+        Site { cluster, authority, page }
     }
 
     fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.cluster.path(name)
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.path("log")).expect("a log")
+        self.cluster.node_log(0)
     }
 
     /// Runs `cluster status` with the certificates in a directory.
     fn status(&self, certificates: Option<&str>) -> Output {
-        let mut command = rekindle(["cluster", "status", "--endpoints", &self.endpoint, "--timeout", "30s"]);
+        let mut command =
+            rekindle(["cluster", "status", "--endpoints", &self.cluster.endpoints[0], "--timeout", "30s"]);
         if let Some(folder) = certificates {
             command.arg("--tls-dir").arg(self.path(folder));
         }
@@ -140,7 +136,7 @@ fn garbage_and_unfinished_handshakes_are_disconnected() {
     let site = Site::start("127.0.0.1");
     wait_for("the node to lead", || site.serves());
     let connect = || {
-        let stream = TcpStream::connect(&site.endpoint).expect("a connection");
+        let stream = TcpStream::connect(&site.cluster.endpoints[0]).expect("a connection");
         stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a timeout");
         stream
     };
@@ -180,8 +176,9 @@ fn the_commands_printed_by_tls_create_start_a_cluster() {
     let made = finish(rekindle(["tls", "create", "tls", "-o", "json"]).current_dir(folder.path()));
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let start = last_json(&made)["start"].as_array().expect("commands").clone();
-    let ports: Vec<(String, String)> =
-        ["7101", "7102", "7103", "7104", "7201"].map(|port| (format!(":{port}"), format!(":{}", free_port()))).into();
+    let ports: Vec<(String, String)> = ["7101", "7102", "7103", "7104", "7201"]
+        .map(|port| (format!(":{port}"), format!(":{}", reserve_port())))
+        .into();
     let moved = |text: &str| ports.iter().fold(text.to_owned(), |text, (given, free)| text.replace(given, free));
     let shell = |line: &str| {
         let line = moved(line);

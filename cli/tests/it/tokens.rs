@@ -8,7 +8,8 @@ use rekindle_net::secret::variables;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::support::{Lines, Running, finish, free_port, last_json, rekindle, wait_for};
+use crate::cluster::Cluster;
+use crate::support::{Lines, Running, finish, last_json, rekindle, wait_for};
 
 const PROTOCOL: &str = "module talk;\nglobal protocol Talk(role A, role B) { go() from A to B; end() from B to A; }\n";
 const DEPLOYMENT: &str = "protocol = \"talk.scr\"\n\
@@ -17,9 +18,7 @@ const DEPLOYMENT: &str = "protocol = \"talk.scr\"\n\
 
 /// A node and an agent that share a cluster secret.
 pub(crate) struct Site {
-    folder: TempDir,
-    endpoint: String,
-    _running: [Running; 2],
+    cluster: Cluster,
 }
 
 impl Site {
@@ -29,26 +28,16 @@ impl Site {
 
     /// Starts a site with extra flags for the node.
     pub(crate) fn start_with(more: &[&str]) -> Self {
-        let folder = tempfile::tempdir().expect("a folder");
-        let path = |name: &str| folder.path().join(name);
-        fs::write(path("talk.scr"), PROTOCOL).expect("written");
-        fs::write(path("talk.toml"), DEPLOYMENT).expect("written");
-        assert!(finish(rekindle(["cluster", "secret"]).arg(path("secret"))).status.success());
-        let endpoint = format!("127.0.0.1:{}", free_port());
-        let start = |arguments: &[&str], name: &str| {
-            let log = fs::File::create(path(&format!("{name}.log"))).expect("writable");
-            let mut command = rekindle(arguments);
-            command.env("REKINDLE_SECRET_FILE", path("secret")).env("REKINDLE_ENDPOINTS", &endpoint);
-            // Nodes and agents must not use this token, and workers must not see it.
-            command.env("REKINDLE_TOKEN_FILE", path("token"));
-            Running::start(command.arg("--data-dir").arg(path(name)).stdout(Stdio::null()).stderr(log))
-        };
-        let peers = format!("1={endpoint}");
-        let node = [&["node", "start", "--id", "1", "--peers", &peers, "--color", "never"][..], more].concat();
-        let node = start(&node, "node");
-        let listen = format!("127.0.0.1:{}", free_port());
-        let agent = start(&["agent", "start", "--name", "east", "--listen", &listen], "agent");
-        let site = Site { folder, endpoint, _running: [node, agent] };
+        let mut cluster = Cluster::new(1);
+        cluster.write("talk.scr", PROTOCOL);
+        cluster.write("talk.toml", DEPLOYMENT);
+        assert!(finish(rekindle(["cluster", "secret"]).arg(cluster.path("secret"))).status.success());
+        cluster.set_variable("REKINDLE_SECRET_FILE", cluster.path("secret"));
+        // Nodes and agents must not use this token, and workers must not see it.
+        cluster.set_variable("REKINDLE_TOKEN_FILE", cluster.path("token"));
+        let mut cluster = cluster.start(&[&["--color", "never"], more].concat());
+        cluster.agents.push(cluster.agent("east"));
+        let site = Site { cluster };
         wait_for("the agent to hold its lease", || {
             site.with("--secret-file", "secret", &["health", "--agent", "east"]).status.success()
         });
@@ -56,13 +45,15 @@ impl Site {
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
-        self.folder.path().join(name)
+        self.cluster.path(name)
     }
 
     /// A command without credentials.
     fn command(&self, arguments: &[&str]) -> Command {
         let mut command = rekindle(arguments);
-        command.args(["--endpoints", &self.endpoint, "--timeout", "30s"]).current_dir(self.folder.path());
+        command
+            .args(["--endpoints", &self.cluster.endpoints[0], "--timeout", "30s"])
+            .current_dir(self.cluster.folder.path());
         command
     }
 
@@ -114,7 +105,7 @@ fn unauthenticated_commands_have_no_effect() {
     let seen = fs::read_to_string(&environment).expect("written");
     assert!(!variables::ALL.iter().any(|variable| seen.contains(variable)), "{seen}");
 
-    let log = || fs::read_to_string(site.path("node.log")).expect("a log");
+    let log = || fs::read_to_string(site.path("node-1.log")).expect("a log");
     wait_for("the audit line", || log().contains("start a session"));
     let log = log();
     let changes: Vec<&str> = log.lines().filter(|line| line.contains("rekindle_audit")).collect();

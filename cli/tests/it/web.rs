@@ -6,11 +6,12 @@ use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 use nix::sys::signal::Signal;
+use rekindle_testkit::reserve_port;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use crate::browser::Browser;
-use crate::support::{Running, example, finish, free_port, rekindle, wait_for};
+use crate::support::{Running, example, finish, rekindle, wait_for};
 use crate::tokens::Site;
 
 /// One message is sent and received, and then nothing more.
@@ -80,7 +81,7 @@ fn a_run_can_be_watched_in_a_browser_after_its_end_too() {
 #[test]
 fn the_web_ui_allows_what_a_token_permits() {
     let Some(mut browser) = Browser::start() else { return };
-    let port = free_port();
+    let port = reserve_port();
     let site = Site::start_with(&["--web", &format!("127.0.0.1:{port}")]);
     site.create("guest", &[]);
     site.create("ops", &["--right", "operate"]);
@@ -117,7 +118,7 @@ fn the_web_ui_allows_what_a_token_permits() {
     browser.press("Enter", 13);
     browser.reads("cancelled");
     assert!(!browser.value("location.href").to_string().contains("ops."));
-    let log = || fs::read_to_string(site.path("node.log")).expect("a log");
+    let log = || fs::read_to_string(site.path("node-1.log")).expect("a log");
     wait_for("the audit line", || log().contains("cancel a session"));
     let log = log();
     let line = log.lines().find(|line| line.contains("cancel a session")).expect("it is written down");
@@ -126,7 +127,7 @@ fn the_web_ui_allows_what_a_token_permits() {
 
 #[test]
 fn the_web_api_requires_the_same_origin_and_a_permission() {
-    let port = free_port();
+    let port = reserve_port();
     let site = Site::start_with(&["--web", &format!("127.0.0.1:{port}")]);
     site.create("guest", &[]);
     let token = fs::read_to_string(site.path("guest")).expect("written");
@@ -158,7 +159,7 @@ fn the_web_api_requires_the_same_origin_and_a_permission() {
 
 /// A single node without a secret.
 fn node(folder: &TempDir, web: &str) -> Command {
-    let peers = format!("1=127.0.0.1:{}", free_port());
+    let peers = format!("1=127.0.0.1:{}", reserve_port());
     let mut node = rekindle(["node", "start", "--id", "1", "--peers", &peers, "--web", web]);
     node.arg("--data-dir").arg(folder.path().join("node")).stdout(Stdio::null()).stderr(Stdio::null());
     node
@@ -168,7 +169,7 @@ fn node(folder: &TempDir, web: &str) -> Command {
 #[test]
 fn the_chart_is_ordered_for_any_sequence_of_observations() {
     let Some(mut browser) = Browser::start() else { return };
-    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_port());
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), reserve_port());
     let _node = Running::start(&mut node(&folder, &format!("127.0.0.1:{port}")));
     wait_for("the page", || TcpStream::connect(("127.0.0.1", port)).is_ok());
     browser.open(&format!("http://127.0.0.1:{port}/"));
@@ -178,7 +179,7 @@ fn the_chart_is_ordered_for_any_sequence_of_observations() {
 
 #[test]
 fn without_a_secret_the_web_ui_serves_only_local_addresses() {
-    let (folder, port) = (tempfile::tempdir().expect("a folder"), free_port());
+    let (folder, port) = (tempfile::tempdir().expect("a folder"), reserve_port());
     let exposed = finish(node(&folder, "0.0.0.0:0").stderr(Stdio::piped()));
     assert_eq!(exposed.status.code(), Some(2));
     assert!(String::from_utf8_lossy(&exposed.stderr).contains("--secret-file"));

@@ -4,22 +4,13 @@ use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::Command;
 
+pub(crate) use rekindle_testkit::has_python;
+
 use crate::folder;
 
 /// The library's directory.
 pub(crate) fn package() -> PathBuf {
     folder("../clients/python").canonicalize().expect("is there")
-}
-
-/// Whether a Python that can run workers is installed. Prints a notice if not.
-pub(crate) fn has_python() -> bool {
-    let asks = Command::new("python3").args(["-c", "import sys; sys.exit(sys.version_info < (3, 9))"]).status();
-    let found = asks.is_ok_and(|status| status.success());
-    if !found {
-        // Not `eprintln!`, which is shown only if a test fails.
-        let _ = writeln!(io::stderr(), "skipped: there is no python3 of version 3.9 or later");
-    }
-    found
 }
 
 #[test]

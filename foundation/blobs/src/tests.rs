@@ -191,7 +191,7 @@ struct S3 {
 impl S3 {
     /// `None` if `moto_server` is not installed.
     fn start() -> Option<Self> {
-        let port = TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("an address").port();
+        let port = rekindle_testkit::reserve_port();
         let mut command = Command::new("moto_server");
         command.args(["-H", "127.0.0.1", "-p", &port.to_string()]).stdout(Stdio::null()).stderr(Stdio::null());
         let server = S3 { process: command.spawn().ok()?, port };
@@ -224,10 +224,7 @@ impl Drop for S3 {
 #[tokio::test]
 async fn s3_is_a_store() {
     let Some(server) = S3::start() else {
-        // Unlike `eprintln`, this is not captured by the test harness.
-        writeln!(std::io::stderr(), "skipped: S3 is not tested, there is no `moto_server` on this machine")
-            .expect("stderr");
-        return;
+        return rekindle_testkit::skip("there is no `moto_server` to test S3 with");
     };
     let service = s3_variables(&format!("http://127.0.0.1:{}", server.port));
     let folder = tempfile::tempdir().expect("a folder");

@@ -1,6 +1,6 @@
 //! The project's single implementation of retry backoff.
 //!
-//! Every retry loop takes its delays from here; `cli/tests/it/loops.rs` lists them.
+//! Every retry loop takes its delays from here.
 
 use std::iter;
 use std::time::Duration;

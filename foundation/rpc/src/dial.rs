@@ -315,7 +315,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_no_leader_error_names_the_endpoint() {
-        let free = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("its address");
+        let free = rekindle_testkit::reserve_address();
         // The error must name the endpoint however many probe rounds fit in the timeout, including none.
         for within in [Duration::ZERO, Duration::from_millis(50)] {
             let error = find_leader(&[free.to_string()], within).await.expect_err("nobody listens");

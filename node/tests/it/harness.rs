@@ -9,6 +9,7 @@ use rekindle_net::transport::Transport;
 use rekindle_node::{Compaction, Environment, FailureCause, NodeConfig, NodeId, RunningNode, StartError, Timings};
 use rekindle_proto::v1;
 use rekindle_rpc::Client;
+use rekindle_testkit::reserve_address;
 use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio_util::sync::CancellationToken;
@@ -67,7 +68,7 @@ impl Cluster {
         world: impl Fn(u64, &BTreeMap<NodeId, String>) -> Environment + 'static,
     ) -> Self {
         let listeners: BTreeMap<u64, TcpListener> =
-            (1..=count).map(|id| (id, TcpListener::bind("127.0.0.1:0").expect("a free port"))).collect();
+            (1..=count).map(|id| (id, TcpListener::bind(reserve_address()).expect("a free port"))).collect();
         let address = |listener: &TcpListener| listener.local_addr().expect("its address");
         let peers = listeners.iter().map(|(id, listener)| (NodeId(*id), address(listener).to_string())).collect();
         let mut cluster = Cluster { nodes: BTreeMap::new(), config: Box::new(config), world: Box::new(world), peers };
@@ -150,7 +151,7 @@ impl Cluster {
 
     /// Starts a new node that joins the others, and returns its ID.
     pub(crate) fn join(&mut self) -> u64 {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let listener = TcpListener::bind(reserve_address()).expect("a free port");
         self.join_at(&listener, tempfile::tempdir().expect("a temporary folder"))
     }
 
@@ -172,7 +173,7 @@ impl Cluster {
     pub(crate) fn relocate(&mut self, id: u64) {
         let node = self.nodes.remove(&id).expect("a known node");
         assert!(node.running.is_none(), "node {id} runs");
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let listener = TcpListener::bind(reserve_address()).expect("a free port");
         assert_eq!(self.join_at(&listener, node.folder), id, "its folder says who it is");
     }
 

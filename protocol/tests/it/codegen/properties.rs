@@ -62,8 +62,7 @@ fn run(tool: &mut Command) {
             String::from_utf8_lossy(&output.stdout).chars().take(5_000).collect::<String>(),
             String::from_utf8_lossy(&output.stderr)
         ),
-        // Not `eprintln!`, whose output is only shown if a test fails.
-        Err(error) => drop(writeln!(std::io::stderr(), "skipped: {}: {error}", tool.get_program().display())),
+        Err(error) => rekindle_testkit::skip(&format!("{}: {error}", tool.get_program().display())),
     }
 }
 
