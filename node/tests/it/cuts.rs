@@ -35,8 +35,8 @@ struct State {
     streams: BTreeMap<Pair, Vec<CancellationToken>>,
     /// Connection attempts over a cut link, by (from, to).
     vain: BTreeMap<(u64, u64), u64>,
-    /// Links, by (from, to), on which the next connection attempt gets no response.
-    dropping: BTreeSet<(u64, u64)>,
+    /// The link on which connection attempts get no response.
+    dropping: Option<Pair>,
     /// All connection attempts, by node and endpoint.
     tries: BTreeMap<(u64, String), u64>,
 }
@@ -63,9 +63,9 @@ impl Cuts {
         broken.iter().for_each(CancellationToken::cancel);
     }
 
-    /// Drops the next attempt of a node to connect to another one. Their open connections are not affected.
-    pub(crate) fn drop_next_attempt(&self, from: u64, to: u64) {
-        self.state().dropping.insert((from, to));
+    /// Drops all connection attempts on one link, or on none. Open connections are not affected.
+    pub(crate) fn drop_attempts(&self, link: Option<Pair>) {
+        self.state().dropping = link.map(|(one, other)| pair(one, other));
     }
 
     /// How often a node has failed to connect to another one.
@@ -85,7 +85,7 @@ impl Cuts {
         *state.tries.entry((from, endpoint.to_owned())).or_default() += 1;
         // A node that has just been added is not part of the simulated network yet.
         let Some(to) = state.addresses.get(endpoint).copied() else { return Some(token) };
-        if state.cut.contains(&pair(from, to)) || state.dropping.remove(&(from, to)) {
+        if state.cut.contains(&pair(from, to)) || state.dropping == Some(pair(from, to)) {
             *state.vain.entry((from, to)).or_default() += 1;
             return None;
         }

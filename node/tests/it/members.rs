@@ -7,13 +7,15 @@ use std::time::Duration;
 
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Transport;
-use rekindle_node::{FailureCause, NodeConfig, Refusal};
+use rekindle_node::{FailureCause, NodeConfig, Refusal, Timings};
 use rekindle_proto::convert::closed::{NodeRole, WireEnum};
 use rekindle_proto::v1;
+use rekindle_proto::v1::cluster_client::ClusterClient;
 use rekindle_rpc::{Client, ClientError};
+use rekindle_testkit::reserve_address;
 
 use crate::harness::{Cluster, ping, wait_until};
-use crate::partition::cuttable;
+use crate::partition::{cuttable, cuttable_with};
 
 /// Promotes learners to voters quickly.
 fn quick(config: NodeConfig) -> NodeConfig {
@@ -170,29 +172,57 @@ async fn a_node_that_lost_its_disk_is_replaced_under_a_new_id() {
     assert_eq!(cluster.client_of(4).list_protocols(true).await.expect("a list").len(), 2);
 }
 
+/// Waits until a node's log holds a membership, committed or not, that satisfies `condition`.
+async fn appends_membership(cluster: &Cluster, id: u64, condition: impl Fn(Vec<u64>) -> bool) {
+    let node = cluster.client_of(id);
+    wait_until("the change to be appended", async || {
+        let status = node.get_status(v1::GetStatusRequest { stale: true, digest: false }).await.ok()?;
+        condition(status.nodes.iter().map(|node| node.id).collect()).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn a_node_that_answers_heartbeats_counts_for_the_quorum_although_a_probe_is_lost() {
     let (mut cluster, cuts) = cuttable(3);
     let client = cluster.client();
-    client.register_protocol(ping("Kept")).await.expect("registered");
-    let (leader, lost) = (cluster.leader().await, cluster.follower().await);
-    let healthy = (1..=3).find(|id| ![leader, lost].contains(id)).expect("a third node");
+    let lost = cluster.follower().await;
     cluster.kill(lost);
-    cuts.drop_next_attempt(leader, healthy);
-    assert_eq!(client.replace_node(lost, &cluster.endpoint(lost)).await.expect("replaced"), 4);
+    // This commit opens the connection that carries the heartbeats. Each probe needs a new one.
+    client.register_protocol(ping("Kept")).await.expect("registered");
+    let (leader, healthy) = (cluster.leader().await, cluster.follower().await);
+    cuts.drop_attempts(Some((leader, healthy)));
+    let replace = async { client.replace_node(lost, &cluster.endpoint(lost)).await.expect("replaced") };
+    let heal = async {
+        appends_membership(&cluster, leader, |ids| ids.contains(&4)).await;
+        cuts.drop_attempts(None);
+    };
+    assert_eq!(tokio::join!(replace, heal).0, 4);
+    assert!(cuts.vain_tries(leader, healthy) + cuts.vain_tries(healthy, leader) > 0, "no probe was lost");
 }
 
 #[tokio::test]
 async fn a_removal_can_be_retried_before_it_is_committed() {
-    let (cluster, cuts) = cuttable(3);
+    // The isolated leader must still lead when the retry arrives.
+    let (cluster, cuts) = cuttable_with(3, |config| {
+        let (election_min, election_max) = (Duration::from_secs(3), Duration::from_secs(4));
+        NodeConfig { timings: Timings { election_min, election_max, ..config.timings }, ..config }
+    });
     let client = cluster.client();
-    let learner = client.add_node("127.0.0.1:1").await.expect("there is a place");
-    let impatient = cluster.client_of(cluster.leader().await).with_timeout(Duration::from_millis(200));
+    let learner = client.add_node(&reserve_address().to_string()).await.expect("there is a place");
+    let leader = cluster.leader().await;
+    let direct = ClusterClient::connect(format!("http://{}", cluster.endpoint(leader))).await.expect("connected");
+    let refusal = async |node| direct.clone().remove_node(v1::RemoveNodeRequest { node }).await.expect_err("no quorum");
     cuts.leave(&[]);
-    for _ in 0..3 {
-        let error = impatient.remove_node(learner).await.expect_err("there is no quorum");
-        assert!(!matches!(&error, ClientError::Refused { reason, .. } if reason == "UNKNOWN_NODE"), "{error}");
+    tokio::select! {
+        status = refusal(learner) => panic!("the removal was not appended: {status}"),
+        () = appends_membership(&cluster, leader, |ids| !ids.contains(&learner)) => {}
     }
+    // Until the leader drops the abandoned request, it refuses every other one without looking at the node's id.
+    wait_until("the first request to end", async || refusal(99).await.message().contains("is not known").then_some(()))
+        .await;
+    let retry = refusal(learner).await;
+    assert!(retry.message().contains("another membership change is in progress"), "{retry}");
     cuts.leave(&[(1, 2), (1, 3), (2, 3)]);
     client.remove_node(learner).await.expect("removed");
     all_vote(&cluster, &[1, 2, 3]).await;

@@ -23,7 +23,7 @@ pub(crate) fn cuttable(count: u64) -> (Cluster, Cuts) {
     cuttable_with(count, |config| config)
 }
 
-fn cuttable_with(count: u64, config: fn(NodeConfig) -> NodeConfig) -> (Cluster, Cuts) {
+pub(crate) fn cuttable_with(count: u64, config: fn(NodeConfig) -> NodeConfig) -> (Cluster, Cuts) {
     let cuts = Cuts::default();
     let world = cuts.clone();
     let cluster = Cluster::start_in(count, config, move |id, peers| world.environment(id, peers));
