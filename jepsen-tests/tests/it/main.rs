@@ -1,22 +1,13 @@
 //! Every checker must reject bad histories, and every run must be determined by its seed.
 
-mod apps;
+mod checkers;
 mod costs;
 mod cuts;
-mod linearizable;
-mod live;
 mod netns;
 mod nodes;
-mod order;
-mod overlap;
 mod relay;
-mod replicas;
 mod schedule;
-mod sessions;
-mod settling;
 mod sim;
-mod upgrades;
-mod verdict;
 
 use rekindle_jepsen::checkers::CheckResult;
 use rekindle_jepsen::checkers::names::{Answer, Call};

@@ -1,31 +1,7 @@
 //! Integration tests of the node, with a real database, real gRPC and three nodes on loopback.
 
-mod agents;
-mod busy;
-mod changes;
-mod cluster;
-mod cuts;
-mod data_directory;
-mod disk_stalls;
-mod disks;
-mod distance;
-mod environment;
-mod full_disk;
-mod garbage;
-mod harness;
-mod history;
-mod hops;
-mod identity;
-mod invalid_peers;
-mod large_state;
-mod levels;
-mod lookup;
-mod members;
-mod partition;
-mod permissions;
-mod reflection;
-mod relays;
-mod restart;
-mod schema;
-mod snapshot;
-mod stand_in;
+mod membership;
+mod network;
+mod services;
+mod storage;
+mod support;

@@ -1,0 +1,5 @@
+//! Random kills, freezes and partitions.
+
+mod audited;
+mod double_fault;
+mod rounds;

@@ -1,0 +1,6 @@
+//! The `protocol` commands.
+
+mod codegen;
+mod families;
+mod graph;
+mod static_analysis;

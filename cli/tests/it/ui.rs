@@ -1,0 +1,4 @@
+//! The web UI.
+
+pub(crate) mod web;
+mod web_apps;

@@ -1,0 +1,12 @@
+//! Every checker must reject bad histories.
+
+mod apps;
+mod linearizable;
+mod live;
+mod order;
+mod overlap;
+mod replicas;
+mod sessions;
+mod settling;
+mod upgrades;
+mod verdict;

@@ -1,0 +1,189 @@
+//! Finished sessions on disk: they reach a node with a snapshot, outlive a restart, and count against a budget.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicU32;
+use std::sync::atomic::Ordering::Relaxed;
+use std::time::Duration;
+
+use rekindle_node::NodeConfig;
+use rekindle_proto::v1;
+use rekindle_proto::v1::applications_client::ApplicationsClient;
+use rekindle_rpc::{Client, ClientError};
+use rekindle_statemachine::features::Level;
+use rekindle_statemachine::limits::ENDED_SESSIONS;
+use tonic::transport::Channel;
+use tonic::{Code, Status};
+
+use crate::support::disks::Disks;
+use crate::support::harness::{Cluster, compact_soon, ping, session, wait_until};
+
+/// Repeats a call until a leader that supports applications gives a final answer.
+async fn call<T>(
+    client: &Client,
+    call: impl AsyncFn(ApplicationsClient<Channel>) -> Result<tonic::Response<T>, Status>,
+) -> Result<T, Status> {
+    let is_final = |status: &Status| {
+        matches!(status.code(), Code::NotFound | Code::FailedPrecondition)
+            && !status.message().contains("feature level")
+    };
+    let attempt = async || {
+        let answer = call(ApplicationsClient::new(client.find_leader().await.ok()?.channel)).await;
+        Some(answer.map(tonic::Response::into_inner)).filter(|answer| answer.as_ref().err().is_none_or(is_final))
+    };
+    wait_until("a final answer", attempt).await
+}
+
+async fn deploy(client: &Client) {
+    let request = v1::DeployRequest {
+        manifest: r#"{"name": "ping", "protocol": "Ping.scr", "command": ["worker"]}"#.to_owned(),
+        sources: [("Ping.scr".to_owned(), ping("Ping").sources.remove(0).text)].into(),
+        directory: "/app".to_owned(),
+        ..Default::default()
+    };
+    call(client, async |mut apps| apps.deploy(request.clone()).await).await.expect("deployed");
+}
+
+/// Starts a session, which stays queued because there is no agent. Returns whether it was newly created.
+async fn start(client: &Client, id: &str) -> Result<bool, Status> {
+    let input = Some(v1::Payload { content_type: "text/plain".to_owned(), data: id.repeat(10_000).into() });
+    let labels = [("ending".to_owned(), id[id.len() - 1..].to_owned())].into();
+    let request =
+        v1::AppStartRequest { app: "ping".to_owned(), id: id.to_owned(), input, labels, ..Default::default() };
+    call(client, async |mut apps| apps.start(request.clone()).await).await.map(|reply| reply.created)
+}
+
+async fn control(client: &Client, id: &str, action: v1::AppAction) {
+    let request_id = rand::random::<[u8; 16]>().to_vec();
+    let request = v1::AppControlRequest { request_id, id: id.to_owned(), action: action.into(), ..Default::default() };
+    call(client, async |mut apps| apps.control(request.clone()).await).await.expect("done");
+}
+
+/// The ids on all pages, oldest first.
+async fn list(client: &Client, request: v1::AppListRequest) -> Vec<String> {
+    let (mut listed, mut request) = (Vec::new(), v1::AppListRequest { limit: 3, ..request });
+    loop {
+        let page = call(client, async |mut apps| apps.list(request.clone()).await).await.expect("a page");
+        listed.extend(page.sessions.into_iter().map(|session| session.id));
+        request.page_token = page.next_page_token;
+        if request.page_token.is_empty() {
+            return listed.into_iter().rev().collect();
+        }
+    }
+}
+
+fn ending_in(digit: &str) -> v1::AppListRequest {
+    v1::AppListRequest { labels: [("ending".to_owned(), digit.to_owned())].into(), ..Default::default() }
+}
+
+#[tokio::test]
+async fn a_node_that_needs_a_snapshot_gets_the_history_too() {
+    let disks = Disks::default();
+    let mounts = disks.clone();
+    let mut cluster = Cluster::start_in(3, compact_soon, move |id, _| mounts.mount(id));
+    let client = cluster.client();
+    deploy(&client).await;
+    // Enough entries for every node to store these.
+    for id in (0..20).map(|number| format!("old-{number}")) {
+        start(&client, &id).await.expect("started");
+        control(&client, &id, v1::AppAction::Terminate).await;
+    }
+    let away = cluster.follower().await;
+    cluster.kill(away);
+    for number in 0..20 {
+        control(&client, &format!("old-{number}"), v1::AppAction::Delete).await;
+    }
+    // More than one page of records.
+    let ids: Vec<String> = (0..40).map(|number| format!("s-{number:02}")).collect();
+    for id in &ids {
+        start(&client, id).await.expect("started");
+        control(&client, id, v1::AppAction::Terminate).await;
+    }
+    start(&client, "unfinished").await.expect("started");
+    wait_until("the log to be purged", async || {
+        let leader = cluster.leader().await;
+        disks.logs().remove(&leader)?.keys().next().is_none_or(|first| *first > 100).then_some(())
+    })
+    .await;
+    cluster.restart(away);
+    wait_until("the node to lead", async || client.transfer_leader(Some(away)).await.ok()).await;
+    let get = async |mut apps: ApplicationsClient<Channel>| apps.get(v1::AppGetRequest { id: ids[0].clone() }).await;
+    let first = call(&client, get).await.expect("the first session");
+    assert_eq!((first.status(), first.input.map(|input| input.data.len())), (v1::AppStatus::Terminated, Some(40_000)));
+    assert_eq!(start(&client, &ids[0]).await.ok(), Some(false));
+
+    assert_eq!(list(&client, v1::AppListRequest::default()).await, [ids, vec!["unfinished".to_owned()]].concat());
+    assert_eq!(list(&client, ending_in("7")).await, ["s-07", "s-17", "s-27", "s-37"]);
+    assert_eq!(start(&client, "old-0").await.ok(), Some(true));
+}
+
+#[tokio::test]
+async fn a_history_of_level_5_moves_to_disk_and_is_indexed_for_searches() {
+    let level = Arc::new(AtomicU32::new(5));
+    let supported = Arc::clone(&level);
+    let config = move |config| NodeConfig {
+        highest_level: Level(supported.load(Relaxed)),
+        raise_after: Duration::ZERO,
+        ..compact_soon(config)
+    };
+    let mut cluster = Cluster::start(1, config);
+    let client = cluster.client();
+    deploy(&client).await;
+    for id in (0..30).map(|number| format!("s-{number:02}")) {
+        start(&client, &id).await.expect("started");
+        control(&client, &id, if id == "s-13" { v1::AppAction::Cancel } else { v1::AppAction::Terminate }).await;
+    }
+    level.store(6, Relaxed);
+    for deleted in ["s-03", "s-23"] {
+        cluster.kill(1);
+        cluster.restart(1);
+        let raised = async || (client.get_status(<_>::default()).await.ok()?.level == 6).then_some(());
+        wait_until("level 6", raised).await;
+        assert_eq!(start(&client, "s-29").await.ok(), Some(false));
+        control(&client, deleted, v1::AppAction::Delete).await;
+    }
+    assert_eq!(list(&client, ending_in("3")).await, ["s-13"]);
+    let with = |statuses: &[v1::AppStatus], digit| v1::AppListRequest {
+        app: "ping".to_owned(),
+        status: statuses.iter().map(|status| (*status).into()).collect(),
+        ..ending_in(digit)
+    };
+    assert_eq!(list(&client, with(&[v1::AppStatus::Failed, v1::AppStatus::Cancelled], "3")).await, ["s-13"]);
+    assert_eq!(list(&client, with(&[v1::AppStatus::Terminated], "4")).await, ["s-04", "s-14", "s-24"]);
+    assert!(list(&client, with(&[v1::AppStatus::Cancelled], "4")).await.is_empty());
+    assert_eq!(start(&client, "s-03").await.ok(), Some(true));
+}
+
+#[tokio::test]
+async fn a_full_history_rejects_new_sessions_and_keeps_the_old_ones() {
+    let cluster = Cluster::start(1, |config| NodeConfig { history_budget: Some(1_000), ..config });
+    let client = cluster.client();
+    deploy(&client).await;
+    start(&client, "a").await.expect("started");
+    control(&client, "a", v1::AppAction::Terminate).await;
+    assert!(start(&client, "b").await.is_err_and(|status| status.message().contains("--history-budget")));
+    assert_eq!(start(&client, "a").await.ok(), Some(false));
+    control(&client, "a", v1::AppAction::Delete).await;
+    start(&client, "b").await.expect("there is space again");
+}
+
+#[tokio::test]
+async fn a_session_of_a_deployment_file_is_kept_after_many_others_and_a_restart() {
+    let mut cluster = Cluster::start(1, compact_soon);
+    let client = cluster.client();
+    // This waits until the feature level is raised.
+    deploy(&client).await;
+    let protocol = client.register_protocol(ping("Ping")).await.expect("registered");
+    for number in 0..ENDED_SESSIONS + 30 {
+        let name = format!("s{number}");
+        client.start_session(session(&name, &protocol)).await.expect("started");
+        client
+            .cancel_session(v1::CancelSessionRequest { session: name, ..Default::default() })
+            .await
+            .expect("cancelled");
+    }
+    cluster.kill(1);
+    cluster.restart(1);
+    assert_ne!(client.get_session("s0", false).await.expect("it is kept").ended_at_ms, 0);
+    let again = client.start_session(session("s0", &protocol)).await;
+    assert!(matches!(&again, Err(ClientError::Refused { reason, .. }) if reason == "NAME_TAKEN"), "{again:?}");
+}
