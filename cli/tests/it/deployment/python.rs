@@ -1,7 +1,6 @@
 //! End-to-end tests of workers that use the Python library. Skipped with a notice if Python is missing.
 
 use std::fs;
-use std::io::{self, Write as _};
 use std::path::Path;
 use std::process::Command;
 

@@ -13,7 +13,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::Value;
 
-use crate::harness::cluster::{AGENTS, Cluster, NODES};
+use crate::harness::cluster::{Cluster, NODES};
 use crate::harness::support::{Lines, Running, example, worker};
 
 const ROLES: [&str; 6] = ["M", "F1", "F2", "P1", "P2", "I"];

@@ -168,7 +168,7 @@ impl Cluster {
         let present = client.list_sessions(false).await.expect("a list");
         let present: BTreeSet<String> = present.into_iter().map(|session| session.session).collect();
         let lost: Vec<&String> = acknowledged.difference(&present).collect();
-        assert!(lost.is_empty(), "round {round}: acknowledged and gone: {lost:?}\n{}", self.logs());
+        assert!(lost.is_empty(), "round {round}: acknowledged and gone: {lost:?}");
         for session in present.iter().filter(|session| session.starts_with(&format!("r{round}-"))) {
             let request = v1::CancelSessionRequest { session: session.clone(), ..Default::default() };
             client.cancel_session(request).await.expect("cancelled");

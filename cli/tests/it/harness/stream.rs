@@ -2,14 +2,11 @@
 
 use std::fs;
 use std::ops::{Deref, DerefMut};
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
 
 use serde_json::Value;
-use tempfile::TempDir;
 
 use crate::harness::cluster::Cluster;
-use crate::harness::support::{Running, finish, last_json, rekindle, wait_for};
+use crate::harness::support::{finish, last_json, wait_for};
 
 const ITEMS: usize = 300;
 const PROTOCOL: &str = r"

@@ -1,6 +1,6 @@
 //! `rekindle session logs` with real processes: worker logs outlive the worker, its agent and the leader.
 
-use std::fs::{self, File};
+use std::fs;
 use std::process::{Command, Output, Stdio};
 
 use nix::sys::signal::{Signal, kill};
@@ -9,7 +9,7 @@ use rekindle_proto::v1;
 use serde_json::Value;
 
 use crate::harness::cluster::{Cluster, NODES};
-use crate::harness::support::{Lines, Running, finish, rekindle, wait_for};
+use crate::harness::support::{Lines, Running, finish, wait_for};
 
 const PROTOCOL: &str =
     "module ping;\nglobal protocol Ping(role A, role B) {\n  ping() from A to B;\n  pong() from B to A;\n}\n";

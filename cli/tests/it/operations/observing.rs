@@ -1,6 +1,5 @@
 //! One recovery as operators see it: in a watch, a trace, the log, metrics, and a bundle.
 
-use std::fs::{self, File};
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
 use std::process::{Command, Stdio};
@@ -8,7 +7,6 @@ use std::sync::mpsc;
 
 use rekindle_testkit::reserve_port;
 use serde_json::Value;
-use tempfile::TempDir;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::support::{Lines, Running, TEST_TIMEOUT, finish, last_json, rekindle, wait_for};

@@ -162,7 +162,7 @@ impl SingleNode {
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.path("log")).expect("a log")
+        fs::read_to_string(self.folder.path().join("log")).expect("a log")
     }
 
     /// A numeric field of `/proc/PID/status`.

@@ -11,7 +11,6 @@ use rcgen::{
     date_time_ymd,
 };
 use rekindle_testkit::reserve_port;
-use tempfile::TempDir;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::support::{REKINDLE, Running, TEST_TIMEOUT, finish, last_json, rekindle, wait_for};

@@ -6,7 +6,6 @@ use std::process::{Command, Output, Stdio};
 
 use rekindle_net::secret::variables;
 use serde_json::Value;
-use tempfile::TempDir;
 
 use crate::harness::cluster::Cluster;
 use crate::harness::support::{Lines, Running, finish, last_json, rekindle, wait_for};
