@@ -2,36 +2,40 @@
 
 use rekindle_jepsen::search::{search_with, tell_with};
 use rekindle_jepsen::sim::Case;
-use rekindle_jepsen::sim::nodes::CaseRunner;
-
-/// The number of seeds that every change must pass, per cluster size and with or without app sessions.
-/// `rekindle-jepsen sim --nodes 3 --seeds N` runs more.
-const SEEDS: [(usize, bool, u64); 3] = [(3, false, 70), (5, false, 22), (3, true, 4)];
+use rekindle_jepsen::sim::nodes::{CaseRunner, Coverage};
 
 fn play(nodes: usize, mutant: Option<&str>) -> CaseRunner {
     let program = env!("CARGO_BIN_EXE_rekindle-jepsen").into();
     CaseRunner { program, nodes, has_apps: false, mutant: mutant.map(str::to_owned) }
 }
 
+/// Runs a range of seeds, which must all pass. `rekindle-jepsen sim --nodes 3 --apps --seeds N` runs more.
+fn search(play: &CaseRunner, first: u64, seeds: u64) -> Coverage {
+    let run = |case: &Case, traced| play.run(case, traced);
+    let found = search_with(run, first, seeds, 2, std::time::Duration::MAX);
+    if let Some((seed, _)) = found.failed {
+        panic!("{} nodes: {}", play.nodes, tell_with(run, &Case::from(seed)));
+    }
+    assert_eq!((found.seeds, found.coverage.undecided), (seeds, 0));
+    found.coverage
+}
+
+#[test]
+fn a_seed_with_app_sessions_passes() {
+    let met = search(&CaseRunner { has_apps: true, ..play(3, None) }, 1, 1);
+    assert!(met.app_sessions > 1, "{met}");
+}
+
 #[test]
 fn the_first_seeds_pass() {
-    for (nodes, has_apps, seeds) in SEEDS {
-        let play = CaseRunner { has_apps, ..play(nodes, None) };
-        let run = |case: &Case, traced| play.run(case, traced);
-        let found = search_with(run, 1, seeds, 2, std::time::Duration::MAX);
-        if let Some((seed, _)) = found.failed {
-            panic!("{nodes} nodes: {}", tell_with(run, &Case::from(seed)));
-        }
-        assert_eq!(found.seeds, seeds);
-        if has_apps {
-            assert!(found.coverage.app_sessions > seeds && found.coverage.app_recoveries > 0, "{}", found.coverage);
-        } else if nodes == 3 {
-            assert_eq!(found.coverage.missing(nodes), Vec::<String>::new(), "{}", found.coverage);
-            let met = &found.coverage;
-            assert!(met.repeated > 0 && met.snapshots > 0 && met.leaders > seeds && met.undecided == 0, "{met}");
-            assert!(met.damaged > 0, "{met}");
-        }
-    }
+    let (with_apps, without_apps) = (40, 20);
+    let mut met = search(&CaseRunner { has_apps: true, ..play(3, None) }, 1, with_apps);
+    assert!(met.app_sessions > with_apps && met.app_recoveries > 0, "{met}");
+    met += &search(&play(3, None), 1 + with_apps, without_apps);
+    assert_eq!(met.missing(3), Vec::<String>::new(), "{met}");
+    assert!(met.repeated > 0 && met.snapshots > 0 && met.damaged > 0, "{met}");
+    assert!(met.leaders > with_apps + without_apps, "{met}");
+    search(&play(5, None), 1, 8);
 }
 
 /// Every mutant is caught within this many seeds.

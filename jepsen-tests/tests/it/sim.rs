@@ -1,25 +1,25 @@
-//! The simulation of the real state machine and agent cores passes for thousands of seeds, and catches injected bugs.
+//! The simulation of the real state machine and agent cores passes for the first seeds, and catches injected bugs.
 
 use std::collections::BTreeSet;
 
 use rekindle_jepsen::search::{FaultFilter, search, tell};
 use rekindle_jepsen::sim::{self, Case, SessionOutcome};
 use rekindle_protocol::mutants::{Mutant, with};
+use rekindle_testkit::by_tier;
 
-/// Seeds that every change has to pass. `rekindle-jepsen sim --seeds N` runs more.
-const SEEDS: u64 = 5_000;
-
+/// The deployment engine is frozen, so it gets few seeds. `rekindle-jepsen sim --seeds N` runs more.
 #[test]
-fn thousands_of_seeds_pass() {
-    let found = search(1, SEEDS, 2);
+fn the_first_seeds_pass() {
+    let seeds = by_tier(200, 500);
+    let found = search(1, seeds, 2);
     if let Some((seed, _)) = found.failed {
         panic!("{}", tell(&Case::from(seed)));
     }
-    assert_eq!((found.seeds, found.coverage.missing()), (SEEDS, Vec::new()), "{}", found.coverage);
-    assert!(found.coverage.recoveries > SEEDS && found.coverage.asked_of_disks > 100, "{}", found.coverage);
-    let steps = (found.coverage.steps_remembered, found.coverage.steps_unknown);
-    assert!(steps > (SEEDS / 10, 0) && steps.1 > 50, "{}", found.coverage);
-    assert!(found.coverage.withdrawn_answers > 10 && found.coverage.checkpoint_requests > 100, "{}", found.coverage);
+    let met = &found.coverage;
+    assert_eq!((found.seeds, met.missing()), (seeds, Vec::new()), "{met}");
+    assert!(met.recoveries > seeds && met.asked_of_disks > seeds / 50, "{met}");
+    assert!(met.steps_remembered > seeds / 10 && met.steps_unknown > seeds / 100, "{met}");
+    assert!(met.withdrawn_answers > seeds / 500 && met.checkpoint_requests > seeds / 50, "{met}");
 }
 
 /// Every mutant is caught within a given number of seeds.

@@ -8,7 +8,6 @@ mod remnants;
 mod replication;
 mod rollbacks;
 mod rules;
-mod seeds;
 mod simulation;
 mod spread;
 mod worker;

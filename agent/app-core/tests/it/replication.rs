@@ -5,8 +5,8 @@ use rekindle_statemachine::apps::command::Refusal;
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::roles::{Hosting, RoleSettings};
 use rekindle_statemachine::apps::summary::Status;
+use rekindle_testkit::seeds;
 
-use crate::seeds::seeds;
 use crate::simulation::{FAULTY_COPY, simulate};
 use crate::worker::GLITCH;
 use crate::world::{self, Cluster};
@@ -35,7 +35,7 @@ fn with_voting() -> RevisionSpec {
 
 /// Returns the causes of the recoveries.
 fn explore(spec: &RevisionSpec) -> Vec<String> {
-    let seeds = seeds(40);
+    let seeds = seeds(10, 40);
     let runs = seeds.map(|seed| simulate(seed, spec).unwrap_or_else(|error| panic!("seed {seed}: {error}")));
     let (statuses, causes): (Vec<_>, Vec<_>) = runs.unzip();
     for status in [Status::Completed, Status::Cancelled] {

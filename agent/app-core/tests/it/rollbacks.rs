@@ -1,5 +1,5 @@
 //! Deterministic and nondeterministic roles together, under crashes of workers, agents and leaders, and planned changes.
-//! `SEEDS=N` runs more seeds; a failure names its seed.
+//! `REKINDLE_SEEDS=N` runs more seeds; a failure names its seed.
 
 mod exhaustive;
 mod model;
@@ -19,12 +19,12 @@ use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::rollback::effects::Fate;
 use rekindle_statemachine::apps::rollback::{Policy, Rollback, Trace};
 use rekindle_statemachine::apps::summary::{Details, Status};
+use rekindle_testkit::seeds;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 
 use self::model::{Instance, Outside};
 use self::sites::Sites;
 use crate::agent::{Agent, Workers, send_directives};
-use crate::seeds::seeds;
 use crate::world::{self, Cluster, spec_of};
 
 const SESSION: &str = "job";
@@ -315,7 +315,7 @@ impl World {
 #[test]
 fn no_orphan_survives_no_output_is_retracted_and_no_compensation_is_lost() {
     let (specs, mut rollbacks, mut searches) = (specs(), Vec::new(), 0);
-    for seed in seeds(200) {
+    for seed in seeds(200, 5_000) {
         let mut world = World::mixed(seed, &specs);
         rollbacks.extend(world.run(Faults::All).unwrap_or_else(|error| panic!("seed {seed}: {error}")));
         searches += world.searches;
@@ -348,7 +348,7 @@ fn every_rollback_mutant_is_caught() {
 #[test]
 fn pauses_drains_moves_and_restarts_roll_nothing_back() {
     let (specs, mut restarted) = (specs(), BTreeSet::new());
-    for seed in seeds(60) {
+    for seed in seeds(30, 200) {
         let mut world = World::mixed(seed, &specs);
         assert_eq!(world.run(Faults::Planned), Ok(Vec::new()), "seed {seed}");
         let (_, details) = world.cluster.get(SESSION).expect("in the history");
@@ -366,7 +366,7 @@ fn a_crash_in_a_pipeline_never_restarts_the_role_before_it() {
     spec.policies = ["source", "filter"].map(|name| (name.to_owned(), Policy::Checkpoint)).into();
     spec.evict_after_ms = None;
     let (source, mut sink_restarts) = (spec.network.role("source").expect("a role"), 0);
-    for seed in seeds(30) {
+    for seed in seeds(10, 100) {
         let mut world = World::new(seed, spec.clone());
         world.run(Faults::Of("filter")).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
         assert_eq!(world.outside.starts[&source], 1, "seed {seed}");
@@ -382,7 +382,7 @@ fn losing_the_home_agent_restarts_no_unaffected_role() {
         spec.policies = others.iter().map(|name| ((*name).to_owned(), Policy::Checkpoint)).collect();
         (spec.spread, spec.evict_after_ms) = (Some("host".to_owned()), None);
         let mut losses = 0;
-        for seed in seeds(15) {
+        for seed in seeds(5, 50) {
             let mut world = World::new(seed, spec.clone());
             world.sites.is_pinned = true;
             let rollbacks = world.run(Faults::Home).unwrap_or_else(|error| panic!("seed {seed}: {error}"));

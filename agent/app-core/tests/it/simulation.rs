@@ -1,5 +1,5 @@
 //! Random schedules with crashes of workers and agents, broken streams, drains, moves, restarts, pauses, cancellations and repeated starts.
-//! `SEEDS=N` runs more seeds; a failure names its seed.
+//! `REKINDLE_SEEDS=N` runs more seeds; a failure names its seed.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -15,12 +15,12 @@ use rekindle_statemachine::apps::journal::{Event, Record, Report};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::ids::Generation;
+use rekindle_testkit::seeds;
 use rekindle_wire::frames::{Frame, InstanceId, ToWorker};
 
 use crate::agent::{Agent, Workers, send_directives};
 use crate::audit;
 use crate::delegates::Delegates;
-use crate::seeds::seeds;
 use crate::worker::{GLITCH, Instance, LIMIT, Outside};
 use crate::world::{self, Cluster};
 
@@ -283,7 +283,7 @@ pub(crate) fn simulate(seed: u64, spec: &RevisionSpec) -> Result<(Vec<Status>, V
 #[test]
 fn orders_are_charged_once_or_compensated_whatever_fails() {
     let (spec, mut outcomes) = (world::spec(), Vec::new());
-    for seed in seeds(300) {
+    for seed in seeds(60, 500) {
         outcomes.extend(run(seed, &spec).unwrap_or_else(|error| panic!("seed {seed}: {error}")));
     }
     for status in [Status::Completed, Status::Cancelled, Status::TimedOut] {
@@ -296,7 +296,7 @@ fn orders_are_charged_once_or_compensated_whatever_fails() {
 fn limited_steps_run_one_at_a_time_whatever_fails() {
     let (mut spec, rate) = (world::spec(), Rate { count: 50, period_ms: 1_000, burst: Some(2) });
     spec.limits.insert(LIMIT.to_owned(), Limit { rate: Some(rate), concurrent: Some(1) });
-    for seed in seeds(150) {
+    for seed in seeds(20, 150) {
         run(seed, &spec).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
 }

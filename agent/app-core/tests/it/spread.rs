@@ -10,10 +10,10 @@ use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::session::{AppSession, Phase};
 use rekindle_statemachine::apps::spread::{self, DelegationId, Place, Seat, Share, Stage};
 use rekindle_statemachine::ids::SessionSecret;
+use rekindle_testkit::seeds;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 use serde_json::{Value, json};
 
-use crate::seeds::seeds;
 use crate::simulation::simulate;
 use crate::world::{self, Cluster, id, spec_of, start};
 
@@ -302,7 +302,7 @@ fn a_session_gives_up_its_agents_if_a_role_finds_none() {
 #[test]
 fn no_spread_role_runs_twice_at_once_or_charges_twice_whatever_fails() {
     let mut causes = Vec::new();
-    for seed in seeds(60) {
+    for seed in seeds(15, 60) {
         let mut spec = RevisionSpec { spread: Some("host".to_owned()), ..world::spec() };
         spec.roles[1].replicas = (seed % 4 == 3).then_some(3);
         causes.extend(simulate(seed, &spec).unwrap_or_else(|error| panic!("seed {seed}: {error}")).1);

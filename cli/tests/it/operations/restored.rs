@@ -1,7 +1,7 @@
 //! Backs up a running cluster and restores it as a new one.
 
 use std::fs;
-use std::process::{Output};
+use std::process::Output;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 

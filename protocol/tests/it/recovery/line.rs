@@ -24,13 +24,9 @@ const MODES: [Mode; 4] = [Mode::Restart, Mode::Checkpoint, Mode::Stateless, Mode
 const RETENTIONS: [Retention; 3] = [Retention::Volatile, Retention::Retained, Retention::Durable];
 const KINDS: [FailureKind; 3] = [FailureKind::Worker, FailureKind::Supervisor, FailureKind::Host];
 
-/// Runs `check` on every seed, or only on `REKINDLE_SEED`. `REKINDLE_SEEDS` overrides the number of seeds.
+/// Runs `check` on each seed. The fast tier runs at most 600 of the `cases`.
 pub(crate) fn for_seeds(cases: u64, check: impl Fn(u64)) {
-    let number = |name: &str| Some(std::env::var(name).ok()?.parse::<u64>().expect("a number"));
-    if let Some(seed) = number("REKINDLE_SEED") {
-        return check(seed);
-    }
-    for seed in 0..number("REKINDLE_SEEDS").unwrap_or(cases) {
+    for seed in rekindle_testkit::seeds(cases.min(600), cases) {
         let failed = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| check(seed)));
         if let Err(panic) = failed {
             eprintln!("failed with REKINDLE_SEED={seed}");

@@ -1,5 +1,5 @@
 //! Checkpoints, stored messages and restart positions against their definitions, on random executions of random protocols.
-//! `SEEDS=N` runs more of them.
+//! `REKINDLE_SEEDS=N` runs more of them.
 #![allow(clippy::print_stdout, reason = "a property says what it covered")]
 
 mod log;
@@ -15,13 +15,13 @@ use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::command::{Action, AppCommand, SignalRequest};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_testkit::seeds;
 use serde_json::{Value, json};
 
 use self::observer::{Coverage, Observer};
 use super::run::{Run, SESSION, for_seeds};
 use super::sdk::{Body, Ctx};
 use super::{SCORE, TRAIN, VOTE, patient};
-use crate::seeds::seeds;
 use crate::world::{Cluster, id, spec_of, try_spec_of};
 
 /// A round of the outer loop can end with nothing but messages that the runtime sent.
@@ -100,7 +100,7 @@ fn check(seed: u64, coverage: &mut Coverage) -> Result<(), String> {
 #[test]
 fn stored_messages_and_restart_positions_equal_brute_force() {
     let mut coverage = Coverage::default();
-    let failures: Vec<String> = seeds(200).filter_map(|seed| check(seed, &mut coverage).err()).collect();
+    let failures: Vec<String> = seeds(200, 400).filter_map(|seed| check(seed, &mut coverage).err()).collect();
     println!("{coverage:#?}");
     assert!(failures.is_empty(), "{}", failures.join("\n\n"));
     let Coverage { lines_with_stored_messages, lines_with_hidden_rounds, restarts_alone, .. } = coverage;

@@ -14,12 +14,12 @@ use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::session::Phase;
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::ids::Generation;
+use rekindle_testkit::seeds;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 use serde_json::Value;
 
 use super::sdk::{Instance, Program};
 use crate::agent::{Agent, Workers, send_directives};
-use crate::seeds::seeds;
 use crate::world::{self, Cluster};
 
 pub(super) const SESSION: &str = "job";
@@ -63,9 +63,9 @@ impl Workers for Instances {
     }
 }
 
-/// Calls `test` with a run for each seed. `SEEDS=N` runs more of them.
+/// Calls `test` with a run for each seed. `REKINDLE_SEEDS=N` runs more of them.
 pub(super) fn for_seeds(spec: &RevisionSpec, program: Program, input: &Value, mut test: impl FnMut(&mut Run)) {
-    for seed in seeds(20) {
+    for seed in seeds(5, 20) {
         let mut run = Run::new(spec.clone(), program, input, seed);
         let outcome = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| test(&mut run)));
         assert!(
