@@ -1,5 +1,4 @@
 # Start with `make run` and `make test`. Both install what is missing. CONTRIBUTING.md describes the other targets.
-# `run` uses the dev profile and the tests use the test profile. They share the compiled dependencies, RocksDB included.
 
 TARGET := $(or $(CARGO_TARGET_DIR),target)
 REKINDLE := $(TARGET)/debug/rekindle
@@ -8,62 +7,77 @@ VENV := $(abspath $(TARGET))/venv
 IN_VENV := PATH="$(VENV)/bin:$$PATH" REKINDLE="$(abspath $(REKINDLE))"
 CORPUS ?= ../shared/corpus/scribble
 CARGO := cargo
+STAGE := @tools/scripts/stage.sh
+SUBMAKE := $(MAKE) --no-print-directory
+PYTEST := $(IN_VENV) python -m pytest
 # Inputs that `make fuzz` runs per target.
 RUNS ?= 1000000
 
-.PHONY: run crawler build quick test test-rust test-python test-docs compat verify lint fmt-check clippy lint-python corpus fix bless
+.PHONY: run crawler build quick test test-slow build-tests test-rust test-python test-docs compat verify lint fmt-check clippy ruff lint-python corpus fix bless
 .PHONY: bench bench-apps bench-protocol evaluation fuzz jepsen mixed-cluster compose image dist check-dist setup venv
 .PHONY: test-typescript test-conformance lint-javascript setup-node site docs
 
-# A first build gains nothing from line tables or incremental compilation. Neither setting affects the dependencies.
-FIRST_BUILD := CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
-
 # The demo: an app whose nondeterministic role is killed together with the leader of the cluster.
-# `--workspace` and an example select the same features as `make test`, which can then reuse the compiled dependencies.
+# `--workspace` and an example select the same features as `make test`, which then reuses the compilation.
 run: setup
-	$(FIRST_BUILD) $(CARGO) build --locked --workspace --bin rekindle --example checkout
+	$(CARGO) build --locked --workspace --bin rekindle --example checkout
 	$(REKINDLE) demo
 
 # A deployment file: a crawl whose worker F1 is killed together with the leader.
 crawler: setup
-	$(FIRST_BUILD) $(CARGO) build --locked --workspace --bin rekindle --bin rekindle-crawler --example checkout
+	$(CARGO) build --locked --workspace --bin rekindle --bin rekindle-crawler --example checkout
 	$(REKINDLE) run examples/crawler/crawler.toml --crash F1@20 --kill-leader
 
 # `--examples` selects the features of the tests, so that `make test` compiles the workspace once instead of twice.
 build: setup
-	$(CARGO) build --locked --profile test --workspace --bins --examples
+	$(CARGO) build --locked --workspace --bins --examples
 
 # The inner loop: lints and tests the pure crates, which need no RocksDB. `make quick CRATES=app-core` narrows it.
-# Randomized tests use fewer seeds than in `make test`, and a test binary that passed is skipped until its inputs change.
+# A test binary that passed is skipped until its inputs change.
 CRATES ?= protocol statemachine wire app-core deployment-core
+quick: export CARGO_INCREMENTAL = 1
 quick:
 	$(CARGO) fmt --all --check
 	$(CARGO) clippy --locked $(CRATES:%=-p rekindle-%) --all-targets -- -D warnings
-	REKINDLE_SEEDS=$(or $(REKINDLE_SEEDS),300) $(CARGO) test --locked $(CRATES:%=-p rekindle-%) --tests \
-	    --config 'target."cfg(unix)".runner = ["$(CURDIR)/tools/scripts/run-if-changed.sh"]'
+	$(CARGO) test --locked $(CRATES:%=-p rekindle-%) --tests \
+	    --config 'target."cfg(unix)".runner = ["$(CURDIR)/tools/scripts/run-if-changed.sh"]' \
+	    -- $$(awk '$$1 == "slow" { print "--skip", $$2 }' .config/rust-tiers.txt)
 
-test: test-rust test-python test-typescript test-conformance test-docs compat
+# Every crate, SDK, stored format and regression. Needs neither root nor Docker once its packages are installed.
+test:
+	$(STAGE) "compile tests" $(SUBMAKE) build-tests
+	$(STAGE) "TypeScript tests" $(SUBMAKE) test-typescript
+	$(STAGE) "Rust tests" $(SUBMAKE) test-rust
+	$(STAGE) "Python tests" $(SUBMAKE) test-python
 
-# The `many_workers` tests run alone, because they starve the tests beside them.
+# What `make test` leaves out: the full seeds, mutants, browsers, all manual pages, network namespaces and Compose.
+test-slow: build-tests
+	$(STAGE) "slow Rust tests" env $(IN_VENV) tools/scripts/test-rust.sh slow
+	$(STAGE) "slow Python tests" env $(PYTEST) -n 4 -m "slow and not compose"
+	$(STAGE) "namespaces" $(SUBMAKE) jepsen
+	$(STAGE) "Compose" $(SUBMAKE) compose
+
+# The Python and Node tools are downloaded while the compiler runs.
+build-tests: setup
+	$(SUBMAKE) venv setup-node & tools=$$!; \
+	    $(CARGO) build --locked --workspace --bins --examples --tests; status=$$?; wait $$tools && exit $$status
+
 test-rust: setup venv
-	$(IN_VENV) $(CARGO) test --locked --workspace --no-fail-fast
-	$(IN_VENV) $(CARGO) test --locked --workspace --test it -- --ignored many_workers::
+	$(IN_VENV) tools/scripts/test-rust.sh fast
 
-test-python: build venv
-	cd clients/python && $(IN_VENV) python -m pytest tests
-	cd tools/bench/apps && $(IN_VENV) python -m pytest tests
+test-python: build venv setup-node
+	$(PYTEST) -n 4 -m "not slow"
 
 test-typescript: setup-node
-	cd clients/typescript && rm -rf build && tsc -p test && node --test build/test/*.test.js
+	cd clients/typescript && rm -rf build && tsc -p test && timeout 600 node --test build/test/*.test.js
 
 # The same scenarios for every SDK; see clients/conformance/README.md.
 test-conformance: build venv setup-node
-	$(IN_VENV) python -m pytest clients/conformance/tests
-	$(IN_VENV) python -m pytest tools/generator/tests
+	$(PYTEST) -n 4 clients/conformance tools/generator
 
 # Checks the links of all Markdown pages, and runs the tutorials and task pages as printed.
-test-docs: build venv
-	$(IN_VENV) python -m pytest docs/tests
+test-docs: build venv setup-node
+	$(PYTEST) -n 4 docs/tests
 
 # The manual as a site in $(TARGET)/site. Needs Python 3.11. Fails on a broken link or anchor.
 site: venv setup-node
@@ -80,7 +94,7 @@ compat: build venv setup-node
 	$(IN_VENV) python -m tools.compat check $(REKINDLE)
 	$(IN_VENV) python -m pytest tools/compat/tests
 
-# Changes no file. CI runs the same, then `jepsen` and `compose`.
+# Changes no file. CI runs the same, then `test-slow`.
 verify: lint test corpus
 
 lint: fmt-check clippy lint-python lint-javascript
@@ -88,7 +102,10 @@ lint: fmt-check clippy lint-python lint-javascript
 lint-javascript: setup-node
 	tools/scripts/lint-javascript.sh
 
-lint-python: venv
+ruff: venv
+	$(IN_VENV) ruff check --config ruff.toml --no-cache .
+
+lint-python: ruff
 	$(IN_VENV) tools/scripts/lint-python.sh
 
 fmt-check: setup
@@ -149,18 +166,20 @@ fuzz:
 	        -runs=$(RUNS) || exit 1; \
 	done
 
-# A minute of faults on real processes in network namespaces; what is not possible without root is said and skipped (77).
+# A minute of faults on real processes in network namespaces; skipped without root (77), except in CI.
 # A run that says nothing because the machine's disk stalled (75) fails nobody's change.
 # SEED, DURATION and FAULTS choose another run. After that every process is upgraded and brought back: from the binary that REKINDLE_PREVIOUS
 # names, if it does.
 SEED ?= 1
 DURATION ?= 60s
 FAULTS ?= all
+NO_VERDICT = case $$? in 75) echo "no verdict: the disk stalled" ;; \
+    77) tools/scripts/skip.sh "this machine cannot inject the faults" ;; *) false ;; esac
 jepsen: build
 	@$(TARGET)/debug/rekindle-jepsen netns --seed $(SEED) --duration $(DURATION) --faults $(FAULTS) \
-	    --out $(TARGET)/jepsen || { status=$$?; [ $$status = 77 ] || [ $$status = 75 ] || exit $$status; }
+	    --out $(TARGET)/jepsen || $(NO_VERDICT)
 	@$(TARGET)/debug/rekindle-jepsen upgrade --seed $(SEED) --duration 10s \
-	    --out $(TARGET)/jepsen-upgrade || { status=$$?; [ $$status = 77 ] || [ $$status = 75 ] || exit $$status; }
+	    --out $(TARGET)/jepsen-upgrade || $(NO_VERDICT)
 
 # Upgrades a cluster under load from the previous release to this build, one process at a time, and back. Needs root.
 # Builds that release from git, with its own RocksDB, unless REKINDLE_PREVIOUS names its binary.
@@ -177,13 +196,13 @@ $(PREVIOUS)/target/debug/rekindle:
 	tar -xf $(PREVIOUS)/source.tar -C $(PREVIOUS)
 	cd $(PREVIOUS) && $(CARGO) build --locked --target-dir target --bin rekindle
 
-# The experiments of docker/README.md on a cluster in containers, and half a minute of faults; said and skipped where there is no engine for them.
+# The experiments of docker/README.md on a cluster in containers, and half a minute of faults; skipped without an engine, except in CI.
 compose: build venv
 	@if docker info > /dev/null 2>&1; then \
-	    docker/images.sh $(TARGET)/debug && docker/experiments.sh && $(IN_VENV) python -m pytest docker/tests && \
-	    { $(TARGET)/debug/rekindle-jepsen compose --seed $(SEED) --duration 30s --out $(TARGET)/jepsen-compose || [ $$? = 75 ]; }; \
+	    docker/images.sh $(TARGET)/debug && docker/experiments.sh && $(PYTEST) -m compose && \
+	    { $(TARGET)/debug/rekindle-jepsen compose --seed $(SEED) --duration 30s --out $(TARGET)/jepsen-compose || $(NO_VERDICT); }; \
 	else \
-	    echo "no container engine: skipped"; \
+	    tools/scripts/skip.sh "there is no container engine"; \
 	fi
 
 # The release: a wheel, a tarball, a .deb, a container image and their checksums, in $(TARGET)/dist. PACKAGES selects some.

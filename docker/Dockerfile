@@ -18,7 +18,7 @@ FROM ${RUST_IMAGE} AS build
 RUN apt-get update && apt-get install -y --no-install-recommends clang libclang-dev && rm -rf /var/lib/apt/lists/*
 WORKDIR /src
 COPY . .
-RUN cargo build --locked --profile test --bin rekindle --bin rekindle-crawler \
+RUN CARGO_PROFILE_DEV_OPT_LEVEL=1 cargo build --locked --bin rekindle --bin rekindle-crawler \
  && mkdir /out && cp target/debug/rekindle target/debug/rekindle-crawler /out/
 
 FROM runtime AS built

@@ -1,9 +1,7 @@
 #!/bin/sh
-# Runs ruff on every Python file that ruff.toml does not exclude, and `mypy --strict` on those that are not tests.
+# Runs `mypy --strict` on every Python file that is not a test, and that ruff.toml does not exclude.
 set -eu
 cd "$(dirname "$0")/../.."
-
-ruff check --config ruff.toml --no-cache .
 
 # Prints "ROOT FILE" for each source file. ROOT is the directory from which the file is imported.
 sources() {
