@@ -59,22 +59,7 @@ pub enum Mutant {
 }
 
 impl Mutant {
-    /// The mutants that the simulation in `agent/app-core/tests` must detect.
-    pub const APPLICATION_MUTANTS: [Mutant; 3] =
-        [Mutant::AbortedInstanceHeard, Mutant::TimerFiresTwice, Mutant::IdRunsTwice];
-
-    /// The mutants that the same simulation must detect with standbys and voting.
-    pub const REPLICATION_MUTANTS: [Mutant; 2] = [Mutant::StandbyActsEarly, Mutant::MinorityDelivered];
-
-    /// The mutants that the brute-force comparison of checkpoints in `agent/app-core/tests` must detect.
-    pub const CHECKPOINT_MUTANTS: [Mutant; 3] =
-        [Mutant::InTransitNotStored, Mutant::StoredDeletedEarly, Mutant::StoredNeverDeleted];
-
-    /// The mutants that the rollback simulation in `agent/app-core/tests` must detect.
-    pub const ROLLBACK_MUTANTS: [Mutant; 3] =
-        [Mutant::OrphanSurvives, Mutant::OutputReleasedEarly, Mutant::CompensationLost];
-
-    /// All mutants that are not in one of the lists above.
+    /// The mutants that the simulation of deployment files must detect. The tests in `agent/app-core` detect the others.
     pub const ALL: [Mutant; 13] = [
         Mutant::LineOffByOne,
         Mutant::StableLineTooHigh,

@@ -18,7 +18,6 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::future::BoxFuture;
 use futures::{Stream, StreamExt};
 use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
@@ -27,15 +26,15 @@ use tokio::net::TcpStream;
 use tokio::time::{sleep, timeout};
 use tokio_rustls::rustls::pki_types::ServerName;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
-use tonic::codegen::Service;
 use tonic::codegen::http::Uri;
 use tonic::transport::server::Connected;
 use tonic::transport::{Channel, Endpoint};
+use tower::util::{ServiceFn, service_fn};
 
 pub use self::errors::is_refusal;
 use self::files::LoadedTls;
 pub use self::files::{Certificates, TlsError, TlsFiles, certificates};
-use self::network::NetworkConnector;
+use self::network::Connecting;
 pub use self::network::{ByteStream, Network};
 pub use self::prefixed::PrefixedStream;
 use crate::log_throttle::LogThrottle;
@@ -121,10 +120,8 @@ impl Transport {
                 let (endpoint, plain) = plain_connector(endpoint);
                 endpoint.connect_with_connector(plain).await
             }
-            Kind::Tls(tls) => {
-                endpoint.connect_with_connector(TlsDialer { tls: Arc::clone(tls), logs_errors: false }).await
-            }
-            Kind::Other(network) => endpoint.connect_with_connector(NetworkConnector(Arc::clone(network))).await,
+            Kind::Tls(tls) => endpoint.connect_with_connector(tls_connector(Arc::clone(tls), false)).await,
+            Kind::Other(network) => endpoint.connect_with_connector(network::connector(Arc::clone(network))).await,
         }
     }
 
@@ -135,10 +132,8 @@ impl Transport {
                 let (endpoint, plain) = plain_connector(endpoint);
                 endpoint.connect_with_connector_lazy(plain)
             }
-            Kind::Tls(tls) => {
-                endpoint.connect_with_connector_lazy(TlsDialer { tls: Arc::clone(tls), logs_errors: true })
-            }
-            Kind::Other(network) => endpoint.connect_with_connector_lazy(NetworkConnector(Arc::clone(network))),
+            Kind::Tls(tls) => endpoint.connect_with_connector_lazy(tls_connector(Arc::clone(tls), true)),
+            Kind::Other(network) => endpoint.connect_with_connector_lazy(network::connector(Arc::clone(network))),
         }
     }
 
@@ -297,25 +292,12 @@ fn plain_connector(endpoint: &Endpoint) -> (Endpoint, HttpConnector) {
     (endpoint.clone().connect_timeout(Duration::MAX), connector)
 }
 
-/// Connects over TLS.
-#[derive(Clone)]
-struct TlsDialer {
-    tls: Arc<Tls>,
-    /// Whether to log rejected connections, because no caller reports them.
-    logs_errors: bool,
-}
+type TlsClient = client::TlsStream<TcpStream>;
 
-impl Service<Uri> for TlsDialer {
-    type Response = TokioIo<client::TlsStream<TcpStream>>;
-    type Error = io::Error;
-    type Future = BoxFuture<'static, io::Result<Self::Response>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let TlsDialer { tls, logs_errors } = self.clone();
+/// Connects over TLS. `logs_errors` is for rejected connections that no caller reports.
+fn tls_connector(tls: Arc<Tls>, logs_errors: bool) -> ServiceFn<impl Fn(Uri) -> Connecting<TlsClient>> {
+    service_fn(move |uri: Uri| -> Connecting<_> {
+        let tls = Arc::clone(&tls);
         Box::pin(async move {
             let error = match tls.dial(&uri).await {
                 Ok(stream) => return Ok(TokioIo::new(stream)),
@@ -328,7 +310,7 @@ impl Service<Uri> for TlsDialer {
             }
             Err(errors::refusal(reason))
         })
-    }
+    })
 }
 
 /// An accepted connection, plain or over TLS.

@@ -61,7 +61,9 @@ fn a_corrupted_copy_is_outvoted_and_named() {
 
 #[test]
 fn an_early_standby_and_a_delivered_minority_are_caught() {
-    for (mutant, spec) in Mutant::REPLICATION_MUTANTS.into_iter().zip([with_standbys(), with_voting()]) {
+    for (mutant, spec) in
+        [Mutant::StandbyActsEarly, Mutant::MinorityDelivered].into_iter().zip([with_standbys(), with_voting()])
+    {
         let is_caught = mutants::with(mutant, || (0..60).any(|seed| simulate(seed, &spec).is_err()));
         assert!(is_caught, "{mutant:?} was not caught");
     }

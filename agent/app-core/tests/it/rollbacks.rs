@@ -339,7 +339,7 @@ fn an_inherited_instance_does_not_continue_before_its_roles_compensation() {
 #[test]
 fn every_rollback_mutant_is_caught() {
     let specs = specs();
-    for mutant in Mutant::ROLLBACK_MUTANTS {
+    for mutant in [Mutant::OrphanSurvives, Mutant::OutputReleasedEarly, Mutant::CompensationLost] {
         let is_caught = || (0..500).any(|seed| World::mixed(seed, &specs).run(Faults::All).is_err());
         assert!(mutants::with(mutant, is_caught), "{mutant:?} was not caught");
     }

@@ -24,7 +24,7 @@ use tonic::Status;
 use tonic::body::Body;
 use tonic::codegen::Service;
 use tonic::codegen::http::{HeaderMap, Request};
-use tower_layer::Layer;
+use tower::Layer;
 
 use super::incoming::ConnectionInfo;
 use super::slots::PeerKind;

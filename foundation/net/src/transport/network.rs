@@ -2,13 +2,12 @@
 
 use std::io;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, FutureExt, TryFutureExt};
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tonic::codegen::Service;
 use tonic::codegen::http::Uri;
+use tower::util::{ServiceFn, service_fn};
 
 /// Makes connections.
 pub trait Network: Send + Sync + 'static {
@@ -21,20 +20,11 @@ pub trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<IO: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for IO {}
 
-#[derive(Clone)]
-pub(super) struct NetworkConnector(pub(super) Arc<dyn Network>);
+/// A connection attempt, in the form that a channel's connector returns.
+pub(super) type Connecting<IO> = BoxFuture<'static, io::Result<TokioIo<IO>>>;
 
-impl Service<Uri> for NetworkConnector {
-    type Response = TokioIo<Box<dyn ByteStream>>;
-    type Error = io::Error;
-    type Future = BoxFuture<'static, io::Result<Self::Response>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, uri: Uri) -> Self::Future {
-        let line = self.0.connect(uri.authority().map_or("", |authority| authority.as_str()));
-        Box::pin(async move { line.await.map(TokioIo::new) })
-    }
+pub(super) fn connector(network: Arc<dyn Network>) -> ServiceFn<impl Fn(Uri) -> Connecting<Box<dyn ByteStream>>> {
+    service_fn(move |uri: Uri| {
+        network.connect(uri.authority().map_or("", |authority| authority.as_str())).map_ok(TokioIo::new).boxed()
+    })
 }

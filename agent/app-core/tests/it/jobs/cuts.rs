@@ -109,7 +109,7 @@ fn stored_messages_and_restart_positions_equal_brute_force() {
 
 #[test]
 fn every_mutant_of_checkpoints_is_caught() {
-    for mutant in Mutant::CHECKPOINT_MUTANTS {
+    for mutant in [Mutant::InTransitNotStored, Mutant::StoredDeletedEarly, Mutant::StoredNeverDeleted] {
         let is_caught = || (0..200).any(|seed| check(seed, &mut Coverage::default()).is_err());
         assert!(mutants::with(mutant, is_caught), "{mutant:?} was not caught");
     }
