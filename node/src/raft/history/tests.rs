@@ -143,7 +143,7 @@ async fn follow(seed: u64) -> usize {
 #[tokio::test]
 async fn a_follower_ends_with_the_leaders_records() {
     let mut installed = 0;
-    for seed in 0..std::env::var("REKINDLE_SEEDS").map_or(150, |count| count.parse().expect("a number")) {
+    for seed in rekindle_testkit::seeds(30, 150) {
         installed += follow(seed).await;
     }
     assert!(installed > 100, "only {installed} snapshots were installed");

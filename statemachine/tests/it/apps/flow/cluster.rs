@@ -19,7 +19,7 @@ use rekindle_statemachine::shared::Shared;
 use crate::fixture::machine_at;
 
 pub(crate) fn seeds() -> std::ops::Range<u64> {
-    0..std::env::var("REKINDLE_SEEDS").map_or(60, |count| count.parse().expect("a number"))
+    rekindle_testkit::seeds(20, 60)
 }
 
 pub(crate) struct Random(pub(crate) u64);
