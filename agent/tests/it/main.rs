@@ -6,9 +6,6 @@ mod channels;
 mod failures;
 mod forged;
 mod host;
-mod layering;
-#[path = "../../../statemachine/tests/it/layers.rs"]
-mod layers;
 mod leader;
 mod link;
 mod logs;

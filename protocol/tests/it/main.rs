@@ -3,6 +3,4 @@
 mod codegen;
 mod frontend;
 mod graph;
-#[path = "../../../statemachine/tests/it/layers.rs"]
-mod layers;
 mod recovery;

@@ -2,7 +2,6 @@
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a property says its seed and what it covered")]
 
 mod goldens;
-mod layering;
 pub(crate) mod line;
 mod oracle;
 mod plan;

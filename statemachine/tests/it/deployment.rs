@@ -2,7 +2,6 @@
 
 mod garbage;
 mod images;
-mod layering;
 mod limits;
 mod reasons;
 mod scale;

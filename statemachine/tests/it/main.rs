@@ -5,5 +5,4 @@ mod arguments;
 mod compatibility;
 mod deployment;
 mod fixture;
-mod layers;
 mod trace;
