@@ -10,7 +10,9 @@ from tools.compat.stored import data_directories
 BINARY = binary()
 
 
-@pytest.mark.parametrize("surface", record.SURFACES)
+@pytest.mark.parametrize(
+    "surface", [pytest.param(name, marks=pytest.mark.slow) if name == "behaviour" else name for name in record.SURFACES]
+)
 def test_the_recorded_facts_hold(surface):
     breaks = record.check(surface, BINARY)
     assert not breaks, "\n".join(breaks)

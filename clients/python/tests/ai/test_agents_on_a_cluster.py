@@ -23,7 +23,7 @@ PREAMBLE = "Let me look. Booking now. "
 FRAMEWORKS = ["pydantic_ai", "openai_agents", "langgraph"]
 STRIDE = 1 if os.environ.get("KILL_EVERYWHERE") else len(FRAMEWORKS)
 
-pytestmark = pytest.mark.independent
+pytestmark = [pytest.mark.slow, pytest.mark.independent, pytest.mark.parametrize("framework", FRAMEWORKS)]
 
 
 @pytest.fixture
@@ -63,9 +63,6 @@ def approve(handle):
     handle.send("approve", True, question=question)
 
 
-@pytest.mark.parametrize(
-    "framework", [FRAMEWORKS[0], *(pytest.param(name, marks=pytest.mark.slow) for name in FRAMEWORKS[1:])]
-)
 def test_a_death_in_mid_stream_retracts_tokens_and_an_approval_waits_without_a_worker(cluster, model, tmp_path):
     hold, events = threading.Event(), []
 
@@ -89,9 +86,7 @@ def test_a_death_in_mid_stream_retracts_tokens_and_an_approval_waits_without_a_w
     assert API_KEY not in cluster.cli("session", "show", "trip", "-o", "json").stdout + "".join(cluster.errors)
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(1200 // STRIDE)
-@pytest.mark.parametrize("framework", FRAMEWORKS)
 def test_a_worker_dies_at_every_event(cluster, framework, model, tmp_path):
     marker = tmp_path / "effects.killed"
     for number in itertools.count(1 + FRAMEWORKS.index(framework) % STRIDE, STRIDE):

@@ -15,6 +15,8 @@ import rekindle
 from rekindle.mcp.role import RoleSubject
 from tools.cluster import TIMEOUT, Cluster, binary, until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):

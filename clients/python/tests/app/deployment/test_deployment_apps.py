@@ -44,6 +44,7 @@ def rekindle(job, text, *arguments):
     return Commands(job).run(*arguments, "job.toml")
 
 
+@pytest.mark.slow
 def test_a_pool_has_a_dead_letter_and_resumes_from_checkpoints(job):
     run = rekindle(job, score('checkpoint_every = "1ms"'), "run", "--env", "ITEMS=40", "--size", "worker=3")
     assert run.returncode == 0, run.stderr

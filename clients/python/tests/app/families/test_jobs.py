@@ -56,7 +56,7 @@ def scoring(checkpoint_every=None):
     return app
 
 
-@pytest.mark.parametrize(("workers", "checkpoint_every"), [(1, None), (3, 2)])
+@pytest.mark.parametrize(("workers", "checkpoint_every"), [(1, None), pytest.param(3, 2, marks=pytest.mark.slow)])
 def test_a_pool_sends_a_poison_item_to_its_dead_letter_branch(workers, checkpoint_every):
     result = testing.run(scoring(checkpoint_every), 7, sizes={"worker": workers}, crash="everywhere", max_crashes=12)
     assert result == [[0, 10, 20, 30, 50, 60], [[4, 3, "ValueError: poison"]]]
@@ -223,6 +223,7 @@ def test_no_child_key_collides_with_the_suffix_of_another():
     assert ids == ["p:main:x", "p:main:x~0.2", "p:main:x~~0.2"]
 
 
+@pytest.mark.slow
 def test_a_child_has_sizes_of_its_own(cluster, client):
     children = [{"member": 5}, {}, {"coach": 1}, {"N": 3}, {"member": 100_000}]
     cluster.deploy(JOBS / "count.py")
@@ -259,6 +260,7 @@ def test_a_running_session_is_resized_and_upgraded_without_losing_a_step(cluster
     assert [output["step"] for output in itertools.chain(seen, outputs)] == list(range(steps))
 
 
+@pytest.mark.slow
 def test_a_running_pool_is_resized_without_losing_an_item(cluster, client, tmp_path):
     cluster.deploy(JOBS / "score.py")
     handle = client.start("score", str(tmp_path / "limit"))

@@ -19,6 +19,8 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 
 from tools.cluster import ROOT, TIMEOUT, Cluster, Dev, until
 
+pytestmark = pytest.mark.slow
+
 DASHBOARD = ROOT / "docker" / "grafana" / "dashboards" / "apps.json"
 CUSTOMER = "<b>\x1b[2Jada"
 

@@ -9,6 +9,8 @@ import pytest
 
 from tools.cluster import Cluster, until
 
+pytestmark = pytest.mark.slow
+
 APP = """
 import rekindle
 

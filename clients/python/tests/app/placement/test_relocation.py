@@ -9,6 +9,8 @@ from helpers.hosts import Hosts
 
 from tools.cluster import TIMEOUT, until
 
+pytestmark = pytest.mark.slow
+
 APP = APPS / "spread" / "tally.py"
 
 

@@ -8,6 +8,7 @@ import rekindle
 from tools.cluster import TIMEOUT, Cluster, cli, until
 
 
+@pytest.mark.slow
 def test_sessions_share_the_gpus_of_an_agent_and_wait_for_them(tmp_path):
     def start(name, trainers):
         return client.start("train", tmp_path / name, id=name, sizes={"trainer": trainers})

@@ -95,6 +95,7 @@ def test_a_remote_role_restarts_alone_after_the_loss_of_its_process_and_of_its_a
     assert killed.restarted == lost.restarted == [f"trainer[{remote}]"]
 
 
+@pytest.mark.slow
 def test_the_loss_of_the_home_agent_restarts_only_its_own_roles(running):
     hosts, job, local, remote = running
     hosts.add("c", "--resource", "gpu=1", "--label", "head")

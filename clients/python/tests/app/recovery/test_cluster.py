@@ -144,6 +144,7 @@ def test_pause_waits_for_a_running_step(start, effects, tmp_path):
 
 
 @pytest.mark.parametrize("setting", ["hosting='process'", "durable_messages=True"])
+@pytest.mark.slow
 def test_other_settings_recover_too(start, deploy_variant, effects, setting):
     deploy_variant("varied", "max_restarts=2", setting)
     handle = start("crashing_loop", app="varied")
@@ -284,6 +285,7 @@ def test_a_role_without_state_repeats_only_the_interrupted_round(start, deploy_v
     assert effects() == ["0", "1", "2", "3", "3"]
 
 
+@pytest.mark.slow
 def test_a_session_that_kills_its_process_is_isolated(start, tmp_path):
     handles = [start("crowd", number) for number in range(30)]
     culprit = start("crowd", "culprit")

@@ -11,6 +11,8 @@ import pytest
 import rekindle
 from tools.cluster import TIMEOUT, Cluster, until
 
+pytestmark = pytest.mark.slow
+
 PROTOCOL = """
 global protocol Rounds(role driver, role worker) {
   rec Round {

@@ -35,6 +35,7 @@ def test_run_reports_outputs_logs_and_recoveries(tmp_path):
     assert "restarted: bank; unaffected: shop" in process.stderr
 
 
+@pytest.mark.slow
 def test_run_fails_at_a_pause_and_resumes_with_fixed_code(tmp_path):
     file = write_app(tmp_path / "app")
     command = ["run", file, "--input", '{"crash": "always"}', "--data-dir", tmp_path / "data", "--session", "Order:1"]
@@ -152,6 +153,7 @@ def test_list_filters_and_pages(dev):
     assert everything["revision"] > 0 and everything["sessions"][0]["phase"] == "delayed"
 
 
+@pytest.mark.slow
 def test_dev_redeploys_and_survives_a_broken_save(tmp_path):
     file = write_app(tmp_path)
     source = file.read_text()

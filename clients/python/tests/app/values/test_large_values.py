@@ -57,6 +57,7 @@ def expected(echo, rounds):
 
 
 @pytest.mark.parametrize("app", ["large", "durable"])
+@pytest.mark.slow
 def test_values_come_back_equal_after_the_loss_of_the_agent_and_are_deleted(cluster, client, tmp_path, app):
     handle = client.start(app, {"directory": tmp_path, "size": SIZE, "rounds": 3, "text": TEXT})
     assert next(handle.outputs()) == DATA
@@ -132,6 +133,7 @@ def test_without_a_store_the_error_says_so_and_the_session_continues_with_one(tm
         assert handle.result(TIMEOUT, or_paused=True) == expected("", 0)
 
 
+@pytest.mark.slow
 def test_dev_needs_no_configuration_for_the_cli_and_http(tmp_path):
     (tmp_path / "job.json").write_text(json.dumps({"directory": str(tmp_path), "size": SIZE, "text": TEXT}))
     with Dev(APP) as dev, httpx.Client(base_url=f"{dev.web}/api/v1", trust_env=False, timeout=None) as api:
