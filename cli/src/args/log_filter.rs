@@ -10,8 +10,6 @@ const CRATES: [&str; 9] = ["rekindle", "tonic", "h2", "hyper", "tower", "axum", 
 const MOVED_TARGETS: &[(&str, &str)] = &[
     ("rekindle_supervisor", "rekindle_agent"),
     ("rekindle_client", "rekindle_console"),
-    ("rekindle_apps", "rekindle_app_core"),
-    ("rekindle_session", "rekindle_deployment_core"),
     ("rekindle_agent::deployment", "rekindle_deployment"),
     ("rekindle_agent::launcher", "rekindle_processes::launcher"),
     ("rekindle_agent::log", "rekindle_processes::log"),

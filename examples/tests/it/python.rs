@@ -1,6 +1,5 @@
 //! Runs the tests of the Python worker library, if Python is installed.
 
-use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::Command;
 

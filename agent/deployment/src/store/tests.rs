@@ -221,7 +221,7 @@ fn what_was_synced_is_there_after_kill_9_and_with_a_torn_end() {
     let folder = tempfile::tempdir().expect("a folder");
     let mut known = 0;
     for round in 0..3 {
-        let test = "deployment::store::tests::what_was_synced_is_there_after_kill_9_and_with_a_torn_end";
+        let test = "store::tests::what_was_synced_is_there_after_kill_9_and_with_a_torn_end";
         let mut writer = Command::new(std::env::current_exe().expect("this test"))
             .args([test, "--exact", "--nocapture"])
             .env(DIRECTORY_VARIABLE, folder.path())

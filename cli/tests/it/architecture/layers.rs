@@ -37,7 +37,7 @@ const LAYERS: &[(&str, &str, &str)] = &[
     (
         "statemachine",
         "",
-        "cost printable backoff ids encoding shared limits reply cluster apps deployment command machine codec",
+        "cost backoff ids shared limits printable reply cluster encoding apps deployment command machine codec",
     ),
     ("statemachine", "apps::", "model history state rules views"),
     ("agent/app-core", "", "journal channels interactions recovery session hosting"),
@@ -54,6 +54,14 @@ const LAYERS: &[(&str, &str, &str)] = &[
         "tables saved spec reasons command outputs effect events recovery steps questions session protocols index \
          rules views",
     ),
+    (
+        "statemachine",
+        "deployment::rules::",
+        "context strategy version directives garbage_collection placement session_end budget crash_loop decision \
+         transfer recovery_start pause failure agent_loss position acknowledgement blocked deadlock finish cancel \
+         checkpoint_request signal step emit release relocation checkpoint start",
+    ),
+    ("agent/deployment", "", "inbox session::shutdown channel store worker session pending"),
 ];
 
 /// The crates whose import cycles are limited to [`MAX_CYCLE_FILES`].

@@ -86,7 +86,7 @@ fn a_restored_cluster_resumes_the_saved_sessions() {
     assert_eq!(protocols(&listed), protocols(&saved));
 
     // A node of the old cluster is rejected and exits.
-    let mut stranger = node(&site, "node", &["--join", &at, "--listen", &old]);
+    let mut stranger = node(&site, "node-1", &["--join", &at, "--listen", &old]);
     assert_eq!(stranger.ended().code(), Some(10));
     let log = fs::read_to_string(site.path("node-1.log")).expect("a log");
     assert!(log.contains("belongs to a different cluster than node 2"), "{log}");

@@ -1,7 +1,6 @@
 //! For any protocol, Python compiles the generated code, and rustfmt parses it and changes nothing.
 
 use std::collections::BTreeMap;
-use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
