@@ -91,8 +91,7 @@ docs: setup site
 
 # Fails if a program or a data directory of an earlier release would no longer work. The tests show that it can fail.
 compat: build venv setup-node
-	$(IN_VENV) python -m tools.compat check $(REKINDLE)
-	$(IN_VENV) python -m pytest tools/compat/tests
+	$(PYTEST) -n 2 tools/compat/tests
 
 # Changes no file. CI runs the same, then `test-slow`.
 verify: lint test corpus

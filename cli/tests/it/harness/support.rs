@@ -133,9 +133,14 @@ impl Lines {
 /// Waits for a condition; fails the test if it never comes true.
 pub(crate) fn wait_for(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TEST_TIMEOUT;
+    let mut checked_at = Instant::now();
     while !condition() {
         assert!(Instant::now() < deadline, "waited in vain for {what}");
-        std::thread::park_timeout(Duration::from_millis(2));
+        // A condition that starts a process must leave the CPU to the processes that it waits for.
+        std::thread::park_timeout(
+            (checked_at.elapsed() * 2).clamp(Duration::from_millis(2), Duration::from_millis(200)),
+        );
+        checked_at = Instant::now();
     }
 }
 
