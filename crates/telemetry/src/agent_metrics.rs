@@ -22,6 +22,7 @@ type Level = Gauge<u64, AtomicU64>;
 #[derive(Clone)]
 pub struct Counters(Arc<Inner>);
 
+#[derive(Default)]
 struct Inner {
     registry: Registry,
     workers_started: Counter,
@@ -39,44 +40,23 @@ struct Inner {
 
 impl Default for Counters {
     fn default() -> Self {
-        let mut registry = Registry::with_prefix("rekindle_agent");
-        let (workers_started, leader_changes, suspended) = (Counter::default(), Counter::default(), Counter::default());
-        let (leases_lost, reports_refused, holds_lease) = (Counter::default(), Counter::default(), Gauge::default());
-        registry.register("workers_started", "Worker processes that were started", workers_started.clone());
-        registry.register("leader_changes", "Leader changes that the agent observed", leader_changes.clone());
-        registry.register(
-            "suspended",
-            "Times that all workers were frozen because no leader renewed the lease",
-            suspended.clone(),
-        );
-        registry.register("leases_lost", "Times that its lease expired", leases_lost.clone());
-        registry.register("reports_refused", "Reports that the cluster rejected permanently", reports_refused.clone());
-        registry.register("holds_lease", "1 while its workers may run", holds_lease.clone());
-        let (roles, kept_bytes, fenced) = (Level::default(), Level::default(), Counter::default());
-        registry.register("roles", "Roles that it runs", roles.clone());
-        registry.register("kept_bytes", "Bytes of messages retained for its roles", kept_bytes.clone());
-        registry.register(
-            "messages_fenced",
-            "Messages that arrived after a recovery had rolled them back",
-            fenced.clone(),
-        );
-        let disagreements = Counter::default();
-        registry.register("disagreements", "Copies of replicated roles that were outvoted", disagreements.clone());
-        let has_seen_leader = AtomicBool::new(false);
-        Counters(Arc::new(Inner {
-            registry,
-            workers_started,
-            leader_changes,
-            suspended,
-            leases_lost,
-            reports_refused,
-            holds_lease,
-            roles,
-            kept_bytes,
-            fenced,
-            disagreements,
-            has_seen_leader,
-        }))
+        let mut inner = Inner { registry: Registry::with_prefix("rekindle_agent"), ..Inner::default() };
+        let registry = &mut inner.registry;
+        registry.register("workers_started", "Worker processes that were started", inner.workers_started.clone());
+        registry.register("leader_changes", "Leader changes that the agent observed", inner.leader_changes.clone());
+        let help = "Times that all workers were frozen because no leader renewed the lease";
+        registry.register("suspended", help, inner.suspended.clone());
+        registry.register("leases_lost", "Times that its lease expired", inner.leases_lost.clone());
+        let help = "Reports that the cluster rejected permanently";
+        registry.register("reports_refused", help, inner.reports_refused.clone());
+        registry.register("holds_lease", "1 while its workers may run", inner.holds_lease.clone());
+        registry.register("roles", "Roles that it runs", inner.roles.clone());
+        registry.register("kept_bytes", "Bytes of messages retained for its roles", inner.kept_bytes.clone());
+        let help = "Messages that arrived after a recovery had rolled them back";
+        registry.register("messages_fenced", help, inner.fenced.clone());
+        let help = "Copies of replicated roles that were outvoted";
+        registry.register("disagreements", help, inner.disagreements.clone());
+        Counters(Arc::new(inner))
     }
 }
 

@@ -46,6 +46,7 @@ impl Clock for SystemClock {
 ///
 /// Every node keeps one, so that time advances while there is no leader, and is available when this node becomes
 /// leader.
+#[derive(Default)]
 pub(crate) struct ClusterTime {
     anchor: Mutex<Option<Anchor>>,
 }
@@ -65,10 +66,6 @@ impl Anchor {
 }
 
 impl ClusterTime {
-    pub(crate) fn new() -> Self {
-        ClusterTime { anchor: Mutex::new(None) }
-    }
-
     /// Records that an entry with timestamp `time` was applied.
     pub(crate) fn applied(&self, time: EntryTime, clock: &dyn Clock) {
         let at = clock.elapsed();
@@ -119,7 +116,7 @@ mod tests {
 
     #[test]
     fn time_advances_monotonically_regardless_of_the_wall_clock() {
-        let (clock, time) = (FakeClock::default(), ClusterTime::new());
+        let (clock, time) = (FakeClock::default(), ClusterTime::default());
         clock.set(NOW, 0);
         assert_eq!(time.now(&clock), EntryTime(NOW), "the first entry says where time begins");
         for (passed, wall) in [(10, NOW + YEARS), (20, NOW - YEARS), (30, 0), (40, u64::MAX), (50, NOW)] {
@@ -130,7 +127,7 @@ mod tests {
 
     #[test]
     fn a_new_leader_continues_from_the_previous_leaders_time() {
-        let (clock, time) = (FakeClock::default(), ClusterTime::new());
+        let (clock, time) = (FakeClock::default(), ClusterTime::default());
         for (at, applied) in [(7, NOW), (107, NOW + 100)] {
             clock.set(NOW - YEARS, at);
             time.applied(EntryTime(applied), &clock);
@@ -141,7 +138,7 @@ mod tests {
 
     #[test]
     fn a_delayed_entry_does_not_set_time_back() {
-        let (clock, time) = (FakeClock::default(), ClusterTime::new());
+        let (clock, time) = (FakeClock::default(), ClusterTime::default());
         clock.set(0, 1_000);
         time.applied(EntryTime(NOW), &clock);
         // Applied a second after it was proposed.
@@ -157,7 +154,7 @@ mod tests {
     /// An earlier release may have left such a log, if its leader's clock was years ahead.
     #[test]
     fn a_log_from_the_future_does_not_stop_time() {
-        let (clock, time) = (FakeClock::default(), ClusterTime::new());
+        let (clock, time) = (FakeClock::default(), ClusterTime::default());
         clock.set(NOW, 0);
         time.applied(EntryTime(NOW + YEARS), &clock);
         clock.set(NOW, 5);

@@ -60,7 +60,7 @@ impl Replica {
             journal: watch::Sender::new(Journal::beginning_after(0)),
             behind,
             clock,
-            time: ClusterTime::new(),
+            time: ClusterTime::default(),
             hub,
             apps: Arc::default(),
             metrics: Metrics::new(),
