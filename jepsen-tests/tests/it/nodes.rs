@@ -9,10 +9,10 @@ fn play(nodes: usize, mutant: Option<&str>) -> CaseRunner {
     CaseRunner { program, nodes, has_apps: false, mutant: mutant.map(str::to_owned) }
 }
 
-/// Runs a range of seeds, which must all pass. `rekindle-jepsen sim --nodes 3 --apps --seeds N` runs more.
-fn search(play: &CaseRunner, first: u64, seeds: u64) -> Coverage {
+/// Runs the first seeds, which must all pass. `rekindle-jepsen sim --nodes 3 --apps --seeds N` runs more.
+fn search(play: &CaseRunner, seeds: u64) -> Coverage {
     let run = |case: &Case, traced| play.run(case, traced);
-    let found = search_with(run, first, seeds, 2, std::time::Duration::MAX);
+    let found = search_with(run, 1, seeds, 2, std::time::Duration::MAX);
     if let Some((seed, _)) = found.failed {
         panic!("{} nodes: {}", play.nodes, tell_with(run, &Case::from(seed)));
     }
@@ -22,20 +22,20 @@ fn search(play: &CaseRunner, first: u64, seeds: u64) -> Coverage {
 
 #[test]
 fn a_seed_with_app_sessions_passes() {
-    let met = search(&CaseRunner { has_apps: true, ..play(3, None) }, 1, 1);
+    let met = search(&CaseRunner { has_apps: true, ..play(3, None) }, 1);
     assert!(met.app_sessions > 1, "{met}");
 }
 
 #[test]
 fn the_first_seeds_pass() {
     let (with_apps, without_apps) = (40, 20);
-    let mut met = search(&CaseRunner { has_apps: true, ..play(3, None) }, 1, with_apps);
+    let mut met = search(&CaseRunner { has_apps: true, ..play(3, None) }, with_apps);
     assert!(met.app_sessions > with_apps && met.app_recoveries > 0, "{met}");
-    met += &search(&play(3, None), 1 + with_apps, without_apps);
+    met += &search(&play(3, None), without_apps);
     assert_eq!(met.missing(3), Vec::<String>::new(), "{met}");
     assert!(met.repeated > 0 && met.snapshots > 0 && met.damaged > 0, "{met}");
     assert!(met.leaders > with_apps + without_apps, "{met}");
-    search(&play(5, None), 1, 8);
+    search(&play(5, None), 8);
 }
 
 /// Every mutant is caught within this many seeds.
