@@ -211,7 +211,9 @@ impl Consensus {
     pub(crate) fn leading(&self) -> Result<u64, RequestError> {
         match &*self.leadership.borrow() {
             Leadership::Leading { term } => Ok(*term),
-            Leadership::Following(_) | Leadership::Unknown => Err(self.not_leading()),
+            // `not_leading` would lock the channel again, and deadlock with a writer that waits for this lock.
+            Leadership::Following(leader) => Err(RequestError::NotLeader { leader: Some(leader.clone()) }),
+            Leadership::Unknown => Err(RequestError::NotLeader { leader: None }),
         }
     }
 
