@@ -166,7 +166,10 @@ async fn without_a_majority_writes_fail_and_change_nothing() {
     }
     let client = cluster.client().with_timeout(Duration::from_millis(600));
     let error = client.register_protocol(ping("After")).await.expect_err("no majority");
-    assert!(matches!(error, ClientError::NoLeader { .. }), "{error}");
+    // If the deadline interrupts an attempt through the follower, the client cannot know that it failed.
+    let is_timeout = |last: &str| last.ends_with("Timeout expired") || last.ends_with("no answer in time");
+    let was_interrupted = matches!(&error, ClientError::OutcomeUnknown { last, .. } if is_timeout(last));
+    assert!(was_interrupted || matches!(error, ClientError::NoLeader { .. }), "{error}");
     let stale = cluster.client_of(last).list_protocols(true).await.expect("a stale read needs nobody");
     assert_eq!(stale.len(), 1);
 }
