@@ -43,7 +43,7 @@ quick:
 	    --config 'target."cfg(unix)".runner = ["$(CURDIR)/tools/scripts/run-if-changed.sh"]' \
 	    -- $$(awk '$$1 == "slow" { print "--skip", $$2 }' .config/rust-tiers.txt)
 
-# Every crate, SDK, stored format and regression. Needs neither root nor Docker once its packages are installed.
+# Every crate, SDK and stored format, and the regression seeds. Needs neither root nor Docker once its packages are installed.
 test:
 	$(STAGE) "compile tests" $(SUBMAKE) build-tests
 	$(STAGE) "TypeScript tests" $(SUBMAKE) test-typescript
@@ -130,7 +130,7 @@ fix: setup
 # Review the result with `git diff`.
 bless: setup
 	REWRITE=1 $(CARGO) test --locked --workspace --tests -- golden up_to_date scripts:: formats:: \
-	    what_earlier_releases_wrote the_document_lists as_much_is_shown
+	    what_earlier_releases_wrote the_document_lists the_table_adapts
 
 # Optimised build; compiles RocksDB once more.
 bench: setup bench-protocol

@@ -16,7 +16,7 @@ echo '{"type":"send","to":"'$1'","label":"m"}'
 "#;
 
 #[test]
-#[ignore = "it starves the tests beside it; `make test` runs it after them"]
+#[ignore = "it starves the tests beside it; `make test-slow` runs it after them"]
 fn five_hundred_workers_start_on_one_core_and_only_the_one_that_is_killed_fails() {
     let each = |text: fn(usize, usize) -> String| (0..ROLES).map(|at| text(at, (at + 1) % ROLES)).collect::<Vec<_>>();
     let roles = each(|at, _| format!("role R{at}")).join(", ");
