@@ -56,6 +56,26 @@ pub enum Mutant {
     OutputReleasedEarly,
     /// A rollback does not compensate a step that was running when it began.
     CompensationLost,
+    /// An effect starts before the checkpoint that chose it is stored.
+    ChoiceNotStored,
+    /// An interrupted step with a compensation is forgotten instead of settled.
+    NotSettled,
+    /// A reversible leftover is compensated although an irreversible one rests on it.
+    NoPivot,
+    /// Leftovers are compensated oldest first.
+    OldestUndoneFirst,
+    /// A request claims a leftover with the same key, whatever its arguments are.
+    ClaimsByKey,
+    /// A claim does not wait for the leftover's predecessors.
+    ClaimsInAnyOrder,
+    /// A new effect runs although its role has kept leftovers.
+    EffectPassesLeftovers,
+    /// A session ends with kept leftovers, and does not report them.
+    EndsWithLeftovers,
+    /// A callback past the line keeps its token although no kept step contains it.
+    CallbackSurvives,
+    /// A nondeterministic role leaves its process although it has shown something since its checkpoint.
+    EvictedAfterShowing,
 }
 
 impl Mutant {

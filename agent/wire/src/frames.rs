@@ -19,6 +19,7 @@ use crate::machine::Machine;
 pub const VERSION: u32 = 2;
 /// The flow-control credit that an instance starts with.
 pub const CREDIT_BYTES: u64 = 8 << 20;
+pub const INTENT_BYTES: usize = 768 << 10;
 /// The level of a `log` frame that holds the stack which blocks a worker. The agent makes it from a line of standard error.
 pub const STALL_LEVEL: &str = "rekindle-stall";
 /// The credit that a frame costs in addition to the size of its body.
@@ -95,6 +96,9 @@ pub enum ToWorker {
         signals: bool,
         #[serde(default, skip_serializing_if = "is_default")]
         public_url: String,
+        /// Set from feature level 7 on.
+        #[serde(default, skip_serializing_if = "is_default")]
+        ledger: Option<Box<LedgerInfo>>,
     },
     /// Answers `listen`.
     Signal {
@@ -132,6 +136,9 @@ pub enum ToWorker {
         /// Part of the step's idempotency key. It changes with a rollback.
         #[serde(default, skip_serializing_if = "String::is_empty")]
         execution: String,
+        /// Replaces the step's own key in its idempotency key, because it continues a call that had this key before a rollback.
+        #[serde(default, skip_serializing_if = "is_default")]
+        key: Option<String>,
     },
     Result {
         request: u64,
@@ -242,6 +249,9 @@ pub enum FromWorker {
         request: u64,
         key: String,
         ms: u64,
+        /// The time at which the timer fires, if the role has named one. It takes precedence over `ms`.
+        #[serde(default, skip_serializing_if = "is_default")]
+        at: Option<u64>,
     },
     Call {
         /// The ids of the requests that are answered when the child starts and when it ends.
@@ -273,6 +283,9 @@ pub enum FromWorker {
         /// The body is the subject of the question, and only an answer to this specific question is accepted.
         #[serde(default, skip_serializing_if = "is_default")]
         exclusive: bool,
+        /// The checkpoint before this frame brings the role back to this same question.
+        #[serde(default, skip_serializing_if = "is_default")]
+        saved: bool,
         content_type: Option<String>,
     },
     /// Ends the `listen` with this key as its timeout would, unless it is answered already.
@@ -301,6 +314,9 @@ pub enum FromWorker {
     },
     Callback {
         token: String,
+        /// The key from which the token derives. Without it, no rollback can withdraw the callback.
+        #[serde(default, skip_serializing_if = "is_default")]
+        key: Option<String>,
         #[serde(default, skip_serializing_if = "is_default")]
         closed: bool,
         #[serde(default, skip_serializing_if = "is_default")]
@@ -379,11 +395,48 @@ impl FamilyInfo {
 /// The properties of a step that a rollback depends on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent keys of a frame")]
 pub struct CallInfo {
     /// A digest of the step's arguments. Absent if the worker cannot see them.
     pub digest: Option<String>,
     pub idempotent: bool,
     pub compensable: bool,
+    /// A digest of the function, its receiver, its captured values and its arguments.
+    #[serde(skip_serializing_if = "is_default")]
+    pub request: Option<String>,
+    /// The digests omit a value that cannot be encoded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub opaque: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub readonly: bool,
+    /// The call in a form that an instance can settle without the role. One that exceeds [`INTENT_BYTES`] is ignored.
+    #[serde(skip_serializing_if = "is_default")]
+    pub intent: String,
+    /// The callback tokens in the request.
+    #[serde(skip_serializing_if = "is_default")]
+    pub tokens: Vec<String>,
+}
+
+/// What an instance needs to know of its session's ledger.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct LedgerInfo {
+    /// For the key of each callback that a rollback has withdrawn, the execution that becomes part of its next token.
+    #[serde(skip_serializing_if = "is_default")]
+    pub callbacks: BTreeMap<String, String>,
+    /// The instance only settles this step.
+    #[serde(skip_serializing_if = "is_default")]
+    pub settle: Option<Settle>,
+}
+
+/// An interrupted step, which has to be looked up or finished before it can be compensated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Settle {
+    /// The key of the step, without an attempt's number.
+    pub key: String,
+    pub name: String,
+    pub attempt: u32,
+    pub intent: String,
 }
 
 /// How an instance handles compensations that a replay would not register again.

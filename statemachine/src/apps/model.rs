@@ -26,6 +26,7 @@ pub use self::interactions::children::{ChildRequest, Children};
 pub use self::interactions::effects::{Call, Consent, Effects, Fate};
 pub(crate) use self::interactions::inbox::{ADDRESS_SEPARATOR, CALLBACK_PREFIX};
 pub use self::interactions::inbox::{Delivery, Exchange, Inbox, Listener, Note, RequestKey, Signals, Wait};
+pub use self::interactions::ledger::{Decision, Link};
 pub use self::interactions::permits::{Limit, PermitChange, Rate, StepLimit};
 pub(crate) use self::interactions::timers::{NEVER, Timer, Timers};
 pub use self::journal::{

@@ -61,6 +61,14 @@ pub enum Feature {
     /// The fields that the [`codec`](crate::codec) stores as extensions, the rules and commands that use them, and the index of
     /// the [`history`](crate::apps::history) on disk.
     Extensions,
+    /// Rollbacks follow the rules of the [ledger](crate::apps::rollback::ledger).
+    Ledger,
+    /// Revisions store their recovery tables, and a cut that contradicts the journals or the table is refused.
+    RecoveryTables,
+    /// A fork borrows only effects that stand, and whatever a kept journal refers to is kept with it.
+    SafeForks,
+    /// The cluster's time catches up with real time after an outage.
+    RealTime,
 }
 
 impl Feature {
@@ -81,6 +89,7 @@ impl Feature {
             | Feature::DurableMoves
             | Feature::InheritedSteps => Level(5),
             Feature::Extensions => Level(6),
+            Feature::Ledger | Feature::RecoveryTables | Feature::SafeForks | Feature::RealTime => Level(7),
         }
     }
 }
@@ -91,7 +100,7 @@ impl Level {
     /// The lowest level that this build supports.
     pub const LOWEST: Level = Level::FIRST;
     /// The highest level that this build supports.
-    pub const HIGHEST: Level = Level(6);
+    pub const HIGHEST: Level = Level(7);
 
     /// Whether this level includes the feature.
     pub const fn has(self, feature: Feature) -> bool {

@@ -7,8 +7,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use super::extension::layout;
 use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::{
-    Action, Activity, AppCommand, AppSession, ChildRequest, Children, Lifecycle, Placement, Record, RevisionSpec,
-    RoleSettings, Saved, Signals, Start, Workflow, read_bytes, write_bytes,
+    Action, Activity, AppCommand, AppSession, Change, ChildRequest, Children, Event, Lifecycle, Placement, Record,
+    RevisionSpec, RoleSettings, Saved, Signals, Start, Workflow, read_bytes, write_bytes,
 };
 use crate::apps::views::directive::Assignment;
 use crate::cluster::features::Feature;
@@ -19,7 +19,8 @@ layout! {
         keep_ms, max_concurrent, max_queued, max_restarts, evict_after_ms, abort_timeout_ms, durable_messages, spread,
         schedules;
     extension: schemas if is_set, stall_timeout_ms, policies, workflows, scheduled, has_prompts, workflow, is_plain,
-        pools, omits_arguments, max_concurrent_per_key, env_files if is_set, build if is_set, limits, apps;
+        pools, omits_arguments, max_concurrent_per_key, env_files if is_set, build if is_set, limits, apps,
+        pauses_on_orphan if is_set, claim_timeout_ms if is_set, kept_checkpoints if is_set;
 }
 
 layout! {
@@ -93,6 +94,18 @@ impl<'de> Deserialize<'de> for Workflow {
 impl AppCommand {
     /// The feature that must be in force before the command can be applied.
     pub fn needs(&self) -> Feature {
+        let needs_ledger = match self {
+            AppCommand::Deploy(spec) => {
+                spec.pauses_on_orphan || spec.claim_timeout_ms.is_some() || spec.kept_checkpoints > 0
+            }
+            AppCommand::Restore(restore) => restore.saved.uses_ledger(),
+            AppCommand::Report(report) => report.records.iter().any(Record::uses_ledger),
+            _ => false,
+        };
+        if needs_ledger {
+            return Feature::Ledger;
+        }
+
         let is_extended = match self {
             AppCommand::Deploy(spec) => spec.is_extended() || spec.roles.iter().any(RoleSettings::is_extended),
             AppCommand::Start(start) => start.is_extended(),
@@ -112,7 +125,28 @@ impl AppCommand {
     }
 }
 
+impl Saved {
+    /// Whether it needs [`Feature::Ledger`].
+    pub fn uses_ledger(&self) -> bool {
+        self.rollbacks.as_ref().is_some_and(|it| it.uses_ledger())
+            || self.inbox.as_ref().is_some_and(|it| !it.overwritten.is_empty())
+            || self.journals().any(|journal| journal.events.contains(&Event::Shown))
+    }
+}
+
 impl Record {
+    /// Whether it needs [`Feature::Ledger`].
+    fn uses_ledger(&self) -> bool {
+        match self {
+            Record::Event { event, .. } => *event == Event::Shown,
+            Record::Rollback(change) => match &**change {
+                Change::Call { call, .. } => call.kind.is_some(),
+                change => matches!(change, Change::Ledger(_)),
+            },
+            _ => false,
+        }
+    }
+
     /// Whether it needs [`Feature::Extensions`].
     fn is_extended(&self) -> bool {
         match self {

@@ -136,6 +136,13 @@ impl Channels {
         channel.mark_delivered(received);
     }
 
+    /// Counts the messages that a role received before its return as delivered, although it does not replay them.
+    pub(crate) fn skip_received(&mut self, track: &Track) {
+        for (from, received) in track.progress.received.iter() {
+            self.get_mut(from, track.role).mark_delivered(received);
+        }
+    }
+
     /// Removes the messages of a sender that has rolled back, down to the counts in `sent`.
     pub(crate) fn take_back(&mut self, from: RoleId, sent: &Counts) {
         for ((_, to), channel) in self.channels.range_mut((from, RoleId(0))..=(from, RoleId(u16::MAX))) {

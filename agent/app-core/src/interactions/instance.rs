@@ -9,6 +9,7 @@ use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, Restart, ToWorker};
 
+use super::admission::Contests;
 use super::permits::Limited;
 use crate::channels::Receive;
 use crate::journal::{Marks, Outbox};
@@ -24,6 +25,11 @@ pub(crate) struct Instance {
     pub(crate) receives: Vec<Receive>,
     pub(crate) sleeps: Vec<Sleep>,
     pub(crate) steps: Vec<Step>,
+    pub(crate) contests: Contests,
+    /// The cluster may have timers and waits of earlier instances that this one does not request.
+    pub(crate) needs_sweep: bool,
+    /// It has shown something or run a step, so it does not continue the timers and waits of an earlier instance.
+    pub(crate) has_acted: bool,
     /// The steps that failed since the instance last requested or sent anything. They are the likely cause if it raises an exception next.
     pub(crate) failed_steps: Vec<FailedStep>,
     /// Keys of the timers that it abandoned during replay.
@@ -86,6 +92,12 @@ pub(crate) enum Action {
     },
     LocalCheckpoint(Payload),
     Note(Box<Note>),
+    /// Opens a callback that a rollback can withdraw.
+    Callback {
+        key: String,
+        name: String,
+        public_url: String,
+    },
     Log {
         level: String,
         text: String,
@@ -98,6 +110,14 @@ pub(crate) enum Action {
 }
 
 impl Action {
+    /// Whether clients see it at once, although the journal has no event for it.
+    pub(crate) fn is_shown(&self) -> bool {
+        match self {
+            Action::Note(note) => matches!(**note, Note::Publish(_) | Note::Label { .. } | Note::OpenCallback { .. }),
+            action => matches!(action, Action::Stream(_) | Action::Callback { .. }),
+        }
+    }
+
     /// Whether the journal has no event for it.
     pub(crate) fn is_unrecorded(&self) -> bool {
         matches!(
@@ -107,6 +127,7 @@ impl Action {
                 | Action::LocalCheckpoint(_)
                 | Action::Log { .. }
                 | Action::Note(_)
+                | Action::Callback { .. }
         )
     }
 }
@@ -114,7 +135,12 @@ impl Action {
 #[derive(Debug)]
 pub(crate) struct Sleep {
     pub(crate) request: u64,
+    /// The key of its timer in the cluster, which derives from the id of its call.
     pub(crate) key: String,
+    /// The worker's key for the call. A child's start and end share it.
+    pub(super) call: String,
+    /// Whether the ledger has given it its id.
+    pub(crate) is_admitted: bool,
     /// `None` once the wait is registered with the cluster, or if another request registers it.
     pub(crate) cause: Option<Cause>,
     pub(crate) is_child: bool,
@@ -122,17 +148,25 @@ pub(crate) struct Sleep {
     pub(crate) listen: Option<Box<Listen>>,
 }
 
+impl Sleep {
+    pub(super) fn new(request: u64, key: String, cause: Option<Cause>) -> Self {
+        Sleep { request, call: key.clone(), key, is_admitted: false, cause, is_child: false, listen: None }
+    }
+}
+
 #[derive(Debug)]
 pub(crate) struct Listen {
     pub(crate) listener: Listener,
     /// The role has stopped waiting for the signal.
     pub(super) is_withdrawn: bool,
+    /// The role has saved its state together with the wait.
+    pub(super) is_saved: bool,
 }
 
 /// The event that ends a [`Sleep`].
 #[derive(Debug)]
 pub(crate) enum Cause {
-    Timer { duration_ms: u64 },
+    Timer { duration_ms: u64, at: Option<u64> },
     Child(Box<ChildRequest>, Option<TraceContext>),
     Signal(Box<Note>),
 }
@@ -202,6 +236,14 @@ impl Instance {
         self.steps.iter().any(|step| step.limited.is_some() && step.granted.is_none())
     }
 
+    /// Whether it makes no further request until the ledger lets a waiting one through.
+    pub(crate) fn only_contests(&self) -> bool {
+        self.is_idle()
+            && self.receives.is_empty()
+            && self.sleeps.iter().all(|sleep| !sleep.is_admitted)
+            && self.steps.iter().all(|step| self.contests.contains_key(step.attempt.step()))
+    }
+
     pub(crate) fn runs_a_step(&self) -> bool {
         self.steps.iter().any(|step| step.granted.is_some())
     }
@@ -218,6 +260,7 @@ impl Instance {
         self.receives.clear();
         self.sleeps.clear();
         self.steps.clear();
+        self.contests.clear();
     }
 
     pub(crate) fn send_cancel(&mut self, reason: String) {

@@ -1,8 +1,13 @@
 //! Everything that a role does outside its session: steps, timers, children, signals and permits. [`CallLog`] is the session's record
 //! of these calls, which outlives rollbacks.
 
+mod admission;
 mod calls;
+pub(crate) mod claims;
+mod describe;
+mod index;
 mod instance;
+mod level6;
 mod permits;
 pub(crate) mod prompts;
 pub(crate) mod requests;
@@ -10,7 +15,7 @@ pub(crate) mod signals;
 mod steps;
 pub(crate) mod timers;
 
-pub(crate) use self::calls::CallLog;
+pub(crate) use self::calls::{CallLog, Choices};
 pub(crate) use self::instance::{Action, Cancel, Expected, FailedStep, Instance, Relocation, Sleep};
 pub(crate) use self::permits::Permits;
 pub(crate) use self::signals::Inbox;

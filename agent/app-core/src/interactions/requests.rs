@@ -6,6 +6,7 @@ use rekindle_statemachine::apps::flow::Flow;
 use rekindle_statemachine::apps::journal::{Attempt, ChildRequest};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::ledger::STARTED_KEY;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::printable::excerpt;
@@ -84,9 +85,8 @@ pub(crate) fn accept(
         FromWorker::Receive { request, from, take } => {
             instance.receives.push(Receive::new(&env.network, request, from.as_deref(), take)?);
         }
-        FromWorker::Sleep { request, key, ms } => {
-            let cause = Some(Cause::Timer { duration_ms: ms });
-            instance.sleeps.push(Sleep { request, key, cause, is_child: false, listen: None });
+        FromWorker::Sleep { request, key, ms, at } => {
+            instance.sleeps.push(Sleep::new(request, key, Some(Cause::Timer { duration_ms: ms, at })));
         }
         FromWorker::Step {
             request,
@@ -121,7 +121,7 @@ pub(crate) fn accept(
         FromWorker::Call { started, request, key, name, app, timeout_ms, sizes, trace, flow, .. } => {
             let span = trace.and_then(|it| TraceContext::parse(&it.traceparent, &it.tracestate));
             let span = span.filter(|_| timeline.is_enabled());
-            let waits = [started.map(|it| (it, format!("{key}/started"))), request.map(|it| (it, key))];
+            let waits = [started.map(|it| (it, format!("{key}{STARTED_KEY}"))), request.map(|it| (it, key.clone()))];
             let [on_start, on_finish] = waits.clone().map(|wait| wait.map(|(_, key)| key));
             let (id, app) = (child_id(track, env, &name), excerpt(&app, limits::LABEL_BYTES));
             let detached = on_finish.is_none();
@@ -131,8 +131,12 @@ pub(crate) fn accept(
             let child = ChildRequest { app, id, input, timeout_ms, on_start, on_finish, detached, sizes, flow };
             // The request that is answered last registers the child, so that a replay does so for as long as it waits.
             let mut cause = Some(Cause::Child(Box::new(child), span));
-            for (request, key) in waits.into_iter().flatten().rev() {
-                instance.sleeps.push(Sleep { request, key, cause: cause.take(), is_child: true, listen: None });
+            for (request, own) in waits.into_iter().flatten().rev() {
+                instance.sleeps.push(Sleep {
+                    key: own,
+                    is_child: true,
+                    ..Sleep::new(request, key.clone(), cause.take())
+                });
             }
         }
         _ => {}

@@ -101,7 +101,7 @@ pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body
         return Err(format!("a published value, reply or question has {size} bytes, and the limit is {limit}"));
     }
     let note = match frame {
-        FromWorker::Listen { request, key, name, callback, timeout_ms, type_name, exclusive, .. } => {
+        FromWorker::Listen { request, key, name, callback, timeout_ms, type_name, exclusive, saved, .. } => {
             if !callback {
                 check_name(&name).map_err(|refusal| refusal.to_string())?;
             }
@@ -109,12 +109,12 @@ pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body
             let (type_name, about) = (excerpt(&type_name, limits::LABEL_BYTES), exclusive.then_some(body));
             let listener = Listener { key: key.clone(), name, type_name, about };
             let cause = Some(Cause::Signal(Box::new(Note::Listen { listener: listener.clone(), timeout_ms })));
-            let listen = Some(Box::new(Listen { listener, is_withdrawn: false }));
-            instance.sleeps.push(Sleep { request, key, cause, is_child: false, listen });
+            let listen = Some(Box::new(Listen { listener, is_withdrawn: false, is_saved: saved }));
+            instance.sleeps.push(Sleep { listen, ..Sleep::new(request, key, cause) });
             return Ok(());
         }
         FromWorker::Withdraw { key } => {
-            let listens = instance.sleeps.iter_mut().filter(|sleep| sleep.key == key);
+            let listens = instance.sleeps.iter_mut().filter(|sleep| sleep.call == key);
             listens.filter_map(|sleep| sleep.listen.as_mut()).for_each(|listen| listen.is_withdrawn = true);
             return Ok(());
         }
@@ -130,6 +130,16 @@ pub(crate) fn accept(instance: &mut Instance, env: &Env, frame: FromWorker, body
         }
         FromWorker::DeadLetters { total } => Note::DeadLetters(total),
         FromWorker::Callback { token, closed: true, .. } => Note::CloseCallback { name: callback_name(&token) },
+        FromWorker::Callback { token, key: Some(key), public_url, .. }
+            if env.has_ledger && key.len() <= limits::KEY_BYTES =>
+        {
+            instance.actions.push_back(Action::Callback {
+                key,
+                name: callback_name(&token),
+                public_url: truncated(public_url),
+            });
+            return Ok(());
+        }
         FromWorker::Callback { token, public_url, .. } => {
             Note::OpenCallback { name: callback_name(&token), public_url: truncated(public_url) }
         }
@@ -152,6 +162,26 @@ pub(crate) fn report(role: RoleId, note: Box<Note>, is_live: bool, env: &Env, re
         }
         _ => reporter.push_soon(Record::Note { role, note }, env.now),
     }
+}
+
+/// Opens a callback. A replay does so only if a rollback has displaced it.
+pub(crate) fn open_callback(
+    track: &Track,
+    (key, name, public_url): (&str, String, String),
+    env: &Env,
+    reporter: &mut Reporter,
+    calls: &mut CallLog,
+) {
+    let (role, is_live) = (track.role, track.recorded().is_none());
+    let was_displaced = || {
+        calls.state.effects_of(role).is_some_and(|it| it.callback_executions.contains_key(key))
+            || calls.last_displaced(role, key).is_some()
+    };
+    let is_new = calls.call(role, key).is_none() && (is_live || was_displaced());
+    if is_new {
+        calls.admit_callback(track, key, &name, env, reporter);
+    }
+    report(role, Box::new(Note::OpenCallback { name, public_url }), is_live || is_new, env, reporter);
 }
 
 fn oldest_wait(instance: &Instance, matches: impl Fn(&Listener) -> bool) -> Option<usize> {

@@ -111,19 +111,22 @@ impl StepLog {
             if step.granted.is_some() || (step.compensates.is_some() && step.compensates != turn) || has_to_wait {
                 continue;
             }
-            if !permits.acquire(track.role, step, &mut requests, env, reporter) {
-                continue;
-            }
-            let (execution, was_open) = match calls.admit(track, step, env, reporter) {
-                Admission::Run { execution, was_open } => (execution, was_open),
-                Admission::Blocked => return,
-                Admission::Answer(outcome, change) => {
-                    at -= 1;
-                    let step = instance.steps.remove(at);
-                    self.reuse((track, instance), reporter, calls, &step, (*outcome, change));
-                    continue;
-                }
-            };
+            let role = track.role;
+            let acquire =
+                |step: &mut Step, reporter: &mut Reporter| permits.acquire(role, step, &mut requests, env, reporter);
+            instance.has_acted = true;
+            let (execution, key, was_open) =
+                match calls.admit_step((track, &mut instance.contests), step, env, reporter, acquire) {
+                    Admission::Run { execution, key, was_open } => (execution, key, was_open),
+                    Admission::Later => continue,
+                    Admission::Blocked => return,
+                    Admission::Answer(outcome, change) => {
+                        at -= 1;
+                        let step = instance.steps.remove(at);
+                        self.reuse((track, instance), reporter, calls, &step, (*outcome, change));
+                        continue;
+                    }
+                };
             reporter.timeline.step_started(track, &step.attempt, &step.shown, env.now);
             let (unknown, ticket) = match begun {
                 Some(begun) => (std::mem::replace(&mut self.begun[begun].may_have_run, true), reporter.flush()),
@@ -137,7 +140,7 @@ impl StepLog {
             };
             step.granted = Some(Grant { unknown, time: env.now });
             let timed_out = self.timed_out.contains(&step.attempt.key);
-            let run = ToWorker::Run { request: step.request, unknown, timed_out, execution };
+            let run = ToWorker::Run { request: step.request, unknown, timed_out, execution, key };
             instance.outbox.write_after(ticket, run, bytes::Bytes::new());
         }
     }
@@ -193,11 +196,15 @@ impl StepLog {
         let outcome = StepOutcome { attempt: step.attempt.clone(), verdict, value, error, order, time };
         reporter.timeline.step_ended(track, step.started, &outcome, preview.as_deref());
         if instance.is_rolled_back {
-            calls.change(Change::Late { role: track.role, outcome }, reporter);
-            if Mutant::CompensationLost.is_injected() {
-                calls.change(Change::Forget { role: track.role, key: step.attempt.step().to_owned() }, reporter);
+            let leftover = calls
+                .last_displaced(track.role, step.attempt.step())
+                .filter(|(_, it)| it.open.is_some() || !env.has_ledger);
+            if let Some(id) = leftover.map(|(id, _)| id.clone()) {
+                calls.complete(track.role, &id, outcome, reporter);
+                if Mutant::CompensationLost.is_injected() {
+                    calls.change(Change::Forget { role: track.role, key: id }, reporter);
+                }
             }
-            reporter.flush();
             return Ok(());
         }
         reporter.record(track, Event::Step(Box::new(outcome.clone())));

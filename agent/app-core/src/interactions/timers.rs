@@ -1,31 +1,138 @@
 //! Registers an instance's waits for timers, children and signals with the cluster, and ends those whose timer has fired.
 
+use rekindle_statemachine::apps::inbox::Note;
 use rekindle_statemachine::apps::journal::{ChildOutcome, Event, FiredTimer, Record};
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::effects::Call;
+use rekindle_statemachine::apps::rollback::ledger::Decision;
+use rekindle_statemachine::ids::SessionId;
 use rekindle_wire::frames::ToWorker;
 
 use super::instance::Cause;
-use super::{CallLog, Inbox, Instance, Sleep};
-use crate::journal::{Reporter, Track};
+use super::{CallLog, Inbox, Instance, Sleep, describe};
+use crate::journal::{Env, Reporter, Track};
 
-pub(crate) fn admit_children(track: &Track, instance: &mut Instance, reporter: &mut Reporter, calls: &mut CallLog) {
-    for Sleep { key, cause, .. } in &mut instance.sleeps {
-        if let Some(Cause::Child(request, _)) = cause {
-            let key = if request.detached { key.strip_suffix("/started").unwrap_or(key) } else { key };
-            calls.admit_child(track, key, request, reporter);
+/// Gives the requests of a replaying instance the ids that they had before.
+pub(crate) fn recall(track: &Track, instance: &mut Instance, env: &Env, calls: &CallLog) {
+    for sleep in instance.sleeps.iter_mut().filter(|sleep| env.has_ledger && !sleep.is_admitted) {
+        match calls.call(track.role, &sleep.call) {
+            Some(call) => identify(sleep, call),
+            // A role that no failure can roll back records no call for a timer or a wait.
+            None => {
+                sleep.is_admitted =
+                    !track.is_exposed && !sleep.is_child && calls.last_displaced(track.role, &sleep.call).is_none()
+            }
         }
     }
 }
 
-pub(crate) fn register(track: &Track, instance: &mut Instance, reporter: &mut Reporter, calls: &CallLog) {
+/// Enters the timers, waits and children of a live instance into the ledger.
+pub(crate) fn admit(
+    (track, instance): (&mut Track, &mut Instance),
+    env: &Env,
+    reporter: &mut Reporter,
+    calls: &mut CallLog,
+    inbox: &Inbox,
+) {
+    let (role, Instance { sleeps, contests, has_acted, .. }) = (track.role, instance);
+    for sleep in sleeps.iter_mut().filter(|sleep| !sleep.is_admitted) {
+        if !env.has_ledger || !(sleep.is_child || track.is_exposed || calls.was_cut(role)) {
+            if let (true, Some(Cause::Child(request, _))) = (env.has_extensions, &mut sleep.cause) {
+                calls.admit_child_by_key(track, &sleep.call, request, reporter);
+            }
+            sleep.is_admitted = true;
+            continue;
+        }
+        if sleep.listen.as_ref().is_some_and(|it| it.listener.about.is_some() && !it.is_saved) {
+            reporter.note_shown(track, env);
+        }
+        if let Some(cause) = &sleep.cause {
+            let is_callback = calls.has_callbacks.then_some(|name: &str| calls.has_callback(name));
+            let mut call = describe::sleep(track, &sleep.call, cause, is_callback);
+            match calls.call(role, &sleep.call) {
+                None => {
+                    if calls.was_cut(role) {
+                        call.execution = calls.execution(role);
+                    }
+                    if let Some((request, ruling)) = calls.hear((track, contests), &sleep.call, call, env) {
+                        calls.enter(request, &ruling, env, reporter);
+                    }
+                }
+                // An earlier instance has left its process at the checkpoint, without a rollback, and this one has gone another way.
+                Some(earlier)
+                    if track.is_nondeterministic()
+                        && !sleep.is_child
+                        && !sleep.listen.as_ref().is_some_and(|it| it.is_saved)
+                        && (*has_acted || earlier.arguments != call.arguments) =>
+                {
+                    let id = earlier.id(&sleep.call);
+                    let has_elapsed = !*has_acted
+                        && earlier.name.is_empty()
+                        && inbox.fired.iter().any(|(its, it)| *its == role && it.key == id);
+                    if let (true, Some(Cause::Timer { duration_ms, .. })) = (has_elapsed, &mut sleep.cause) {
+                        *duration_ms = duration_ms.saturating_sub(earlier.arguments.unwrap_or(0));
+                    }
+                    (call.origin, call.execution) = (earlier.origin.clone(), format!("{}+", earlier.execution));
+                    reporter.push(Record::DropTimer { role, key: id });
+                    // It stays in memory this time, or its wait might never end.
+                    reporter.note_shown(track, env);
+                    calls.record(role, &sleep.call, call, reporter);
+                }
+                Some(_) => {}
+            }
+        }
+        if let Some(call) = calls.call(role, &sleep.call) {
+            identify(sleep, call);
+        }
+    }
+}
+
+/// Replaces the worker's key with the id of the call.
+fn identify(sleep: &mut Sleep, call: &Call) {
+    let id = call.id(&sleep.call);
+    let rename = |key: &mut String| key.replace_range(..sleep.call.len(), &id);
+    rename(&mut sleep.key);
+    if let Some(listen) = &mut sleep.listen {
+        rename(&mut listen.listener.key);
+    }
+    match &mut sleep.cause {
+        Some(Cause::Child(request, _)) => {
+            request.id = SessionId(call.name.clone());
+            request.on_start.iter_mut().chain(&mut request.on_finish).for_each(rename);
+        }
+        Some(Cause::Signal(note)) => {
+            if let Note::Listen { listener, .. } = &mut **note {
+                rename(&mut listener.key);
+            }
+        }
+        Some(Cause::Timer { .. }) | None => {}
+    }
+    sleep.is_admitted = true;
+}
+
+/// Ends the timers and waits of earlier instances, once this one has made all its requests.
+pub(crate) fn sweep(track: &Track, instance: &mut Instance, env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
+    if instance.needs_sweep && instance.is_idle() && !instance.is_out_of_credit() {
+        (instance.needs_sweep, instance.has_acted) = (false, true);
+        let kept =
+            instance.sleeps.iter().filter(|it| it.is_admitted && !it.is_child).map(|it| it.key.clone()).collect();
+        calls.decide(Decision::Sweep { role: track.role, kept }, env, reporter);
+        reporter.flush();
+    }
+}
+
+pub(crate) fn register(track: &Track, instance: &mut Instance, env: &Env, reporter: &mut Reporter, calls: &CallLog) {
     let role = track.role;
-    for sleep in &mut instance.sleeps {
+    for sleep in instance.sleeps.iter_mut().filter(|sleep| sleep.is_admitted) {
         let Some(cause) = sleep.cause.take() else { continue };
         if sleep.is_child && calls.requested.contains(&(role, sleep.key.clone())) {
             continue;
         }
         let record = match cause {
-            Cause::Timer { duration_ms } => Record::SetTimer { role, key: sleep.key.clone(), duration_ms },
+            Cause::Timer { duration_ms, at } => {
+                let duration_ms = at.map_or(duration_ms, |at| at.saturating_sub(env.now.0));
+                Record::SetTimer { role, key: sleep.key.clone(), duration_ms }
+            }
             Cause::Signal(note) => Record::Note { role, note },
             Cause::Child(request, None) => Record::Child { role, request },
             Cause::Child(request, Some(span)) => {
@@ -39,7 +146,10 @@ pub(crate) fn register(track: &Track, instance: &mut Instance, reporter: &mut Re
 }
 
 pub(crate) fn fire(track: &mut Track, instance: &mut Instance, timer: &FiredTimer) -> bool {
-    let Some(at) = instance.sleeps.iter().position(|sleep| sleep.key == timer.key) else { return false };
+    // A request that waits for its id may have the key of a claimed timer.
+    let position =
+        |is_admitted| instance.sleeps.iter().position(|it| it.key == timer.key && it.is_admitted == is_admitted);
+    let Some(at) = position(true).or_else(|| position(false)) else { return false };
     let (request, now) = (instance.sleeps.remove(at).request, track.advance_clock(timer.time));
     match timer.outcome.as_deref().cloned() {
         None => instance.outbox.write(ToWorker::Fired { request, now }),
@@ -53,12 +163,25 @@ pub(crate) fn fire(track: &mut Track, instance: &mut Instance, timer: &FiredTime
 }
 
 /// Drops timers that the role has stopped waiting for.
-pub(crate) fn abandon(track: &Track, instance: &mut Instance, abandoned: Vec<Sleep>, reporter: &mut Reporter) {
-    for sleep in abandoned {
+pub(crate) fn abandon(
+    track: &Track,
+    instance: &mut Instance,
+    abandoned: Vec<Sleep>,
+    reporter: &mut Reporter,
+    calls: &CallLog,
+) {
+    for mut sleep in abandoned {
+        instance.contests.remove(&sleep.call);
+        if let Some(call) = calls.call(track.role, &sleep.call).filter(|_| !sleep.is_admitted) {
+            identify(&mut sleep, call);
+        }
         if track.recorded().is_some() {
             instance.abandoned.push(sleep.key.clone());
         }
-        reporter.push(Record::DropTimer { role: track.role, key: sleep.key });
+        // The key of a request without an id may be the id of a leftover.
+        if sleep.is_admitted || !calls.was_cut(track.role) {
+            reporter.push(Record::DropTimer { role: track.role, key: sleep.key });
+        }
     }
 }
 
@@ -73,7 +196,10 @@ pub(crate) fn deliver(
 ) -> bool {
     let (role, is_race) = (track.role, instance.pending() > 1);
     let is_asked = |timer: &FiredTimer| {
-        instance.sleeps.iter().any(|it| it.key == timer.key && only.is_none_or(|only| only == it.request))
+        instance
+            .sleeps
+            .iter()
+            .any(|it| it.is_admitted && it.key == timer.key && only.is_none_or(|only| only == it.request))
             && !calls.is_of_dropped_child(timer)
     };
     let Some(at) = inbox.fired.iter().position(|(its, timer)| *its == role && is_asked(timer)) else {

@@ -24,6 +24,8 @@ pub(crate) struct Env {
     pub(crate) cuts_replay: bool,
     /// Whether the assignment has feature level 6.
     pub(crate) has_extensions: bool,
+    /// Whether it has feature level 7.
+    pub(crate) has_ledger: bool,
     /// A pending resize or upgrade, and the loops at whose head it can take effect.
     pub(crate) reshape: Option<Box<Reshape>>,
     pub(crate) borders: Vec<String>,

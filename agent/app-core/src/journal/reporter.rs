@@ -4,9 +4,12 @@
 use std::collections::VecDeque;
 
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::directive::StreamEvent;
 use rekindle_statemachine::apps::journal::{Event, LogLine, Record, Recovery, Report};
 use rekindle_statemachine::apps::payload::{Payload, truncated};
+use rekindle_statemachine::apps::rollback::Change;
+use rekindle_statemachine::apps::rollback::ledger::Decision;
 use rekindle_statemachine::ids::{EntryTime, Epoch, Generation};
 use rekindle_statemachine::printable::excerpt;
 
@@ -41,7 +44,9 @@ pub(crate) struct Reporter {
     flush_at: Option<EntryTime>,
     pub(crate) timeline: Recorder,
     /// Stream items, which go to the leader without being logged.
-    pub(crate) streams: Vec<StreamEvent>,
+    streams: Vec<StreamEvent>,
+    /// The record of the last cut. Stream items wait for it, because the state machine may refuse the cut.
+    cut: Ticket,
     /// The return value of the result role, for the last record.
     pub(crate) result: Payload,
 }
@@ -93,6 +98,15 @@ impl Reporter {
         self.choice = self.pushed;
     }
 
+    /// Marks the last record as a cut.
+    pub(crate) fn mark_cut(&mut self) {
+        (self.choice, self.cut) = (self.pushed, self.pushed);
+    }
+
+    pub(crate) fn take_streams(&mut self) -> Vec<StreamEvent> {
+        if self.is_durable(self.cut) { std::mem::take(&mut self.streams) } else { Vec::new() }
+    }
+
     /// Reports every choice so far.
     pub(crate) fn flush_choices(&mut self) -> Ticket {
         self.needed = self.needed.max(self.choice);
@@ -140,13 +154,15 @@ impl Reporter {
         if !matches!(self.queue.back(), Some(Record::Release(_) | Record::Finish { .. })) {
             self.enqueue_timeline();
         }
-        // Checkpoints that rely on each other, and a question with its receive, are applied together or not at all.
+        // These are applied together or not at all: checkpoints that rely on each other, a question with its receive, and a claim with the
+        // outcome before it or the beginning after it.
         let continues = |last: Option<&Record>, next: &Record| {
             matches!(
                 (last, next),
                 (Some(Record::Checkpoint { .. }), Record::Checkpoint { .. })
                     | (_, Record::Question { .. } | Record::Timeline { .. })
-            )
+                    | (Some(Record::Rollback(_) | Record::Timeline { .. }), Record::Begin { .. })
+            ) || matches!((last, next), (Some(Record::Event { .. } | Record::Timeline { .. }), Record::Rollback(change)) if matches!(**change, Change::Ledger(Decision::Claim { .. })))
         };
         let (mut records, mut bytes) = (Vec::new(), 0);
         while let Some(record) = self.queue.pop_front_if(|next| bytes < REPORT_BYTES || continues(records.last(), next))
@@ -171,6 +187,19 @@ impl Reporter {
     pub(crate) fn record(&mut self, track: &mut Track, event: Event) {
         self.push(Record::Event { role: track.role, event: event.clone() });
         track.pass(Some(event));
+    }
+
+    /// Takes a nondeterministic role past its checkpoint, because it shows something that the next instance might not show again.
+    pub(crate) fn note_shown(&mut self, track: &mut Track, env: &Env) {
+        let is_at_checkpoint =
+            track.recorded().is_none() && track.resume_position() == track.end() && !track.is_retired();
+        if env.has_ledger
+            && track.is_nondeterministic()
+            && is_at_checkpoint
+            && !Mutant::EvictedAfterShowing.is_injected()
+        {
+            self.record(track, Event::Shown);
+        }
     }
 
     pub(crate) fn stream(&mut self, role: RoleId, scope: &str, index: u64, payload: Option<Payload>, env: &Env) {

@@ -32,6 +32,8 @@ pub(crate) struct Track {
     local: Option<Box<Checkpoint>>,
     /// Later checkpoints that wait for the stable line, oldest first.
     tentative: Vec<Checkpoint>,
+    /// The stable return of a nondeterministic role. Its later instances start there, and only run compensations.
+    returned: Option<Box<Checkpoint>>,
     /// The number of tentative checkpoints that the role has taken on this agent.
     saves: u64,
     events: Vec<Event>,
@@ -65,6 +67,7 @@ impl Track {
             local: None,
             tentative: Vec::new(),
             saves: 0,
+            returned: None,
             policy: Policy::default(),
             is_exposed: false,
             events,
@@ -83,7 +86,7 @@ impl Track {
     }
 
     pub(crate) fn rewind(&mut self) {
-        (self.progress, self.ended) = (self.local.as_ref().map_or(&self.base, |it| &it.progress).clone(), false);
+        (self.progress, self.ended) = (self.resume_point().clone(), false);
         self.heads.iter_mut().for_each(|(_, left)| *left = None);
         // A role that is down replays only its cleanup.
         if self.progress.down {
@@ -117,6 +120,32 @@ impl Track {
         (self.local, self.tentative) = (None, Vec::new());
         let progress = Progress { position: self.base.position, ..self.progress.clone() };
         Checkpoint { progress, state: self.saved.clone().filter(Payload::describes_undo).unwrap_or_default() }
+    }
+
+    fn resume_point(&self) -> &Progress {
+        self.returned.as_ref().or(self.local.as_ref()).map_or(&self.base, |it| &it.progress)
+    }
+
+    pub(crate) fn returned(&self) -> Option<&Checkpoint> {
+        self.returned.as_deref()
+    }
+
+    pub(crate) fn set_returned(&mut self, returned: Option<Box<Checkpoint>>) {
+        if returned.is_some() {
+            (self.local, self.tentative) = (None, Vec::new());
+        }
+        self.returned = returned;
+    }
+
+    /// Whether no failure makes the role's function run again.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.base.down || self.returned.is_some()
+    }
+
+    /// Whether its checkpoint or any of its events describes a compensation.
+    pub(crate) fn has_compensations(&self) -> bool {
+        let outcomes = self.events.iter().filter_map(Event::outcome).map(|outcome| &outcome.value);
+        self.saved.iter().chain(outcomes).any(Payload::describes_undo)
     }
 
     pub(crate) fn base(&self) -> &Progress {
@@ -164,7 +193,7 @@ impl Track {
 
     /// The positions that an instance reaches from the base or one of these checkpoints without repeating anything, ascending.
     pub(crate) fn recovery_points<'a>(&'a self, checkpoints: impl Iterator<Item = &'a Checkpoint>) -> Vec<u64> {
-        let saved = [&self.base].into_iter().chain(checkpoints.map(|it| &it.progress));
+        let saved = [&self.base].into_iter().chain(checkpoints.chain(self.returned()).map(|it| &it.progress));
         let mut points: Vec<u64> = saved.flat_map(|progress| self.past_hidden_rounds(progress.position)).collect();
         points.sort_unstable();
         points
@@ -172,7 +201,7 @@ impl Track {
 
     /// The last position that the next instance reaches without repeating anything.
     pub(crate) fn resume_position(&self) -> u64 {
-        let saved = self.local.as_ref().map_or(&self.base, |it| &it.progress).position;
+        let saved = self.resume_point().position;
         self.past_hidden_rounds(saved).last().unwrap_or(saved)
     }
 
@@ -248,7 +277,7 @@ impl Track {
     pub(super) fn last_progress_position(&self) -> u64 {
         let is_progress = |event: &Event| match event {
             Event::Step(outcome) => outcome.verdict == Verdict::Ok,
-            event => !matches!(event, Event::Fired(_)),
+            event => !matches!(event, Event::Fired(_) | Event::Shown),
         };
         self.base.position + self.events.iter().rposition(is_progress).map_or(0, |at| at as u64 + 1)
     }
@@ -308,9 +337,13 @@ impl Track {
     /// Where the current round of the loop at `head` began, unless the checkpoint is later.
     pub(crate) fn round_start(&self, head: StateId) -> Option<u64> {
         if self.progress.cursor.node() == Some(head) {
-            return Some(self.last_progress_position());
+            // A checkpoint may follow an `Event::Shown`, and hiding that event would discard it.
+            let saved = if self.is_nondeterministic() { self.resume_point().position } else { 0 };
+            return Some(self.last_progress_position().max(saved));
         }
-        self.heads.iter().find(|(node, _)| *node == head)?.1.filter(|left| *left >= self.base.position)
+        let left = self.heads.iter().find(|(node, _)| *node == head)?.1.filter(|left| *left >= self.base.position)?;
+        let before = usize::try_from(left - self.base.position).ok()?.checked_sub(1).and_then(|at| self.events.get(at));
+        Some(left - u64::from(before == Some(&Event::Shown) && self.resume_point().position < left))
     }
 
     pub(crate) fn has_sent_since(&self, position: u64) -> bool {
@@ -384,6 +417,7 @@ impl Track {
         self.tentative.retain(|it| {
             it.progress.position > checkpoint.progress.position || (it.progress.down && !checkpoint.progress.down)
         });
+        self.returned.take_if(|_| checkpoint.progress.down);
         self.is_repeated = self.saved.is_some() && checkpoint.progress == self.base;
         (self.base, self.saved) = (checkpoint.progress.clone(), Some(checkpoint.state.clone()));
     }

@@ -38,7 +38,10 @@ pub(crate) fn advance(slot: &mut Slot, env: &Env, stores: &mut Stores) {
     let after = after.min();
     // The message count identifies the timer: it does not change while the role is at this choice.
     let messages = slot.track.progress.sent.sum() + slot.track.progress.received.sum();
-    let key = after.map(|_| format!("{DEADLINE_KEY}{messages}"));
+    // A rollback that takes a message back restarts the deadline.
+    let withdrawn = stores.calls.state.effects_of(role).filter(|it| it.was_cut).map_or(0, |it| it.withdrawn_questions);
+    let suffix = if withdrawn > 0 { format!("~{withdrawn}") } else { String::new() };
+    let key = after.map(|_| format!("{DEADLINE_KEY}{messages}{suffix}"));
     if slot.track.recorded().is_none() && slot.deadline != key {
         if let Some(key) = std::mem::replace(&mut slot.deadline, key.clone()) {
             stores.reporter.push(Record::DropTimer { role, key });

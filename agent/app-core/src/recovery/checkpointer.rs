@@ -35,6 +35,8 @@ pub(crate) struct Checkpointer {
     pub(crate) schedule: Schedule,
     /// The session is released once every nondeterministic role is at a checkpoint.
     pub(crate) is_leaving: bool,
+    /// Whether the log says that a checkpoint could not be stored before an effect.
+    pub(super) has_warned: bool,
 }
 
 impl Checkpointer {
@@ -55,7 +57,7 @@ pub(crate) struct Schedule {
     /// The roles and positions of the outputs that the state machine holds back.
     pub(crate) held: Vec<(RoleId, u64)>,
     /// Whether there has been a checkpoint or an output since the last attempt.
-    pub(super) has_news: bool,
+    pub(crate) has_news: bool,
     pub(super) attempt_at: EntryTime,
     pub(super) committed_at: EntryTime,
     /// Since when a checkpoint has been waiting for those of its receivers.

@@ -31,7 +31,7 @@ pub(crate) fn commit_stateless(track: &mut Track, stores: &mut Stores) {
 }
 
 /// Commits a checkpoint without waiting for the role's receivers.
-pub(super) fn commit_now(track: &mut Track, checkpoint: Checkpoint, stores: &mut Stores) {
+pub(crate) fn commit_now(track: &mut Track, checkpoint: Checkpoint, stores: &mut Stores) {
     advance_base(track, &checkpoint, stores);
     stores.channels.store_sent(track.role, &checkpoint.progress, &mut stores.reporter);
     stores.reporter.push_now(Record::Checkpoint { role: track.role, checkpoint: Box::new(checkpoint) });
@@ -42,8 +42,8 @@ pub(super) fn advance_base(track: &mut Track, checkpoint: &Checkpoint, stores: &
     stores.checkpointer.saved_bytes =
         stores.checkpointer.saved_bytes + bytes - std::mem::replace(&mut track.saved_bytes, bytes);
     track.commit(checkpoint);
-    if let Some(effects) = stores.calls.state.effects.get_mut(&track.role) {
-        effects.forget_before(checkpoint.progress.position);
+    if !stores.calls.state.pass_checkpoint(track.role, checkpoint).is_empty() {
+        stores.calls.rewrite();
     }
     for (from, received) in checkpoint.progress.received.iter() {
         stores.channels.drop_through((from, track.role), received);

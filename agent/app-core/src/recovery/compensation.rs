@@ -1,18 +1,20 @@
-//! Compensates the steps that a rollback has displaced: one at a time, newest first, and before any role starts again.
+//! Settles and compensates leftovers: one at a time, newest first, and before any role starts again.
 //!
-//! Each runs in an instance of its own, which adopts the step's outcome and does not call the role's function.
+//! Each has an instance of its own, which does not call the role's function.
 
 use bytes::Bytes;
 use rekindle_protocol::image::RoleId;
-use rekindle_statemachine::apps::journal::{Attempt, Release, Verdict};
-use rekindle_statemachine::apps::payload::truncated;
+use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::journal::{Attempt, Release, StepOutcome, Verdict};
+use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::rollback::Change;
-use rekindle_statemachine::apps::rollback::effects::Displaced;
+use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced};
+use rekindle_statemachine::apps::rollback::ledger::{Decision, LeftoverId, Standing};
 use rekindle_statemachine::ids::EntryTime;
-use rekindle_wire::frames::{FromWorker, ToWorker};
+use rekindle_wire::frames::{FromWorker, Restart, RestartKind, Settle, ToWorker};
 
 use super::role::{Compensation, backoff};
-use super::{Failure, Lifecycle, NEVER, Role, Slot};
+use super::{Duty, Failure, Lifecycle, NEVER, Role, Slot, Stores, discrepancies};
 use crate::interactions::CallLog;
 use crate::journal::{Env, Recorder, Reporter, Track};
 
@@ -21,83 +23,180 @@ use crate::journal::{Env, Recorder, Reporter, Track};
 pub(crate) enum Gate {
     Open,
     Closed,
-    /// Only an instance that compensates this outcome of the role may start.
+    /// Only an instance that settles or compensates this step of the role may start.
     Only(RoleId, Box<Compensation>),
 }
 
-fn displaced(calls: &CallLog) -> impl Iterator<Item = (RoleId, &String, &Displaced)> {
-    let roles = calls.state.effects.iter();
-    roles.flat_map(|(role, effects)| effects.displaced.iter().map(|(key, step)| (*role, key, step)))
+pub(crate) fn is_pending(calls: &CallLog, env: &Env) -> bool {
+    let index = calls.index();
+    !index.undoing.is_empty() || (env.has_ledger && !index.pending.is_empty())
 }
 
-pub(crate) fn is_pending(calls: &CallLog) -> bool {
-    displaced(calls).any(|(.., step)| step.to_compensate().is_some())
+pub(crate) fn is_pending_for(role: RoleId, calls: &CallLog, env: &Env) -> bool {
+    let index = calls.index();
+    index.undoing.iter().any(|id| id.0 == role) || (env.has_ledger && index.pending.contains(&role))
 }
 
-pub(crate) fn is_pending_for(role: RoleId, calls: &CallLog) -> bool {
-    displaced(calls).any(|(its, _, step)| its == role && step.to_compensate().is_some())
+/// Whether a leftover with a compensation is still running. It is newer than those that have ended.
+fn awaits_outcome(slots: &[Slot], calls: &CallLog) -> bool {
+    let is_running = |role: RoleId| slots[role.index()].role.as_ref().is_some_and(|it| it.instance.is_rolled_back);
+    calls.index().unsettled.iter().any(|id| is_running(id.0))
+}
+
+fn next_to_settle(calls: &CallLog) -> Option<(&LeftoverId, &Displaced)> {
+    calls.index().unsettled.iter().find_map(|id| Some((id, calls.state.leftover(id).filter(|it| it.needs_settling())?)))
+}
+
+fn next_to_undo(calls: &CallLog) -> Option<(&LeftoverId, &Displaced, &StepOutcome)> {
+    let id = calls.index().undoing.last()?;
+    let step = calls.state.leftover(id)?;
+    Some((id, step, step.success()?))
 }
 
 pub(crate) fn gate(slots: &[Slot], calls: &CallLog) -> Gate {
-    // A step that is still running may need a compensation, and is newer than those that have ended.
-    let still_runs = |(role, _, step): (RoleId, &String, &Displaced)| {
-        let instance = slots[role.index()].role.as_ref().map(|role| &role.instance);
-        step.call.has_compensation && step.open.is_some() && instance.is_some_and(|it| it.is_rolled_back)
-    };
-    if calls.pause.is_some() || calls.awaits_upgrade() || displaced(calls).any(still_runs) {
+    if calls.pause.is_some() || calls.awaits_upgrade() || awaits_outcome(slots, calls) {
         return Gate::Closed;
     }
-    let due = displaced(calls).filter_map(|(role, key, step)| Some((role, key, step, step.to_compensate()?)));
-    let Some((role, key, step, outcome)) = due.max_by_key(|(.., outcome)| outcome.order) else { return Gate::Open };
-    // A stopping session may have begun to compensate it under another idempotency key.
-    let begun = displaced(calls).map(|(.., it)| it).find(|it| it.call.compensates == Some(outcome.order));
-    let execution = begun.unwrap_or(step).call.execution.clone();
-    Gate::Only(role, Box::new(Compensation { key: key.clone(), outcome: outcome.clone(), execution, running: None }))
-}
-
-/// Pauses the session if the next compensation was not saved, so that no new instance can run it.
-pub(crate) fn check(slots: &[Slot], env: &Env, reporter: &mut Reporter, calls: &mut CallLog) {
-    if let Gate::Only(role, next) = gate(slots, calls)
-        && !next.outcome.value.describes_undo()
-    {
-        let (name, step) = (env.network.role_name(role), &next.outcome.attempt.name);
-        calls.pause = Some(format!(
-            "role `{name}` was rolled back across step `{step}`, whose compensation could not be saved\n\
-             hint: undo the step yourself, then resume the session; the session's log says why it was not saved"
-        ));
-        calls.change(Change::Blocked { role, key: next.key }, reporter);
+    let only = |(role, id): &LeftoverId, duty, call: &Call| {
+        Gate::Only(
+            *role,
+            Box::new(Compensation { key: id.clone(), duty, execution: call.execution.clone(), running: None }),
+        )
+    };
+    let first_key = |step: &Displaced| step.call.origin.clone().unwrap_or_else(|| step.key.clone());
+    if let Some((id, step)) = next_to_settle(calls) {
+        let attempt = step.open.as_ref().and_then(|key| key.rsplit_once('/')?.1.parse().ok()).unwrap_or(1);
+        let settle =
+            Settle { key: first_key(step), name: step.call.name.clone(), attempt, intent: step.call.intent.clone() };
+        return only(id, Duty::Settle(settle), &step.call);
     }
+    let Some((id, step, outcome)) = next_to_undo(calls) else { return Gate::Open };
+    // A stopping session may have begun to compensate it under another idempotency key.
+    let begun = calls.state.leftovers().map(|(.., it)| it).find(|it| it.call.compensates == Some(outcome.order));
+    let mut outcome = outcome.clone();
+    if step.standing != Standing::Unsorted {
+        let key = if begun.is_some() { step.key.clone() } else { first_key(step) };
+        outcome.attempt.key = format!("{key}/{}", outcome.attempt.number);
+    }
+    only(id, Duty::Undo(outcome), &begun.unwrap_or(step).call)
 }
 
-/// Handles a frame from an instance that runs a compensation.
+/// Decides which leftovers are compensated, once all are settled, and makes room for the next compensation.
+pub(crate) fn advance(slots: &mut [Slot], env: &Env, stores: &mut Stores) {
+    if let Some((role, key)) =
+        next_to_settle(&stores.calls).map(|it| it.0.clone()).filter(|_| Mutant::NotSettled.is_injected())
+    {
+        stores.calls.change(Change::Forget { role, key }, &mut stores.reporter);
+    }
+    if stores.calls.pause.is_some()
+        || stores.calls.awaits_upgrade()
+        || awaits_outcome(slots, &stores.calls)
+        || next_to_settle(&stores.calls).is_some()
+    {
+        return;
+    }
+    if env.has_ledger {
+        if !stores.calls.index().pending.is_empty() {
+            stores.calls.decide(Decision::Pivot, env, &mut stores.reporter);
+            stores.reporter.mark_choice();
+        }
+        discrepancies::accept_decided(env, stores);
+    }
+    let mut restarts = std::mem::take(&mut stores.calls.stale_tokens);
+    restarts
+        .retain(|id| env.stop.is_none() && slots[id.index()].role.as_ref().is_some_and(|role| !role.has_returned()));
+    restarts.extend(stores.calls.index().undoing.iter().map(|id| id.0));
+    for id in restarts {
+        // A role has one instance at a time.
+        if let Some(role) =
+            slots[id.index()].role.as_mut().filter(|it| it.lifecycle == Lifecycle::Running && it.compensation.is_none())
+        {
+            role.restart =
+                Some(Restart::new(RestartKind::Rollback, "it has not repeated calls that a rollback had kept"));
+            role.instance.held = false;
+            role.restart_at(env.now);
+        }
+    }
+    let Some((id, step, outcome)) = next_to_undo(&stores.calls) else {
+        stores.calls.is_accepting = false;
+        return;
+    };
+    let (name, call) = (env.network.role_name(id.0), step.call.describe());
+    let reason = if !outcome.value.describes_undo() {
+        format!(
+            "role `{name}` was rolled back across {call}, whose compensation could not be saved\n\
+             hint: undo the step yourself, then resume the session; the session's log says why it was not saved"
+        )
+    } else if env.stop.is_none() && step.consent != Consent::Given && discrepancies::holds_token(step, &stores.calls) {
+        format!(
+            "role `{name}` was rolled back across {call}\nhint: {}; then resume the session",
+            discrepancies::TOKEN_HINT
+        )
+    } else {
+        return;
+    };
+    discrepancies::pause(reason, vec![id.clone()], stores);
+}
+
+/// Handles a frame from an instance that settles or compensates a step.
 pub(crate) fn accept(
     role: &mut Role,
     track: &Track,
     env: &Env,
     reporter: &mut Reporter,
     calls: &mut CallLog,
-    header: FromWorker,
+    (header, data): (FromWorker, Bytes),
 ) -> Option<Failure> {
     note_in_timeline(role.compensation.as_deref_mut()?, track, &mut reporter.timeline, &header, env.now);
-    let Compensation { key, outcome, execution, .. } = role.compensation.as_deref().cloned()?;
+    let Compensation { key, duty, execution, .. } = role.compensation.as_deref().cloned()?;
     match header {
         FromWorker::Done { compensations: true, .. } => {
             role.instance.outbox.write(ToWorker::Cancel { reason: "the role was rolled back".to_owned() });
         }
         FromWorker::Step { request, .. } => {
-            let run = ToWorker::Run { request, unknown: false, timed_out: false, execution };
+            let run = ToWorker::Run {
+                request,
+                unknown: matches!(duty, Duty::Settle(_)),
+                timed_out: false,
+                execution,
+                key: None,
+            };
             role.instance.outbox.write_after(reporter.flush(), run, Bytes::new());
         }
-        FromWorker::Complete { outcome: Verdict::Ok, .. } => {
-            calls.change(Change::Forget { role: track.role, key }, reporter);
+        FromWorker::Complete { outcome: verdict, error, content_type, .. } => {
+            let error = truncated(error.unwrap_or_default());
+            match (duty, verdict) {
+                (Duty::Undo(outcome), Verdict::Ok) => {
+                    if let Some(step) = calls.state.leftover(&(track.role, key.clone())) {
+                        calls.retract_stream(track.role, step, env, reporter);
+                    }
+                    calls.change(Change::Forget { role: track.role, key }, reporter);
+                    reporter.log(track.role, "info", format!("step `{}` was compensated", outcome.attempt.name), env);
+                }
+                (Duty::Settle(Settle { name, attempt: number, .. }), Verdict::Ok | Verdict::Error) => {
+                    let value = Payload { content_type: content_type.unwrap_or_default(), data };
+                    if let Err(refusal) = value.check("the outcome of a step") {
+                        return Some(Failure::Violation(refusal.to_string()));
+                    }
+                    let finding = if verdict == Verdict::Ok { "has taken effect" } else { "has had no effect" };
+                    reporter.log(track.role, "info", format!("step `{name}` was interrupted, and {finding}"), env);
+                    if verdict == Verdict::Ok {
+                        let (attempt, order) =
+                            (Attempt { key: format!("{key}/{number}"), name, number }, calls.next_order());
+                        calls.complete(
+                            track.role,
+                            &key,
+                            StepOutcome { attempt, verdict, value, error, order, time: env.now },
+                            reporter,
+                        );
+                    } else {
+                        calls.change(Change::Forget { role: track.role, key }, reporter);
+                    }
+                }
+                _ => return Some(Failure::Exception { error, traceback: String::new() }),
+            }
             reporter.mark_choice();
-            reporter.stream(track.role, &outcome.attempt.key, 0, None, env);
-            reporter.log(track.role, "info", format!("step `{}` was compensated", outcome.attempt.name), env);
-            role.failed_compensations = 0;
-            role.restart_at(if track.base().down { NEVER } else { env.now });
-        }
-        FromWorker::Complete { error, .. } => {
-            return Some(Failure::Exception { error: error.unwrap_or_default(), traceback: String::new() });
+            end(role, track, env);
         }
         FromWorker::Done { .. } if role.lifecycle == Lifecycle::Running => {
             return Some(Failure::Violation("its worker did not adopt the step".to_owned()));
@@ -108,6 +207,11 @@ pub(crate) fn accept(
         _ => {}
     }
     None
+}
+
+fn end(role: &mut Role, track: &Track, env: &Env) {
+    role.failed_compensations = 0;
+    role.restart_at(if track.is_retired() { NEVER } else { env.now });
 }
 
 fn note_in_timeline(
@@ -131,13 +235,25 @@ fn note_in_timeline(
     }
 }
 
-/// Schedules the retry of a failed compensation. Returns a pause once the retries are exhausted.
-pub(crate) fn fail(role: &mut Role, id: RoleId, env: &Env, reporter: &mut Reporter, error: &str) -> Option<Release> {
-    let step = role.compensation.as_ref().map(|it| it.outcome.attempt.name.clone()).unwrap_or_default();
-    let cause = format!("role `{}` could not compensate step `{step}`: {error}", env.network.role_name(id));
-    reporter.log(id, "error", cause.clone(), env);
+/// Schedules the retry of a failed instance. Once the retries are exhausted, a compensation pauses the session, and a step that could not
+/// be settled stays in doubt.
+pub(crate) fn fail(role: &mut Role, track: &Track, env: &Env, stores: &mut Stores, error: &str) -> Option<Release> {
+    let Compensation { key, duty, .. } = role.compensation.as_deref().cloned()?;
+    let (verb, step) = match &duty {
+        Duty::Settle(it) => ("settle", &it.name),
+        Duty::Undo(it) => ("compensate", &it.attempt.name),
+    };
+    let cause = format!("role `{}` could not {verb} step `{step}`: {error}", env.network.role_name(track.role));
+    stores.reporter.log(track.role, "error", cause.clone(), env);
     role.failed_compensations += 1;
     role.restart_at(backoff(role.failed_compensations, env.now));
-    let pause = || Release::Paused { reason: truncated(cause), retry: None };
-    (role.failed_compensations > env.spec.max_restarts).then(pause)
+    match duty {
+        _ if role.failed_compensations <= env.spec.max_restarts => None,
+        Duty::Undo(_) => Some(Release::Paused { reason: truncated(cause), retry: None }),
+        Duty::Settle(_) => {
+            stores.calls.decide(Decision::Doubt((track.role, key)), env, &mut stores.reporter);
+            end(role, track, env);
+            None
+        }
+    }
 }

@@ -47,9 +47,9 @@ pub(crate) fn handle(slot: &mut Slot, env: &Env, stores: &mut Stores, failure: F
     if role.compensation.is_some() {
         let (Failure::Exception { error, .. } | Failure::Violation(error) | Failure::Process { cause: error, .. }) =
             &failure;
-        return compensation::fail(role, id, env, &mut stores.reporter, error);
+        return compensation::fail(role, track, env, stores, error);
     }
-    if track.was_ended() && is_running {
+    if (track.was_ended() || track.returned().is_some()) && is_running {
         role.restart_at(NEVER);
         return None;
     }

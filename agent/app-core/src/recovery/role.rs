@@ -7,7 +7,7 @@ use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::Policy;
 use rekindle_statemachine::ids::EntryTime;
-use rekindle_wire::frames::{FromWorker, Restart, ToWorker};
+use rekindle_wire::frames::{FromWorker, Restart, Settle, ToWorker};
 
 use super::{Candidate, CheckpointDemand, Checkpointer};
 use crate::channels::Channels;
@@ -32,7 +32,7 @@ pub(crate) const NEVER: EntryTime = EntryTime(u64::MAX);
 pub(crate) struct Role {
     pub(crate) lifecycle: Lifecycle,
     pub(crate) instance: Instance,
-    /// Set if the instance only compensates a step.
+    /// Set if the instance only settles or compensates a step.
     pub(crate) compensation: Option<Box<Compensation>>,
     pub(crate) outage_state: OutageState,
     /// The roles that it relies on.
@@ -80,11 +80,19 @@ pub(crate) enum Setback {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Compensation {
+    /// The id of the leftover.
     pub(crate) key: String,
-    pub(crate) outcome: StepOutcome,
+    pub(crate) duty: Duty,
     pub(super) execution: String,
     /// The running attempt and its start time.
     pub(super) running: Option<(Attempt, EntryTime)>,
+}
+
+/// What an instance does for a leftover.
+#[derive(Clone, Debug)]
+pub(crate) enum Duty {
+    Settle(Settle),
+    Undo(StepOutcome),
 }
 
 /// How provider outages affect one instance.
@@ -158,7 +166,9 @@ impl Role {
     pub(crate) fn start_compensation(&mut self, compensation: Box<Compensation>, start: ToWorker, input: Bytes) {
         self.replace_instance();
         self.lifecycle = Lifecycle::Running;
-        self.adopt(compensation.outcome.clone());
+        if let Duty::Undo(outcome) = &compensation.duty {
+            self.adopt(outcome.clone());
+        }
         self.instance.outbox.write_after(<_>::default(), start, input);
         self.compensation = Some(compensation);
     }
@@ -292,7 +302,7 @@ impl Role {
     /// The runtime ends the role's round: the instance is aborted at once, whatever it is doing.
     pub(super) fn abandon_round(&mut self, track: &Track, env: &Env, reporter: &mut Reporter) {
         // The role may still want the result of a child that it started in an earlier round.
-        for Sleep { key, .. } in self.instance.sleeps.drain(..).filter(|sleep| !sleep.is_child) {
+        for Sleep { key, .. } in self.instance.sleeps.drain(..).filter(|sleep| sleep.is_admitted && !sleep.is_child) {
             reporter.push(Record::DropTimer { role: track.role, key });
         }
         self.give_up_steps(track, env, reporter);

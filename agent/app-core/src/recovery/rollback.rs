@@ -11,6 +11,8 @@ use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::journal::{Attempt, Event, Record};
 use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::rollback::effects::Call;
+use rekindle_statemachine::apps::rollback::ledger::Kind;
 use rekindle_statemachine::apps::rollback::plan::Bound;
 use rekindle_statemachine::apps::rollback::{
     Change, Cut, Origin, Policy, Reason, Rollback, Timeline, Trace, repeat_signals, withdraw_answers,
@@ -21,7 +23,7 @@ use super::role::Setback;
 use super::{Lifecycle, NEVER, Role, Slot, Stores, branches, stability};
 use crate::channels::Channels;
 use crate::interactions::CallLog;
-use crate::journal::Env;
+use crate::journal::{Env, Track};
 
 /// The roles that a failure can roll back: the union of the recovery table's rows for the roles that do not simply replay, at the session's
 /// family sizes. A row has the roles that the failed role's messages reach, directly or through others.
@@ -73,7 +75,7 @@ fn take_lost(slots: &mut [Slot], calls: &CallLog) -> Vec<Bound> {
     let mut lost = Vec::new();
     for Slot { track, role, .. } in slots.iter_mut().filter(|slot| slot.track.is_nondeterministic()) {
         let is_due = |role: &&mut Role| role.has_run && matches!(role.lifecycle, Lifecycle::Absent(at) if at != NEVER);
-        let Some(role) = role.as_mut().filter(is_due).filter(|_| !track.base().down) else { continue };
+        let Some(role) = role.as_mut().filter(is_due).filter(|_| !track.is_retired()) else { continue };
         (role.has_run, role.retracts_stream) = (false, true);
         if calls.has_unsaved_calls(track.role, track.resume_position()) || track.resume_position() < track.end() {
             lost.push(Bound { role: track.role, position: track.end(), reason: Reason::Lost });
@@ -145,25 +147,58 @@ fn roll_back(
             .is_nondeterministic()
             .then(|| track.recovery_points(track.tentative().iter().filter(|it| !it.progress.down)))
     };
-    let planned = trace(slots, &env.network, &stores.channels).plan(bounds, checkpoints, (origin, cause, env.now));
-    let rollback = planned.map_err(|why| why.to_string())?;
+    let trace = trace(slots, &env.network, &stores.channels);
+    let rollback = trace.plan(bounds, checkpoints, (origin, cause, env.now)).map_err(|why| why.to_string())?;
+    let links = trace.links(&rollback.cuts);
     let execution = format!("{}.{}", env.generation, stores.calls.state.count + 1);
     let (mut removed, mut unstarted) = (BTreeMap::new(), Vec::new());
     for cut in &rollback.cuts {
+        release_callbacks(&slots[cut.role.index()].track, cut, stores);
         let (events, open) = cut_role(&mut slots[cut.role.index()], env, stores, cut, &rollback);
         let never_ran = open.iter().filter(|(attempt, may_have_run)| attempt.number == 1 && !may_have_run);
-        unstarted
-            .extend(never_ran.map(|(attempt, _)| Change::Forget { role: cut.role, key: attempt.step().to_owned() }));
+        let id = |key: &str| {
+            stores
+                .calls
+                .call(cut.role, key)
+                .filter(|_| env.has_ledger)
+                .map_or_else(|| key.to_owned(), |call| call.id(key))
+        };
+        unstarted.extend(never_ran.map(|(attempt, _)| Change::Forget { role: cut.role, key: id(attempt.step()) }));
         removed.insert(cut.role, (events, open.into_iter().map(|(attempt, _)| attempt).collect()));
     }
     let mut applied = rollback.clone();
-    stores.calls.state.cut(&mut applied, &execution, |cut| removed.remove(&cut.role).unwrap_or_default());
+    let cut_journal = |cut: &Cut| removed.remove(&cut.role).unwrap_or_default();
+    if env.has_ledger {
+        stores.calls.rewrite().displace(&mut applied, &execution, (slots.len(), &links), cut_journal);
+    } else {
+        stores.calls.rewrite().cut(&mut applied, &execution, cut_journal);
+    }
     stores.reporter.push_now(Record::Rollback(Box::new(Change::Cut { rollback, execution })));
-    stores.reporter.mark_choice();
+    stores.reporter.mark_cut();
     for change in unstarted {
         stores.calls.change(change, &mut stores.reporter);
     }
     Ok(applied.cuts)
+}
+
+/// Moves the callbacks past the line whose tokens only calls past the line have handed out, so that they share the fate of those calls.
+fn release_callbacks(track: &Track, cut: &Cut, stores: &mut Stores) {
+    let Some(calls) = stores.calls.state.effects_of(cut.role).map(|it| &it.calls) else { return };
+    let is_private = |callback: &Call| {
+        let mut holders = calls.values().filter(|it| it.callbacks.contains(&callback.name)).peekable();
+        let mut kept = (track.base().position..cut.to).zip(track.events()).filter(|(at, _)| *at >= callback.position);
+        holders.peek().is_some()
+            && holders.all(|it| it.position >= cut.to)
+            && kept.all(|(_, event)| match event {
+                Event::Signal(signal) => signal.label != callback.name,
+                event => !matches!(event, Event::Sent { .. } | Event::Output),
+            })
+    };
+    let private = calls.iter().filter(|(_, it)| it.kind() == Kind::Callback && it.position < cut.to && is_private(it));
+    let moved: Vec<_> = private.map(|(key, it)| (key.clone(), Call { position: cut.to, ..it.clone() })).collect();
+    for (key, call) in moved {
+        stores.calls.record(cut.role, &key, call, &mut stores.reporter);
+    }
 }
 
 /// Returns the removed events, and the attempts without an outcome, each with whether it may have run.
@@ -174,9 +209,16 @@ fn cut_role(
     cut: &Cut,
     rollback: &Rollback,
 ) -> (Vec<Event>, Vec<(Attempt, bool)>) {
-    let Slot { track, candidate, role, .. } = slot;
+    let Slot { track, candidate, role, deadline, .. } = slot;
     *candidate = None;
+    if track.returned().is_some_and(|it| cut.undoes_return_at(it.progress.position)) {
+        track.set_returned(None);
+    }
     let removed = track.cut(cut.to);
+    // The state machine drops the timer of a deadline that has fired.
+    if env.has_ledger && removed.iter().any(|event| matches!(event, Event::Taken(_))) {
+        *deadline = None;
+    }
     if !Mutant::OrphanSurvives.is_injected() {
         stores.channels.take_back(cut.role, &cut.sent);
     }
@@ -194,6 +236,6 @@ fn cut_role(
     let why = cut.reason.describe(|id| network.role_name(id).to_owned());
     stores.reporter.log(cut.role, "info", format!("goes back from event {} to event {}: {why}", cut.from, cut.to), env);
     role.restart.get_or_insert_with(|| Restart::new(RestartKind::Rollback, &why));
-    let open = role.roll_back(track.base().down, env.now);
+    let open = role.roll_back(track.is_retired(), env.now);
     (removed, open)
 }

@@ -38,6 +38,7 @@ impl Slot {
                 && !channels.has_message_for(track, env)
         };
         track.progress.down
+            || track.is_retired()
             || match &self.role {
                 None => track.progress.cursor.is_final(machine) || rests(),
                 Some(role) if role.has_returned() || track.was_ended() => true,

@@ -8,14 +8,15 @@ use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Checkpoint, Record};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::ledger::Decision;
 use rekindle_statemachine::apps::rollback::{Change, Points, Policy, Trace};
 use rekindle_statemachine::ids::EntryTime;
 
 use super::checkpointer::RECEIVER_WAIT_MS;
 use super::role::CHECKPOINT_BYTES_PER_MS;
-use super::{Candidate, CheckpointDemand, Lifecycle, MAX_IMMEDIATE_BYTES, Slot, Stores, checkpoints, rollback};
+use super::{Candidate, CheckpointDemand, Lifecycle, MAX_IMMEDIATE_BYTES, Role, Slot, Stores, checkpoints, rollback};
 use crate::channels::{Channels, PROHIBITIVE_COST, receives};
-use crate::interactions::CallLog;
+use crate::interactions::{CallLog, Choices};
 use crate::journal::{Env, Track};
 
 /// An external role checkpoints after this many events.
@@ -24,9 +25,35 @@ const EXTERNAL_CHECKPOINT_EVENTS: usize = 128;
 const EVENTS_PER_MS: usize = 200;
 
 /// Whether other roles' checkpoints have to wait for those of this one.
-fn is_anchor(track: &Track, has_room: bool) -> bool {
+fn is_anchor(slot: &Slot, has_room: bool) -> bool {
+    let (track, has_returned) = (&slot.track, slot.role.as_ref().is_some_and(Role::has_returned));
     // A role that can replay needs no checkpoints, so it must not keep the other roles' checkpoints from being committed.
-    track.is_nondeterministic() || (track.policy == Policy::ReplayOrRollBack && has_room)
+    track.is_nondeterministic() || (track.policy == Policy::ReplayOrRollBack && has_room && !has_returned)
+}
+
+/// Whether a checkpoint is a return that leaves the role's journal in place. Senders then have to keep their messages to the role.
+fn keeps_journal(track: &Track, checkpoint: &Checkpoint, env: &Env, channels: &Channels) -> bool {
+    checkpoint.progress.down
+        && env.has_ledger
+        && (channels.retained_bytes() < limits::INLINE_BYTES || track.has_compensations())
+}
+
+/// Commits the checkpoints that an effect waits for, so that no failure loses the choices that led to it. Returns whether one waited.
+pub(crate) fn store_choices(slots: &mut [Slot], env: &Env, stores: &mut Stores) -> bool {
+    if stores.calls.choices != Choices::Awaited {
+        return false;
+    }
+    stores.calls.choices = Choices::Stored;
+    commit(slots, env, stores, true);
+    if stores.checkpointer.schedule.waits_since.is_some()
+        && !std::mem::replace(&mut stores.checkpointer.has_warned, true)
+    {
+        for slot in slots.iter().filter(|it| it.track.is_nondeterministic() && !it.track.tentative().is_empty()) {
+            let text = "its checkpoint is not stored before the next effect, because the messages in transit are too large to store; if the agent is lost, the role resumes at an earlier one";
+            stores.reporter.log(slot.track.role, "warning", text.to_owned(), env);
+        }
+    }
+    true
 }
 
 /// The stable line of the checkpoints that are committed.
@@ -55,7 +82,7 @@ pub(crate) fn commit(slots: &mut [Slot], env: &Env, stores: &mut Stores, is_urge
         && stores.channels.retained_bytes() < limits::RETAINED_BYTES / 4;
     let (chosen, behind) = choose(slots, env, &stores.channels, has_room, has_waited);
     let is_left_out = |(slot, chosen): (&Slot, &Option<Checkpoint>)| {
-        is_anchor(&slot.track, has_room) && chosen.is_none() && !slot.track.tentative().is_empty()
+        is_anchor(slot, has_room) && chosen.is_none() && !slot.track.tentative().is_empty()
     };
     let schedule = &mut stores.checkpointer.schedule;
     schedule.is_catching_up = slots.iter().zip(&chosen).any(is_left_out);
@@ -78,7 +105,7 @@ fn choose(
     let (mut trace, mut behind): (Option<Trace<'_>>, _) = (None, Vec::new());
     while allowed.iter().any(|own| !own.is_empty()) {
         let trace = trace.get_or_insert_with(|| rollback::trace(slots, &env.network, channels));
-        let points = slots.iter().zip(&allowed).map(|(it, own)| points(&it.track, is_anchor(&it.track, has_room), own));
+        let points = slots.iter().zip(&allowed).map(|(it, own)| points(&it.track, is_anchor(it, has_room), own));
         let line = trace.line(&points.collect::<Vec<_>>());
         let latest = |(own, end): (&&'_ [Checkpoint], &u64)| own.iter().rposition(|it| it.progress.position <= *end);
         let chosen: Vec<_> = allowed.iter().zip(&line).map(|it| latest(it).map(|at| &it.0[at])).collect();
@@ -88,9 +115,15 @@ fn choose(
             let from = slots[at].track.role;
             for (to, sent) in checkpoint.progress.sent.iter() {
                 let (peer, saved) = (&slots[to.index()], chosen[to.index()]);
-                let received = saved.map_or(peer.track.base(), |it| &it.progress).received.get(from);
+                let received = saved
+                    .filter(|it| !keeps_journal(&peer.track, it, env, channels))
+                    .map_or(peer.track.base(), |it| &it.progress)
+                    .received
+                    .get(from);
                 let bytes = channels.get(from, to).map_or(0, |channel| channel.bytes_to_store(received, sent));
-                let can_save = peer.role.is_some() && (peer.track.has_checkpoint() || bytes > limits::INLINE_BYTES);
+                let can_save = peer.role.is_some()
+                    && !peer.track.is_retired()
+                    && (peer.track.has_checkpoint() || bytes > limits::INLINE_BYTES);
                 let is_worth_waiting = bytes > MAX_IMMEDIATE_BYTES && saved.is_none() && can_save && !has_waited;
                 if is_worth_waiting || bytes > room || bytes >= PROHIBITIVE_COST {
                     behind.push(to);
@@ -113,11 +146,19 @@ fn store(slots: &mut [Slot], env: &Env, stores: &mut Stores, chosen: Vec<Option<
         return;
     }
     let queued_bytes = stores.reporter.queued_bytes();
+    let (returns, chosen): (Vec<_>, Vec<_>) =
+        chosen.into_iter().partition(|(role, it)| keeps_journal(&slots[role.index()].track, it, env, &stores.channels));
     for (role, checkpoint) in &chosen {
         checkpoints::advance_base(&mut slots[role.index()].track, checkpoint, stores);
     }
-    for (role, checkpoint) in &chosen {
+    for (role, checkpoint) in chosen.iter().chain(&returns) {
         stores.channels.store_sent(*role, &checkpoint.progress, &mut stores.reporter);
+    }
+    // If the commit is lost, these returns are merely not stable, and a cut can undo them.
+    for (role, checkpoint) in returns {
+        let checkpoint = Box::new(checkpoint);
+        slots[role.index()].track.set_returned(Some(checkpoint.clone()));
+        stores.calls.decide(Decision::Return { role, checkpoint }, env, &mut stores.reporter);
     }
     for (role, checkpoint) in chosen {
         stores.calls.change(Change::Stage, &mut stores.reporter);
@@ -153,7 +194,7 @@ pub(crate) fn is_at_checkpoint(slot: &Slot, calls: &CallLog) -> bool {
     let has_saved_all = || track.resume_position() == track.end() && !calls.has_unsaved_calls(track.role, track.end());
     let is_waiting = role.instance.is_idle() && (track.has_checkpoint() || role.instance.only_receives());
     !track.is_nondeterministic()
-        || track.base().down
+        || track.is_retired()
         || (has_saved_all() && (role.lifecycle != Lifecycle::Running || role.instance.held || is_waiting))
 }
 

@@ -4,12 +4,12 @@ use rekindle_protocol::network::Family;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::EntryTime;
-use rekindle_wire::frames::{FamilyInfo, Restart, ToWorker, Trace, Undo};
+use rekindle_wire::frames::{FamilyInfo, LedgerInfo, Restart, ToWorker, Trace, Undo};
 use rekindle_wire::machine::Machine;
 
 use super::Output;
 use crate::journal::{Env, Marks};
-use crate::recovery::{Gate, Lifecycle, Slot, Stores, compensation};
+use crate::recovery::{Duty, Gate, Lifecycle, Slot, Stores, compensation};
 
 /// The session's parameters that every `start` frame carries.
 #[derive(Debug)]
@@ -27,6 +27,9 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, env: &Env, stores:
     let network = &*env.network;
     for Slot { track, role, incarnation, candidate, .. } in slots {
         let Some(role) = role else { continue };
+        if role.is_dormant() && track.returned().is_some() {
+            track.rewind();
+        }
         let (machine, has_run) = (track.machine(network), track.len() > 0 || track.saved().is_some());
         if role.is_dormant() && env.stop.is_some() {
             // A role that has run may have compensations.
@@ -39,7 +42,7 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, env: &Env, stores:
         let has_ended = role.is_dormant() || role.lifecycle == Lifecycle::Finished;
         let compensation = match &gate {
             // The role's next instance must not start before its journal is cut.
-            Gate::Open if is_due && !(track.is_nondeterministic() && role.has_run && !track.base().down) => None,
+            Gate::Open if is_due && !(track.is_nondeterministic() && role.has_run && !track.is_retired()) => None,
             Gate::Only(its, step) if *its == track.role && (is_due || has_ended) => Some(step.clone()),
             _ => continue,
         };
@@ -52,6 +55,16 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, env: &Env, stores:
         let only_compensates = compensation.is_some() || track.progress.down;
         let info = |family: &Family| FamilyInfo::new(family.members.len(), machine.pools(family));
         let joined = track.base().joined;
+        let effects = stores.calls.state.effects_of(track.role);
+        let ledger = env.has_ledger.then(|| {
+            Box::new(LedgerInfo {
+                callbacks: effects.map(|it| it.callback_executions.clone()).unwrap_or_default(),
+                settle: compensation.as_ref().and_then(|it| match &it.duty {
+                    Duty::Settle(step) => Some(step.clone()),
+                    Duty::Undo(_) => None,
+                }),
+            })
+        });
         let start = ToWorker::Start {
             session: env.id.0.clone(),
             generation: env.generation.0,
@@ -81,6 +94,7 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, env: &Env, stores:
             exposed: track.is_exposed,
             workflow: env.spec.workflow.clone(),
             signals: env.has_extensions,
+            ledger,
             public_url: identity.public_url.clone(),
             machine: Machine::of(network, machine),
             state: track.progress.cursor.node(),
@@ -94,6 +108,8 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, env: &Env, stores:
             Some(step) => role.start_compensation(step, start, identity.input.data.clone()),
             None => role.start(track, start, identity.input.data.clone()),
         }
+        role.instance.needs_sweep = env.has_ledger
+            && effects.is_some_and(|it| it.was_cut || (track.is_nondeterministic() && !it.calls.is_empty()));
         if env.has_extensions && env.spec.survives_its_home() {
             role.instance.marks = Some(Box::new(Marks::start(track, stores.calls.state.count, only_compensates)));
         }

@@ -39,7 +39,7 @@ use crate::interactions::{CallLog, Expected, Inbox, Permits, Relocation};
 use crate::journal::{Env, Recorder, Reporter, Stamp, Track};
 use crate::recovery::{
     Checkpointer, Failure, Gate, Lifecycle, NEVER, Role, Slot, Stores, branches, coded_roles, compensation,
-    dependencies, failures, rollback, stability,
+    dependencies, discrepancies, failures, rollback, stability,
 };
 
 #[derive(Debug)]
@@ -58,7 +58,9 @@ impl Session {
         let Assignment { id, generation, epoch, seed, started, input, journals, steps, sequence, .. } = assignment;
         let network = assignment.network.unwrap_or_else(|| spec.network.clone());
         let restart = assignment.loss.map(|cause| Restart::new(RestartKind::Agent, &cause));
-        let channels = Channels::restore(&journals);
+        let mut channels = Channels::restore(&journals);
+        let rollbacks = *assignment.rollbacks.unwrap_or_default();
+        let returned = |role| rollbacks.effects_of(role).and_then(|it| it.returned.clone());
         let exposed = rollback::exposed_roles(&spec, &network);
         let roles = network.role_ids().zip(&network.roles).zip(journals);
         let slots = roles.map(|((id, machine), mut journal)| {
@@ -66,6 +68,13 @@ impl Session {
             let interval_ms = spec.settings(&machine.name).and_then(|settings| settings.checkpoint_interval_ms);
             let mut track = Track::new(id, machine, journal, started);
             (track.policy, track.is_exposed) = (spec.policy(&machine.name), exposed.contains(&id));
+            if let Some(returned) =
+                returned(id).filter(|it| !track.base().down && it.progress.joined == track.base().joined)
+            {
+                track.set_returned(Some(returned));
+                track.rewind();
+                channels.skip_received(&track);
+            }
             let mut role = (!spec.is_external(&machine.name)).then(|| Role::new(past, interval_ms, epoch.0 > 1, now));
             match &mut role {
                 Some(role) if track.progress.down && track.describes_undo() => role.restart_at(NEVER),
@@ -87,11 +96,14 @@ impl Session {
             Slot { track, candidate: None, role, incarnation, deadline: None }
         });
         let slots: Vec<Slot> = slots.collect();
-        let rollbacks = *assignment.rollbacks.unwrap_or_default();
+
         // The last checkpoint of a nondeterministic role that has returned holds its result.
         let result = slots.get(spec.result_role_in(&network).index()).map(|slot| &slot.track);
         let result = result.filter(|track| track.is_nondeterministic() && track.base().down && !track.describes_undo());
-        let result = result.and_then(Track::saved).cloned().unwrap_or_default();
+        let result = returned(spec.result_role_in(&network))
+            .map(|it| it.state)
+            .or_else(|| result?.saved().cloned())
+            .unwrap_or_default();
         let timeline = Recorder::new(assignment.level, &spec);
         let stores = Stores {
             reporter: Reporter::new(epoch, sequence, timeline, result),
@@ -110,6 +122,7 @@ impl Session {
             stop: None,
             cuts_replay: false,
             has_extensions: assignment.level.has(Feature::Extensions),
+            has_ledger: assignment.level.has(Feature::Ledger),
             reshape: None,
             borders: Vec::new(),
         };
@@ -294,7 +307,7 @@ impl Session {
         let Slot { track, role: Some(role), .. } = &mut self.slots[id.index()] else { return };
         let Stores { reporter, calls, .. } = &mut self.stores;
         if role.compensation.is_some() {
-            if let Some(failure) = compensation::accept(role, track, &self.env, reporter, calls, header) {
+            if let Some(failure) = compensation::accept(role, track, &self.env, reporter, calls, (header, body)) {
                 self.fail(id, failure);
             }
         } else if let Err(violation) = intake::accept(role, track, &self.env, reporter, calls, header, body) {
@@ -426,7 +439,7 @@ impl Session {
         }
         let is_open = !self.residence.is_closed();
         let next_start = is_open.then(|| self.settle_permits()).flatten();
-        out.extend(self.stores.reporter.streams.drain(..).map(Output::Stream));
+        out.extend(self.stores.reporter.take_streams().into_iter().map(Output::Stream));
         out.extend(self.stores.reporter.next(self.env.generation, now).map(Output::Report));
         self.deadline().into_iter().chain(next_start).min()
     }
@@ -469,7 +482,8 @@ impl Session {
         let mut before = state(self);
         loop {
             rollback::advance(&mut self.slots, &self.env, &mut self.stores);
-            compensation::check(&self.slots, &self.env, &mut self.stores.reporter, &mut self.stores.calls);
+            compensation::advance(&mut self.slots, &self.env, &mut self.stores);
+            before.2 = self.compensation_turn();
             reshaping::hold_instead_of_restarts(&mut self.slots, &self.env);
             launch::launch(&mut self.slots, &self.identity, &self.env, &self.stores, out);
             for at in 0..self.slots.len() {
@@ -501,6 +515,10 @@ impl Session {
             let Session { slots, env, stores, .. } = self;
             let is_settled = !has_moved
                 && coded_roles(slots).all(|role| role.setback.is_none())
+                && !stability::store_choices(slots, env, stores)
+                && !discrepancies::resolve(slots, env, stores, |slots, stores| {
+                    residence::is_finished(slots, env, &stores.channels)
+                })
                 && !stability::release_awaited(slots, env, stores)
                 && !external::skip_outvoted(slots, env, &mut stores.reporter, &mut stores.channels)
                 && !reshaping::release_laggards(slots, env, stores)
@@ -514,7 +532,7 @@ impl Session {
 
     /// Compensations start when every role has finished its own cleanup, and run one at a time, newest first.
     fn compensation_turn(&self) -> Option<u64> {
-        self.env.stop.as_ref()?;
+        self.env.stop.as_ref().filter(|_| !compensation::is_pending(&self.stores.calls, &self.env))?;
         let mut unfinished = coded_roles(&self.slots).filter(|role| role.lifecycle != Lifecycle::Finished);
         unfinished.try_fold(0, |newest, role| Some(role.compensation_order()?.max(newest)))
     }
@@ -531,6 +549,8 @@ impl Session {
         let own = restarts
             .chain(checkpoints)
             .chain(commit)
+            .chain(discrepancies::deadline(&self.slots, &self.env))
+            .chain(self.residence.drain_time(&self.env))
             .chain(self.residence.eviction_time(&self.slots, &self.env, &self.stores.calls))
             .chain(evacuations.filter(|at| *at > self.env.now))
             .min()

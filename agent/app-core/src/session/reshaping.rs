@@ -115,6 +115,13 @@ pub(super) fn complete(slots: &mut [Slot], env: &Env, stores: &mut Stores) -> Op
     if !slots.iter().all(|slot| slot.track.progress.down || (is_delivered(slot) && !is_saving(slot))) {
         return None;
     }
+    for slot in slots.iter_mut().filter(|slot| !is_unchanged(slot, network, &reshape)) {
+        // The journal of a role that has returned does not fit its new machine.
+        let Some(returned) = slot.track.returned().cloned() else { continue };
+        slot.track.rewind();
+        let checkpoint = if slot.track.describes_undo() { slot.track.final_checkpoint() } else { returned };
+        checkpoints::commit_now(&mut slot.track, checkpoint, stores);
+    }
     let mut leaving = Vec::new();
     for slot in slots
         .iter_mut()
@@ -150,6 +157,12 @@ fn is_at(slot: &Slot, network: &Network, reshape: &Reshape, (border, result_role
         }
         Some(_) => slot.is_held() || needs_no_checkpoint(slot, network, reshape, border),
     };
+    if slot.track.returned().is_some() {
+        // One checkpoint cannot hold both its result and its compensations.
+        return is_unchanged(slot, network, reshape)
+            || slot.track.role != result_role
+            || !slot.track.has_compensations();
+    }
     slot.track.progress.down || (stands_at(slot, slot.track.machine(network), border) && can_change())
 }
 

@@ -22,6 +22,7 @@ pub(crate) struct Residence {
     waiting_since: Option<EntryTime>,
     /// Set once its agent is draining.
     pub(super) departure: Option<Departure>,
+    draining_since: Option<EntryTime>,
     /// Whether the session must leave this agent even if it is not paused.
     pub(super) is_draining: bool,
 }
@@ -54,27 +55,30 @@ impl Residence {
 
     /// Finishes, evicts or pauses the session if its roles cannot or need not continue here.
     pub(super) fn decide(&mut self, slots: &mut [Slot], env: &Env, stores: &mut Stores) {
-        let is_finished = match env.stop {
-            Some(_) => coded_roles(slots).all(|role| role.lifecycle == Lifecycle::Finished),
-            None => slots.iter().all(|slot| {
-                slot.is_complete(env, &stores.channels) || external::is_outvoted(slot, slots, &env.network)
-            }),
-        };
+        if self.is_draining {
+            self.draining_since.get_or_insert(env.now);
+        }
         let is_at_checkpoint = |slot| stability::is_at_checkpoint(slot, &stores.calls);
         let may_leave = stores.checkpointer.is_leaving && slots.iter().all(is_at_checkpoint);
-        let is_rolling_back =
-            || coded_roles(slots).any(|role| role.instance.is_rolled_back) || compensation::is_pending(&stores.calls);
-        if is_finished && self.is_running() && !is_rolling_back() {
+        let is_rolling_back = || {
+            coded_roles(slots).any(|role| role.instance.is_rolled_back) || compensation::is_pending(&stores.calls, env)
+        };
+        if is_finished(slots, env, &stores.channels) && self.is_running() && !is_rolling_back() {
             let result = env.stop.is_none().then(|| std::mem::take(&mut stores.reporter.result));
             stores.reporter.push_now(Record::Finish { result });
             self.stage = Stage::Closed;
         } else if let Some(reason) = exceeded_limit(slots, env, &stores.channels) {
             self.release(Release::Paused { reason, retry: None });
-        } else if may_leave {
+        } else if may_leave
+            || (self.drain_time(env).is_some_and(|at| at <= env.now) && slots.iter().all(Slot::is_blocked))
+        {
             self.release(Release::Moved);
         } else if let Some(reshaped) = self.reach_border(slots, env, stores) {
             self.release(reshaped);
-        } else if slots.iter().all(Slot::is_blocked) && self.departure.is_none() {
+        } else if slots.iter().all(Slot::is_blocked)
+            && self.departure.is_none()
+            && coded_roles(slots).all(|role| role.instance.contests.is_empty() && role.compensation.is_none())
+        {
             self.all_blocked(slots, env, stores);
         } else {
             self.waiting_since = None;
@@ -130,6 +134,12 @@ impl Residence {
         }
     }
 
+    /// When a draining agent stops waiting for the checkpoints of roles that only wait. They then roll back.
+    pub(super) fn drain_time(&self, env: &Env) -> Option<EntryTime> {
+        let since = self.waiting_since?.max(self.draining_since?);
+        Some(EntryTime(since.0.saturating_add(env.spec.abort_timeout_ms)))
+    }
+
     /// A session with a long journal stays longer, because resuming it costs a replay.
     pub(super) fn eviction_time(&self, slots: &[Slot], env: &Env, calls: &CallLog) -> Option<EntryTime> {
         let events: usize = slots.iter().map(|slot| slot.track.len()).sum();
@@ -174,6 +184,15 @@ impl Residence {
             checkpointer.is_leaving = true;
         } else {
             self.release(Release::Moved);
+        }
+    }
+}
+
+pub(super) fn is_finished(slots: &[Slot], env: &Env, channels: &Channels) -> bool {
+    match env.stop {
+        Some(_) => coded_roles(slots).all(|role| role.lifecycle == Lifecycle::Finished),
+        None => {
+            slots.iter().all(|slot| slot.is_complete(env, channels) || external::is_outvoted(slot, slots, &env.network))
         }
     }
 }

@@ -3,7 +3,7 @@
 use rekindle_protocol::image::Direction;
 use rekindle_protocol::network::{Network, Transition, declared_name};
 use rekindle_statemachine::apps::inbox::Note;
-use rekindle_statemachine::apps::journal::{Checkpoint, Event, Progress, Record};
+use rekindle_statemachine::apps::journal::{Checkpoint, Event, Progress, Record, Verdict};
 use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::printable::excerpt;
@@ -80,10 +80,14 @@ impl Runner<'_> {
     /// Advances the instance until it is blocked or has ended. `turn` is the `order` of the compensation that may run.
     fn run(&mut self, turn: Option<u64>) -> Result<RunOutcome, Violation> {
         let network = &self.env.network.clone();
+        let mut has_recalled = false;
         while !self.instance.held {
             self.drop_late_actions();
             self.retract_stream();
             prompts::queue(self.track, self.instance, self.env);
+            if self.track.recorded().is_some() && !std::mem::replace(&mut has_recalled, true) {
+                timers::recall(self.track, self.instance, self.env, &self.stores.calls);
+            }
             let moved = match self.instance.actions.front() {
                 Some(action) if action.is_unrecorded() => self.act(network)?,
                 Some(Action::Done { .. }) if self.may_return() => return self.finish(network),
@@ -105,15 +109,17 @@ impl Runner<'_> {
                 self.steps.grant((self.track, self.instance), self.env, reporter, calls, permits, turn);
                 *self.repeats_logs &= !self.instance.runs_a_step();
             }
-            timers::register(self.track, self.instance, &mut self.stores.reporter, &self.stores.calls);
+            timers::register(self.track, self.instance, self.env, &mut self.stores.reporter, &self.stores.calls);
+            timers::sweep(self.track, self.instance, self.env, &mut self.stores.reporter, &mut self.stores.calls);
             self.check_claims()?;
         }
         Ok(RunOutcome::Blocked)
     }
 
     fn answer(&mut self, network: &Network) -> bool {
-        if self.env.has_extensions {
-            timers::admit_children(self.track, self.instance, &mut self.stores.reporter, &mut self.stores.calls);
+        let Stores { reporter, calls, inbox, .. } = &mut *self.stores;
+        if !self.track.was_ended() || self.env.stop.is_some() {
+            timers::admit((self.track, self.instance), self.env, reporter, calls, inbox);
         }
         !self.instance.has_stopped() && self.deliver(network)
     }
@@ -174,7 +180,7 @@ impl Runner<'_> {
         let Some(Action::Done { result, compensations, error }) = self.instance.actions.pop_front() else {
             return Ok(RunOutcome::Blocked);
         };
-        let counts = !self.track.was_ended();
+        let counts = !self.track.was_ended() && !self.track.is_retired();
         let is_result = counts && self.track.role == self.env.spec.result_role_in(network);
         let is_at_end = self.track.progress.cursor.is_final(self.track.machine(network))
             || self.stores.channels.is_stranded(self.track, self.env);
@@ -191,15 +197,32 @@ impl Runner<'_> {
         // The return of a nondeterministic role counts as a checkpoint, unless the result needs the blob store, where it would not outlive
         // that checkpoint.
         let state = if is_result { result } else { Payload::default() };
-        let is_final = self.track.is_nondeterministic() && self.env.stop.is_none() && counts && !compensations;
+        let is_final = self.track.is_nondeterministic()
+            && self.env.stop.is_none()
+            && counts
+            && (!compensations || self.can_adopt_compensations());
         if is_final && state.size() <= limits::INLINE_BYTES {
             let progress = Progress { down: true, ..self.track.progress.clone() };
             self.stores.checkpointer.keep_tentative(self.track, Checkpoint { progress, state });
+            self.stores.calls.note_choice();
         }
+        // The checkpoints of other roles no longer wait for this one.
+        self.stores.checkpointer.schedule.has_news |= self.stores.checkpointer.has_stable_line;
         let abandoned = std::mem::take(&mut self.instance.sleeps);
-        timers::abandon(self.track, self.instance, abandoned, &mut self.stores.reporter);
+        timers::abandon(self.track, self.instance, abandoned, &mut self.stores.reporter, &self.stores.calls);
         self.instance.forget_requests();
         Ok(RunOutcome::Done { compensations: compensations && self.instance.cancel != Cancel::Confirmed })
+    }
+
+    /// Whether an instance that does not call the role's function could run all its compensations.
+    fn can_adopt_compensations(&self) -> bool {
+        let mut successes =
+            self.track.events().iter().filter_map(Event::outcome).filter(|it| it.verdict == Verdict::Ok);
+        let has_compensation =
+            |key: &str| self.stores.calls.call(self.track.role, key).is_some_and(|it| it.has_compensation);
+        self.env.has_ledger
+            && self.track.has_compensations()
+            && successes.all(|it| it.value.describes_undo() || !has_compensation(it.attempt.step()))
     }
 
     /// Performs the next action, which is not a recorded one.
@@ -212,6 +235,13 @@ impl Runner<'_> {
             (&action, &mut self.instance.marks)
         {
             marks.note_checkpoint(self.track, self.stores.calls.state.count);
+        }
+        if action.as_ref().is_some_and(Action::is_shown) {
+            self.instance.has_acted |= is_live;
+            match self.track.recorded() {
+                Some(Event::Shown) => self.track.pass(None),
+                _ => self.stores.reporter.note_shown(self.track, self.env),
+            }
         }
         match action {
             Some(Action::Send { to, label, payload, digest, copies, .. }) => {
@@ -248,7 +278,7 @@ impl Runner<'_> {
                 self.track.progress.streamed += 1;
             }
             Some(Action::Checkpoint { state, abandoned }) => {
-                timers::abandon(self.track, self.instance, abandoned, &mut self.stores.reporter);
+                timers::abandon(self.track, self.instance, abandoned, &mut self.stores.reporter, &self.stores.calls);
                 self.save(network, state);
             }
             Some(Action::LocalCheckpoint(state)) if self.track.is_nondeterministic() => self.save(network, state),
@@ -271,6 +301,10 @@ impl Runner<'_> {
                     }
                 }
                 signals::report(role, note, is_live, self.env, &mut self.stores.reporter);
+            }
+            Some(Action::Callback { key, name, public_url }) => {
+                let Stores { reporter, calls, .. } = &mut *self.stores;
+                signals::open_callback(self.track, (&key, name, public_url), self.env, reporter, calls);
             }
             Some(Action::Done { .. }) | None => return Ok(false),
         }
@@ -297,6 +331,9 @@ impl Runner<'_> {
         self.instance.held = self.env.borders.iter().any(|border| machine.loops.get(border).copied() == node);
         if self.stores.checkpointer.has_stable_line {
             self.instance.held |= self.stores.checkpointer.is_leaving && self.track.is_nondeterministic();
+            if self.track.is_nondeterministic() {
+                self.stores.calls.note_choice();
+            }
             self.instance.held |= self.instance.awaits_restart && self.env.borders.is_empty();
             self.stores.checkpointer.keep_tentative(self.track, self.track.checkpoint(state));
         } else if self.candidate.is_none() || was_requested || self.instance.held || self.instance.has_stopped() {
@@ -369,6 +406,7 @@ impl Runner<'_> {
             (Event::Fired(timer), _) => {
                 timers::fire(self.track, self.instance, &timer) || self.instance.abandoned.contains(&timer.key)
             }
+            (Event::Shown, action) => action.is_some() || self.instance.pending() > 0,
             (Event::Cancelled, _) => {
                 self.send_cancel();
                 true
@@ -413,7 +451,7 @@ impl Runner<'_> {
             Some(Event::Fired(timer)) => format!("wait for the timer `{}`", timer.key),
             Some(Event::Output) => "emit an output".to_owned(),
             Some(Event::Signal(signal)) => format!("wait for the signal `{}`", signal.name()),
-            Some(Event::Cancelled | Event::Taken(_)) | None => "stop".to_owned(),
+            Some(Event::Cancelled | Event::Taken(_) | Event::Shown) | None => "stop".to_owned(),
         };
         let instead = match (self.instance.actions.front(), self.instance.steps.first()) {
             (Some(Action::Send { to, label, .. }), _) => format!("sends `{label}` to `{to}`"),

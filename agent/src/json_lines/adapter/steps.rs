@@ -120,7 +120,7 @@ impl Steps {
                 grace_ms: None,
                 timeout_ms: None,
                 // The key alone identifies the call, so the digest is empty.
-                call: Some(Box::new(CallInfo { digest: Some(String::new()), idempotent, compensable: false })),
+                call: Some(Box::new(CallInfo { digest: Some(String::new()), idempotent, ..CallInfo::default() })),
                 preview: None,
                 limit: None,
             },

@@ -6,6 +6,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
+use crate::apps::model::interactions::ledger::split_id;
 use crate::apps::model::revision::resources::demand;
 use crate::apps::model::session::placement::seats;
 use crate::apps::model::{
@@ -167,6 +168,9 @@ impl Details {
 
     /// Keeps the replies of a finishing session for clients to read, and logs a warning if it has unreceived signals.
     pub(crate) fn close_inbox(&mut self, session: &AppSession, now: EntryTime) {
+        self.orphaned.extend(
+            session.rollbacks.iter().flat_map(|it| it.unresolved()).take(crate::apps::model::limits::DISPLACED_CALLS),
+        );
         let Some(inbox) = session.signals.inbox() else { return };
         self.waits.clear();
         self.exchanges = inbox.exchanges.iter().filter(|it| it.reply.is_some()).cloned().collect();
@@ -204,7 +208,7 @@ fn retried(session: &AppSession) -> BTreeSet<(RoleId, &str)> {
             }
         }
     }
-    timers.into_iter().filter_map(|(role, key)| Some((role, key.strip_suffix(BACKOFF_KEY)?))).collect()
+    timers.into_iter().filter_map(|(role, key)| Some((role, split_id(key).1.strip_suffix(BACKOFF_KEY)?))).collect()
 }
 
 /// Why it is in [`Phase::Queued`].

@@ -3,5 +3,7 @@
 pub(crate) mod children;
 pub mod effects;
 pub mod inbox;
+pub mod ledger;
 pub mod permits;
+pub(crate) mod shown;
 pub(crate) mod timers;

@@ -156,6 +156,9 @@ pub enum Event {
     Signal(Box<Signal>),
     Cancelled,
     Taken(Box<Taken>),
+    /// A nondeterministic role has shown something that has no event of its own, such as a question or a published value. It is
+    /// therefore past its checkpoint.
+    Shown,
 }
 
 impl Event {
@@ -178,7 +181,7 @@ impl Event {
                 }
                 Event::Taken(taken) => size_of::<Taken>() + taken.payload.size(),
                 Event::Signal(signal) => size_of::<Signal>() + signal.payload.size(),
-                Event::Sent { .. } | Event::Received { .. } | Event::Output | Event::Cancelled => 0,
+                Event::Sent { .. } | Event::Received { .. } | Event::Output | Event::Cancelled | Event::Shown => 0,
             }
     }
 }

@@ -112,6 +112,8 @@ impl Record {
             Record::Child { request, .. } => 512 + request.input.size(),
             Record::Rollback(change) => match &**change {
                 Change::Late { outcome, .. } => 256 + outcome.value.size(),
+                Change::Call { call, .. } => 256 + call.intent.len(),
+                Change::Ledger(decision) => decision.bytes(),
                 Change::Cut { rollback, .. } => 4096 + 128 * rollback.cuts.len(),
                 _ => 256,
             },

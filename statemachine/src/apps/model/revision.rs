@@ -116,6 +116,12 @@ pub struct RevisionSpec {
     pub limits: BTreeMap<String, Limit>,
     /// The `--apps` prefix of the token that deployed it. Its sessions can start children only of apps with this prefix.
     pub apps: String,
+    /// Every discrepancy after a rollback pauses the session. Otherwise most are accepted and reported.
+    pub pauses_on_orphan: bool,
+    /// How long a request that would be a discrepancy waits for the claims of other tasks and roles.
+    pub claim_timeout_ms: Option<u64>,
+    /// The number of superseded checkpoints that a session keeps for forks.
+    pub kept_checkpoints: u32,
 }
 
 impl RevisionSpec {

@@ -16,7 +16,9 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
-use super::{Attempt, Call, Checkpoint, Consent, Effects, Event, Fate, Payload, RevisionId, StepOutcome, limits};
+use super::interactions::ledger::Withdrawn;
+use super::{Attempt, Call, Checkpoint, Consent, Decision, Effects, Event, Fate, Payload, RevisionId, StepOutcome};
+use crate::encoding::is_default;
 use crate::ids::EntryTime;
 use crate::shared::Shared;
 
@@ -46,6 +48,15 @@ pub struct Rollbacks {
     pub(crate) is_staging: bool,
     /// The most recent rollbacks, oldest first.
     pub history: Vec<Rollback>,
+    /// The last [`Call::rank`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) ranks: u64,
+    /// The orphans that can no longer be claimed, or whose report stays despite a claim.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) reports: Vec<AffectedStep>,
+    /// The number of effects that have become orphans so far.
+    #[serde(skip_serializing_if = "is_default")]
+    pub discrepancies: u64,
 }
 
 impl Rollbacks {
@@ -54,8 +65,9 @@ impl Rollbacks {
     }
 
     /// Applies a change that needs no journal.
-    pub fn apply(&mut self, change: &Change) {
+    pub fn apply(&mut self, change: &Change) -> Vec<Withdrawn> {
         match change {
+            Change::Ledger(decision) => return self.decide(decision),
             Change::Call { role, key, attempt, call } => self.of(*role).note(key, call, attempt),
             Change::Late { role, outcome } => self.of(*role).complete(outcome),
             Change::Forget { role, key } | Change::DropChild { role, key } => {
@@ -67,47 +79,45 @@ impl Rollbacks {
             Change::Refused => self.request = None,
             Change::Cut { .. } | Change::Stage | Change::Commit | Change::Stable(_) => {}
         }
+        Vec::new()
     }
 
-    /// Applies [`Change::Cut`]. `cut_journal` cuts a role's journal, and returns the removed events and its open attempts.
+    /// Applies [`Change::Cut`] at level 6. `cut_journal` cuts a role's journal, and returns the removed events and its open attempts.
     pub fn cut(
         &mut self,
         rollback: &mut Rollback,
         execution: &str,
         mut cut_journal: impl FnMut(&Cut) -> (Vec<Event>, Vec<Attempt>),
     ) {
-        self.count += 1;
-        if rollback.origin.is_manual() {
-            self.request = None;
-            self.displaced_outputs.clear();
-        }
+        self.begin_cut(rollback.origin);
         for cut in &rollback.cuts {
             let ((removed, open), orders) = (cut_journal(cut), (self.inherited, self.unrecorded));
-            let held = self.held.extract_if(.., |(role, position, _)| *role == cut.role && *position >= cut.to).count();
-            let released = removed.iter().filter(|event| matches!(event, Event::Output)).count().saturating_sub(held);
-            if released > 0 && !rollback.origin.is_manual() {
-                *self.displaced_outputs.entry(cut.role).or_default() += released;
-            }
-            self.replies.retain(|held| held.role != cut.role || held.position < cut.to);
+            self.cut_outputs(cut, rollback.origin, &removed);
             let effects = self.of(cut.role);
             let steps = effects.cut((cut, rollback.origin), (&removed, &open), orders);
             execution.clone_into(&mut effects.execution);
-            let affected = |(key, name, fate)| AffectedStep { role: cut.role, key, name, fate };
+            let affected =
+                |(key, name, fate)| AffectedStep { role: cut.role, key, name, fate, arguments: String::new() };
             rollback.steps.extend(steps.into_iter().map(affected));
         }
     }
 
-    /// The steps whose effects stay although a rollback has displaced them, and that no role has requested again.
-    pub fn orphaned(&self) -> impl Iterator<Item = AffectedStep> {
-        let displaced = self.effects.iter().flat_map(|(role, it)| it.displaced.iter().map(move |step| (*role, step)));
-        let steps =
-            displaced.filter(|(_, (_, it))| !it.call.is_child && (it.open.is_some() || !it.outcomes.is_empty()));
-        steps.take(limits::SUMMARY_ENTRIES).map(|(role, (key, step))| AffectedStep {
-            role,
-            key: key.clone(),
-            name: step.call.name.clone(),
-            fate: if step.has_effect() { Fate::Uncompensated } else { Fate::Kept },
-        })
+    pub(crate) fn begin_cut(&mut self, origin: Origin) {
+        self.count += 1;
+        if origin.is_manual() {
+            self.request = None;
+            self.displaced_outputs.clear();
+        }
+    }
+
+    /// Drops the held outputs and replies past the line.
+    pub(crate) fn cut_outputs(&mut self, cut: &Cut, origin: Origin, removed: &[Event]) {
+        let held = self.held.extract_if(.., |(role, position, _)| *role == cut.role && *position >= cut.to).count();
+        let released = removed.iter().filter(|event| matches!(event, Event::Output)).count().saturating_sub(held);
+        if released > 0 && !origin.is_manual() {
+            *self.displaced_outputs.entry(cut.role).or_default() += released;
+        }
+        self.replies.retain(|held| held.role != cut.role || held.position < cut.to);
     }
 
     /// The roles of the outputs and replies that are held, with their positions.
@@ -289,9 +299,12 @@ pub struct AffectedStep {
     pub key: String,
     pub name: String,
     pub fate: Fate,
+    /// The arguments of an orphan, for display.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub arguments: String,
 }
 
-/// An agent's record about rollbacks. A `key` is that of a step or child, and not of one attempt.
+/// An agent's record about rollbacks. A `key` is that of a step or child, and not of one attempt. A leftover's key is its [`Call::id`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// The role has requested this attempt of a step, or a child.
@@ -332,6 +345,7 @@ pub enum Change {
     Stable(Vec<(RoleId, u64)>),
     /// The pending rewind is no longer possible.
     Refused,
+    Ledger(Decision),
 }
 
 impl Change {
@@ -345,6 +359,7 @@ impl Change {
             | Change::DropChild { role, .. } => vec![*role],
             Change::Cut { rollback, .. } => rollback.cuts.iter().map(|cut| cut.role).collect(),
             Change::Stable(positions) => positions.iter().map(|(role, _)| *role).collect(),
+            Change::Ledger(decision) => decision.roles(),
             Change::Stage | Change::Commit | Change::Refused => Vec::new(),
         }
     }

@@ -13,10 +13,11 @@ use rekindle_protocol::network::Network;
 
 use super::context::ApplyContext;
 use super::lifecycle::{scheduling, starting};
+use crate::apps::model::interactions::ledger::STARTED_KEY;
 use crate::apps::model::session::with_suffix;
 use crate::apps::model::{
-    AppEffect, AppSession, Child, ChildOutcome, ChildRequest, FiredTimer, Parent, Payload, RevisionId, Start,
-    StartChild, Status, limits, truncated,
+    AppEffect, AppSession, Change, Child, ChildOutcome, ChildRequest, Decision, FiredTimer, Parent, Payload, Record,
+    Report, RevisionId, Start, StartChild, Status, limits, truncated,
 };
 use crate::cluster::features::Feature;
 use crate::ids::{EntryTime, Generation, SessionId};
@@ -25,13 +26,17 @@ use crate::shared::Shared;
 
 /// The label of a child that names its parent.
 const PARENT_LABEL: &str = "parent";
-/// Appended to a child's key to form the key under which the parent waits for the child's start.
-const STARTED_KEY: &str = "/started";
 
 pub(crate) fn request_child(session: &mut AppSession, role: RoleId, request: &ChildRequest) {
     if !session.knows_child(role, request) {
         session.bytes += request.input.size() as u64;
         session.children.unfinished.push(Child { role, request: request.clone(), generation: None });
+    } else if session.placement.level.has(Feature::Ledger) {
+        // The role has claimed a child for which it had stopped waiting.
+        for child in session.children.unfinished.iter_mut().filter(|it| it.role == role && it.request.id == request.id)
+        {
+            child.request.on_finish.clone_from(&request.on_finish);
+        }
     }
 }
 
@@ -200,6 +205,27 @@ pub(crate) fn cancel_dropped(context: &mut ApplyContext<'_>, generation: Generat
     let dropped = context.change(generation, |session, _, _| std::mem::take(&mut session.children.dropped));
     for child in dropped.unwrap_or_default() {
         scheduling::cancel(context, child, "its parent was rolled back, and has started another child".to_owned());
+    }
+}
+
+/// Cancels the children that a report has given up. The parent does not list a detached one, so they are found by their ids.
+pub(crate) fn cancel_orphans(context: &mut ApplyContext<'_>, report: &Report) {
+    for record in &report.records {
+        let Record::Rollback(change) = record else { continue };
+        let Change::Ledger(Decision::Cancel { child, .. }) = &**change else { continue };
+        for id in [child.clone(), with_suffix(child, report.session)] {
+            let own = context
+                .state
+                .find(&id)
+                .filter(|it| it.children.parent.is_some_and(|parent| parent.generation == report.session));
+            if let Some(generation) = own.filter(|it| it.lifecycle.stop.is_none()).map(|it| it.generation) {
+                scheduling::cancel(
+                    context,
+                    generation,
+                    "its parent was rolled back, and has not requested it again".to_owned(),
+                );
+            }
+        }
     }
 }
 

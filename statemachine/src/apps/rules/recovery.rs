@@ -5,3 +5,4 @@ pub(crate) mod journals;
 pub mod plan;
 pub(crate) mod rewind;
 pub(crate) mod trace;
+pub(crate) mod withdrawals;

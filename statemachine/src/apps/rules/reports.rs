@@ -124,7 +124,7 @@ fn apply_record(
                 release_output(session, *role, payload.clone(), effects);
             }
         }
-        Record::Rollback(change) => cuts::apply(session, change, effects),
+        Record::Rollback(change) => cuts::apply(session, spec, change, effects),
         Record::Begin { role, attempt } => session.roles[role.index()].journal.begun.push(attempt.clone()),
         Record::SetTimer { role, key, duration_ms } => {
             session.timers.set(*role, key, EntryTime(now.0.saturating_add(*duration_ms)));
@@ -199,4 +199,5 @@ fn follow_report(context: &mut ApplyContext<'_>, report: &Report) {
         rewind::upgrade(context, report.session);
     }
     children::cancel_dropped(context, report.session);
+    children::cancel_orphans(context, report);
 }

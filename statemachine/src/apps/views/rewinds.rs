@@ -72,20 +72,24 @@ impl Saved {
         let refuse = |why: String| Refusal::Invalid(format!("the session cannot go back that far: {why}"));
         let mut bounds = rewind.bounds(&trace, is_open).map_err(refuse)?;
         let cannot_replay = |role| spec.policy(self.network.role_name(role)) == Policy::Checkpoint;
-        let lost = self
-            .network
-            .role_ids()
-            .zip(&trace.timelines)
-            .filter(|(role, timeline)| !is_running && cannot_replay(*role) && !timeline.events.is_empty());
+        let returned = |role| Some(self.rollbacks.as_ref()?.effects_of(role)?.returned.as_ref()?.progress.position);
+        let lost = self.network.role_ids().zip(&trace.timelines).filter(|(role, timeline)| {
+            !is_running && cannot_replay(*role) && !timeline.events.is_empty() && returned(*role).is_none()
+        });
         bounds.extend(lost.map(|(role, timeline)| Bound { role, position: timeline.end(), reason: Reason::Lost }));
         let (origin, cause) = rewind.describe();
-        let planned = trace.plan(&bounds, |role| cannot_replay(role).then(Vec::new), (origin, cause, now));
+        let planned = trace.plan(
+            &bounds,
+            |role| cannot_replay(role).then(|| Vec::from_iter(returned(role))),
+            (origin, cause, now),
+        );
         let mut rollback = planned.map_err(|why| refuse(format!("{why}\nhint: name a later step")))?;
         let cut_journal = |cut: &Cut| {
             let journal = journals[cut.role.index()];
             (journal.events[journal.index_of(cut.to)..].to_vec(), journal.begun.clone())
         };
-        self.rollbacks().cut(&mut rollback, "", cut_journal);
+        let links = trace.links(&rollback.cuts);
+        self.rollbacks().displace(&mut rollback, "", (journals.len(), &links), cut_journal);
         Ok(rollback)
     }
 }

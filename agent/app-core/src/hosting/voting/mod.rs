@@ -98,7 +98,9 @@ impl Voter {
             ToWorker::Restore { .. } => self.transcript.base.restore = Some((header, body)),
             ToWorker::Adopt { .. } => self.transcript.base.adopted.push((header, body)),
             ToWorker::Start { .. } => self.start = Some((header, body)),
-            ToWorker::Run { request, unknown, execution, .. } => self.steps.grant(request, unknown, execution),
+            ToWorker::Run { request, unknown, execution, key, .. } => {
+                self.steps.grant(request, unknown, (execution, key))
+            }
             ToWorker::Credit { bytes } => self.return_credit(bytes),
             ToWorker::Abort { .. } => {
                 self.steps.clear();

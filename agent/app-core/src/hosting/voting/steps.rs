@@ -17,7 +17,8 @@ struct Step {
     /// Whether an interruption has to be reported as `unknown`.
     begin: bool,
     is_compensation: bool,
-    execution: String,
+    /// The `execution` and the `key` of its `run` frame.
+    identity: (String, Option<String>),
     state: State,
 }
 
@@ -40,11 +41,11 @@ enum State {
 
 impl Steps {
     pub(super) fn request(&mut self, request: u64, begin: bool, is_compensation: bool) {
-        self.0.insert(request, Step { begin, is_compensation, execution: String::new(), state: State::Requested });
+        self.0.insert(request, Step { begin, is_compensation, identity: <_>::default(), state: State::Requested });
     }
 
-    pub(super) fn grant(&mut self, request: u64, unknown: bool, execution: String) {
-        self.0.entry(request).and_modify(|step| (step.state, step.execution) = (State::Granted { unknown }, execution));
+    pub(super) fn grant(&mut self, request: u64, unknown: bool, identity: (String, Option<String>)) {
+        self.0.entry(request).and_modify(|step| (step.state, step.identity) = (State::Granted { unknown }, identity));
     }
 
     pub(super) fn clear(&mut self) {
@@ -64,10 +65,8 @@ impl Steps {
         for (request, step) in &mut self.0 {
             if let (&State::Granted { unknown }, Some(&own)) = (&step.state, replica.requests.get(request)) {
                 step.state = State::Running { seat, own, unknown, has_streamed: false };
-                replica.write(
-                    ToWorker::Run { request: own, unknown, timed_out: false, execution: step.execution.clone() },
-                    Bytes::new(),
-                );
+                let (execution, key) = step.identity.clone();
+                replica.write(ToWorker::Run { request: own, unknown, timed_out: false, execution, key }, Bytes::new());
             }
         }
     }

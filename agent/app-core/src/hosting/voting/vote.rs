@@ -98,11 +98,17 @@ impl Content {
     }
 }
 
-/// The header without its display-only fields, which may differ between processes.
+/// The header without the fields that may differ between processes.
 fn compared(header: &FromWorker) -> FromWorker {
     let mut header = header.clone();
     match &mut header {
-        FromWorker::Step { preview: text, .. } | FromWorker::Send { place: text, .. } => *text = None,
+        FromWorker::Step { preview, call, .. } => {
+            *preview = None;
+            if let Some(call) = call {
+                (call.intent, call.request) = (String::new(), None);
+            }
+        }
+        FromWorker::Send { place, .. } => *place = None,
         FromWorker::Call { trace, .. } => *trace = None,
         _ => {}
     }

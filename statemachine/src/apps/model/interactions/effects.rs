@@ -1,14 +1,14 @@
-//! A role's side effects that a rollback has to account for: its steps and child sessions.
+//! One role's part of the [ledger](super::ledger): its interactions since its checkpoint, and the leftovers of rollbacks.
 //!
-//! A rollback *displaces* the calls past the line. A displaced step with a compensation is compensated. Any other keeps its outcome for the
-//! role's next request with the same key and arguments. The agent and the state machine apply the same changes to this record, so they
-//! agree on it.
+//! The agent and the state machine apply the same changes to this record, so they agree on it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::apps::model::{Attempt, Cut, Event, Origin, Payload, StepOutcome, Verdict, limits};
+use super::ledger::{Class, Kind, Predecessors, Standing, interaction_id};
+use crate::apps::model::{Attempt, Checkpoint, Cut, Event, Origin, Payload, Status, StepOutcome, Verdict, limits};
+use crate::encoding::is_default;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -19,11 +19,24 @@ pub struct Effects {
     pub withdrawn_questions: u64,
     /// The calls since the role's checkpoint, by the key of the step or child.
     pub calls: BTreeMap<String, Call>,
+    /// The leftovers, by [`Call::id`]. Those of level 6 are stored under their keys.
     pub displaced: BTreeMap<String, Displaced>,
+    /// Whether a rollback has cut the role under the ledger's rules. If so, all its timers and waits have a [`Call`].
+    #[serde(skip_serializing_if = "is_default")]
+    pub was_cut: bool,
+    /// For each key whose callback was withdrawn, the execution from which its next token derives.
+    #[serde(skip_serializing_if = "is_default")]
+    pub callback_executions: BTreeMap<String, String>,
+    /// The ids that displaced children have asked for. A later child with such an id gets a suffix.
+    #[serde(skip_serializing_if = "is_default")]
+    pub child_ids: BTreeSet<String>,
+    /// The stable return of a nondeterministic role, with its result. The journal stays, for compensations, rewinds and forks.
+    #[serde(skip_serializing_if = "is_default")]
+    pub returned: Option<Box<Checkpoint>>,
 }
 
 impl Effects {
-    /// Displaces the calls past a cut. `removed` are the role's events past it, and `open` its attempts without an outcome. See
+    /// Displaces the calls past a cut at level 6. `removed` are the role's events past it, and `open` its attempts without an outcome. See
     /// [`Rollbacks`](crate::apps::model::rollback::Rollbacks) for the two `order`s. Returns the key, name and fate of each step.
     pub(crate) fn cut(
         &mut self,
@@ -66,7 +79,7 @@ impl Effects {
     }
 
     /// Drops the steps that a stopping session has already compensated.
-    fn forget_compensated(&mut self) {
+    pub(super) fn forget_compensated(&mut self) {
         let succeeded = |it: &Displaced| it.outcomes.last().filter(|it| it.verdict == Verdict::Ok).map(|it| it.order);
         let undone: BTreeSet<u64> =
             self.displaced.values().filter_map(|it| succeeded(it).and(it.call.compensates)).collect();
@@ -102,9 +115,9 @@ impl Effects {
         }
     }
 
-    /// Records a call. A displaced call with the same key is reused if it has the same `execution`, and replaced otherwise.
+    /// Records a call. At level 6, a displaced call with the same key is reused if it has the same `execution`, and replaced otherwise.
     pub(crate) fn note(&mut self, key: &str, call: &Call, attempt: &str) {
-        if let Some(earlier) = self.displaced.get_mut(key) {
+        if let Some(earlier) = self.displaced.get_mut(key).filter(|_| call.kind.is_none()) {
             earlier.outcomes.retain(|outcome| outcome.attempt.key != attempt);
             earlier.open.take_if(|open| open == attempt);
             if earlier.call.execution != call.execution || (earlier.outcomes.is_empty() && earlier.open.is_none()) {
@@ -112,11 +125,6 @@ impl Effects {
             }
         }
         self.calls.insert(key.to_owned(), call.clone());
-    }
-
-    /// Deletes the calls before a checkpoint, since no rollback goes back further.
-    pub fn forget_before(&mut self, position: u64) {
-        self.calls.retain(|_, call| call.position >= position);
     }
 
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Payload> {
@@ -130,8 +138,9 @@ impl Effects {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
+#[expect(clippy::struct_excessive_bools, reason = "a stored format")]
 pub struct Call {
-    /// The step's name, or the child's id.
+    /// The name of the step or callback, or the child's id.
     pub name: String,
     /// A digest of the arguments. Absent if the worker sent none.
     pub arguments: Option<u64>,
@@ -145,11 +154,68 @@ pub struct Call {
     pub has_compensation: bool,
     /// If it is a compensation, the `order` of the outcome that it undoes.
     pub compensates: Option<u64>,
+    /// Absent in a call of level 6, which has none of the following fields either.
+    #[serde(skip_serializing_if = "is_default")]
+    pub kind: Option<Kind>,
+    /// A digest of the whole request, which includes a step's function and receiver. Absent if the worker sent none.
+    #[serde(skip_serializing_if = "is_default")]
+    pub request: Option<u64>,
+    /// The request has values that the worker cannot encode, and that the digests omit.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_opaque: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_readonly: bool,
+    /// The call in a form that a worker can finish without the role. Empty if it could not be encoded, or has succeeded.
+    #[serde(skip_serializing_if = "is_default")]
+    pub intent: String,
+    /// The names of the callbacks whose tokens are in the request.
+    #[serde(skip_serializing_if = "is_default")]
+    pub callbacks: Vec<String>,
+    /// The key under which it was first requested, if a request with another key has claimed it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub origin: Option<String>,
+    /// The `order` that its outcome had before it was claimed.
+    #[serde(skip_serializing_if = "is_default")]
+    pub first_order: Option<u64>,
+    /// The place of its outcome in a causal order of the session's leftovers. Set when it is first displaced.
+    #[serde(skip_serializing_if = "is_default")]
+    pub rank: Option<u64>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub after: Option<Box<Predecessors>>,
 }
 
 impl Call {
     pub fn bytes(&self) -> usize {
-        size_of::<u64>() * 16 + self.name.len() + self.shown.len()
+        size_of::<u64>() * 16 + self.name.len() + self.shown.len() + self.intent.len()
+    }
+
+    pub fn kind(&self) -> Kind {
+        self.kind.unwrap_or(if self.is_child { Kind::Child } else { Kind::Step })
+    }
+
+    /// Identifies the interaction that has this key in the role's journal. No other execution uses the same id.
+    pub fn id(&self, key: &str) -> String {
+        interaction_id(self.origin.as_deref().unwrap_or(key), &self.execution)
+    }
+
+    /// Whether performing it may change the outside world.
+    pub fn is_effect(&self) -> bool {
+        match self.kind() {
+            Kind::Step => !self.is_readonly && self.compensates.is_none(),
+            Kind::Child => true,
+            Kind::Timer | Kind::Wait | Kind::Callback => false,
+        }
+    }
+
+    /// The call for display.
+    pub fn describe(&self) -> String {
+        match self.kind() {
+            Kind::Step => format!("step `{}{}`", crate::printable::excerpt(&self.name, limits::NAME_BYTES), self.shown),
+            Kind::Child => format!("child `{}`", self.name),
+            Kind::Timer => "a timer".to_owned(),
+            Kind::Wait => "a wait".to_owned(),
+            Kind::Callback => "a callback".to_owned(),
+        }
     }
 }
 
@@ -164,19 +230,75 @@ pub struct Displaced {
     /// An operator has asked for it to run again.
     pub is_discarded: bool,
     pub consent: Consent,
+    /// Its key in the journal from which it was removed. Empty at level 6.
+    #[serde(skip_serializing_if = "is_default")]
+    pub key: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub standing: Standing,
+    /// The number of the rollback that displaced it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub cut: u64,
+    /// The last round that its role had reached then.
+    #[serde(skip_serializing_if = "is_default")]
+    pub round: u64,
+    /// It is an orphan whose order or foundation has changed, so a claim does not remove its report.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_disturbed: bool,
+    /// How the child has ended, if its role had seen that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub child_status: Option<Status>,
 }
 
 impl Displaced {
     /// The outcome that has to be compensated.
     pub fn to_compensate(&self) -> Option<&StepOutcome> {
-        let is_due = self.call.has_compensation && self.consent != Consent::Given;
-        self.outcomes.last().filter(|outcome| is_due && outcome.verdict == Verdict::Ok)
+        let is_due = match self.standing {
+            Standing::Unsorted => self.call.has_compensation && self.consent != Consent::Given,
+            Standing::Undoing => true,
+            Standing::Pending | Standing::Kept | Standing::Orphaned => false,
+        };
+        self.success().filter(|_| is_due)
+    }
+
+    pub fn success(&self) -> Option<&StepOutcome> {
+        self.outcomes.last().filter(|outcome| outcome.verdict == Verdict::Ok)
+    }
+
+    fn may_have_run(&self) -> bool {
+        self.open.is_some() || self.outcomes.last().is_some_and(|it| it.verdict != Verdict::Error)
+    }
+
+    /// Whether it is an interrupted step that a worker can look up or finish, so that it can be compensated.
+    pub fn needs_settling(&self) -> bool {
+        self.open.is_some() && self.call.has_compensation && !self.call.intent.is_empty()
+    }
+
+    pub fn class(&self) -> Class {
+        let can_undo = self.call.has_compensation && self.success().is_some_and(|it| it.value.describes_undo());
+        match self.call.kind() {
+            Kind::Step if self.call.is_readonly => Class::ReadOnly,
+            Kind::Step if self.call.compensates.is_some() || !self.may_have_run() => Class::Inert,
+            Kind::Step if can_undo || self.needs_settling() => Class::Reversible,
+            Kind::Child if self.is_discarded => Class::Inert,
+            Kind::Step | Kind::Child => Class::Irreversible,
+            Kind::Timer => Class::ReadOnly,
+            Kind::Wait | Kind::Callback => Class::Inert,
+        }
+    }
+
+    /// Whether it is an effect that stays in the outside world, and that its role has to claim.
+    pub fn is_owed(&self) -> bool {
+        self.standing == Standing::Kept && self.class().is_effect()
+    }
+
+    /// Whether its outcome had reached a request with these predecessors. `role` is its own.
+    pub fn precedes(&self, role: rekindle_protocol::image::RoleId, after: &Predecessors) -> bool {
+        self.cut >= after.cut && self.call.rank.is_some_and(|rank| rank <= after.rank_of(role))
     }
 
     /// Whether the step may have had an external effect that running it again would repeat.
     pub fn has_effect(&self) -> bool {
-        let may_have_run = self.open.is_some() || self.outcomes.last().is_some_and(|it| it.verdict != Verdict::Error);
-        may_have_run && (!self.call.is_idempotent || self.call.has_compensation)
+        self.may_have_run() && (!self.call.is_idempotent || self.call.has_compensation)
     }
 
     fn fate(&self) -> Fate {

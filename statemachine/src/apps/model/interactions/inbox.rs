@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, VecDeque};
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
+use super::ledger::split_id;
+use super::shown::Overwritten;
 use crate::apps::model::{Payload, Signal, Timer, Timers, limits};
 use crate::ids::EntryTime;
 use crate::printable::excerpt;
@@ -45,6 +47,8 @@ pub struct Inbox {
     /// The highest count that each role has reported.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub(crate) dead_letters: BTreeMap<RoleId, u64>,
+    #[serde(skip_serializing_if = "Overwritten::is_empty")]
+    pub(crate) overwritten: Overwritten,
 }
 
 impl Inbox {
@@ -52,7 +56,7 @@ impl Inbox {
     pub(crate) fn bytes(&self) -> usize {
         let waits = self.waits.iter().map(|wait| wait.listener.bytes());
         let values = self.published.values().map(Payload::size).chain(self.exchanges.iter().map(Exchange::bytes));
-        waits.chain(values).sum::<usize>() + self.callbacks.len() * ENTRY_BYTES
+        waits.chain(values).sum::<usize>() + self.callbacks.len() * ENTRY_BYTES + self.overwritten.bytes()
     }
 
     /// Deletes the oldest replies beyond the limits. A request without a reply goes last, because its client may still wait.
@@ -98,19 +102,33 @@ impl Listener {
 
     /// The label of an answer. After a rollback, a wait with the same key may ask about something else.
     pub(crate) fn address(&self) -> String {
-        let subject = self.about.as_ref().map(|about| format!("{:.32}", blake3::hash(&about.data).to_hex()));
+        let subject = self.subject();
         format!("{}{ADDRESS_SEPARATOR}{}{ADDRESS_SEPARATOR}{}", self.name, self.key, subject.unwrap_or_default())
     }
 
     /// Whether this listener may receive a signal that is addressed to its role.
     pub fn accepts(&self, signal: &Signal) -> bool {
-        self.has_received(signal) && (!signal.label.contains(ADDRESS_SEPARATOR) || signal.label == self.address())
+        self.has_received(signal)
+            && (!signal.label.contains(ADDRESS_SEPARATOR) || signal.label == self.address() || self.asks_again(signal))
+    }
+
+    /// Whether the signal answers a question of another execution that had the same name and the same explicit subject.
+    fn asks_again(&self, signal: &Signal) -> bool {
+        signal.answered().is_some_and(|(key, subject)| {
+            split_id(key).0 != split_id(&self.key).0
+                && signal.name() == self.name
+                && self.subject().as_deref() == Some(subject)
+        })
+    }
+
+    fn subject(&self) -> Option<String> {
+        self.about.as_ref().map(|about| format!("{:.32}", blake3::hash(&about.data).to_hex()))
     }
 
     /// Whether a replay delivers this journaled signal to this listener. Ignores the subject, which a new revision may word differently.
     pub fn has_received(&self, signal: &Signal) -> bool {
-        match signal.label.split_once(ADDRESS_SEPARATOR) {
-            Some((_, address)) => address.rsplit_once(ADDRESS_SEPARATOR).is_some_and(|(key, _)| key == self.key),
+        match signal.answered() {
+            Some((key, _)) => key == self.key || self.asks_again(signal),
             None => self.about.is_none() && signal.label == self.name,
         }
     }
@@ -188,6 +206,11 @@ pub struct Delivery {
 }
 
 impl Signal {
+    /// If it is bound to a wait: that wait's key, and the digest of its subject, which is empty without one.
+    pub(crate) fn answered(&self) -> Option<(&str, &str)> {
+        self.label.split_once(ADDRESS_SEPARATOR)?.1.rsplit_once(ADDRESS_SEPARATOR)
+    }
+
     /// Its name for display.
     pub fn name(&self) -> &str {
         shown_name(self.label.split_once(ADDRESS_SEPARATOR).map_or(&self.label, |(name, _)| name))

@@ -4,23 +4,27 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Trigger;
 
 use super::journals::{release_outputs, store_checkpoint};
+use super::trace::Trace;
+use super::withdrawals;
 use crate::apps::model::{
-    AppEffect, AppSession, Attempt, BACKOFF_KEY, Change, Cut, Event, FiredTimer, Origin, Recovery, Rollback, Signal,
-    limits,
+    AppEffect, AppSession, Attempt, BACKOFF_KEY, Change, Cut, Decision, Event, FiredTimer, Origin, Recovery,
+    RevisionSpec, Rollback, Signal, limits,
 };
 use crate::apps::rules::children::drop_child;
 use crate::apps::rules::signals::waits::withdraw_waits;
 use crate::apps::rules::timeline::note_rollback;
+use crate::cluster::features::Feature;
 
-pub(crate) fn apply(session: &mut AppSession, change: &Change, effects: &mut Vec<AppEffect>) {
-    session.rollbacks_mut().apply(change);
+pub(crate) fn apply(session: &mut AppSession, spec: &RevisionSpec, change: &Change, effects: &mut Vec<AppEffect>) {
+    let withdrawn = session.rollbacks_mut().apply(change);
+    withdrawals::withdraw(session, withdrawn);
     match change {
         Change::Call { call, .. } => session.bytes += call.bytes() as u64,
         Change::Late { outcome, .. } => {
             session.steps = session.steps.max(outcome.order);
             session.bytes += outcome.value.size() as u64;
         }
-        Change::Cut { rollback, execution } => cut(session, rollback.clone(), execution, effects),
+        Change::Cut { rollback, execution } => cut(session, spec, rollback.clone(), execution, effects),
         Change::Stage => session.rollbacks_mut().is_staging = true,
         Change::Commit => {
             for (role, checkpoint) in std::mem::take(&mut session.rollbacks_mut().staged) {
@@ -33,13 +37,37 @@ pub(crate) fn apply(session: &mut AppSession, change: &Change, effects: &mut Vec
             release_outputs(session, is_stable, effects);
         }
         Change::DropChild { role, key } => drop_child(session, *role, key),
-        Change::Forget { .. } | Change::Blocked { .. } | Change::Refused => {}
+        Change::Ledger(Decision::Sweep { role, kept }) => withdrawals::sweep(session, *role, kept),
+        Change::Ledger(_) | Change::Forget { .. } | Change::Blocked { .. } | Change::Refused => {}
     }
 }
 
-fn cut(session: &mut AppSession, mut rollback: Rollback, execution: &str, effects: &mut Vec<AppEffect>) {
+fn cut(
+    session: &mut AppSession,
+    spec: &RevisionSpec,
+    mut rollback: Rollback,
+    execution: &str,
+    effects: &mut Vec<AppEffect>,
+) {
     let (mut rollbacks, origin) = (session.rollbacks.take().unwrap_or_default(), rollback.origin);
-    rollbacks.cut(&mut rollback, execution, |cut| cut_journal(session, cut, origin));
+    if session.placement.level.has(Feature::Ledger) {
+        let journals: Vec<_> = session.roles.iter().map(|role| &role.journal).collect();
+        let links = Trace::of(spec, session.network(spec), &journals).links(&rollback.cuts);
+        let timers = withdrawals::recorded_timers(&rollbacks);
+        let withdrawn = rollbacks.displace(&mut rollback, execution, (session.roles.len(), &links), |cut| {
+            withdraw_answers(&mut session.signals.buffered, cut);
+            let (removed, open) = cut_journal(session, cut, origin);
+            withdrawals::cut(session, cut, &removed, &timers);
+            (removed, open)
+        });
+        withdrawals::withdraw(session, withdrawn);
+    } else {
+        rollbacks.cut(&mut rollback, execution, |cut| {
+            let (removed, open) = cut_journal(session, cut, origin);
+            repeat_timers(session, cut, &removed, origin);
+            (removed, open)
+        });
+    }
     rollback.steps.drain(..rollback.steps.len().saturating_sub(limits::SUMMARY_ENTRIES));
     note_recovery(session, &mut rollback, rollbacks.history.last());
     note_rollback(session, &rollback);
@@ -80,14 +108,18 @@ fn cut_journal(session: &mut AppSession, cut: &Cut, origin: Origin) -> (Vec<Even
         withdraw_waits(session, cut.role);
     }
     repeat_signals(&mut session.signals.buffered, cut, &removed, origin);
-    for event in &removed {
+    (removed, open)
+}
+
+/// At level 6, every timer past the line fires again.
+fn repeat_timers(session: &mut AppSession, cut: &Cut, removed: &[Event], origin: Origin) {
+    for event in removed {
         if let Event::Fired(timer) = event
             && !(origin.is_manual() && timer.key.ends_with(BACKOFF_KEY))
         {
             session.timers.add_fired(cut.role, FiredTimer::clone(timer));
         }
     }
-    (removed, open)
 }
 
 /// Deletes the buffered answers to an external role's question. An answer for a role with code identifies its subject, so it stays.

@@ -3,8 +3,9 @@
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 
+use super::withdrawals::withdraw;
 use crate::apps::history::spill;
-use crate::apps::model::{AppEffect, AppSession, Checkpoint, Event, Payload, RoleState, Signal};
+use crate::apps::model::{AppEffect, AppSession, Checkpoint, Event, Payload, RoleState, Signal, Verdict};
 use crate::apps::rules::signals::waits::{end_wait, release_reply};
 use crate::cluster::features::Feature;
 
@@ -36,6 +37,13 @@ pub(crate) fn append(session: &mut AppSession, id: RoleId, event: &Event) {
         Event::Step(outcome) => {
             role.journal.begun.retain(|attempt| attempt.key != outcome.attempt.key);
             session.steps = session.steps.max(outcome.order);
+            let call = session
+                .rollbacks
+                .as_mut()
+                .and_then(|it| it.effects.get_mut(&id)?.calls.get_mut(outcome.attempt.step()));
+            if let Some(call) = call.filter(|_| outcome.verdict == Verdict::Ok) {
+                call.intent = String::new();
+            }
         }
         Event::Fired(fired) => session.timers.remove(id, |timer| timer.key == fired.key),
         Event::Signal(signal) => {
@@ -52,7 +60,7 @@ pub(crate) fn append(session: &mut AppSession, id: RoleId, event: &Event) {
             let is_void = |signal: &Signal| signal.role == id && signal.question.is_some();
             session.signals.buffered.retain(|buffered| Some(buffered.number) != taken.signal && !is_void(buffered));
         }
-        Event::Sent { .. } | Event::Received { .. } | Event::Output => {}
+        Event::Sent { .. } | Event::Received { .. } | Event::Output | Event::Shown => {}
     }
     if matches!(event, Event::Fired(_)) && Mutant::TimerFiresTwice.is_injected() {
         return;
@@ -63,8 +71,10 @@ pub(crate) fn append(session: &mut AppSession, id: RoleId, event: &Event) {
 
 /// Stores a role's checkpoint, and garbage-collects the records that replay no longer needs.
 pub(crate) fn store_checkpoint(session: &mut AppSession, role: RoleId, checkpoint: &Checkpoint) {
-    if let Some(effects) = session.rollbacks.as_mut().and_then(|it| it.effects.get_mut(&role)) {
-        effects.forget_before(checkpoint.progress.position);
+    let expired = session.rollbacks.as_mut().map(|it| it.pass_checkpoint(role, checkpoint));
+    withdraw(session, expired.unwrap_or_default());
+    if let Some(inbox) = &mut session.signals.inbox {
+        inbox.overwritten.pass(role, checkpoint.progress.position);
     }
     let journal = &mut session.roles[role.index()].journal;
     let before = journal.checkpoint.as_ref().map_or(0, |old| old.progress.position);

@@ -1,9 +1,11 @@
 //! Computes the cuts of all roles from the positions to which some of them must roll back.
 
+use std::collections::BTreeMap;
+
 use rekindle_protocol::image::RoleId;
 
 use super::trace::{Exchange, Points, Trace};
-use crate::apps::model::{Arrow, Cut, Origin, Reason, Rollback, limits};
+use crate::apps::model::{Arrow, Cut, Link, Origin, Reason, Rollback, limits};
 use crate::ids::EntryTime;
 
 /// A role must roll back to this position or an earlier one.
@@ -58,6 +60,17 @@ impl Trace<'_> {
             cuts.iter().try_for_each(|cut| self.check_reach(cut))?;
         }
         Ok(Rollback { time, origin, cause, messages: self.arrows(&line), cuts, steps: Vec::new() })
+    }
+
+    /// The received messages whose sends these cuts undo, in causal order.
+    pub fn links(&self, cuts: &[Cut]) -> Vec<Link> {
+        let line: BTreeMap<RoleId, u64> = cuts.iter().map(|cut| (cut.role, cut.to)).collect();
+        let link = |it: &Exchange<'_>| Some(Link { from: it.from, sent: it.sent?, to: it.to, received: it.received? });
+        self.exchanges
+            .iter()
+            .filter_map(link)
+            .filter(|it| line.get(&it.from).is_some_and(|end| it.sent >= *end))
+            .collect()
     }
 
     fn check_reach(&self, cut: &Cut) -> Result<(), OutOfReach> {

@@ -2,12 +2,14 @@
 
 use rekindle_protocol::image::RoleId;
 
+use crate::apps::model::interactions::shown::Value;
 use crate::apps::model::session::timeline::Kind;
 use crate::apps::model::{
     ADDRESS_SEPARATOR, AppSession, CALLBACK_PREFIX, HeldReply, Inbox, Listener, NEVER, Note, Payload, Signal, Wait,
     limits,
 };
 use crate::apps::rules::timeline::note_entry;
+use crate::cluster::features::Feature;
 use crate::ids::EntryTime;
 
 /// Changes the inbox, and keeps the estimate of the session's memory up to date.
@@ -53,7 +55,11 @@ pub(crate) fn prune_waits(session: &mut AppSession) {
 pub(crate) fn apply_note(session: &mut AppSession, role: RoleId, note: &Note, now: EntryTime) {
     match note {
         Note::Listen { listener, timeout_ms } => listen(session, role, listener, *timeout_ms, now),
-        Note::Publish(value) => change_inbox(session, |inbox| drop(inbox.published.insert(role, value.clone()))),
+        Note::Publish(value) => {
+            let before = session.signals.inbox().and_then(|inbox| inbox.published.get(&role).cloned());
+            note_overwritten(session, role, Value::Published(before));
+            change_inbox(session, |inbox| drop(inbox.published.insert(role, value.clone())));
+        }
         Note::Label { key, .. } if session.labels.len() >= limits::LABELS && !session.labels.contains_key(key) => {
             session.log_line(
                 role,
@@ -62,7 +68,10 @@ pub(crate) fn apply_note(session: &mut AppSession, role: RoleId, note: &Note, no
                 now,
             );
         }
-        Note::Label { key, value } => drop(session.labels.insert(key.clone(), value.clone())),
+        Note::Label { key, value } => {
+            let before = session.labels.insert(key.clone(), value.clone());
+            note_overwritten(session, role, Value::Label(key.clone(), before));
+        }
         Note::Reply { signal, reply, held_for: None } => release_reply(session, *signal, reply.clone()),
         Note::Reply { signal, reply, held_for: Some(position) } => {
             let mut exchanges = session.signals.inbox().into_iter().flat_map(|inbox| &inbox.exchanges);
@@ -81,10 +90,19 @@ pub(crate) fn apply_note(session: &mut AppSession, role: RoleId, note: &Note, no
             }
             open_callback(session, role, name, now);
         }
-        Note::CloseCallback { name } => {
-            change_inbox(session, |inbox| _ = inbox.callbacks.remove(name));
-            session.signals.buffered.retain(|signal| signal.label != *name);
-        }
+        Note::CloseCallback { name } => close_callback(session, name),
+    }
+}
+
+pub(crate) fn close_callback(session: &mut AppSession, name: &str) {
+    change_inbox(session, |inbox| _ = inbox.callbacks.remove(name));
+    session.signals.buffered.retain(|signal| signal.label != name);
+}
+
+fn note_overwritten(session: &mut AppSession, role: RoleId, before: Value) {
+    if session.placement.level.has(Feature::Ledger) {
+        let position = session.roles[role.index()].journal.end();
+        change_inbox(session, |inbox| inbox.overwritten.note(role, position, before));
     }
 }
 

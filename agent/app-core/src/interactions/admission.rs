@@ -1,0 +1,234 @@
+//! Enters a live instance's requests into the ledger, as new interactions or as claims.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::journal::{StepOutcome, Verdict};
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::Change;
+use rekindle_statemachine::apps::rollback::effects::{Call, Displaced};
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind, LeftoverId};
+use rekindle_statemachine::ids::{EntryTime, SessionId};
+
+use super::calls::{Admission, Choices};
+use super::claims::{Likeness, Request, Ruling};
+use super::instance::Step;
+use super::requests::shortened;
+use super::{CallLog, describe};
+use crate::journal::{Env, Reporter, Track};
+
+/// An instance's requests that wait for the ledger, by key.
+pub(crate) type Contests = BTreeMap<String, Contest>;
+
+#[derive(Debug)]
+pub(crate) struct Contest {
+    pub(crate) request: Request,
+    pub(crate) since: EntryTime,
+}
+
+impl CallLog {
+    /// `acquire` returns whether the step has its permit. It is called only for a step that is about to run.
+    pub(super) fn admit_step(
+        &mut self,
+        (track, contests): (&Track, &mut Contests),
+        step: &mut Step,
+        env: &Env,
+        reporter: &mut Reporter,
+        acquire: impl FnOnce(&mut Step, &mut Reporter) -> bool,
+    ) -> Admission {
+        let (role, key) = (track.role, step.attempt.step());
+        if step.compensates.is_some_and(|order| order <= self.state.inherited) {
+            let text = format!("`{}` is skipped, because the step is one of the fork's original", step.attempt.name);
+            reporter.log(role, "info", text, env);
+            let (attempt, value, error) = (step.attempt.clone(), Payload::default(), String::new());
+            return Admission::Answer(
+                Box::new(StepOutcome { attempt, verdict: Verdict::Ok, value, error, order: 0, time: env.now }),
+                None,
+            );
+        }
+        if !env.has_ledger {
+            return if acquire(step, reporter) {
+                self.admit_by_key(track, step, env, reporter)
+            } else {
+                Admission::Later
+            };
+        }
+        let run = |call: &Call, was_open| Admission::Run {
+            execution: call.execution.clone(),
+            key: call.origin.clone(),
+            was_open,
+        };
+        let known = self.call(role, key);
+        let is_recorded = step.begin
+            || track.is_exposed
+            || step.call.as_ref().is_some_and(|it| !it.tokens.is_empty())
+            || self.state.effects_of(role).is_some_and(|it| !it.displaced.is_empty());
+        if known.is_some() || !is_recorded {
+            if !acquire(step, reporter) {
+                return Admission::Later;
+            }
+            return known.map_or_else(
+                || Admission::Run { execution: self.execution(role), key: None, was_open: false },
+                |call| run(call, false),
+            );
+        }
+        let call = describe::step(track, step, self.execution(role));
+        let Some((request, ruling)) = self.hear((track, contests), key, call, env) else { return Admission::Later };
+        let earlier = match &ruling {
+            Ruling::Take(id) | Ruling::Resume(id) => self.state.leftover(id),
+            _ => None,
+        };
+        let was_open = earlier.is_some_and(|it| it.open.is_some());
+        if let (Ruling::Take(id), Some(outcome)) = (&ruling, earlier.and_then(|it| it.outcomes.last())) {
+            let outcome = StepOutcome { attempt: step.attempt.clone(), ..outcome.clone() };
+            return Admission::Answer(
+                Box::new(outcome),
+                self.claim(request, id, true, env, reporter).map(Change::Ledger),
+            );
+        }
+        if !acquire(step, reporter) {
+            return Admission::Later;
+        }
+        self.enter(request, &ruling, env, reporter);
+        self.call(role, step.attempt.step()).map_or(Admission::Later, |call| run(call, was_open))
+    }
+
+    /// Enters a callback. It claims a leftover only if the worker has made the same token.
+    pub(super) fn admit_callback(&mut self, track: &Track, key: &str, name: &str, env: &Env, reporter: &mut Reporter) {
+        self.has_callbacks = true;
+        let (role, position) = (track.role, track.progress.position);
+        let call = Call {
+            kind: Some(Kind::Callback),
+            name: name.to_owned(),
+            arguments: Some(0),
+            position,
+            execution: self.execution(role),
+            ..Call::default()
+        };
+        let request = Request { role, key: key.to_owned(), call, has_waited: true };
+        let ruling = self.rule(&request, &env.network);
+        self.enter(request, &ruling, env, reporter);
+    }
+
+    /// Rules on a request. Returns `None` while it has to wait.
+    pub(super) fn hear(
+        &mut self,
+        (track, contests): (&Track, &mut Contests),
+        key: &str,
+        call: Call,
+        env: &Env,
+    ) -> Option<(Request, Ruling)> {
+        let earlier = contests.remove(key);
+        let has_waited = earlier.as_ref().is_some_and(|it| it.request.has_waited);
+        let request = Request { role: track.role, key: key.to_owned(), call, has_waited };
+        let ruling = self.rule(&request, &env.network);
+        let is_effect = request.call.is_effect();
+        let awaits_choices =
+            is_effect && track.is_exposed && self.choices != Choices::Stored && !Mutant::ChoiceNotStored.is_injected();
+        if awaits_choices {
+            self.choices = Choices::Awaited;
+        }
+        if awaits_choices
+            || matches!(ruling, Ruling::Contested(_))
+            || (is_effect && (self.is_accepting || self.pause.is_some()))
+        {
+            contests.insert(key.to_owned(), Contest { request, since: earlier.map_or(env.now, |it| it.since) });
+            return None;
+        }
+        Some((request, ruling))
+    }
+
+    /// Records a request that [`CallLog::hear`] has let through.
+    pub(super) fn enter(&mut self, mut request: Request, ruling: &Ruling, env: &Env, reporter: &mut Reporter) {
+        let role = request.role;
+        let id = match ruling {
+            Ruling::Take(id) | Ruling::Resume(id) => Some(id),
+            Ruling::New | Ruling::Contested(_) => None,
+        };
+        let is_taken = matches!(ruling, Ruling::Take(_));
+        let has_happened =
+            is_taken || id.and_then(|id| self.state.leftover(id)).is_some_and(|it| it.class().is_effect());
+        if request.call.is_effect()
+            && !has_happened
+            && (self.index().has_loose_reads || self.index().undisturbed.contains(&role))
+        {
+            self.decide(Decision::Overtake(role), env, reporter);
+        }
+        if !is_taken {
+            self.vacate(&request, env, reporter);
+        }
+        if let Some(claim) = id.and_then(|id| self.claim(request.clone(), id, is_taken, env, reporter)) {
+            return self.decide(claim, env, reporter);
+        }
+        if request.call.is_child
+            && self.state.effects_of(role).is_some_and(|it| it.child_ids.contains(&request.call.name))
+        {
+            request.call.name = shortened(format!("{}~r{}", request.call.name, self.execution(role))).0;
+        }
+        self.record(role, &request.key, request.call, reporter);
+    }
+
+    /// Clears what leftovers hold under the key of a request that is about to run: their streams, or a child that was rewound.
+    fn vacate(&mut self, request: &Request, env: &Env, reporter: &mut Reporter) {
+        let mut cancellations = Vec::new();
+        for id in self.index().at_key(request.role, &request.key) {
+            let Some(leftover) = self.state.leftover(id) else { continue };
+            self.retract_stream(request.role, leftover, env, reporter);
+            if leftover.call.is_child && leftover.is_discarded {
+                cancellations
+                    .push(Decision::Cancel { leftover: id.clone(), child: SessionId(leftover.call.name.clone()) });
+            }
+        }
+        for decision in cancellations {
+            self.decide(decision, env, reporter);
+        }
+    }
+
+    /// Returns the decision by which a request takes a leftover's place.
+    fn claim(
+        &mut self,
+        request: Request,
+        id: &LeftoverId,
+        is_taken: bool,
+        env: &Env,
+        reporter: &mut Reporter,
+    ) -> Option<Decision> {
+        let (leftover, index) = (self.state.leftover(id)?, self.index());
+        let is_effect = leftover.class().is_effect() && request.call.is_effect();
+        let is_unverified = is_effect && request.compare(leftover) == Likeness::Unverified;
+        if is_unverified {
+            let text = format!(
+                "{} runs again under its earlier idempotency key, and is reported: it has values that cannot be encoded, so it may \
+                 differ from the call before the rollback\nhint: pass values that can be encoded, and keep connections in the process",
+                request.call.describe()
+            );
+            reporter.log(request.role, "warning", text, env);
+        }
+        let overtaken =
+            self.before(&index.orphans, leftover).take_while(|_| is_effect && !index.undisturbed.is_empty());
+        let overtaken: BTreeSet<RoleId> =
+            overtaken.map(|id| id.0).filter(|role| index.undisturbed.contains(role)).collect();
+        let Request { role, key, call, .. } = request;
+        let mut call = if role == id.0 { continuation(call, &key, leftover, is_taken || is_effect) } else { call };
+        if is_taken && leftover.success().is_some() {
+            call.intent = String::new();
+        }
+        for role in overtaken {
+            self.decide(Decision::Overtake(role), env, reporter);
+        }
+        Some(Decision::Claim { role, key, leftover: id.clone(), call: Box::new(call), is_unverified })
+    }
+}
+
+/// Gives a call the identity of the leftover that it claims and, if that `has_happened`, its place in the causal order.
+fn continuation(mut call: Call, key: &str, leftover: &Displaced, has_happened: bool) -> Call {
+    let earlier = leftover.call.clone();
+    call.origin = Some(earlier.origin.unwrap_or_else(|| leftover.key.clone())).filter(|origin| origin != key);
+    (call.name, call.execution) = (earlier.name, earlier.execution);
+    if has_happened {
+        call.first_order = earlier.first_order.or(leftover.success().map(|outcome| outcome.order));
+        (call.rank, call.after) = (earlier.rank, earlier.after);
+    }
+    call
+}

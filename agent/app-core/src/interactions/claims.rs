@@ -1,0 +1,214 @@
+//! Decides whether a request claims a leftover, runs as a new interaction, or is a discrepancy. Nothing here changes the ledger.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+use rekindle_protocol::network::{Network, declared_name};
+use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced};
+use rekindle_statemachine::apps::rollback::ledger::{Class, Kind, LeftoverId, Standing, round_of};
+
+use super::CallLog;
+use super::index::{ByRole, rank};
+
+/// The number of equal leftovers, oldest first, among which a request chooses.
+const CANDIDATES: usize = 16;
+
+/// A request that the role's journal does not have.
+#[derive(Clone, Debug)]
+pub(crate) struct Request {
+    pub(crate) role: RoleId,
+    pub(crate) key: String,
+    pub(crate) call: Call,
+    /// Its wait for other claims has ended.
+    pub(crate) has_waited: bool,
+}
+
+#[derive(Debug)]
+pub(crate) enum Ruling {
+    New,
+    /// It takes the leftover's outcome.
+    Take(LeftoverId),
+    /// It runs under the leftover's identity.
+    Resume(LeftoverId),
+    /// It is a discrepancy, unless other requests claim the kept effects before this leftover, or without one those of its role.
+    Contested(Option<LeftoverId>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Likeness {
+    Equal,
+    /// Only values that cannot be encoded may differ.
+    Unverified,
+    Different,
+}
+
+impl Request {
+    pub(super) fn compare(&self, leftover: &Displaced) -> Likeness {
+        let (own, its, has_same_key) = (&self.call, &leftover.call, self.key == leftover.key);
+        if (own.kind(), own.compensates) != (its.kind(), its.compensates) || (own.name != its.name && !own.is_child) {
+            return Likeness::Different;
+        }
+        if own.compensates.is_some() || (has_same_key && Mutant::ClaimsByKey.is_injected()) {
+            return Likeness::Equal;
+        }
+        let digests = own.request.zip(its.request).or(own.arguments.zip(its.arguments));
+        match digests {
+            _ if own.is_child && own.arguments != its.arguments => Likeness::Different,
+            Some((one, other)) if one != other => Likeness::Different,
+            Some(_) if own.is_opaque || its.is_opaque => Likeness::Unverified,
+            Some(_) => Likeness::Equal,
+            None if has_same_key => Likeness::Unverified,
+            None => Likeness::Different,
+        }
+    }
+
+    /// Whether running it might repeat this leftover's effect with other arguments, which always needs an operator's consent.
+    pub(crate) fn may_repeat(&self, role: RoleId, leftover: &Displaced) -> bool {
+        let is_in_its_place = self.key == leftover.key || self.compare(leftover) != Likeness::Different;
+        role == self.role && is_in_its_place && leftover.has_effect() && leftover.class() == Class::Irreversible
+    }
+}
+
+/// The members of the pool to which a role belongs. After a rollback, any of them may get the work that it had.
+pub(crate) fn pool_of(role: RoleId, network: &Network) -> &[RoleId] {
+    let family = network.family(declared_name(network.role_name(role)));
+    let pool = family.filter(|family| network.roles.iter().any(|machine| !machine.pools(family).is_empty()));
+    pool.map_or(&[], |family| &family.members)
+}
+
+impl CallLog {
+    pub(crate) fn rule(&self, request: &Request, network: &Network) -> Ruling {
+        if !self.index().has_offers() {
+            return Ruling::New;
+        }
+        let is_contested = || {
+            request.call.is_effect()
+                && self.obstacles(request, None).next().is_some()
+                && !Mutant::EffectPassesLeftovers.is_injected()
+        };
+        let Some((id, leftover)) = self.candidate(request, network) else {
+            return if is_contested() { Ruling::Contested(None) } else { Ruling::New };
+        };
+        let (id, class) = (id.clone(), leftover.class());
+        let is_elsewhere = id.0 != request.role && leftover.open.is_some();
+        if class != Class::Inert && (self.is_early(leftover) || is_elsewhere) {
+            Ruling::Contested(Some(id))
+        } else if self.has_answer(request, id.0, leftover) {
+            Ruling::Take(id)
+        } else if class == Class::Inert && is_contested() {
+            Ruling::Contested(None)
+        } else {
+            Ruling::Resume(id)
+        }
+    }
+
+    /// The effects that stand in the way of a request. `claim` is the leftover that it would claim.
+    pub(crate) fn obstacles<'a>(
+        &'a self,
+        request: &'a Request,
+        claim: Option<&LeftoverId>,
+    ) -> Box<dyn Iterator<Item = &'a LeftoverId> + 'a> {
+        let index = self.index();
+        if let Some(leftover) = claim.and_then(|id| self.state.leftover(id)) {
+            return Box::new(self.before(&index.owed, leftover));
+        }
+        let needs_consent = |it: &Displaced| {
+            it.standing == Standing::Orphaned && it.consent != Consent::Given && request.may_repeat(request.role, it)
+        };
+        let orphans = index
+            .at_key(request.role, &request.key)
+            .iter()
+            .filter(move |id| self.state.leftover(id).is_some_and(needs_consent));
+        Box::new(index.owed.get(&request.role).into_iter().flatten().map(|(_, id)| id).chain(orphans))
+    }
+
+    /// The members of these sets that precede a leftover.
+    pub(super) fn before<'a>(
+        &'a self,
+        sets: &'a ByRole,
+        leftover: &'a Displaced,
+    ) -> impl Iterator<Item = &'a LeftoverId> {
+        leftover.call.after.iter().flat_map(move |after| {
+            let earlier =
+                sets.iter().flat_map(|(role, own)| own.iter().take_while(|(rank, _)| *rank <= after.rank_of(*role)));
+            earlier.map(|(_, id)| id).filter(|id| self.state.leftover(id).is_some_and(|it| it.precedes(id.0, after)))
+        })
+    }
+
+    fn is_early(&self, leftover: &Displaced) -> bool {
+        self.before(&self.index().owed, leftover).next().is_some() && !Mutant::ClaimsInAnyOrder.is_injected()
+    }
+
+    /// Whether a kept effect rests on it, so that its role needs the same outcome to arrive at that effect again.
+    fn is_needed(&self, role: RoleId, leftover: &Displaced) -> bool {
+        let mut owed = self.index().owed().rev().filter_map(|id| self.state.leftover(id)?.call.after.as_deref());
+        leftover.call.rank.is_some() && owed.any(|after| leftover.precedes(role, after))
+    }
+
+    fn has_answer(&self, request: &Request, role: RoleId, leftover: &Displaced) -> bool {
+        if leftover.call.kind() != Kind::Step {
+            return true;
+        }
+        let has_ended = leftover.open.is_none() && !leftover.outcomes.is_empty();
+        has_ended
+            && request.compare(leftover) == Likeness::Equal
+            && (leftover.success().is_some() || !leftover.call.is_idempotent || self.is_needed(role, leftover))
+    }
+
+    fn candidate(&self, request: &Request, network: &Network) -> Option<(&LeftoverId, &Displaced)> {
+        let index = self.index();
+        let similar = index.similar(&request.call);
+        let of = |role: RoleId| similar.and_then(|it| it.get(&role)).into_iter().flatten().map(|(_, id)| id);
+        let offered = |id| Some((id, self.state.leftover(id).filter(|it| self.is_offered(request, id.0, it))?));
+        let preference = |(id, it): &(&LeftoverId, &Displaced)| {
+            // Of equal effects, the one that is next in causal order stays next. The key decides only among concurrent ones.
+            let is_outdated = it.class() == Class::ReadOnly && it.precedes(id.0, &index.claimed);
+            let is_void = it.class() == Class::Inert && !self.is_needed(id.0, it);
+            (
+                is_void,
+                self.is_early(it),
+                is_outdated,
+                it.standing == Standing::Orphaned,
+                it.key != request.key,
+                rank(it),
+            )
+        };
+        let own = index.at_key(request.role, &request.key).iter().chain(of(request.role));
+        own.filter_map(offered).take(CANDIDATES).min_by_key(preference).or_else(|| {
+            similar?;
+            let peers = pool_of(request.role, network).iter().flat_map(|peer| of(*peer));
+            peers.filter_map(offered).take(CANDIDATES).min_by_key(preference)
+        })
+    }
+
+    fn is_offered(&self, request: &Request, role: RoleId, leftover: &Displaced) -> bool {
+        let (likeness, index) = (request.compare(leftover), self.index());
+        let is_alike = match likeness {
+            Likeness::Equal => true,
+            Likeness::Unverified => request.call.is_idempotent && role == request.role,
+            Likeness::Different => false,
+        };
+        if !is_alike {
+            return false;
+        }
+        let can_use = if role == request.role {
+            // A worker that sends no `request` cannot run a step under another key.
+            let has_its_key = request.call.request.is_some()
+                || *leftover.call.origin.as_ref().unwrap_or(&leftover.key) == request.key;
+            !leftover.has_expired(round_of(&request.key)) && (has_its_key || self.has_answer(request, role, leftover))
+        } else {
+            let is_current =
+                leftover.is_owed() || (leftover.class() == Class::ReadOnly && self.is_needed(role, leftover));
+            is_current && if leftover.open.is_some() { !request.has_waited } else { leftover.success().is_some() }
+        };
+        let is_fresh = || {
+            let is_early = self.is_early(leftover);
+            if self.is_needed(role, leftover) {
+                return !(is_early && request.has_waited);
+            }
+            !is_early
+                && !leftover.precedes(role, &index.claimed)
+                && self.before(&index.orphans, leftover).next().is_none()
+        };
+        can_use && (leftover.class() != Class::ReadOnly || is_fresh())
+    }
+}

@@ -1,0 +1,94 @@
+//! Turns an instance's requests into the calls that the ledger records and compares.
+
+use rekindle_statemachine::apps::inbox::callback_name;
+use rekindle_statemachine::apps::journal::{BACKOFF_KEY, ChildRequest};
+use rekindle_statemachine::apps::limits;
+use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::effects::Call;
+use rekindle_statemachine::apps::rollback::ledger::Kind;
+use rekindle_statemachine::printable::excerpt;
+use rekindle_wire::frames::INTENT_BYTES;
+
+use super::instance::{Cause, Step};
+use crate::journal::{Track, digest};
+
+/// The maximum length of a call's arguments in the reason for a pause.
+const SHOWN_BYTES: usize = 256;
+const TOKEN_CHARACTERS: usize = 32;
+
+fn digest_of(text: String) -> u64 {
+    digest(&Payload::json(text), true)
+}
+
+/// The fields of a step that feature level 6 has.
+pub(super) fn released_step(track: &Track, step: &Step, execution: String) -> Call {
+    let info = step.call.as_ref();
+    Call {
+        name: step.attempt.name.clone(),
+        arguments: info.and_then(|it| it.digest.clone().map(digest_of)),
+        shown: excerpt(&step.shown, SHOWN_BYTES),
+        position: track.progress.position,
+        execution,
+
+        is_idempotent: info.map_or(!step.begin, |it| it.idempotent),
+        has_compensation: info.map_or(step.begin && step.grace_ms.is_none(), |it| it.compensable),
+        compensates: step.compensates,
+        ..Call::default()
+    }
+}
+
+pub(super) fn step(track: &Track, step: &Step, execution: String) -> Call {
+    let call = Call { kind: Some(Kind::Step), ..released_step(track, step, execution) };
+    let Some(info) = &step.call else { return call };
+    let has_intent = call.has_compensation && info.intent.len() <= INTENT_BYTES;
+    Call {
+        request: info.request.clone().map(digest_of),
+        is_opaque: info.opaque,
+        is_readonly: info.readonly && !call.has_compensation,
+        intent: if has_intent { info.intent.clone() } else { String::new() },
+        callbacks: info.tokens.iter().take(limits::CALLBACKS).map(|token| callback_name(token)).collect(),
+        ..call
+    }
+}
+
+/// The fields of a child that feature level 6 has.
+pub(super) fn released_child(track: &Track, request: &ChildRequest) -> Call {
+    let arguments = Some(digest_of(format!("{} {:?} {}", request.app, request.sizes, digest(&request.input, true))));
+    Call { name: request.id.0.clone(), arguments, position: track.progress.position, is_child: true, ..Call::default() }
+}
+
+/// `is_callback` returns whether the session has a callback of this name.
+pub(super) fn sleep(track: &Track, key: &str, cause: &Cause, is_callback: Option<impl Fn(&str) -> bool>) -> Call {
+    let own = |kind, name: &str, arguments| Call {
+        kind: Some(kind),
+        name: name.to_owned(),
+        arguments: Some(arguments),
+        position: track.progress.position,
+        ..Call::default()
+    };
+    match cause {
+        Cause::Timer { at: Some(at), .. } => own(Kind::Timer, "date", *at),
+        Cause::Timer { duration_ms, .. } => {
+            own(Kind::Timer, if key.ends_with(BACKOFF_KEY) { key } else { "" }, *duration_ms)
+        }
+        Cause::Signal(_) => own(Kind::Wait, "", 0),
+        Cause::Child(request, _) => {
+            // The SDKs put the child's own key between the round and the occurrence.
+            let named = key.split_once('/').and_then(|(_, rest)| rest.rsplit_once('/')).map_or(key, |(name, _)| name);
+            let words =
+                request.input.data.split(|byte| !byte.is_ascii_hexdigit()).filter(|it| it.len() == TOKEN_CHARACTERS);
+            let names = words.map(|word| callback_name(&String::from_utf8_lossy(word)));
+            Call {
+                kind: Some(Kind::Child),
+                request: Some(digest_of(format!(
+                    "{:?}",
+                    (named, &request.flow.key, request.detached, request.on_start.is_some())
+                ))),
+                callbacks: is_callback
+                    .map(|is_callback| names.filter(|name| is_callback(name)).take(limits::CALLBACKS).collect())
+                    .unwrap_or_default(),
+                ..released_child(track, request)
+            }
+        }
+    }
+}

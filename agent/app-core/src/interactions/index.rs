@@ -1,0 +1,126 @@
+//! Finds leftovers without a scan, so that a role which repeats many calls does not take quadratic time.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::rollback::Rollbacks;
+use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced};
+use rekindle_statemachine::apps::rollback::ledger::{Class, Kind, LeftoverId, Predecessors, Standing};
+
+/// Leftovers in causal order.
+pub(super) type Ranked = BTreeSet<(u64, LeftoverId)>;
+pub(super) type ByRole = BTreeMap<RoleId, Ranked>;
+
+/// An id here may be that of a leftover which has been claimed or has expired since, except in `owed`.
+#[derive(Debug, Default)]
+pub(crate) struct Index {
+    /// The roles with leftovers that wait for the pivot.
+    pub(crate) pending: BTreeSet<RoleId>,
+    /// The steps among those that have a compensation and no outcome.
+    pub(crate) unsettled: Vec<LeftoverId>,
+    /// The steps to compensate, oldest first.
+    pub(crate) undoing: Vec<LeftoverId>,
+    /// The kept effects whose discrepancy an operator has accepted.
+    pub(crate) consented: Vec<LeftoverId>,
+    /// The kept effects. No set is empty.
+    pub(super) owed: ByRole,
+    pub(super) orphans: ByRole,
+    /// The roles with an orphan whose report a claim would still remove.
+    pub(super) undisturbed: BTreeSet<RoleId>,
+    /// Whether a new effect would outdate a read-only leftover.
+    pub(super) has_loose_reads: bool,
+    /// The predecessors of the effects that are claimed.
+    pub(super) claimed: Predecessors,
+    by_request: BTreeMap<(Kind, String, Option<u64>), ByRole>,
+    by_key: BTreeMap<(RoleId, String), Vec<LeftoverId>>,
+}
+
+impl Index {
+    pub(super) fn of(state: &Rollbacks) -> Self {
+        let mut index = Index::default();
+        if state.leftovers().next().is_none() {
+            return index;
+        }
+        let (foundation, mut undoing) = (state.foundation(), Ranked::new());
+        for (role, id, it) in state.leftovers() {
+            let id = (role, id.clone());
+            if let Some(outcome) = it.to_compensate() {
+                let order = it.call.first_order.unwrap_or(outcome.order);
+                undoing.insert((if Mutant::OldestUndoneFirst.is_injected() { !order } else { order }, id.clone()));
+            }
+            match it.standing {
+                Standing::Unsorted | Standing::Pending => {
+                    index.pending.insert(role);
+                    index.unsettled.extend((it.open.is_some() && it.call.has_compensation).then_some(id));
+                }
+                Standing::Kept | Standing::Orphaned => {
+                    index.has_loose_reads |= it.class() == Class::ReadOnly && !it.precedes(role, &foundation);
+                    index.offer(id, it);
+                }
+                Standing::Undoing => {}
+            }
+        }
+        index.undoing = undoing.into_iter().map(|(_, id)| id).collect();
+        let effects = state.effects.values().flat_map(|it| it.calls.values()).filter(|call| call.is_effect());
+        effects.filter_map(|call| call.after.as_deref()).for_each(|after| index.claimed.merge(after));
+        index
+    }
+
+    fn offer(&mut self, id: LeftoverId, it: &Displaced) {
+        let (role, entry) = (id.0, (rank(it), id.clone()));
+        if it.is_owed() {
+            self.owed.entry(role).or_default().insert(entry.clone());
+            self.consented.extend((it.consent == Consent::Given).then(|| id.clone()));
+        } else if it.standing == Standing::Orphaned {
+            self.orphans.entry(role).or_default().insert(entry.clone());
+            self.undisturbed.extend((!it.is_disturbed).then_some(role));
+        }
+        self.by_request.entry(request_of(&it.call)).or_default().entry(role).or_default().insert(entry);
+        self.by_key.entry((role, it.key.clone())).or_default().push(id);
+    }
+
+    pub(super) fn note_claim(&mut self, id: &LeftoverId, leftover: &Displaced) {
+        let entry = (rank(leftover), id.clone());
+        let equal = self.by_request.get_mut(&request_of(&leftover.call));
+        for sets in [&mut self.owed, &mut self.orphans].into_iter().chain(equal) {
+            if sets.get_mut(&id.0).is_some_and(|own| own.remove(&entry) && own.is_empty()) {
+                sets.remove(&id.0);
+            }
+        }
+        if let Some(after) = leftover.call.after.as_deref().filter(|_| leftover.class().is_effect()) {
+            self.claimed.merge(after);
+        }
+    }
+
+    /// Whether some leftover may be claimed.
+    pub(super) fn has_offers(&self) -> bool {
+        !self.by_key.is_empty()
+    }
+
+    pub(crate) fn owed(&self) -> impl DoubleEndedIterator<Item = &LeftoverId> {
+        self.owed.values().flatten().map(|(_, id)| id)
+    }
+
+    /// The leftovers that may equal a call.
+    pub(super) fn similar(&self, call: &Call) -> Option<&ByRole> {
+        self.by_request.get(&request_of(call))
+    }
+
+    pub(super) fn at_key(&self, role: RoleId, key: &str) -> &[LeftoverId] {
+        self.by_key.get(&(role, key.to_owned())).map_or(&[], Vec::as_slice)
+    }
+}
+
+pub(super) fn rank(leftover: &Displaced) -> u64 {
+    leftover.call.rank.unwrap_or(u64::MAX)
+}
+
+/// A call of an earlier release has no `request`, so only its key finds it.
+fn request_of(call: &Call) -> (Kind, String, Option<u64>) {
+    if call.is_child {
+        (Kind::Child, String::new(), call.arguments)
+    } else {
+        (call.kind(), call.name.clone(), call.request.or(call.arguments))
+    }
+}

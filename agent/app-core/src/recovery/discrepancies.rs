@@ -1,0 +1,185 @@
+//! Pauses a session whose roles do not repeat the effects that a rollback has kept, or accepts and reports that.
+
+use std::collections::BTreeSet;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+use rekindle_statemachine::apps::rollback::Change;
+use rekindle_statemachine::apps::rollback::effects::{Consent, Displaced};
+use rekindle_statemachine::apps::rollback::ledger::{Class, Decision, LeftoverId, Standing};
+use rekindle_statemachine::ids::{EntryTime, SessionId};
+
+use super::{Lifecycle, Role, Slot, Stores, coded_roles, stability};
+use crate::interactions::CallLog;
+use crate::interactions::claims::{Request, Ruling, pool_of};
+use crate::journal::Env;
+
+const CLAIM_TIMEOUT_MS: u64 = 5_000;
+
+fn timeout_of(role: &Role, env: &Env) -> Option<EntryTime> {
+    let since =
+        role.instance.contests.values().map(|it| it.since).min().filter(|_| role.lifecycle == Lifecycle::Running)?;
+    Some(EntryTime(since.0.saturating_add(env.spec.claim_timeout_ms.unwrap_or(CLAIM_TIMEOUT_MS))))
+}
+
+/// When the next request stops waiting for other claims.
+pub(crate) fn deadline(slots: &[Slot], env: &Env) -> Option<EntryTime> {
+    coded_roles(slots).filter_map(|role| timeout_of(role, env)).filter(|at| *at > env.now).min()
+}
+
+/// Accepts the discrepancies that need no decision: those to which an operator has consented, and those of a stopping session.
+pub(super) fn accept_decided(env: &Env, stores: &mut Stores) {
+    let index = stores.calls.index();
+    let (leftovers, cause) = match env.stop {
+        Some(_) => (index.owed().cloned().collect(), "the session is stopping"),
+        None => (index.consented.clone(), "an operator has accepted the discrepancy"),
+    };
+    if !leftovers.is_empty() {
+        accept(leftovers, cause, env, stores);
+    }
+}
+
+/// Resolves one discrepancy that no claim can avert any more. Returns whether there was one.
+pub(crate) fn resolve(
+    slots: &mut [Slot],
+    env: &Env,
+    stores: &mut Stores,
+    is_finished: impl Fn(&[Slot], &Stores) -> bool,
+) -> bool {
+    let index = stores.calls.index();
+    if stores.calls.pause.is_some() || !index.pending.is_empty() || !index.undoing.is_empty() {
+        return false;
+    }
+    if index.owed().next().is_some() && is_finished(slots, stores) && !Mutant::EndsWithLeftovers.is_injected() {
+        let leftovers = index.owed().cloned().collect();
+        // The returns become stable first, so that neither a pause nor a compensation makes a role run again.
+        stability::commit(slots, env, stores, true);
+        judge(leftovers, None, env, stores);
+        return true;
+    }
+    let due = coded_roles(slots).find_map(|role| due_contest(role, slots, env, &stores.calls));
+    let Some((request, obstacles)) = due else { return false };
+    if request.call.is_effect() && !obstacles.is_empty() {
+        judge(obstacles, Some(&request), env, stores);
+        return true;
+    }
+    let contest = slots[request.role.index()].role.as_mut().and_then(|it| it.instance.contests.get_mut(&request.key));
+    contest.is_some_and(|it| !std::mem::replace(&mut it.request.has_waited, true))
+}
+
+/// The request of a role that has waited long enough, with the effects in its way.
+fn due_contest(role: &Role, slots: &[Slot], env: &Env, calls: &CallLog) -> Option<(Request, Vec<LeftoverId>)> {
+    let is_overdue = timeout_of(role, env)? <= env.now;
+    if !is_overdue && !role.instance.only_contests() {
+        return None;
+    }
+    let contested = role.instance.contests.values().filter_map(|it| match calls.rule(&it.request, &env.network) {
+        Ruling::Contested(claim) => Some((&it.request, claim)),
+        _ => None,
+    });
+    // A new effect gives up all leftovers of its role, so the claims go first.
+    let rank = |claim: &Option<LeftoverId>| {
+        claim.as_ref().and_then(|id| calls.state.leftover(id)?.call.rank).unwrap_or(u64::MAX)
+    };
+    let (request, claim) = contested.min_by_key(|(_, claim)| (claim.is_none(), rank(claim)))?;
+    let obstacles: Vec<LeftoverId> = calls.obstacles(request, claim.as_ref()).cloned().collect();
+    let owners: BTreeSet<RoleId> = obstacles.iter().chain(&claim).map(|id| id.0).collect();
+    let may_claim =
+        |id: &RoleId| *id != request.role && slots[id.index()].role.as_ref().is_some_and(|it| !it.has_returned());
+    let has_hope = owners.iter().any(|owner| may_claim(owner) || pool_of(*owner, &env.network).iter().any(may_claim));
+    (is_overdue || !has_hope).then(|| (request.clone(), obstacles))
+}
+
+/// Pauses or accepts. Without a request, the session is about to complete.
+fn judge(leftovers: Vec<LeftoverId>, request: Option<&Request>, env: &Env, stores: &mut Stores) {
+    let calls = &stores.calls;
+    let cause = match request {
+        Some(it) => format!("role `{}` now calls {}", env.network.role_name(it.role), it.call.describe()),
+        None => "the session ends without repeating it".to_owned(),
+    };
+    let affected = calls.state.with_dependents(&leftovers);
+    let unasked = affected
+        .iter()
+        .filter_map(|id| Some((id.0, calls.state.leftover(id).filter(|it| it.consent != Consent::Given)?)));
+    let objections = unasked.filter_map(|(role, it)| Some((role, it, objection(role, it, request, env, calls)?)));
+    let Some((role, leftover, hint)) = objections.min_by_key(|(_, it, _)| it.call.rank) else {
+        return accept(leftovers, &cause, env, stores);
+    };
+    let state = match leftover.class() {
+        Class::Reversible => "on which a later effect rests",
+        _ if leftover.open.is_some() => "which was interrupted",
+        _ if leftover.call.has_compensation => "whose compensation could not be saved",
+        _ => "which has no compensation",
+    };
+    let (name, call) = (env.network.role_name(role), leftover.call.describe());
+    let reason = format!(
+        "role `{name}` was rolled back across {call}, {state}, and {cause}\nhint: undo the first call yourself if it must not stay, and \
+         resume the session, which compensates what it can and lists the rest in `orphaned_steps`; {hint}"
+    );
+    pause(reason, affected, stores);
+}
+
+pub(super) const TOKEN_HINT: &str = "the call has handed out the URL of a callback for which the session still waits, so make sure that its holder does not use it";
+
+/// Why giving up a leftover needs an operator's consent, as the end of a hint.
+fn objection(
+    role: RoleId,
+    leftover: &Displaced,
+    request: Option<&Request>,
+    env: &Env,
+    calls: &CallLog,
+) -> Option<&'static str> {
+    let may_repeat = request.is_some_and(|it| it.may_repeat(role, leftover));
+    let is_unsaved = leftover.call.has_compensation && leftover.success().is_some();
+    if holds_token(leftover, calls) {
+        Some(TOKEN_HINT)
+    } else if leftover.class() == Class::Reversible || !(env.spec.pauses_on_orphan || may_repeat || is_unsaved) {
+        None
+    } else if leftover.call.is_opaque || leftover.call.arguments.is_none() {
+        Some(
+            "the two calls could not be compared, because they have arguments that are not declared or cannot be encoded",
+        )
+    } else if leftover.call.has_compensation {
+        Some(
+            "to be undone, a step needs a call and a compensation that can be saved, and a way to learn an interrupted attempt's outcome",
+        )
+    } else {
+        Some(
+            "to avoid this, call `ctx.checkpoint` between choosing the call and making it, or use a step with `compensate=`",
+        )
+    }
+}
+
+/// Whether the leftover has handed out the token of a callback that a role has claimed, or made before the line.
+pub(super) fn holds_token(leftover: &Displaced, calls: &CallLog) -> bool {
+    leftover.call.callbacks.iter().any(|name| calls.has_callback(name))
+}
+
+/// Pauses the session. Resuming it is the operator's consent to give up these leftovers.
+pub(super) fn pause(reason: String, leftovers: Vec<LeftoverId>, stores: &mut Stores) {
+    stores.calls.pause = Some(reason);
+    for (role, key) in leftovers {
+        stores.calls.change(Change::Blocked { role, key }, &mut stores.reporter);
+    }
+}
+
+fn accept(leftovers: Vec<LeftoverId>, cause: &str, env: &Env, stores: &mut Stores) {
+    let Stores { calls, reporter, inbox, .. } = stores;
+    let affected = calls.state.with_dependents(&leftovers);
+    calls.decide(Decision::Accept(leftovers), env, reporter);
+    for id in affected {
+        let Some(orphan) = calls.state.leftover(&id).filter(|it| it.standing == Standing::Orphaned) else { continue };
+        let text =
+            format!("{} is orphaned: it ran before a rollback and is not undone, and {cause}", orphan.call.describe());
+        reporter.log(id.0, "warning", text, env);
+        calls.retract_stream(id.0, orphan, env, reporter);
+        let has_ended =
+            orphan.child_status.is_some() || inbox.fired.iter().any(|(role, it)| (*role, &it.key) == (id.0, &id.1));
+        if orphan.call.is_child && !has_ended {
+            calls.decide(Decision::Cancel { child: SessionId(orphan.call.name.clone()), leftover: id }, env, reporter);
+        }
+    }
+    calls.is_accepting = true;
+    reporter.mark_choice();
+    reporter.flush();
+}

@@ -1,0 +1,138 @@
+//! The ledger: what a rollback does with the interactions past its line, the *leftovers*.
+//!
+//! The agent makes each [`Decision`], and both it and the state machine apply it. `docs/concepts/transparency.md` states the rules.
+//!
+//! Invariants
+//! * an effect leaves the ledger only if it is claimed, compensated or reported, or if a rewind or fork asks for it to run again;
+//! * a kept effect does not rest on a compensated one;
+//! * a callback past the line stays open only while a kept effect contains its token.
+
+mod causality;
+mod decisions;
+mod displacement;
+mod reports;
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+pub use self::causality::{Link, Predecessors};
+use super::effects::Displaced;
+use crate::apps::model::{Call, Checkpoint};
+use crate::ids::SessionId;
+
+/// The suffix of the key under which a role waits for the start of a child.
+pub const STARTED_KEY: &str = "/started";
+
+/// A leftover's role, and its [`Call::id`].
+pub type LeftoverId = (RoleId, String);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum Kind {
+    Step,
+    Child,
+    Timer,
+    Wait,
+    Callback,
+}
+
+/// What a leftover has done to the outside world.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Class {
+    /// Nothing that a role has to account for. A failed step, for example, only keeps its idempotency key.
+    Inert,
+    ReadOnly,
+    Reversible,
+    Irreversible,
+}
+
+impl Class {
+    pub fn is_effect(self) -> bool {
+        matches!(self, Class::Reversible | Class::Irreversible)
+    }
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Standing {
+    /// It was displaced at level 6.
+    #[default]
+    Unsorted,
+    /// It waits for [`Decision::Pivot`].
+    Pending,
+    Kept,
+    /// It has to be compensated.
+    Undoing,
+    /// It is reported, and an equal request still claims it.
+    Orphaned,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Decision {
+    /// An interrupted step could not be settled, and counts as irreversible.
+    Doubt(LeftoverId),
+    /// Every pending leftover is settled. The reversible ones are to be compensated, unless a kept effect rests on them.
+    Pivot,
+    /// The request with this key takes the place of a leftover. `is_unverified` is set if the two could not be compared.
+    Claim { role: RoleId, key: String, leftover: LeftoverId, call: Box<Call>, is_unverified: bool },
+    /// A discrepancy is accepted: these leftovers are compensated if they can be, and become orphans otherwise.
+    Accept(Vec<LeftoverId>),
+    /// The role has performed an effect that overtakes its orphans, and outdates the read-only leftovers.
+    Overtake(RoleId),
+    /// A leftover child is cancelled, and can no longer be claimed.
+    Cancel { leftover: LeftoverId, child: SessionId },
+    /// The role's new instance has made its requests. The timers and waits of earlier instances end, except those with these ids.
+    Sweep { role: RoleId, kept: Vec<String> },
+    /// The stable line has passed the return of a nondeterministic role.
+    Return { role: RoleId, checkpoint: Box<Checkpoint> },
+}
+
+impl Decision {
+    /// The roles that it names.
+    pub(crate) fn roles(&self) -> Vec<RoleId> {
+        match self {
+            Decision::Pivot => Vec::new(),
+            Decision::Claim { role, leftover, .. } => vec![*role, leftover.0],
+            Decision::Accept(leftovers) => leftovers.iter().map(|(role, _)| *role).collect(),
+            Decision::Doubt((role, _))
+            | Decision::Overtake(role)
+            | Decision::Cancel { leftover: (role, _), .. }
+            | Decision::Sweep { role, .. }
+            | Decision::Return { role, .. } => vec![*role],
+        }
+    }
+
+    /// An estimate of its size in an entry.
+    pub(crate) fn bytes(&self) -> usize {
+        256 + match self {
+            Decision::Claim { call, .. } => call.bytes(),
+            Decision::Accept(leftovers) => leftovers.iter().map(|(_, id)| id.len()).sum(),
+            Decision::Sweep { kept, .. } => kept.iter().map(String::len).sum(),
+            Decision::Return { checkpoint, .. } => checkpoint.state.size(),
+            Decision::Doubt(_) | Decision::Pivot | Decision::Overtake(_) | Decision::Cancel { .. } => 0,
+        }
+    }
+}
+
+/// A leftover that has left the ledger without a claim. The state machine ends whatever it still holds for it.
+#[derive(Debug)]
+pub struct Withdrawn {
+    pub role: RoleId,
+    pub id: String,
+    pub leftover: Displaced,
+}
+
+/// The id of the interaction that an execution requests under a key. The first execution is empty.
+pub fn interaction_id(key: &str, execution: &str) -> String {
+    if execution.is_empty() { key.to_owned() } else { format!("r{execution}:{key}") }
+}
+
+/// The execution and the key of an [`interaction_id`].
+pub fn split_id(id: &str) -> (&str, &str) {
+    let is_execution =
+        |text: &str| !text.is_empty() && text.bytes().all(|it| it.is_ascii_digit() || b".+".contains(&it));
+    id.strip_prefix('r').and_then(|rest| rest.split_once(':')).filter(|(it, _)| is_execution(it)).unwrap_or(("", id))
+}
+
+/// The round in which a key was made. The SDKs begin keys with it; any other key is of round 0.
+pub fn round_of(key: &str) -> u64 {
+    key.split_once(['/', '.']).and_then(|(round, _)| round.parse().ok()).unwrap_or(0)
+}

@@ -1,0 +1,117 @@
+//! Orders leftovers: one precedes another if its outcome had reached the other's role, directly or through messages, before the request.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use crate::apps::model::Rollbacks;
+
+/// A clock with more roles than this is reduced to its greatest rank, which orders more leftovers than necessary.
+const MAX_ROLES: usize = 16;
+
+/// A received message, with the positions of its send and its receive.
+#[derive(Clone, Copy, Debug)]
+pub struct Link {
+    pub from: RoleId,
+    pub sent: u64,
+    pub to: RoleId,
+    pub received: u64,
+}
+
+/// A vector clock over the ranks of outcomes.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Predecessors {
+    /// The rollback that computed it. A leftover that no role has claimed since an earlier one is no predecessor.
+    pub cut: u64,
+    ranks: BTreeMap<RoleId, u64>,
+    /// Applies to every role.
+    floor: u64,
+}
+
+impl Predecessors {
+    /// The greatest rank among the role's preceding outcomes, or 0.
+    pub fn rank_of(&self, role: RoleId) -> u64 {
+        self.ranks.get(&role).copied().unwrap_or(0).max(self.floor)
+    }
+
+    pub fn merge(&mut self, other: &Predecessors) {
+        self.floor = self.floor.max(other.floor);
+        for (role, rank) in &other.ranks {
+            self.raise(*role, *rank);
+        }
+    }
+
+    fn raise(&mut self, role: RoleId, rank: u64) {
+        let known = self.ranks.entry(role).or_default();
+        *known = rank.max(*known);
+    }
+}
+
+/// A point in a role's journal. At one position, requests come before the event.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Point {
+    Request(String),
+    Outcome(String),
+    /// The index of a [`Link`].
+    Receive(usize),
+}
+
+/// The points of each role that rolls back, with their positions.
+pub(super) type Points = BTreeMap<RoleId, Vec<(u64, Point)>>;
+
+impl Rollbacks {
+    /// Gives the new leftovers their ranks and predecessors. One that was claimed keeps them, because its effect has not moved.
+    /// `links` are in causal order.
+    pub(super) fn order(&mut self, mut points: Points, links: &[Link]) {
+        for (at, link) in links.iter().enumerate() {
+            if let Some(own) = points.get_mut(&link.to) {
+                own.push((link.received, Point::Receive(at)));
+            }
+        }
+        for own in points.values_mut() {
+            own.sort_unstable_by(|one, other| other.cmp(one));
+        }
+        let ends: Vec<_> = points.keys().map(|role| (*role, u64::MAX)).collect();
+        let (mut clocks, mut in_transit) = (BTreeMap::new(), BTreeMap::new());
+        for (at, (role, end)) in links.iter().map(|link| (link.from, link.sent)).chain(ends).enumerate() {
+            let Some(own) = points.get_mut(&role) else { continue };
+            let clock =
+                clocks.entry(role).or_insert_with(|| Predecessors { cut: self.count, ..Predecessors::default() });
+            while let Some((_, point)) = own.pop_if(|(position, _)| *position < end) {
+                self.pass(role, &point, clock, &mut in_transit);
+            }
+            in_transit.insert(at, clock.clone());
+        }
+    }
+
+    fn pass(
+        &mut self,
+        role: RoleId,
+        point: &Point,
+        clock: &mut Predecessors,
+        in_transit: &mut BTreeMap<usize, Predecessors>,
+    ) {
+        let leftovers = &mut self.effects.entry(role).or_default().displaced;
+        match point {
+            Point::Request(id) => {
+                if let Some(leftover) = leftovers.get_mut(id) {
+                    leftover.call.after.get_or_insert_with(|| Box::new(clock.clone()));
+                }
+            }
+            Point::Outcome(id) => {
+                if let Some(leftover) = leftovers.get_mut(id) {
+                    self.ranks += 1;
+                    clock.raise(role, *leftover.call.rank.get_or_insert(self.ranks));
+                }
+            }
+            Point::Receive(link) => {
+                clock.merge(&in_transit.remove(link).unwrap_or_default());
+                if clock.ranks.len() > MAX_ROLES {
+                    clock.floor = std::mem::take(&mut clock.ranks).into_values().fold(clock.floor, u64::max);
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,209 @@
+//! Applies the agent's decisions to the leftovers.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+
+use super::{Class, Decision, Kind, LeftoverId, Predecessors, Standing, Withdrawn, round_of};
+use crate::apps::model::interactions::effects::Displaced;
+use crate::apps::model::{Checkpoint, Consent, Rollbacks};
+
+impl Rollbacks {
+    /// Every leftover, with its role and its id.
+    pub fn leftovers(&self) -> impl Iterator<Item = (RoleId, &String, &Displaced)> {
+        self.effects.iter().flat_map(|(role, effects)| effects.displaced.iter().map(|(id, it)| (*role, id, it)))
+    }
+
+    pub fn leftover(&self, (role, id): &LeftoverId) -> Option<&Displaced> {
+        self.effects_of(*role)?.displaced.get(id)
+    }
+
+    pub(super) fn leftover_mut(&mut self, (role, id): &LeftoverId) -> Option<&mut Displaced> {
+        self.effects.get_mut(role)?.displaced.get_mut(id)
+    }
+
+    pub fn select(&self, matches: impl Fn(RoleId, &Displaced) -> bool) -> Vec<LeftoverId> {
+        self.leftovers().filter(|(role, _, it)| matches(*role, it)).map(|(role, id, _)| (role, id.clone())).collect()
+    }
+
+    /// Whether it holds anything that level 6 does not have.
+    pub(crate) fn uses_ledger(&self) -> bool {
+        !self.reports.is_empty()
+            || self.leftovers().any(|(.., it)| it.standing != Standing::Unsorted)
+            || self
+                .effects
+                .values()
+                .any(|it| it.was_cut || it.returned.is_some() || it.calls.values().any(|call| call.kind.is_some()))
+    }
+
+    pub(crate) fn decide(&mut self, decision: &Decision) -> Vec<Withdrawn> {
+        let void = match decision {
+            Decision::Doubt(id) => {
+                if let Some(leftover) = self.leftover_mut(id) {
+                    leftover.call.intent.clear();
+                }
+                Vec::new()
+            }
+            Decision::Pivot => self.pivot(),
+            Decision::Claim { role, key, leftover, call, is_unverified } => {
+                if *is_unverified {
+                    self.orphan(leftover);
+                }
+                let claimed = self.of(leftover.0).displaced.remove(&leftover.1);
+                if let Some(claimed) = claimed.filter(|it| it.is_disturbed || *is_unverified) {
+                    self.report(leftover.0, &claimed);
+                }
+                self.of(*role).calls.insert(key.clone(), (**call).clone());
+                Vec::new()
+            }
+            Decision::Accept(leftovers) => self.accept(leftovers),
+            Decision::Overtake(role) => {
+                for leftover in self.of(*role).displaced.values_mut() {
+                    leftover.is_disturbed |= leftover.standing == Standing::Orphaned;
+                }
+                let foundation = self.foundation();
+                self.select(|role, it| it.class() == Class::ReadOnly && !it.precedes(role, &foundation))
+            }
+            Decision::Cancel { leftover, .. } => vec![leftover.clone()],
+            Decision::Sweep { .. } => Vec::new(),
+            Decision::Return { role, checkpoint } => {
+                self.of(*role).returned = Some(checkpoint.clone());
+                Vec::new()
+            }
+        };
+        void.iter().filter_map(|id| self.withdraw(id)).collect()
+    }
+
+    /// Deletes the calls before a stable checkpoint, since no rollback goes back further, and the leftovers that have expired with them.
+    pub fn pass_checkpoint(&mut self, role: RoleId, checkpoint: &Checkpoint) -> Vec<Withdrawn> {
+        let Some(effects) = self.effects.get_mut(&role) else { return Vec::new() };
+        effects.returned.take_if(|_| checkpoint.progress.down);
+        let passed = effects.calls.extract_if(.., |_, call| call.position < checkpoint.progress.position);
+        let round = passed.map(|(key, _)| round_of(&key)).max().unwrap_or(0);
+        effects.callback_executions.retain(|key, _| round_of(key) >= round);
+        let expired =
+            effects.displaced.iter().filter(|(_, it)| it.has_expired(round) && it.call.kind() != Kind::Callback);
+        let expired: Vec<LeftoverId> = expired.map(|(id, _)| (role, id.clone())).collect();
+        expired.iter().filter_map(|id| self.withdraw(id)).collect()
+    }
+
+    /// The predecessors of the effects that stay: the irreversible leftovers, the kept ones, and those that are claimed.
+    pub fn foundation(&self) -> Predecessors {
+        let stays = |it: &&Displaced| {
+            it.is_owed() || (it.standing == Standing::Pending && !it.is_discarded && it.class() == Class::Irreversible)
+        };
+        let claimed = self.effects.values().flat_map(|it| it.calls.values()).filter(|call| call.is_effect());
+        let calls = self.leftovers().map(|(.., it)| it).filter(stays).map(|it| &it.call).chain(claimed);
+        let mut foundation = Predecessors::default();
+        calls.filter_map(|call| call.after.as_deref()).for_each(|after| foundation.merge(after));
+        foundation
+    }
+
+    /// These leftovers, and the kept effects that rest on a reversible one among them.
+    pub fn with_dependents(&self, leftovers: &[LeftoverId]) -> Vec<LeftoverId> {
+        let undone = leftovers.iter().filter(|id| self.leftover(id).is_some_and(|it| it.class() == Class::Reversible));
+        let dependents =
+            self.successors(undone).into_iter().filter(|id| self.leftover(id).is_some_and(Displaced::is_owed));
+        dependents.chain(leftovers.iter().cloned()).collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    fn successors<'a>(&self, leftovers: impl Iterator<Item = &'a LeftoverId>) -> Vec<LeftoverId> {
+        let mut oldest: BTreeMap<(RoleId, u64), &Displaced> = BTreeMap::new();
+        for (role, it) in
+            leftovers.filter_map(|id| Some((id.0, self.leftover(id).filter(|it| it.call.rank.is_some())?)))
+        {
+            let known = oldest.entry((role, it.cut)).or_insert(it);
+            if it.call.rank < known.call.rank {
+                *known = it;
+            }
+        }
+        let follows = |after: &Predecessors| oldest.iter().any(|((role, _), it)| it.precedes(*role, after));
+        self.select(|_, it| it.call.after.as_deref().is_some_and(follows))
+    }
+
+    fn pivot(&mut self) -> Vec<LeftoverId> {
+        self.adopt_unsorted();
+        let foundation = self.foundation();
+        for id in self.select(|_, it| it.standing == Standing::Pending) {
+            let Some(leftover) = self.leftover_mut(&id) else { continue };
+            let is_needed =
+                !leftover.is_discarded && leftover.precedes(id.0, &foundation) && !Mutant::NoPivot.is_injected();
+            let is_undone = leftover.class() == Class::Reversible && !is_needed;
+            leftover.standing = if is_undone { Standing::Undoing } else { Standing::Kept };
+            // The rewind has promised to compensate this step, whose outcome is still unknown.
+            if leftover.is_void() && leftover.class() == Class::Irreversible {
+                self.orphan(&id);
+            }
+        }
+        self.follow_undoing()
+    }
+
+    fn accept(&mut self, leftovers: &[LeftoverId]) -> Vec<LeftoverId> {
+        let leftovers = self.with_dependents(leftovers);
+        for id in &leftovers {
+            match self.leftover_mut(id) {
+                Some(leftover) if leftover.class() == Class::Reversible => leftover.standing = Standing::Undoing,
+                _ => self.orphan(id),
+            }
+        }
+        self.follow_undoing()
+    }
+
+    /// Marks the orphans that lose their foundation. Returns the leftovers that can no longer be claimed.
+    fn follow_undoing(&mut self) -> Vec<LeftoverId> {
+        let mut void = self.select(|_, it| it.is_void());
+        for id in self.successors(self.select(|_, it| it.standing == Standing::Undoing).iter()) {
+            match self.leftover_mut(&id) {
+                Some(leftover) if leftover.standing == Standing::Orphaned => leftover.is_disturbed = true,
+                Some(leftover) if leftover.class() == Class::ReadOnly => void.push(id),
+                _ => {}
+            }
+        }
+        let holders = self.leftovers().filter(|(.., it)| it.is_owed()).map(|(.., it)| &it.call);
+        let held: BTreeSet<&String> = holders.flat_map(|call| &call.callbacks).collect();
+        if !Mutant::CallbackSurvives.is_injected() {
+            void.extend(self.select(|_, it| it.call.kind() == Kind::Callback && !held.contains(&it.call.name)));
+        }
+        void
+    }
+
+    /// Brings the leftovers of level 6 under the ledger's rules. Their order is unknown.
+    pub(super) fn adopt_unsorted(&mut self) {
+        for effects in self.effects.values_mut() {
+            let round = effects.displaced.keys().map(|key| round_of(key)).max().unwrap_or(0);
+            for (key, leftover) in effects.displaced.iter_mut().filter(|(_, it)| it.standing == Standing::Unsorted) {
+                (leftover.key, leftover.round, leftover.standing) = (key.clone(), round, Standing::Pending);
+                // The operator has undone it.
+                if leftover.consent == Consent::Given && leftover.call.has_compensation && leftover.success().is_some()
+                {
+                    *leftover = Displaced { is_discarded: true, standing: Standing::Pending, ..Displaced::default() };
+                }
+                if leftover.call.is_child {
+                    effects.child_ids.insert(leftover.call.name.clone());
+                }
+                // Level 6 claims one attempt at a time, and the next attempt claims the rest.
+                effects.calls.remove(key);
+            }
+        }
+    }
+
+    pub(super) fn withdraw(&mut self, (role, id): &LeftoverId) -> Option<Withdrawn> {
+        let effects = self.effects.get_mut(role)?;
+        let leftover = effects.displaced.remove(id)?;
+        if leftover.call.kind() == Kind::Callback {
+            effects.callback_executions.insert(leftover.key.clone(), effects.execution.clone());
+        }
+        if leftover.standing == Standing::Orphaned {
+            self.report(*role, &leftover);
+        }
+        Some(Withdrawn { role: *role, id: id.clone(), leftover })
+    }
+}
+
+impl Displaced {
+    /// Whether a request of this round comes too late to claim it. A kept effect does not expire.
+    pub fn has_expired(&self, round: u64) -> bool {
+        self.round < round && matches!(self.standing, Standing::Kept | Standing::Orphaned) && !self.is_owed()
+    }
+}

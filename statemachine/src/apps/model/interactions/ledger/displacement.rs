@@ -1,0 +1,196 @@
+//! Turns the interactions past a recovery line into leftovers.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::image::RoleId;
+
+use super::causality::{Point, Points};
+use super::{Class, Kind, Link, STARTED_KEY, Standing, Withdrawn, round_of};
+use crate::apps::model::interactions::effects::Displaced;
+use crate::apps::model::{
+    AffectedStep, Attempt, Call, Cut, Effects, Event, Fate, Origin, Reason, Rollback, Rollbacks, Status,
+};
+
+impl Rollbacks {
+    /// Applies a cut under the ledger's rules. `roles` is the size of the session, and `links` are its messages in causal order.
+    /// `cut_journal` cuts a role's journal, and returns the removed events and its open attempts.
+    pub fn displace(
+        &mut self,
+        rollback: &mut Rollback,
+        execution: &str,
+        (roles, links): (usize, &[Link]),
+        mut cut_journal: impl FnMut(&Cut) -> (Vec<Event>, Vec<Attempt>),
+    ) -> Vec<Withdrawn> {
+        let origin = rollback.origin;
+        self.begin_cut(origin);
+        self.adopt_unsorted();
+        let is_cut = |role: RoleId| rollback.cuts.iter().any(|cut| cut.role == role);
+        let mut withdrawn = Vec::new();
+        if origin == Origin::Rewind {
+            // The effects that earlier rollbacks have left are in no journal, so the rewind's preview does not show them.
+            let earlier = self
+                .select(|role, it| is_cut(role) && it.call.kind() == Kind::Step && it.class() == Class::Irreversible);
+            for id in &earlier {
+                self.orphan(id);
+            }
+            withdrawn.extend(earlier.iter().filter_map(|id| self.withdraw(id)));
+        }
+        let mut points = Points::new();
+        for cut in &rollback.cuts {
+            let (removed, open) = cut_journal(cut);
+            self.cut_outputs(cut, origin, &removed);
+            let (number, inherited, unrecorded) = (self.count, self.inherited, self.unrecorded);
+            let effects = self.of(cut.role);
+            let fresh = effects.take_past(cut, (&removed, &open), unrecorded);
+            points.insert(cut.role, effects.admit(fresh, cut, &removed, number));
+            effects.reconsider(origin, inherited);
+            execution.clone_into(&mut effects.execution);
+        }
+        self.order(points, links);
+        rollback.steps = self.fates();
+        if origin == Origin::Fork {
+            for role in (0..=u16::MAX).map(RoleId).take(roles) {
+                execution.clone_into(&mut self.of(role).execution);
+            }
+        }
+        let void = self.select(|_, it| origin == Origin::Fork || it.is_void());
+        withdrawn.extend(void.iter().filter_map(|id| self.withdraw(id)));
+        if origin == Origin::Fork {
+            (self.reports, self.discrepancies) = (Vec::new(), 0);
+        }
+        withdrawn
+    }
+
+    /// What the rules will do with the steps that the last cut has displaced, if the interrupted ones can be settled.
+    fn fates(&self) -> Vec<AffectedStep> {
+        let foundation = self.foundation();
+        let mut steps: Vec<_> =
+            self.leftovers().filter(|(.., it)| it.cut == self.count && it.call.kind() == Kind::Step).collect();
+        steps.retain(|(.., it)| it.open.is_some() || !it.outcomes.is_empty());
+        steps.sort_by_key(|(role, _, it)| (*role, it.call.rank.unwrap_or(u64::MAX)));
+        let affected = |(role, _, it): (RoleId, &String, &Displaced)| {
+            let fate = match it.class() {
+                Class::Reversible if it.is_discarded || !it.precedes(role, &foundation) => Fate::Compensated,
+                _ if !it.is_discarded && it.call.arguments.is_some() && it.success().is_some() => Fate::Kept,
+                Class::Irreversible if it.has_effect() => Fate::Uncompensated,
+                _ => Fate::Repeated,
+            };
+            AffectedStep { role, key: it.key.clone(), name: it.call.name.clone(), fate, arguments: String::new() }
+        };
+        steps.into_iter().map(affected).collect()
+    }
+}
+
+impl Displaced {
+    /// Whether no request may claim it, and nothing has to be undone.
+    pub(super) fn is_void(&self) -> bool {
+        match self.call.kind() {
+            Kind::Wait => true,
+            Kind::Timer | Kind::Callback => self.is_discarded,
+            Kind::Child => self.is_discarded && self.child_status.is_some_and(|status| status != Status::Completed),
+            Kind::Step => {
+                let may_yet_succeed =
+                    self.standing == Standing::Pending && self.open.is_some() && self.call.has_compensation;
+                self.is_discarded && self.class() != Class::Reversible && !may_yet_succeed
+            }
+        }
+    }
+}
+
+impl Effects {
+    /// Removes the calls that were made or answered past the line, and returns them by key.
+    fn take_past(
+        &mut self,
+        cut: &Cut,
+        (removed, open): (&[Event], &[Attempt]),
+        unrecorded: u64,
+    ) -> BTreeMap<String, Displaced> {
+        let leftover = |call| Displaced { call, ..Displaced::default() };
+        let requested = self.calls.extract_if(.., |_, call| call.position >= cut.to);
+        let mut past: BTreeMap<_, _> = requested.map(|(key, call)| (key, leftover(call))).collect();
+        let ended = removed.iter().filter_map(Event::outcome).map(|outcome| (&outcome.attempt, Some(outcome)));
+        for (attempt, outcome) in ended.chain(open.iter().map(|attempt| (attempt, None))) {
+            // A role that no failure can roll back records no call for an idempotent step.
+            let implied = || Call {
+                name: attempt.name.clone(),
+                execution: self.execution.clone(),
+                position: u64::MAX,
+                is_idempotent: outcome.is_some_and(|it| it.order > unrecorded),
+                ..Call::default()
+            };
+            let call = || leftover(self.calls.remove(attempt.step()).unwrap_or_else(implied));
+            let step = past.entry(attempt.step().to_owned()).or_insert_with(call);
+            match outcome {
+                Some(outcome) => step.outcomes = vec![outcome.clone()],
+                None => step.open = Some(attempt.key.clone()),
+            }
+        }
+        past
+    }
+
+    /// Adds the leftovers of the rollback with this number. Returns the points of their requests and outcomes.
+    fn admit(
+        &mut self,
+        fresh: BTreeMap<String, Displaced>,
+        cut: &Cut,
+        removed: &[Event],
+        number: u64,
+    ) -> Vec<(u64, Point)> {
+        let (mut steps, mut timers) = (BTreeMap::new(), BTreeMap::new());
+        for (position, event) in (cut.to..).zip(removed) {
+            match event {
+                Event::Step(outcome) => _ = steps.insert(outcome.attempt.step(), position),
+                Event::Fired(timer) => {
+                    let id = timer.key.strip_suffix(STARTED_KEY).unwrap_or(&timer.key);
+                    let status = timer.outcome.as_ref().map(|it| it.status).filter(|it| *it != Status::Queued);
+                    timers.entry(id).or_insert((position, None)).1 = status;
+                }
+                Event::Received { .. } => self.withdrawn_questions += 1,
+                _ => {}
+            }
+        }
+        let round = fresh.keys().map(|key| round_of(key)).max().unwrap_or(0);
+        let mut points = Vec::new();
+        for (key, leftover) in fresh {
+            let id = leftover.call.id(&key);
+            let fired = timers.get(id.as_str());
+            let answered = steps.get(key.as_str()).filter(|_| leftover.open.is_none()).or(fired.map(|it| &it.0));
+            points.push((leftover.call.position.min(*answered.unwrap_or(&cut.from)), Point::Request(id.clone())));
+            points.extend(answered.map(|position| (*position, Point::Outcome(id.clone()))));
+            if leftover.call.is_child {
+                self.child_ids.insert(leftover.call.name.clone());
+            }
+            let child_status = fired.and_then(|it| it.1);
+            self.displaced.insert(
+                id,
+                Displaced { key, standing: Standing::Pending, cut: number, round, child_status, ..leftover },
+            );
+        }
+        self.forget_compensated();
+        self.returned.take_if(|it| cut.undoes_return_at(it.progress.position));
+        self.was_cut = true;
+        points
+    }
+
+    /// Submits the role's leftovers to the next pivot. Step outcomes up to the `order` `inherited` are those of a fork's original.
+    fn reconsider(&mut self, origin: Origin, inherited: u64) {
+        for leftover in self.displaced.values_mut() {
+            if leftover.standing == Standing::Kept {
+                leftover.standing = Standing::Pending;
+            }
+            leftover.is_discarded |= origin.is_manual() && leftover.standing == Standing::Pending;
+            let is_foreign = origin == Origin::Fork || leftover.outcomes.last().is_some_and(|it| it.order <= inherited);
+            if is_foreign && leftover.call.has_compensation {
+                (leftover.call.has_compensation, leftover.call.is_idempotent, leftover.is_discarded) =
+                    (false, false, true);
+            }
+        }
+    }
+}
+
+impl Cut {
+    /// Whether a role that has returned at this position runs again.
+    pub fn undoes_return_at(&self, position: u64) -> bool {
+        self.to < position || matches!(self.reason, Reason::Requested { .. })
+    }
+}

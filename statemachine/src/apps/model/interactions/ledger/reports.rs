@@ -1,0 +1,56 @@
+//! Lists the effects that stay in the outside world although no run accounts for them.
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::mutants::Mutant;
+
+use super::{LeftoverId, Standing};
+use crate::apps::model::interactions::effects::Displaced;
+use crate::apps::model::{AffectedStep, Fate, Rollbacks, limits};
+
+impl Rollbacks {
+    /// The reported effects, oldest first.
+    pub fn orphaned(&self) -> impl Iterator<Item = AffectedStep> {
+        let unsorted = self.leftovers().filter(|(.., it)| {
+            it.standing == Standing::Unsorted && !it.call.is_child && (it.open.is_some() || !it.outcomes.is_empty())
+        });
+        let unsorted = unsorted.take(limits::SUMMARY_ENTRIES).map(|(role, key, it)| AffectedStep {
+            key: key.clone(),
+            arguments: String::new(),
+            ..entry(role, it)
+        });
+        let orphans = self.leftovers().filter(|(.., it)| it.standing == Standing::Orphaned && it.class().is_effect());
+        self.reports
+            .iter()
+            .cloned()
+            .chain(orphans.map(|(role, _, it)| entry(role, it)))
+            .chain(unsorted)
+            .take(limits::DISPLACED_CALLS)
+    }
+
+    /// The further effects that would stay if the session were terminated now.
+    pub(crate) fn unresolved(&self) -> impl Iterator<Item = AffectedStep> {
+        let is_open =
+            |it: &Displaced| !matches!(it.standing, Standing::Unsorted | Standing::Orphaned) && it.class().is_effect();
+        let open = self.leftovers().filter(move |(.., it)| is_open(it) && !Mutant::EndsWithLeftovers.is_injected());
+        open.map(|(role, _, it)| entry(role, it))
+    }
+
+    pub(super) fn orphan(&mut self, id: &LeftoverId) {
+        if let Some(leftover) = self.leftover_mut(id).filter(|it| it.standing != Standing::Orphaned) {
+            leftover.standing = Standing::Orphaned;
+            self.discrepancies += 1;
+        }
+    }
+
+    /// Keeps the report of an orphan that leaves the ledger.
+    pub(super) fn report(&mut self, role: RoleId, orphan: &Displaced) {
+        if self.reports.len() < limits::DISPLACED_CALLS && orphan.class().is_effect() {
+            self.reports.push(entry(role, orphan));
+        }
+    }
+}
+
+fn entry(role: RoleId, it: &Displaced) -> AffectedStep {
+    let fate = if it.has_effect() { Fate::Uncompensated } else { Fate::Kept };
+    AffectedStep { role, key: it.key.clone(), name: it.call.name.clone(), fate, arguments: it.call.shown.clone() }
+}
