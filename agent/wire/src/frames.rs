@@ -409,6 +409,9 @@ pub struct CallInfo {
     pub opaque: bool,
     #[serde(skip_serializing_if = "is_default")]
     pub readonly: bool,
+    /// The step does nothing, and only marks a place in the journal. The agent may answer it without `run`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub marker: bool,
     /// The call in a form that an instance can settle without the role. One that exceeds [`INTENT_BYTES`] is ignored.
     #[serde(skip_serializing_if = "is_default")]
     pub intent: String,

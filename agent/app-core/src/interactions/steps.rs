@@ -5,12 +5,13 @@ use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::journal::{Attempt, Event, Record, StepOutcome, Verdict};
 use rekindle_statemachine::apps::payload::{Payload, truncated};
 use rekindle_statemachine::apps::rollback::Change;
+use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::ToWorker;
 
 use super::calls::Admission;
 use super::instance::{Grant, Step};
-use super::{Action, CallLog, Cancel, FailedStep, Instance, Permits, permits};
+use super::{Action, CallLog, Cancel, FailedStep, Instance, Permits, describe, permits};
 use crate::journal::{Env, Reporter, Ticket, Track};
 
 /// The state of a role's steps that outlives its instances.
@@ -143,6 +144,27 @@ impl StepLog {
             let run = ToWorker::Run { request: step.request, unknown, timed_out, execution, key };
             instance.outbox.write_after(ticket, run, bytes::Bytes::new());
         }
+    }
+
+    /// Records the outcome of the marker that the instance has just requested. If the marker had to run first, an answer could precede it in
+    /// the journal, although the role got that answer later.
+    pub(crate) fn mark(
+        &mut self,
+        (track, instance): (&mut Track, &mut Instance),
+        env: &Env,
+        reporter: &mut Reporter,
+        calls: &mut CallLog,
+    ) {
+        let is_next = track.recorded().is_none()
+            && !track.was_ended()
+            && !instance.held
+            && instance.actions.iter().all(|it| matches!(it, Action::Log { .. }));
+        let Some(step) = instance.steps.pop_if(|step| is_next && !self.is_open(&step.attempt.key)) else { return };
+        let call = describe::step(track, &step, calls.execution(track.role));
+        calls.record(track.role, step.attempt.step(), Call { is_readonly: true, ..call }, reporter);
+        let (attempt, value, error) = (step.attempt.clone(), Payload::default(), String::new());
+        let outcome = StepOutcome { attempt, verdict: Verdict::Ok, value, error, order: 0, time: env.now };
+        self.reuse((track, instance), reporter, calls, &step, (outcome, None));
     }
 
     /// Answers a step with a known outcome, without running it.

@@ -95,6 +95,11 @@ pub(super) fn accept(
         | FromWorker::Callback { .. } => {
             return signals::accept(instance, env, header, Payload::default());
         }
+        FromWorker::Step { call: Some(ref call), .. } if call.marker && env.has_ledger => {
+            requests::accept((track, instance), env, &reporter.timeline, header, Payload::default())?;
+            role.steps.mark((track, instance), env, reporter, calls);
+            return Ok(());
+        }
         request => return requests::accept((track, instance), env, &reporter.timeline, request, Payload::default()),
     };
     role.instance.actions.push_back(action);

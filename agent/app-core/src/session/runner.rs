@@ -436,7 +436,9 @@ impl Runner<'_> {
             }
             _ => false,
         };
-        self.instance.is_idle() && !awaits_sender && !self.instance.is_out_of_credit()
+        // An instance that has returned sends no `idle`.
+        let has_returned = self.instance.actions.iter().any(|action| matches!(action, Action::Done { .. }));
+        !awaits_sender && (has_returned || (self.instance.is_idle() && !self.instance.is_out_of_credit()))
     }
 
     fn divergence(&self, network: &Network) -> Violation {
