@@ -182,6 +182,10 @@ class InputMismatchWarning(UserWarning):
     """`start` returned an existing session whose input differs from the given one, which is not used."""
 
 
+class OrphanedStepsWarning(UserWarning):
+    """`result` found effects that may stay although the session's run does not account for them."""
+
+
 class SessionEnded(ClientError):
     """The call needs a session that has not finished."""
 

@@ -1,4 +1,4 @@
-//! The metrics of each app: its unfinished sessions, its queue, its steps, its recoveries and its dead letters.
+//! The metrics of each app: its unfinished sessions, its queue, its steps, its recoveries, its dead letters and its orphaned steps.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, PoisonError};
@@ -33,6 +33,7 @@ pub(crate) struct AppMetrics {
     step_failures: Family<Labels<2>, Counter>,
     recoveries: Family<Labels<1>, Counter>,
     dead_letters: Family<Labels<1>, Counter>,
+    orphans: Family<Labels<1>, Counter>,
     step_names: Mutex<BTreeMap<String, BTreeSet<String>>>,
 }
 
@@ -45,6 +46,7 @@ impl AppMetrics {
             step_failures: Family::default(),
             recoveries: Family::default(),
             dead_letters: Family::default(),
+            orphans: Family::default(),
             step_names: Mutex::default(),
         };
         registry.register("sessions_unfinished", "Unfinished sessions, by app and status", metrics.unfinished.clone());
@@ -61,6 +63,8 @@ impl AppMetrics {
         );
         let help = "Messages that a role gave up by its `on failure` branch, and items that a map gave up; counted by the leader";
         registry.register("app_dead_letters", help, metrics.dead_letters.clone());
+        let help = "Effects that sessions reported as orphaned after a rollback or a stop; counted by the leader";
+        registry.register("app_orphaned_steps", help, metrics.orphans.clone());
         metrics
     }
 
@@ -75,6 +79,7 @@ impl AppMetrics {
                 self.step_failures.get_or_create(&labels).inc_by(u64::from(*verdict != Verdict::Ok));
             }
             Measurement::Recoveries(count) => _ = self.recoveries.get_or_create(&labels).inc_by(*count),
+            Measurement::Orphans(count) => _ = self.orphans.get_or_create(&labels).inc_by(*count),
             Measurement::DeadLetters(count) => _ = self.dead_letters.get_or_create(&labels).inc_by(*count),
         }
     }
@@ -105,6 +110,7 @@ impl AppMetrics {
             drop(self.queue_wait.get_or_create(&labels));
             drop(self.recoveries.get_or_create(&labels));
             drop(self.dead_letters.get_or_create(&labels));
+            drop(self.orphans.get_or_create(&labels));
         }
     }
 }

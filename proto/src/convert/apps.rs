@@ -102,7 +102,19 @@ pub fn summary(summary: Summary) -> v1::AppSession {
         agent: summary.agent.unwrap_or_default().0,
         key: summary.flow.key,
         priority: summary.flow.priority,
+        orphaned_step_count: summary.orphans,
         ..v1::AppSession::default()
+    }
+}
+
+/// The summary with the result and the orphaned steps.
+pub fn outcome(brief: Summary, details: Details) -> v1::AppSession {
+    let names: Vec<_> = details.roles.iter().map(|role| (role.name.as_str(), role.external)).collect();
+    v1::AppSession {
+        orphaned_steps: details.orphaned.iter().map(|step| rollbacks::step(step, &names)).collect(),
+        orphaned_step_count: details.orphaned.len() as u64,
+        result: details.result.map(Into::into),
+        ..summary(brief)
     }
 }
 
@@ -167,6 +179,7 @@ pub fn session(brief: Summary, details: Details) -> v1::AppSession {
         rollbacks: details.rollbacks.iter().map(|it| rollbacks::rollback(it, &names)).collect(),
         orphaned_steps: details.orphaned.iter().map(|it| rollbacks::step(it, &names)).collect(),
         result: details.result.map(Into::into),
+        orphaned_step_count: details.orphaned.len() as u64,
         input: Some(details.input.into()),
         roles: (0..).map(RoleId).zip(roles).map(role).collect(),
         steps: details.steps.into_iter().map(step).collect(),

@@ -45,5 +45,6 @@ pub fn step(step: &AffectedStep, roles: &Roles<'_>) -> v1::AppAffectedStep {
         key: step.key.clone(),
         name: step.name.clone(),
         fate: step.fate.name().to_owned(),
+        arguments: step.arguments.clone(),
     }
 }

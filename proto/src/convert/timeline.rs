@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::journal::{Attempt, BACKOFF_KEY, DEADLINE_KEY, Verdict};
+use rekindle_statemachine::apps::rollback::ledger::split_id;
 use rekindle_statemachine::apps::summary::Status;
 use rekindle_statemachine::apps::timeline::{Entry, Kind, Timeline};
 
@@ -109,6 +110,8 @@ impl Rows<'_> {
             Kind::TimerSet { key, duration_ms } => self.set_timer(role, key, duration_ms, new),
             Kind::RolledBack => self.roll_back(role, &new),
             Kind::WaitBegun { key, name, timeout_ms } => {
+                // A rollback also closes the waits from before its line, and the role opens them again.
+                self.end_wait(&(role, key.clone()), Outcome::Cancelled, &new);
                 self.waits.insert((role, key), self.rows.len());
                 let (kind, outcome) = (RowKind::Timer.into(), Outcome::Waiting.into());
                 let due_ms = timeout_ms.map_or(0, |ms| time.0.saturating_add(ms));
@@ -157,7 +160,8 @@ impl Rows<'_> {
     }
 
     fn set_timer(&mut self, role: RoleId, key: String, duration_ms: u64, new: Row) {
-        if let Some((step, _attempt)) = key.strip_suffix(BACKOFF_KEY).and_then(|failed| failed.rsplit_once('/'))
+        if let Some((step, _attempt)) =
+            split_id(&key).1.strip_suffix(BACKOFF_KEY).and_then(|failed| failed.rsplit_once('/'))
             && let Some(at) = self.steps.get(&(role, step.to_owned()))
         {
             self.rows[*at].set_outcome(Outcome::Retrying);

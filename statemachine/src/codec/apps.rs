@@ -52,7 +52,7 @@ layout! {
 
 layout! {
     Summary: id, generation, app, revision, status, reason, started, finished, labels, agent;
-    extension: workflow, flow if is_set;
+    extension: workflow, flow if is_set, orphans if is_set;
 }
 
 layout! {
@@ -95,9 +95,7 @@ impl AppCommand {
     /// The feature that must be in force before the command can be applied.
     pub fn needs(&self) -> Feature {
         let needs_ledger = match self {
-            AppCommand::Deploy(spec) => {
-                spec.pauses_on_orphan || spec.claim_timeout_ms.is_some() || spec.kept_checkpoints > 0
-            }
+            AppCommand::Deploy(spec) => spec.ledger_setting().is_some(),
             AppCommand::Restore(restore) => restore.saved.uses_ledger(),
             AppCommand::Report(report) => report.records.iter().any(Record::uses_ledger),
             _ => false,
@@ -122,6 +120,19 @@ impl AppCommand {
             _ => false,
         };
         if is_extended { Feature::Extensions } else { Feature::Applications }
+    }
+}
+
+impl RevisionSpec {
+    /// The name of a setting that needs [`Feature::Ledger`], if the app or one of its workflows has any.
+    pub fn ledger_setting(&self) -> Option<&'static str> {
+        let settings = [
+            ("on_orphan", self.pauses_on_orphan),
+            ("claim_timeout", self.claim_timeout_ms.is_some()),
+            ("keep_checkpoints", self.kept_checkpoints > 0),
+        ];
+        let own = settings.into_iter().find_map(|(name, is_set)| is_set.then_some(name));
+        own.or_else(|| self.workflows.values().find_map(|workflow| workflow.0.ledger_setting()))
     }
 }
 

@@ -14,6 +14,10 @@ use super::instance::{Grant, Step};
 use super::{Action, CallLog, Cancel, FailedStep, Instance, Permits, describe, permits};
 use crate::journal::{Env, Reporter, Ticket, Track};
 
+/// Part of the error with which a worker gives up an attempt at the end of its grace period. The frame calls that a failure, unless the
+/// step has a lookup.
+const INTERRUPTED: &str = "was interrupted because the session is stopping";
+
 /// The state of a role's steps that outlives its instances.
 #[derive(Debug, Default)]
 pub(crate) struct StepLog {
@@ -197,6 +201,11 @@ impl StepLog {
         let running = instance.steps.iter().position(|step| step.request == request && step.granted.is_some());
         let step = instance.steps.remove(running.ok_or("it completed a step that it was not told to run")?);
         value.check("the outcome of a step").map_err(|refusal| refusal.to_string())?;
+        let was_interrupted = env.has_ledger && verdict == Verdict::Error && error.contains(INTERRUPTED);
+        let verdict = if was_interrupted { Verdict::Unknown } else { verdict };
+        if env.has_ledger && verdict == Verdict::Unknown && !instance.is_rolled_back {
+            record_call(track, &step, reporter, calls);
+        }
         if verdict != Verdict::Ok && step.streamed > 0 {
             reporter.stream(track.role, &step.attempt.key, 0, None, env);
         }
@@ -247,12 +256,29 @@ impl StepLog {
     }
 
     /// Gives up the running steps. The next instance is cancelled where it requests them.
-    pub(crate) fn interrupt(&mut self, role: RoleId, instance: &Instance, env: &Env, reporter: &mut Reporter) {
+    pub(crate) fn interrupt(
+        &mut self,
+        track: &Track,
+        instance: &Instance,
+        env: &Env,
+        reporter: &mut Reporter,
+        calls: &mut CallLog,
+    ) {
+        let role = track.role;
         self.abandon(role, instance, env, reporter);
-        for Step { attempt, .. } in instance.steps.iter().filter(|step| step.granted.is_some()) {
+        for step @ Step { attempt, .. } in instance.steps.iter().filter(|step| step.granted.is_some()) {
+            if env.has_ledger
+                && !instance.is_rolled_back
+                && !step.begin
+                && !track.is_exposed
+                && !self.is_open(&attempt.key)
+            {
+                record_call(track, step, reporter, calls);
+                reporter.push(Record::Begin { role, attempt: attempt.clone() });
+            }
             self.begun.retain(|begun| begun.attempt.key != attempt.key);
             let name = &attempt.name;
-            let text = format!("step `{name}` was interrupted because the session is stopping; its outcome is unknown");
+            let text = format!("step `{name}` {INTERRUPTED}; its outcome is unknown");
             reporter.log(role, "warning", text, env);
         }
     }
@@ -269,5 +295,13 @@ impl StepLog {
                 begun.may_have_run = unknown || !instance.outbox.withholds_run(step.request);
             }
         }
+    }
+}
+
+/// Records the call of an interrupted step that has needed no record so far, so that the session can report it.
+fn record_call(track: &Track, step: &Step, reporter: &mut Reporter, calls: &mut CallLog) {
+    if calls.call(track.role, step.attempt.step()).is_none() {
+        let call = describe::step(track, step, calls.execution(track.role));
+        calls.record(track.role, step.attempt.step(), call, reporter);
     }
 }

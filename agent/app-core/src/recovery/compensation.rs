@@ -223,7 +223,12 @@ fn note_in_timeline(
 ) {
     match header {
         FromWorker::Step { key, name, attempt, preview, .. } => {
-            let attempt = Attempt { key: truncated(key.clone()), name: truncated(name.clone()), number: *attempt };
+            // Under the step's own key, a settlement would look like a call of the next execution.
+            let (key, name) = match compensation.duty {
+                Duty::Settle(_) => (format!("undo/settle/{key}"), format!("settle {name}")),
+                Duty::Undo(_) => (key.clone(), name.clone()),
+            };
+            let attempt = Attempt { key: truncated(key), name: truncated(name), number: *attempt };
             compensation.running = Some(timeline.compensation_started(track, attempt, preview.as_deref(), now));
         }
         FromWorker::Complete { outcome, error, .. } => {

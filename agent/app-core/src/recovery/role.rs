@@ -11,7 +11,7 @@ use rekindle_wire::frames::{FromWorker, Restart, Settle, ToWorker};
 
 use super::{Candidate, CheckpointDemand, Checkpointer};
 use crate::channels::Channels;
-use crate::interactions::{FailedStep, Instance, Sleep, StepLog};
+use crate::interactions::{CallLog, FailedStep, Instance, Sleep, StepLog};
 use crate::journal::{Env, Reporter, Track};
 
 /// A checkpoint is requested after this many events, bytes of messages, or milliseconds.
@@ -318,13 +318,19 @@ impl Role {
     }
 
     /// Replaces an instance whose steps delay the stop of its session beyond their grace period.
-    pub(crate) fn interrupt_overdue_steps(&mut self, track: &Track, env: &Env, reporter: &mut Reporter) {
+    pub(crate) fn interrupt_overdue_steps(
+        &mut self,
+        track: &Track,
+        env: &Env,
+        reporter: &mut Reporter,
+        calls: &mut CallLog,
+    ) {
         if env.stop.is_none() {
             return;
         }
         self.instance.stopping_since.get_or_insert(env.now);
         if self.instance.interruption_time().is_some_and(|at| at <= env.now) {
-            self.steps.interrupt(track.role, &self.instance, env, reporter);
+            self.steps.interrupt(track, &self.instance, env, reporter, calls);
             self.instance.forget_requests();
             self.instance.is_abandoned = true;
             if self.lifecycle == Lifecycle::Running {

@@ -153,7 +153,7 @@ impl Residence {
         let is_leaving = !self.is_running();
         for Slot { track, role, .. } in &mut *slots {
             let Some(role) = role else { continue };
-            role.interrupt_overdue_steps(track, env, &mut stores.reporter);
+            role.interrupt_overdue_steps(track, env, &mut stores.reporter, &mut stores.calls);
             if is_leaving && role.lifecycle == Lifecycle::Running {
                 role.lifecycle = Lifecycle::Draining(env.now);
             }

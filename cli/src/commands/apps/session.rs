@@ -28,6 +28,9 @@ use crate::args::{Global, ResumeFrom, Session};
 use crate::commands::lookup::FoundApp;
 use crate::commands::{Interrupts, block_on, client};
 
+/// The orphaned steps that a warning names.
+const WARNED_ORPHANS: usize = 10;
+
 /// A view of an app session with the keys that scripts read from the sessions of deployment files.
 #[derive(Serialize)]
 pub(super) struct Keyed<'a, T> {
@@ -53,6 +56,10 @@ pub(super) fn conclude(session: &v1::AppSession, output: &Output) -> Result<Exit
     let is_completed = session.status() == v1::AppStatus::Completed;
     if is_completed || !output.is_text() {
         output.value(&Keyed::new(session, views::Session::of(session)), |_| text::value(session.result.as_ref()))?;
+    }
+    if !session.orphaned_steps.is_empty() {
+        let orphans = text::orphans(&session.orphaned_steps, WARNED_ORPHANS);
+        say(&format!("warning: session {} has {orphans}", shown(&session.id)));
     }
     if is_completed {
         return Ok(ExitCode::SUCCESS);

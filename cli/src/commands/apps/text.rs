@@ -130,12 +130,23 @@ pub(super) fn session(session: &v1::AppSession, output: &Output) -> String {
         lines.extend(session.branches.iter().map(branch));
     }
     if !session.orphaned_steps.is_empty() {
-        lines.push("\norphaned steps, which no role has requested since a rollback".to_owned());
-        lines.extend(session.orphaned_steps.iter().map(|it| shown(&format!("{}  {} ({})", it.role, it.name, it.key))));
+        lines.push(format!("\n{}", orphans(&session.orphaned_steps, usize::MAX)));
     }
     if !session.recoveries.is_empty() {
         lines.push("\nrecoveries".to_owned());
         lines.extend(session.recoveries.iter().map(|it| format!("{}  {}", time(it.time_ms), recovery(it))));
+    }
+    lines.join("\n")
+}
+
+/// A heading, and a line for each of the first `limit` steps.
+pub(super) fn orphans(steps: &[v1::AppAffectedStep], limit: usize) -> String {
+    let mut lines = vec!["orphaned steps, which may have taken effect and were not undone".to_owned()];
+    for v1::AppAffectedStep { role, key, name, arguments, .. } in steps.iter().take(limit) {
+        lines.push(shown(&format!("{role}  {name}{arguments} ({key})")));
+    }
+    if steps.len() > limit {
+        lines.push(format!("and {} more, which `-o json` lists", steps.len() - limit));
     }
     lines.join("\n")
 }

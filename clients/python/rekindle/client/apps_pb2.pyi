@@ -446,7 +446,7 @@ class AppWaitRequest(_message.Message):
     def __init__(self, id: _Optional[str] = ..., or_paused: _Optional[bool] = ..., details: _Optional[bool] = ...) -> None: ...
 
 class AppSession(_message.Message):
-    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "workflow")
+    __slots__ = ("id", "app", "revision", "status", "reason", "started_ms", "finished_ms", "labels", "agent", "key", "priority", "result", "input", "roles", "steps", "recoveries", "branches", "rollbacks", "orphaned_steps", "orphaned_step_count", "workflow")
     class LabelsEntry(_message.Message):
         __slots__ = ("key", "value")
         KEY_FIELD_NUMBER: _ClassVar[int]
@@ -473,6 +473,7 @@ class AppSession(_message.Message):
     BRANCHES_FIELD_NUMBER: _ClassVar[int]
     ROLLBACKS_FIELD_NUMBER: _ClassVar[int]
     ORPHANED_STEPS_FIELD_NUMBER: _ClassVar[int]
+    ORPHANED_STEP_COUNT_FIELD_NUMBER: _ClassVar[int]
     WORKFLOW_FIELD_NUMBER: _ClassVar[int]
     id: str
     app: str
@@ -493,8 +494,9 @@ class AppSession(_message.Message):
     branches: _containers.RepeatedCompositeFieldContainer[AppBranch]
     rollbacks: _containers.RepeatedCompositeFieldContainer[AppRollback]
     orphaned_steps: _containers.RepeatedCompositeFieldContainer[AppAffectedStep]
+    orphaned_step_count: int
     workflow: str
-    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., workflow: _Optional[str] = ...) -> None: ...
+    def __init__(self, id: _Optional[str] = ..., app: _Optional[str] = ..., revision: _Optional[int] = ..., status: _Optional[_Union[AppStatus, str]] = ..., reason: _Optional[str] = ..., started_ms: _Optional[int] = ..., finished_ms: _Optional[int] = ..., labels: _Optional[_Mapping[str, str]] = ..., agent: _Optional[str] = ..., key: _Optional[str] = ..., priority: _Optional[int] = ..., result: _Optional[_Union[Payload, _Mapping]] = ..., input: _Optional[_Union[Payload, _Mapping]] = ..., roles: _Optional[_Iterable[_Union[AppRole, _Mapping]]] = ..., steps: _Optional[_Iterable[_Union[AppStep, _Mapping]]] = ..., recoveries: _Optional[_Iterable[_Union[AppRecovery, _Mapping]]] = ..., branches: _Optional[_Iterable[_Union[AppBranch, _Mapping]]] = ..., rollbacks: _Optional[_Iterable[_Union[AppRollback, _Mapping]]] = ..., orphaned_steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., orphaned_step_count: _Optional[int] = ..., workflow: _Optional[str] = ...) -> None: ...
 
 class AppRole(_message.Message):
     __slots__ = ("name", "external", "outputs", "question", "agents", "waits", "published")
@@ -609,16 +611,18 @@ class AppCut(_message.Message):
     def __init__(self, role: _Optional[str] = ..., from_position: _Optional[int] = ..., to_position: _Optional[int] = ..., reason: _Optional[str] = ...) -> None: ...
 
 class AppAffectedStep(_message.Message):
-    __slots__ = ("role", "key", "name", "fate")
+    __slots__ = ("role", "key", "name", "fate", "arguments")
     ROLE_FIELD_NUMBER: _ClassVar[int]
     KEY_FIELD_NUMBER: _ClassVar[int]
     NAME_FIELD_NUMBER: _ClassVar[int]
     FATE_FIELD_NUMBER: _ClassVar[int]
+    ARGUMENTS_FIELD_NUMBER: _ClassVar[int]
     role: str
     key: str
     name: str
     fate: str
-    def __init__(self, role: _Optional[str] = ..., key: _Optional[str] = ..., name: _Optional[str] = ..., fate: _Optional[str] = ...) -> None: ...
+    arguments: str
+    def __init__(self, role: _Optional[str] = ..., key: _Optional[str] = ..., name: _Optional[str] = ..., fate: _Optional[str] = ..., arguments: _Optional[str] = ...) -> None: ...
 
 class AppRollbackMessage(_message.Message):
     __slots__ = ("sender", "receiver", "label", "sent_position", "received_position", "undone")

@@ -209,6 +209,7 @@ def result_type(app: App | Workflow | str | None) -> Any:
 
 def result(session: pb.AppSession, annotation: Any) -> Any:
     """Returns the result of a session, or raises the reason why it has none."""
+    rollbacks.warn_of_orphans(session)
     if session.status == pb.APP_STATUS_COMPLETED:
         return value(session.result, annotation)
     info = session_info(session)
@@ -248,6 +249,7 @@ def session_info(session: pb.AppSession) -> SessionInfo:
         agents={role.name: list(role.agents) for role in session.roles},
         rollbacks=list(map(rollbacks.rollback, session.rollbacks)),
         orphaned_steps=list(map(rollbacks.step, session.orphaned_steps)),
+        orphaned_step_count=session.orphaned_step_count,
         workflow=session.workflow or None,
     )
 

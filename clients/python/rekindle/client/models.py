@@ -91,11 +91,13 @@ class SessionInfo:
     """Where each role of a spread session runs: one agent, or one for each voting copy."""
     rollbacks: list[Rollback] = field(default_factory=list)
     orphaned_steps: list[AffectedStep] = field(default_factory=list)
-    """Steps that a rollback has displaced, and that no role has requested again."""
+    """Effects that a rollback has neither undone nor repeated, or whose outcome was unknown when the session ended."""
     workflow: str | None = None
     """None for a session of the app's own protocol."""
     key: str | None = None
     priority: int = 0
+    orphaned_step_count: int = 0
+    """The length of `orphaned_steps`, which `list` reports too."""
 
     @property
     def state(self) -> Status:

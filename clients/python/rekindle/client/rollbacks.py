@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import logging
 import os
+import warnings
 from dataclasses import dataclass
 from typing import Literal, cast
 
-from ..errors import InvalidRequest
+from ..errors import InvalidRequest, OrphanedStepsWarning
 from . import apps_pb2 as pb
 
 Fate = Literal["compensated", "kept", "repeated", "uncompensated"]
+
+_WARNED_ORPHANS = 10
 
 
 @dataclass(frozen=True)
@@ -32,6 +35,8 @@ class AffectedStep:
     name: str
     fate: Fate
     """With "kept", its outcome answers the same call. With "uncompensated", its effect stays, and it may run again."""
+    arguments: str = ""
+    """A preview, for an orphaned step."""
 
 
 @dataclass(frozen=True)
@@ -54,7 +59,7 @@ def rollback(message: pb.AppRollback) -> Rollback:
 
 def step(message: pb.AppAffectedStep) -> AffectedStep:
     """Converts a step."""
-    return AffectedStep(message.role, message.key, message.name, cast(Fate, message.fate))
+    return AffectedStep(message.role, message.key, message.name, cast(Fate, message.fate), message.arguments)
 
 
 def request(
@@ -67,6 +72,17 @@ def request(
     return pb.AppRewindRequest(
         request_id=os.urandom(16), id=id, fork_as=fork_as, role=role, step=step, upgrade=upgrade, dry_run=dry_run
     )
+
+
+def warn_of_orphans(session: pb.AppSession) -> None:
+    """Names a session's orphaned steps in a warning, which points at the caller of `result`."""
+    if not (orphans := session.orphaned_steps):
+        return
+    calls = [f"{orphan.name + orphan.arguments!r} of role `{orphan.role}`" for orphan in orphans[:_WARNED_ORPHANS]]
+    if len(orphans) > len(calls):
+        calls.append(f"and {len(orphans) - len(calls)} more in `status().orphaned_steps`")
+    text = f"session `{session.id}` has orphaned steps, which may have taken effect and were not undone: "
+    warnings.warn(text + ", ".join(calls), OrphanedStepsWarning, stacklevel=4)
 
 
 def warn_if_unchecked(id: str, reason: str) -> None:

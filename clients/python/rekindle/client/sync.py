@@ -150,6 +150,8 @@ class Handle:
     def result(self, timeout: Duration | None = None, *, type: Any = None, or_paused: bool = False) -> Any:
         """Waits until the session has finished and returns its result, decoded by `type`.
 
+        If the session has orphaned steps, an `OrphanedStepsWarning` names them.
+
         Raises:
             Timeout: It has not finished within `timeout`. It continues.
             SessionError: It failed, was cancelled or terminated, or timed out; with `or_paused`, also if it is paused.

@@ -86,6 +86,7 @@ export const MESSAGES = {
     branches: [15, "AppBranch", "repeated"],
     rollbacks: [100, "AppRollback", "repeated"],
     orphanedSteps: [101, "AppAffectedStep", "repeated"],
+    orphanedStepCount: [102, "uint64"],
     workflow: [120, "string"],
   },
   AppWaitRequest: {
@@ -246,6 +247,7 @@ export const MESSAGES = {
     key: [2, "string"],
     name: [3, "string"],
     fate: [4, "string"],
+    arguments: [5, "string"],
   },
   AppQuestion: {
     number: [1, "uint64"],

@@ -21,7 +21,7 @@ pub fn json(it: &v1::AppRollback) -> Json {
 }
 
 pub fn step(it: &v1::AppAffectedStep) -> Json {
-    json!({"role": it.role, "key": it.key, "name": it.name, "fate": it.fate})
+    json!({"role": it.role, "key": it.key, "name": it.name, "fate": it.fate, "arguments": it.arguments})
 }
 
 /// Text lines that describe which roles roll back, how far and why, and what happens to their steps.

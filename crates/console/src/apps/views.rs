@@ -65,6 +65,7 @@ pub struct Summary<'a> {
     agent: Option<&'a str>,
     key: Option<&'a str>,
     priority: i32,
+    orphaned_step_count: u64,
 }
 
 impl<'a> Summary<'a> {
@@ -82,6 +83,7 @@ impl<'a> Summary<'a> {
             agent: Some(session.agent.as_str()).filter(|agent| !agent.is_empty()),
             key: Some(session.key.as_str()).filter(|key| !key.is_empty()),
             priority: session.priority,
+            orphaned_step_count: session.orphaned_step_count,
         }
     }
 }

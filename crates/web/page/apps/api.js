@@ -4,7 +4,7 @@ import { Problem, call } from "../calls.js";
 
 /**
  * @typedef {{id: string, app: string, revision: number, status: string, reason: string, started_ms: number,
- *   finished_ms: number | null, labels: Record<string, string>, agent: string | null}} Summary
+ *   finished_ms: number | null, labels: Record<string, string>, agent: string | null, orphaned_step_count: number}} Summary
  * @typedef {{name: string, external: boolean, outputs: number}} Role
  * @typedef {{role: string, number: number, sender: string, label: string, answers: string[], payload: unknown,
  *   payload_content_type?: string}} Question
@@ -14,7 +14,8 @@ import { Problem, call } from "../calls.js";
  *   steps: {role: string, name: string, fate: string}[]}} Rollback
  * @typedef {Summary & {input: unknown, input_content_type?: string, result: unknown, result_content_type?: string,
  *   omitted_input_bytes: number | null, omitted_result_bytes: number | null,
- *   roles: Role[], questions: Question[], recoveries: Recovery[], rollbacks: Rollback[]}} Session
+ *   roles: Role[], questions: Question[], recoveries: Recovery[], rollbacks: Rollback[],
+ *   orphaned_steps: {role: string, key: string, name: string, arguments: string}[]}} Session
  * @typedef {{number: number, time_ms: number, duration_ms: number | null, outcome: string, error: string | null}} Attempt
  * @typedef {{kind: string, time_ms: number, role?: string, name?: string, outcome?: string, duration_ms?: number | null,
  *   arguments?: string | null, payload?: string | null, result?: string | null, error?: string | null, attempts?: Attempt[],

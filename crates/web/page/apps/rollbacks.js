@@ -53,6 +53,19 @@ export function fates({ restarted, unaffected }, rollback) {
 }
 
 /**
+ * The effects that the session's run does not account for.
+ * @param {import("./api.js").Session} session
+ */
+export function orphans({ orphaned_steps }) {
+  if (orphaned_steps.length === 0) return undefined;
+  const items = orphaned_steps.map((step) =>
+    html("li", { class: "failure" }, html("code", {}, step.name + step.arguments), ` of ${step.role} `, html("small", {}, `(${step.key})`)),
+  );
+  const explanation = "A rollback or a stop has left these steps behind. They may have taken effect, and were not undone.";
+  return html("section", { id: "orphans" }, html("h2", {}, "Orphaned steps"), html("p", {}, explanation), html("ul", {}, items));
+}
+
+/**
  * Each button shows the plan of a dry run, and asks before it is carried out.
  * @param {import("./api.js").Session} session
  * @param {import("./api.js").Entry} entry

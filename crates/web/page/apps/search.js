@@ -180,14 +180,15 @@ async function load(filter, token, offset) {
  * @param {Summary} session
  * @returns {Row}
  */
-function appRow({ id, app, revision, status, reason, started_ms, finished_ms, labels }) {
+function appRow({ id, app, revision, status, reason, started_ms, finished_ms, labels, orphaned_step_count }) {
+  const orphans = orphaned_step_count > 0 && html("div", { class: "failure" }, `orphaned steps: ${orphaned_step_count}`);
   const cells = [
     html("a", { href: appSessionUrl(id) }, id),
     badge(status),
     [app, html("small", {}, ` rev. ${revision}`)],
     age(started_ms),
     finished_ms === null ? "" : lasting(finished_ms - started_ms),
-    [html("span", { class: "brief" }, reason), labelLinks(labels)],
+    [orphans, html("span", { class: "brief" }, reason), labelLinks(labels)],
   ];
   return { status, started: started_ms, cells };
 }

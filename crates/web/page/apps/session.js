@@ -8,7 +8,7 @@ import { chart } from "./chart.js";
 import { Log, Outputs } from "./feeds.js";
 import { protocolGraphs } from "./graph.js";
 import { age, badge, button, clock, labelLinks, note, payload, searchUrl } from "./parts.js";
-import { fates } from "./rollbacks.js";
+import { fates, orphans } from "./rollbacks.js";
 import { signals } from "./signal.js";
 import { TimelineTable } from "./timeline.js";
 
@@ -81,6 +81,7 @@ export class AppSession {
       html("div", { class: "title" }, html("h1", {}, session.id), badge(session.status), about(session), actions(session, perform)),
       html("p", { class: this.#notice.isError ? "notice error" : "notice", role: "status" }, this.#notice.text || undefined),
       html("div", {}, html("p", { class: "reason" }, session.reason || undefined), labelLinks(session.labels)),
+      html("div", {}, orphans(session)),
       html(
         "div",
         { class: "columns" },

@@ -31,6 +31,8 @@ pub struct Summary {
     pub agent: Option<AgentId>,
     pub workflow: String,
     pub flow: Flow,
+    /// The length of [`Details::orphaned`]. The history has it from level 7 on.
+    pub orphans: u64,
 }
 
 impl Summary {
@@ -79,6 +81,7 @@ impl Summary {
             agent: session.host().map(|host| host.agent.clone()),
             workflow: session.workflow.clone(),
             flow: session.flow.options(),
+            orphans: session.rollbacks.as_ref().map_or(0, |it| it.orphaned().count() as u64),
         }
     }
 }
@@ -94,7 +97,7 @@ pub struct Details {
     pub recoveries: Vec<Recovery>,
     pub log: Log,
     pub rollbacks: Vec<Rollback>,
-    /// Steps that a rollback has displaced, and that no role has requested again.
+    /// The effects that may stay in the outside world although the run does not account for them.
     pub orphaned: Vec<AffectedStep>,
     pub published: BTreeMap<RoleId, Payload>,
     /// The open questions of roles with code.
@@ -168,9 +171,6 @@ impl Details {
 
     /// Keeps the replies of a finishing session for clients to read, and logs a warning if it has unreceived signals.
     pub(crate) fn close_inbox(&mut self, session: &AppSession, now: EntryTime) {
-        self.orphaned.extend(
-            session.rollbacks.iter().flat_map(|it| it.unresolved()).take(crate::apps::model::limits::DISPLACED_CALLS),
-        );
         let Some(inbox) = session.signals.inbox() else { return };
         self.waits.clear();
         self.exchanges = inbox.exchanges.iter().filter(|it| it.reply.is_some()).cloned().collect();

@@ -77,4 +77,6 @@ pub enum Measurement {
     Recoveries(u64),
     /// A role dead-lettered a message through its `on failure` branch, or items of a map.
     DeadLetters(u64),
+    /// Effects were added to the orphaned steps of a session.
+    Orphans(u64),
 }

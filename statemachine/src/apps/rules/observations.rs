@@ -56,6 +56,7 @@ pub(crate) struct Counters {
     epoch: Epoch,
     recoveries: usize,
     last_recovery: Option<EntryTime>,
+    discrepancies: u64,
 }
 
 impl Counters {
@@ -64,6 +65,7 @@ impl Counters {
             epoch: session.placement.epoch,
             recoveries: session.activity.recoveries.len(),
             last_recovery: session.activity.recoveries.last().map(|it| it.time),
+            discrepancies: discrepancies(session),
         }
     }
 
@@ -78,6 +80,10 @@ impl Counters {
         if self.epoch.0 == 0 && session.placement.epoch.0 > 0 {
             emit(effects, app, Measurement::Dequeued { wait_ms: now.0.saturating_sub(session.lifecycle.not_before.0) });
         }
+        let orphans = discrepancies(session).saturating_sub(self.discrepancies);
+        if orphans > 0 {
+            emit(effects, app, Measurement::Orphans(orphans));
+        }
         // The session's counter is unsuitable, because it also counts the rollback within a recovery. The list of recoveries is bounded, so
         // once it is full, only the timestamps reveal new ones.
         let later =
@@ -88,6 +94,10 @@ impl Counters {
         }
         new
     }
+}
+
+fn discrepancies(session: &AppSession) -> u64 {
+    session.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.discrepancies)
 }
 
 pub(crate) fn event(session: &AppSession, spec: &RevisionSpec, now: EntryTime, kind: Kind) -> AppEffect {

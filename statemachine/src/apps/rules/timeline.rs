@@ -2,8 +2,9 @@
 
 use rekindle_protocol::image::RoleId;
 
+use crate::apps::model::interactions::ledger;
 use crate::apps::model::session::timeline::{Kind, cut, preview};
-use crate::apps::model::{AppSession, Entry, Event, Note, Payload, Record, Rollback, Status, limits};
+use crate::apps::model::{AppSession, Change, Decision, Entry, Event, Note, Payload, Record, Rollback, Status, limits};
 use crate::ids::EntryTime;
 
 /// Adds the timeline entries for a record. Called before the record is applied.
@@ -25,6 +26,16 @@ pub(crate) fn note_record(session: &mut AppSession, record: &Record, now: EntryT
             {
                 let (key, name) = (listener.key.clone(), listener.label().to_owned());
                 note_entry(session, now, *role, Kind::WaitBegun { key, name, timeout_ms: *timeout_ms });
+            }
+        }
+        // The rollback has closed the row of a timer that is now claimed, and keeps running.
+        Record::Rollback(change) => {
+            if let Change::Ledger(Decision::Claim { role, leftover: (_, id), call, .. }) = &**change
+                && call.kind() == ledger::Kind::Timer
+                && let Some(due) = session.timers.get(*role, id).map(|timer| timer.due)
+            {
+                let duration_ms = due.0.saturating_sub(now.0);
+                note_entry(session, now, *role, Kind::TimerSet { key: id.clone(), duration_ms });
             }
         }
         Record::DropTimer { role, key } => note_entry(session, now, *role, Kind::Dropped { key: key.clone() }),

@@ -105,6 +105,14 @@ pub(crate) async fn matches(
     }
 }
 
+fn details(session: &v1::AppSession) -> String {
+    match (session.orphaned_step_count, session.reason.as_str()) {
+        (0, reason) => reason.to_owned(),
+        (count, "") => format!("orphaned steps: {count}"),
+        (count, reason) => format!("orphaned steps: {count}; {reason}"),
+    }
+}
+
 fn table(deployments: &[Row], apps: &[v1::AppSession]) -> String {
     if deployments.is_empty() && apps.is_empty() {
         return "no sessions".to_owned();
@@ -116,7 +124,7 @@ fn table(deployments: &[Row], apps: &[v1::AppSession]) -> String {
     });
     let apps = apps.iter().map(|it| {
         let status = status_name(it.status()).to_owned();
-        vec![it.id.clone(), it.name(), status, text::time(it.started_ms), it.reason.clone()]
+        vec![it.id.clone(), it.name(), status, text::time(it.started_ms), details(it)]
     });
     tabulate(&["SESSION", "APP/PROTOCOL", "STATUS", "STARTED", "DETAILS"], deployments.chain(apps))
 }

@@ -11,6 +11,7 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::revision::{Code, RevisionSpec, Schedule, unknown_role};
 use rekindle_statemachine::apps::roles::{self, ProtocolSource, RoleSettings};
 use rekindle_statemachine::apps::rollback::Policy;
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::limits::KEEP_MS;
 use rekindle_statemachine::shared::Shared;
 use rekindle_statemachine::spec::{ProcessLimits, Secret};
@@ -26,6 +27,9 @@ use crate::services::cluster::{ClusterService, CompiledNetwork};
 const PROTOCOL_KEYS: [&str; 5] = ["protocol", "protocol_text", "global_protocol", "roles", "result_role"];
 /// The keys that apply to the app as a whole.
 const APP_KEYS: [&str; 4] = ["schedules", "max_concurrent", "env_files", "build"];
+
+const MAX_CLAIM_TIMEOUT_MS: u64 = 24 * 3_600_000;
+const MAX_KEPT_CHECKPOINTS: u32 = 1_024;
 
 /// See `docs/reference/worker-protocol-2.md`.
 #[derive(Deserialize)]
@@ -57,6 +61,9 @@ struct Manifest {
     durable_messages: bool,
     spread: Option<String>,
     record_arguments: Option<bool>,
+    on_orphan: Option<OnOrphan>,
+    claim_timeout_ms: Option<u64>,
+    keep_checkpoints: Option<u32>,
     #[serde(default)]
     env_files: Vec<String>,
     #[serde(default)]
@@ -118,6 +125,13 @@ enum OnDivergence {
     Rollback,
 }
 
+#[derive(Clone, Copy, PartialEq, Deserialize)]
+#[serde(rename_all = "lowercase")]
+enum OnOrphan {
+    Pause,
+    Report,
+}
+
 #[derive(Default, Deserialize)]
 #[serde(rename_all = "lowercase")]
 enum Hosting {
@@ -168,6 +182,15 @@ pub(crate) async fn revision(
         if request.bundle.is_empty() { Code::Directory(request.directory) } else { Code::Bundle(request.bundle) };
     let mut spec = parts.into_spec(protocols, code).map_err(RequestError::invalid)?;
     spec.apps = caller.access()?.apps;
+    let level = cluster.replica.state().level();
+    if let Some(setting) = spec.ledger_setting().filter(|_| !level.has(Feature::Ledger)) {
+        let message = format!(
+            "`{setting}` needs feature level {}, and the cluster is at {level}\n\
+             hint: remove the setting, or finish the upgrade; `rekindle cluster level` shows why the level is not raised",
+            Feature::Ledger.since()
+        );
+        return Err(RequestError::Unfit { reason: "LEVEL", message });
+    }
     Ok(spec)
 }
 
@@ -316,6 +339,12 @@ impl Manifest {
     }
 
     fn into_spec(self, source: ProtocolSource, compiled: CompiledNetwork, code: Code) -> Result<RevisionSpec, String> {
+        if self.claim_timeout_ms > Some(MAX_CLAIM_TIMEOUT_MS) {
+            return Err("`claim_timeout` must be at most one day".to_owned());
+        }
+        if self.keep_checkpoints > Some(MAX_KEPT_CHECKPOINTS) {
+            return Err(format!("`keep_checkpoints` must be at most {MAX_KEPT_CHECKPOINTS}"));
+        }
         let CompiledNetwork { network, defaulted } = compiled;
         let names = network.declared();
         let defaults = || names.iter().map(|name| ((*name).to_owned(), RoleManifest::default())).collect();
@@ -371,6 +400,9 @@ impl Manifest {
             policies,
             stall_timeout_ms: self.stall_timeout_ms.filter(|ms| *ms > 0),
             omits_arguments: self.record_arguments == Some(false),
+            pauses_on_orphan: self.on_orphan == Some(OnOrphan::Pause),
+            claim_timeout_ms: self.claim_timeout_ms,
+            kept_checkpoints: self.keep_checkpoints.unwrap_or(0),
             ..RevisionSpec::default()
         })
     }

@@ -115,7 +115,7 @@ pub(crate) async fn wait(
             return Ok(if request.details {
                 convert::session(summary, details)
             } else {
-                v1::AppSession { result: details.result.map(Into::into), ..convert::summary(summary) }
+                convert::outcome(summary, details)
             });
         }
         drop(found);

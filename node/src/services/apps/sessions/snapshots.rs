@@ -8,6 +8,7 @@ use rekindle_statemachine::apps::command::Refusal;
 use rekindle_statemachine::apps::limits::{BLOB_BYTES, INLINE_BYTES, SAVED_BYTES, VALUE_BYTES};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::saved::{Restore, Saved};
+use rekindle_statemachine::features::{Feature, Level};
 use rekindle_statemachine::ids::SessionId;
 
 use super::lookup;
@@ -18,6 +19,8 @@ use crate::services::cluster::ClusterService;
 
 /// The format of an exported session. The encoded bytes are followed by their BLAKE3 checksum.
 const STATE: Format = Format::file("snapshot of an app session", 1);
+/// The same encoding from [`Feature::Ledger`] on. Its version keeps out earlier releases, which would skip the fields that they do not know.
+const LEDGER_STATE: Format = Format::file("snapshot of an app session", 2);
 /// An export is retried, because the session may replace a checkpoint and delete its blob before the blob is copied.
 const MAX_ATTEMPTS: usize = 10;
 
@@ -51,7 +54,8 @@ async fn read(cluster: &ClusterService, id: &SessionId) -> Result<Saved, Request
 async fn export(cluster: &ClusterService, id: &SessionId, mut saved: Saved) -> Result<v1::AppSnapshot, RequestError> {
     load_values(cluster, id, &mut saved).await?;
     let positions = saved.positions().map(|(role, position)| (role.to_owned(), position)).collect();
-    Ok(v1::AppSnapshot { state: run_blocking(|| encode(&saved)), app: saved.app, positions })
+    let level = cluster.replica.state().level();
+    Ok(v1::AppSnapshot { state: run_blocking(|| encode(&saved, level)), app: saved.app, positions })
 }
 
 /// Replaces the blob references in a saved session by their values.
@@ -89,14 +93,15 @@ pub(crate) async fn restore<T, F: Future<Output = Result<T, RequestError>>>(
     request: v1::AppRestoreRequest,
     commit: impl FnOnce(Restore) -> F,
 ) -> Result<T, RequestError> {
-    let (id, saved) = (SessionId(request.id), run_blocking(|| decode(&request.state))?);
+    cluster.consensus.read_barrier().await?;
+    let level = cluster.replica.state().level();
+    let (id, saved) = (SessionId(request.id), run_blocking(|| decode(&request.state, level))?);
     let app = saved.app.clone();
     if app != request.app && saved.name() != request.app {
         return Err(RequestError::invalid(format!(
             "the snapshot is of app `{app}`\nhint: start it as a session of that app"
         )));
     }
-    cluster.consensus.read_barrier().await?;
     let (revision, spec) = sizes::latest(cluster, &saved.name())?;
     let network = sizes::network(cluster, &spec, &[saved.network.sizes()]).await?;
     if network.renumbered(&saved.network) != *saved.network {
@@ -133,18 +138,28 @@ fn bytes_of(values: &[&mut Payload]) -> usize {
     values.iter().map(|value| value.data.len()).sum()
 }
 
-fn encode(saved: &Saved) -> Vec<u8> {
-    let mut bytes = STATE.encode(saved);
+fn encode(saved: &Saved, level: Level) -> Vec<u8> {
+    let format = if level.has(Feature::Ledger) { LEDGER_STATE } else { STATE };
+    let mut bytes = format.encode(saved);
     let checksum = blake3::hash(&bytes);
     bytes.extend_from_slice(checksum.as_bytes());
     bytes
 }
 
-fn decode(bytes: &[u8]) -> Result<Saved, RequestError> {
+fn decode(bytes: &[u8], level: Level) -> Result<Saved, RequestError> {
     let whole = bytes.split_last_chunk::<{ blake3::OUT_LEN }>().filter(|(state, sum)| blake3::hash(state) == **sum);
     let (state, _) =
         whole.ok_or_else(|| RequestError::invalid("the snapshot is damaged: its checksum does not match"))?;
-    let mut saved: Saved = STATE.decode(state).map_err(|error| RequestError::invalid(error.to_string()))?;
+    let format = if state.first() == Some(&STATE.version()) { STATE } else { LEDGER_STATE };
+    let mut saved: Saved = format.decode(state).map_err(|error| RequestError::invalid(error.to_string()))?;
+    if format == LEDGER_STATE && !level.has(Feature::Ledger) {
+        let message = format!(
+            "the snapshot needs feature level {}, and the cluster is at {level}\n\
+             hint: `rekindle cluster level` shows why the level is not raised",
+            Feature::Ledger.since()
+        );
+        return Err(RequestError::Unfit { reason: "LEVEL", message });
+    }
     // Reject blob references, which would let the session read another session's blob.
     if saved.values_mut().iter().any(|value| value.content_type == REFERENCE) {
         return Err(RequestError::invalid("the snapshot is damaged: it refers to a blob store"));

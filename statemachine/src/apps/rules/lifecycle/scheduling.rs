@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use super::revisions;
+use super::{orphans, revisions};
 use crate::apps::history::summary::{Details, Summary};
 use crate::apps::model::{
     AppEffect, AppSession, ChildOutcome, Failures, Pause, Payload, Phase, Recovery, Saved, Status, Stop, Verdict,
@@ -109,12 +109,13 @@ pub(crate) fn finish(
     let ended = effect::Kind::Ended { status, reason: reason.clone() };
     context.effects.push(observations::event(&session, &revision.spec, context.now, ended));
     let finished = Some(context.now);
-    let summary = Summary { status, reason, finished, agent: None, ..Summary::of(&session, &revision) };
+    let mut summary = Summary { status, reason, finished, agent: None, ..Summary::of(&session, &revision) };
     let mut details = Details { result, ..Details::of(&session, &revision) };
     details.timeline = session.activity.timeline.clone();
     details.roles.iter_mut().for_each(|role| (role.question, role.agents) = (None, Vec::new()));
     details.steps.iter_mut().for_each(|step| step.verdict = step.verdict.or(Some(Verdict::Unknown)));
     details.close_inbox(&session, context.now);
+    orphans::report(context, &session, &mut summary, &mut details);
     let expires = EntryTime(context.now.0.saturating_add(revision.spec.keep_ms));
     let journal_bytes: usize = session.roles.iter().map(|role| role.journal.bytes()).sum();
     let can_fork =
