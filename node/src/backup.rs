@@ -290,7 +290,7 @@ fn contents(header: Header, state: &StateMachine, state_end: u64) -> Contents {
         cluster: header.cluster,
         identity: header.identity.map(|identity| identity.to_string()).unwrap_or_default(),
         index: header.index,
-        saved_at_ms: state.time().0,
+        saved_at_ms: state.app_time().0,
         release: header.release,
         sessions: live().count() + state.apps().unfinished(),
         sessions_with_blobs: live().filter(|session| session.has_blobs()).count(),

@@ -38,6 +38,7 @@ use crate::error::{FailureCause, NodeFailure, Refusal, StartError};
 use crate::leases::Leases;
 use crate::leases::leader::Leader;
 use crate::membership::bootstrap;
+use crate::membership::clock_sync::ClockSync;
 use crate::membership::discovery::Discovery;
 use crate::membership::feature_level::Levels;
 use crate::membership::join;
@@ -252,6 +253,9 @@ fn start_membership(
         LeaderTransfer { config: config.clone(), peer_client: peer_client.clone(), consensus: consensus.clone() };
     run(Box::pin(leader_transfer.clone().when_unfit()));
     run(Box::pin(leader_transfer.clone().when_stuck()));
+    let clock_sync =
+        ClockSync { peer_client: peer_client.clone(), consensus: consensus.clone(), replica: Arc::clone(replica) };
+    run(Box::pin(clock_sync.run()));
     let discovery = Discovery {
         config: config.clone(),
         peer_client: peer_client.clone(),

@@ -90,7 +90,11 @@ impl Serialize for FullState<'_> {
         if self.version() == EXTENDED_SNAPSHOT_VERSION {
             let released = (state.level, state, &state.credentials, deployment::extensions(state), &state.apps);
             let extension = Head::of("", &state.apps.flow);
-            return match state.apps.history.stored.as_ref().filter(|index| **index != StoredIndex::default()) {
+            let index = state.apps.history.stored.as_ref().filter(|index| **index != StoredIndex::default());
+            if state.apps.clock.offset_ms().is_some() {
+                return (released, extension, Head("", index), Head::of("", &state.apps.clock)).serialize(serializer);
+            }
+            return match index {
                 Some(index) => (released, extension, Head::of("", index)).serialize(serializer),
                 None if state.apps.flow == FlowState::default() => released.serialize(serializer),
                 None => (released, extension).serialize(serializer),
@@ -143,6 +147,9 @@ fn extended(body: &[u8]) -> Result<State, DecodeError> {
     if level.has(Feature::Extensions) {
         apps.flow = optional_part(&mut end)?;
         apps.history.stored = Some(optional_part(&mut end)?);
+    }
+    if level.has(Feature::RealTime) {
+        apps.clock = optional_part(&mut end)?;
     }
     bytes::decode::<()>(end)?;
     deployment::attach(State { credentials, level, apps, ..state }, roles)

@@ -201,6 +201,11 @@ tagged::tagged! {
             /// The new level. A lower one changes nothing.
             to: Level,
         } = 35,
+        /// Corrects the time of applications. The leader proposes it when that differs from the wall clocks of a majority.
+        SetClock {
+            /// Real time minus entry time.
+            offset_ms: i64,
+        } = 42,
         ;
         Report(AgentReport),
         App(AppCommand) = 40,
@@ -214,6 +219,7 @@ impl Command {
             Command::Report(report) => report.needs(),
             Command::PauseSession { .. } => Some(Feature::OperatorPause),
             Command::App(command) => Some(command.needs()),
+            Command::SetClock { .. } => Some(Feature::RealTime),
             Command::CreateToken { access, .. } if !access.apps.is_empty() => Some(Feature::Extensions),
             Command::RegisterAgent { traits, .. } if traits.is_reserved() => Some(Feature::Namespaces),
             Command::StartSession { from, .. } if from.iter().any(|role| role.blob().is_some()) => {

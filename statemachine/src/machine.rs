@@ -2,7 +2,8 @@
 //!
 //! An entry costs time proportional to its own size and to that of the sessions that it changes: one, or up to
 //! [`SESSIONS_AT_ONCE`](limits::SESSIONS_AT_ONCE) if an agent joined or left. On top of that comes the logarithm of the
-//! number of sessions, agents, protocols and recorded requests. The `costs` tests check this for each command.
+//! number of sessions, agents, protocols and recorded requests. The `costs` tests check this for each command. The exception is
+//! the first `SetClock`, which may change every application session.
 
 mod applications;
 pub(crate) mod clients;
@@ -171,6 +172,10 @@ impl StateMachine {
             Command::RevokeToken { token } => tokens::revoke(&mut self.state.tokens, token).map(|()| Reply::Done),
             Command::App(command) => self.apply_to_apps(index, command),
             Command::RaiseLevel { to } => self.raise_level(*to),
+            Command::SetClock { offset_ms } => {
+                self.set_clock(*offset_ms);
+                Ok(Reply::Done)
+            }
             Command::RecordAgentToken { agent, instance, token } => self.record_agent_token(agent, *instance, *token),
             Command::RelieveAgent { session, generation, agent, revision } => {
                 self.relieve_agent(meta, (session, *generation), (agent, *revision), effects)

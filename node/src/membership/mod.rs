@@ -1,6 +1,7 @@
-//! Cluster membership: bootstrap, joining, discovery, membership changes, leader transfer and feature levels.
+//! Cluster membership: bootstrap, joining, discovery, membership changes, leader transfer, feature levels and the time.
 
 pub(crate) mod bootstrap;
+pub(crate) mod clock_sync;
 pub(crate) mod discovery;
 pub(crate) mod feature_level;
 pub(crate) mod join;

@@ -39,6 +39,8 @@ pub(crate) struct PeerInfo {
     pub(crate) highest_level: Level,
     /// Empty if the node did not report it.
     pub(crate) release: String,
+    /// Unix time; `None` if the node did not report it.
+    pub(crate) wall_clock_ms: Option<u64>,
 }
 
 impl From<v1::Introduction> for PeerInfo {
@@ -57,6 +59,7 @@ impl From<v1::Introduction> for PeerInfo {
             level: level_from_wire(wire.level),
             highest_level: level_from_wire(wire.highest_level),
             release: wire.release,
+            wall_clock_ms: wire.wall_clock_ms,
         }
     }
 }

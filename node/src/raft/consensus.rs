@@ -21,12 +21,13 @@ use openraft::async_runtime::WatchReceiver;
 use openraft::errors::{InitializeError, RaftError};
 use rekindle_proto::status::RequestError;
 use rekindle_statemachine::command::{Command, Reply};
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{NodeId, RequestId};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
 use self::entries::EntryEncoder;
-use self::errors::stopping;
+use self::errors::{QUORUM_TIMEOUT, stopping};
 use self::group_commit::GroupCommitter;
 use self::reads::Reads;
 use self::submission::{Committed, Submission};
@@ -226,6 +227,34 @@ impl Consensus {
         RequestError::NotLeader { leader }
     }
 
+    /// Whether commands of applications may be proposed without a [check of their clock](crate::state::clock_check).
+    pub(crate) fn is_clock_ready(&self) -> bool {
+        self.leading().is_ok_and(|term| self.replica.clock_check().is_valid(term))
+            || !self.replica.state().level().has(Feature::RealTime)
+    }
+
+    /// Waits until commands of applications may be proposed.
+    pub(crate) async fn await_clock(&self) -> Result<(), RequestError> {
+        if self.is_clock_ready() {
+            return Ok(());
+        }
+        let term = self.leading()?;
+        let mut leadership = self.leadership();
+        let deposed = async { drop(leadership.wait_for(|now| *now != Leadership::Leading { term }).await) };
+        tokio::select! {
+            biased;
+            () = self.replica.clock_check().wait(term) => Ok(()),
+            _ = timeout(QUORUM_TIMEOUT, deposed) => Err(self.not_leading()),
+        }
+    }
+
+    async fn await_clock_for(&self, commands: &[(Option<RequestId>, Command)]) -> Result<(), RequestError> {
+        if commands.iter().any(|(_, command)| matches!(command, Command::App(_))) {
+            self.await_clock().await?;
+        }
+        Ok(())
+    }
+
     /// Commits one command.
     pub(crate) async fn propose(&self, request: Option<RequestId>, command: Command) -> Result<Reply, RequestError> {
         let mut answers = self.submit(vec![(request, command)]).await?;
@@ -239,6 +268,7 @@ impl Consensus {
     ) -> Result<impl Stream<Item = Result<Reply, RequestError>> + Send + Unpin + use<>, RequestError> {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
         self.takes_work()?;
+        self.await_clock_for(&commands).await?;
         let (entries, hold) = self.encoder.encode(commands)?;
         let answers = Submission::begin(self.raft.clone(), entries).await?.answers();
         Ok(answers.map(move |answer| {
@@ -259,6 +289,7 @@ impl Consensus {
     ) -> Result<impl Future<Output = Vec<Result<Committed, RequestError>>> + Send + use<>, RequestError> {
         let (metrics, start) = (self.replica.metrics().clone(), std::time::Instant::now());
         self.takes_work()?;
+        self.await_clock_for(&commands).await?;
         let (entries, hold) = self.encoder.encode(commands)?;
         let bytes = entries.iter().map(|entry| entry.0.len()).sum();
         let permit =

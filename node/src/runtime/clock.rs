@@ -1,9 +1,11 @@
 //! The source of entry timestamps.
 //!
 //! Invariants
-//! * no decision depends on a wall clock: entry time, which drives budgets and request expiry, advances by the time
-//!   elapsed on the leader's monotonic clock since the last entry;
-//! * the wall clock of the node that proposes a cluster's first entry sets the origin, for display only.
+//! * entry time, which drives budgets and request expiry, advances by the time elapsed on the leader's monotonic clock
+//!   since the last entry;
+//! * the wall clock of the node that proposes a cluster's first entry only sets the origin.
+//!
+//! Applications need real time, which `membership/clock_sync.rs` derives from entry time.
 
 use std::sync::{Mutex, PoisonError};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -12,7 +14,7 @@ use rekindle_statemachine::ids::EntryTime;
 
 /// A machine's wall clock and monotonic clock.
 pub trait Clock: Send + Sync + 'static {
-    /// The wall clock. It may jump or be years off, so it is used only for display.
+    /// The wall clock. It may jump or be years off, so it counts only if a majority of the nodes confirms it.
     fn now(&self) -> EntryTime;
 
     /// Monotonic time since a fixed, arbitrary origin.
@@ -57,6 +59,8 @@ pub(crate) struct ClusterTime {
 struct Anchor {
     time: EntryTime,
     at: Duration,
+    /// The time is from this node's wall clock, because no entry was applied yet.
+    is_guess: bool,
 }
 
 impl Anchor {
@@ -70,17 +74,21 @@ impl ClusterTime {
     pub(crate) fn applied(&self, time: EntryTime, clock: &dyn Clock) {
         let at = clock.elapsed();
         let mut anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner);
-        if anchor.is_none_or(|anchor| anchor.after(at) < time) {
-            *anchor = Some(Anchor { time, at });
-        }
+        let kept = anchor.filter(|anchor| anchor.after(at) >= time && !(anchor.is_guess && anchor.time > time));
+        *anchor = Some(kept.map_or(Anchor { time, at, is_guess: false }, |kept| Anchor { is_guess: false, ..kept }));
     }
 
     /// The time of an entry that is proposed now.
     pub(crate) fn now(&self, clock: &dyn Clock) -> EntryTime {
         let at = clock.elapsed();
         let mut anchor = self.anchor.lock().unwrap_or_else(PoisonError::into_inner);
-        anchor.get_or_insert_with(|| Anchor { time: clock.now(), at }).after(at)
+        anchor.get_or_insert_with(|| Anchor { time: clock.now(), at, is_guess: true }).after(at)
     }
+}
+
+/// `later - earlier` in milliseconds.
+pub(crate) fn difference_ms(later: EntryTime, earlier: EntryTime) -> i64 {
+    later.0.wrapping_sub(earlier.0).cast_signed()
 }
 
 pub(crate) fn millis(duration: Duration) -> u64 {
@@ -149,6 +157,15 @@ mod tests {
         clock.set(0, 2_200);
         time.applied(EntryTime(NOW + 1_250), &clock);
         assert_eq!(time.now(&clock), EntryTime(NOW + 1_250));
+    }
+
+    #[test]
+    fn a_wall_clock_that_was_read_before_the_first_entry_does_not_count() {
+        let (clock, time) = (FakeClock::default(), ClusterTime::default());
+        clock.set(NOW + YEARS, 0);
+        time.now(&clock);
+        time.applied(EntryTime(NOW), &clock);
+        assert_eq!(time.now(&clock), EntryTime(NOW));
     }
 
     /// An earlier release may have left such a log, if its leader's clock was years ahead.

@@ -14,11 +14,21 @@ pub enum Mutant {
     VoteForgotten,
     /// A leader serves reads without confirming its leadership.
     StaleReads,
+    /// The clock of applications is never corrected.
+    ClockNeverSet,
+    /// A leader sets that clock from its own wall clock alone.
+    OwnClockTrusted,
 }
 
 impl Mutant {
-    pub const ALL: [Mutant; 4] =
-        [Mutant::LeaderRestored, Mutant::WritesNotSynced, Mutant::VoteForgotten, Mutant::StaleReads];
+    pub const ALL: [Mutant; 6] = [
+        Mutant::LeaderRestored,
+        Mutant::WritesNotSynced,
+        Mutant::VoteForgotten,
+        Mutant::StaleReads,
+        Mutant::ClockNeverSet,
+        Mutant::OwnClockTrusted,
+    ];
 
     /// Whether this bug is injected.
     #[cfg(not(feature = "mutants"))]

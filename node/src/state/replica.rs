@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError, RwLock, RwLockReadGuard, RwLo
 use std::time::Instant;
 
 use rekindle_statemachine::apps::command::AppEffect;
+use rekindle_statemachine::apps::model::AppClock;
 use rekindle_statemachine::command::{AgentReport, Command, Entry, Reply};
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{EntryTime, NodeId, RecoveryNumber, SessionId};
@@ -17,6 +18,7 @@ use tokio::sync::watch;
 use crate::runtime::clock::{Clock, ClusterTime};
 use crate::runtime::threads::run_blocking;
 use crate::state::app_hub::AppHub;
+use crate::state::clock_check::ClockCheck;
 use crate::state::hub::Hub;
 use crate::state::journal::Journal;
 use crate::state::metrics::Metrics;
@@ -43,6 +45,9 @@ pub(crate) struct Replica {
     behind: watch::Sender<bool>,
     clock: Arc<dyn Clock>,
     time: ClusterTime,
+    /// A copy of the state's, so that a reader of the state can ask for the time.
+    app_clock: Mutex<AppClock>,
+    clock_check: ClockCheck,
     hub: Arc<Hub>,
     apps: Arc<AppHub>,
     metrics: Metrics,
@@ -59,6 +64,8 @@ impl Replica {
             applied,
             journal: watch::Sender::new(Journal::beginning_after(0)),
             behind,
+            app_clock: Mutex::default(),
+            clock_check: ClockCheck::new(Arc::clone(&clock)),
             clock,
             time: ClusterTime::default(),
             hub,
@@ -88,8 +95,27 @@ impl Replica {
     }
 
     /// The time of an entry that is proposed now.
-    pub(crate) fn now(&self) -> EntryTime {
+    pub(crate) fn entry_time(&self) -> EntryTime {
         self.time.now(self.clock.as_ref())
+    }
+
+    /// The time of applications.
+    pub(crate) fn now(&self) -> EntryTime {
+        let time = self.entry_time();
+        self.app_clock.lock().unwrap_or_else(PoisonError::into_inner).at(time)
+    }
+
+    pub(crate) fn clock(&self) -> &dyn Clock {
+        self.clock.as_ref()
+    }
+
+    pub(crate) fn clock_check(&self) -> &ClockCheck {
+        &self.clock_check
+    }
+
+    fn follow_time(&self, state: &StateMachine) {
+        self.time.applied(state.time(), self.clock.as_ref());
+        *self.app_clock.lock().unwrap_or_else(PoisonError::into_inner) = state.apps().clock();
     }
 
     /// Read-locks the current state.
@@ -156,7 +182,7 @@ impl Replica {
             self.metrics.emitted(&applied.emitted);
             self.journal.send_modify(|journal| journal.note(index, applied.emitted, app_events));
         }
-        self.time.applied(state.time(), self.clock.as_ref());
+        self.follow_time(&state);
         self.set_behind(state.is_behind());
         self.applied.send_replace(index);
         applied.reply
@@ -196,7 +222,7 @@ impl Replica {
             // Snapshots of earlier releases do not record the nodes.
             current.note_nodes(endpoints.keys().copied());
             self.keep_nodes(Nodes { at: named_at, endpoints, last: current.last_node() });
-            self.time.applied(current.time(), self.clock.as_ref());
+            self.follow_time(&current);
             self.set_behind(current.is_behind());
             let journal = self.journal.send_replace(Journal::beginning_after(index));
             self.applied.send_replace(index);

@@ -96,12 +96,30 @@ impl History {
 
     /// When the next `Expire` has work: a session expires, or index entries are left to move to the store.
     pub fn next_expiry(&self) -> Option<EntryTime> {
-        let second = match (&self.stored, self.memory.first_expiry_second()) {
+        self.first_expiry_second().map(|second| EntryTime(second.saturating_mul(1_000).saturating_add(self.lag_ms())))
+    }
+
+    fn first_expiry_second(&self) -> Option<u64> {
+        match (&self.stored, self.memory.first_expiry_second()) {
             (None, second) => second,
             (Some(_), Some(_)) => Some(0),
             (Some(index), None) => index.first_expiry_second(),
-        };
-        second.map(|second| EntryTime(second.saturating_mul(1_000)))
+        }
+    }
+
+    /// How far the stored expiry times are behind the time of applications.
+    pub(crate) fn lag_ms(&self) -> u64 {
+        self.stored.as_ref().and_then(|index| index.lag_ms).unwrap_or(0)
+    }
+
+    /// Postpones the expiry of the sessions so far.
+    pub(crate) fn postpone(&mut self, by_ms: u64) {
+        let lag_ms = self.lag_ms().saturating_add(by_ms);
+        self.stored.iter_mut().for_each(|index| index.lag_ms = Some(lag_ms));
+    }
+
+    fn expiry_second(&self, expires: EntryTime) -> u64 {
+        expires.0.saturating_sub(self.lag_ms()).div_ceil(1_000)
     }
 
     pub(crate) fn begin_entry(&mut self, lookups: Option<&Lookups>) {
@@ -126,7 +144,7 @@ impl History {
         let bytes = spilled_bytes + records.iter().map(|(key, value)| (key.len() + value.len()) as u64).sum::<u64>();
         effects.extend(records.into_iter().map(|(key, value)| AppEffect::History(HistoryWrite::Put { key, value })));
         let kind = Kind::App { app: app_hash(&qualified(&summary.app, &summary.workflow)), spilled: spilled_bytes > 0 };
-        let (hash, expires_second) = (id_hash(&summary.id), expires.0.div_ceil(1_000));
+        let (hash, expires_second) = (id_hash(&summary.id), self.expiry_second(expires));
         self.insert(Finished { hash, generation, expires_second, bytes, kind }, effects);
     }
 
@@ -138,7 +156,7 @@ impl History {
         expires: EntryTime,
         effects: &mut Vec<AppEffect>,
     ) {
-        let (hash, expires_second, bytes) = (id_hash(id), expires.0.div_ceil(1_000), value.len() as u64);
+        let (hash, expires_second, bytes) = (id_hash(id), self.expiry_second(expires), value.len() as u64);
         self.insert(Finished { hash, generation, expires_second, bytes, kind: Kind::Deployment { outcome } }, effects);
         effects.push(AppEffect::History(HistoryWrite::Put { key: snapshot_key(id), value }));
     }
@@ -173,6 +191,7 @@ impl History {
     }
 
     pub(crate) fn expire(&mut self, now: EntryTime, effects: &mut Vec<AppEffect>) {
+        let now = EntryTime(now.0.saturating_sub(self.lag_ms()));
         let Some(index) = &mut self.stored else {
             let expired = self.memory.take_earliest(now.0 / 1_000, EXPIRY_BATCH_SIZE);
             return expired.into_iter().for_each(|finished| self.remove(finished, effects));
@@ -217,6 +236,6 @@ impl History {
 
     /// Whether a session that expires by this second may be left.
     pub(crate) fn may_have_until(&self, second: u64) -> bool {
-        self.next_expiry().is_some_and(|first| first.0 / 1_000 <= second)
+        self.first_expiry_second().is_some_and(|first| first <= second)
     }
 }

@@ -1,6 +1,7 @@
 //! The data of applications. It imports no rules.
 
 pub mod blobs;
+mod clock;
 pub(crate) mod command;
 pub(crate) mod effect;
 pub(crate) mod interactions;
@@ -15,6 +16,7 @@ pub(crate) mod session;
 
 pub(crate) use self::blobs::IdHash;
 pub use self::blobs::{ARCHIVE_PERIOD_SECONDS, Lifetime, Name, REFERENCE, Reference};
+pub use self::clock::AppClock;
 pub(crate) use self::command::Moved;
 pub use self::command::{
     Action, AppCommand, Archive, Place, RelocationRequest, Restore, RewindRequest, ScheduleAction, ScheduleControl,

@@ -12,7 +12,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::apps::history::{History, delete_details};
 use crate::apps::model::revision::unknown_app;
-use crate::apps::model::{App, AppSession, FlowState, HistoryWrite, Revision, RevisionId, RevisionSpec, limits};
+use crate::apps::model::{
+    App, AppClock, AppSession, FlowState, HistoryWrite, Revision, RevisionId, RevisionSpec, limits,
+};
 use crate::cluster::leases::Host;
 use crate::ids::{Generation, SessionId};
 use crate::printable::excerpt;
@@ -30,6 +32,8 @@ pub struct Apps {
     pub(crate) history: History,
     #[serde(skip)]
     pub(crate) flow: FlowState,
+    #[serde(skip)]
+    pub(crate) clock: AppClock,
 }
 
 impl Apps {
@@ -79,6 +83,10 @@ impl Apps {
 
     pub fn unfinished(&self) -> usize {
         self.sessions.len()
+    }
+
+    pub fn clock(&self) -> AppClock {
+        self.clock
     }
 
     pub fn history(&self) -> &History {

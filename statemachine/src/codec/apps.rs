@@ -104,6 +104,12 @@ impl AppCommand {
             return Feature::Ledger;
         }
 
+        if let AppCommand::Report(report) = self
+            && report.records.iter().any(|record| matches!(record, Record::SetTimerAt { .. }))
+        {
+            return Feature::RealTime;
+        }
+
         let is_extended = match self {
             AppCommand::Deploy(spec) => spec.is_extended() || spec.roles.iter().any(RoleSettings::is_extended),
             AppCommand::Start(start) => start.is_extended(),

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::apps::history::{Kind, Query};
 use crate::apps::model::AppCommand;
 use crate::apps::rules::context::ApplyContext;
+use crate::apps::rules::lifecycle::postponement;
 use crate::apps::state::Apps;
 use crate::apps::state::index::AppIndex;
 use crate::apps::views::audit::Audit;
@@ -77,13 +78,34 @@ impl StateMachine {
         self.leases().accepts(host, session)
     }
 
+    /// The time of applications at the last entry.
+    pub fn app_time(&self) -> EntryTime {
+        self.state.apps.clock.at(self.state.time)
+    }
+
+    /// The latest time that an application may have seen, below which their clock cannot be set.
+    pub fn app_time_floor(&self) -> EntryTime {
+        let apps = &self.state.apps;
+        let is_unused = apps.apps().next().is_none() && apps.history.count() == 0;
+        apps.clock.latest().unwrap_or(if is_unused { EntryTime(0) } else { self.state.time })
+    }
+
+    pub(super) fn set_clock(&mut self, offset_ms: i64) {
+        let floor = self.app_time_floor();
+        let State { apps, time, .. } = &mut self.state;
+        if apps.clock.offset_ms().is_none() && offset_ms > 0 {
+            postponement::postpone_all(apps, &mut self.app_index, offset_ms.unsigned_abs());
+        }
+        apps.clock.set(offset_ms, *time, floor);
+    }
+
     pub(super) fn apply_to_apps(&mut self, entry: u64, command: &AppCommand) -> Result<Reply, Rejection> {
         let State { agents, duties, sessions, apps, time, level, .. } = &mut self.state;
+        let now = apps.clock.advance(*time);
         let leases = Leases { agents, duties };
         let is_reserved = &|id: &SessionId| sessions.contains_key(id);
         let (index, effects) = (&mut self.app_index, &mut self.app_effects);
-        let mut context =
-            ApplyContext { state: apps, index, effects, now: *time, entry, leases, is_reserved, level: *level };
+        let mut context = ApplyContext { state: apps, index, effects, now, entry, leases, is_reserved, level: *level };
         context.apply(command).map(Reply::App).map_err(Rejection::App)
     }
 
@@ -116,7 +138,7 @@ impl StateMachine {
         };
         let outcome = (0..).zip(OUTCOMES).find_map(|(number, known)| (known == outcome).then_some(number));
         let name = (id, session.generation, outcome.unwrap_or_default());
-        let expires = EntryTime(time.0.saturating_add(limits::KEEP_MS));
+        let expires = EntryTime(self.state.apps.clock.at(time).0.saturating_add(limits::KEEP_MS));
         self.state.apps.history.add_snapshot(
             name,
             View { state: alone, loads: SharedMap::default() }.snapshot(),

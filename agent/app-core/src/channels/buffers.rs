@@ -194,7 +194,7 @@ impl Channels {
         let (to, index) = (action.peer, track.progress.sent.add(action.peer));
         let message = Message { label: action.label.clone(), payload, now: track.progress.now };
         if track.recorded().is_none() {
-            reporter.timeline.message(track, to, &message, copies, env.now);
+            reporter.timeline.message(track, to, &message, copies, env.real_time());
         }
         if let Some(channel) = self.append((from, to), index, message, copies)
             && env.spec.durable_messages

@@ -22,12 +22,17 @@ use super::{Effect, ProcessId, copies, handover, inheritance, remote, stalls};
 use crate::recovery::Failure;
 use crate::session::{Output, Session};
 
+/// The agent's clock may be this far behind the cluster's without a correction.
+const LAG_TOLERANCE_MS: u64 = 100;
+
 #[derive(Debug, Default)]
 pub struct Engine {
     host: Host,
     deadlines: BTreeSet<(EntryTime, Generation)>,
     draining: bool,
     has_blob_store: bool,
+    /// How far the agent's clock is behind the cluster's, for example after its host was suspended.
+    lag_ms: u64,
 }
 
 impl Engine {
@@ -60,6 +65,7 @@ impl Engine {
             ToAgent::Revisions(live) => self.host.pools.retain_revisions(&live),
             ToAgent::Assign(assignment) => self.assign(*assignment, now),
             ToAgent::Revision(id, spec) | ToAgent::TrialCode(id, spec) => self.host.pools.add_revision(id, spec),
+            ToAgent::Time(time) => self.catch_up(time.0.saturating_sub(now.0)),
             ToAgent::Vacate(session) => self.host.remnants.await_end(session),
             ToAgent::Trial(assignment) => self.begin_trial(*assignment, now),
             ToAgent::Notify { session, epoch, notices } => self.notify((session, epoch), notices, now),
@@ -91,6 +97,14 @@ impl Engine {
         }
     }
 
+    /// The lag never shrinks, because a directive that was delayed understates it.
+    fn catch_up(&mut self, lag_ms: u64) {
+        if lag_ms.saturating_sub(self.lag_ms) > LAG_TOLERANCE_MS {
+            self.lag_ms = lag_ms;
+            self.host.sessions.values_mut().for_each(|hosted| hosted.session.set_lag(lag_ms));
+        }
+    }
+
     /// A repeated assignment only updates the notices.
     fn assign(&mut self, assignment: Assignment, now: EntryTime) {
         let Assignment { generation, epoch, revision, .. } = assignment;
@@ -108,7 +122,7 @@ impl Engine {
         let (version, layout) = (assignment.notices.version, assignment.notices.layout.clone());
         let keeps_transcripts = assignment.level.has(Feature::Extensions) && spec.survives_its_home();
         let inherits = keeps_transcripts && assignment.loss.is_some();
-        let mut session = Session::new(assignment, Arc::clone(&spec), now);
+        let mut session = Session::new(assignment, Arc::clone(&spec), now, self.lag_ms);
         if self.has_blob_store {
             session.use_blob_store();
         }

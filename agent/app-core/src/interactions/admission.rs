@@ -43,7 +43,7 @@ impl CallLog {
             reporter.log(role, "info", text, env);
             let (attempt, value, error) = (step.attempt.clone(), Payload::default(), String::new());
             return Admission::Answer(
-                Box::new(StepOutcome { attempt, verdict: Verdict::Ok, value, error, order: 0, time: env.now }),
+                Box::new(StepOutcome { attempt, verdict: Verdict::Ok, value, error, order: 0, time: env.real_time() }),
                 None,
             );
         }

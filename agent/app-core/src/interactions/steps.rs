@@ -132,7 +132,7 @@ impl StepLog {
                         continue;
                     }
                 };
-            reporter.timeline.step_started(track, &step.attempt, &step.shown, env.now);
+            reporter.timeline.step_started(track, &step.attempt, &step.shown, env.real_time());
             let (unknown, ticket) = match begun {
                 Some(begun) => (std::mem::replace(&mut self.begun[begun].may_have_run, true), reporter.flush()),
                 // A rollback has to know of every step that may have run.
@@ -167,7 +167,7 @@ impl StepLog {
         let call = describe::step(track, &step, calls.execution(track.role));
         calls.record(track.role, step.attempt.step(), Call { is_readonly: true, ..call }, reporter);
         let (attempt, value, error) = (step.attempt.clone(), Payload::default(), String::new());
-        let outcome = StepOutcome { attempt, verdict: Verdict::Ok, value, error, order: 0, time: env.now };
+        let outcome = StepOutcome { attempt, verdict: Verdict::Ok, value, error, order: 0, time: env.real_time() };
         self.reuse((track, instance), reporter, calls, &step, (outcome, None));
     }
 
@@ -211,7 +211,7 @@ impl StepLog {
         }
         self.begun.retain(|begun| begun.attempt.key != step.attempt.key);
         self.timed_out.retain(|key| *key != step.attempt.key);
-        let (error, order, time) = (truncated(error), calls.next_order(), env.now);
+        let (error, order, time) = (truncated(error), calls.next_order(), env.real_time());
         // The step's own log lines come before the line about its outcome.
         while let Some(Action::Log { level, text }) =
             instance.actions.pop_front_if(|it| matches!(it, Action::Log { .. }))
@@ -225,7 +225,8 @@ impl StepLog {
             reporter.log(track.role, "info", format!("step `{name}` succeeded in attempt {number}"), env);
         }
         let outcome = StepOutcome { attempt: step.attempt.clone(), verdict, value, error, order, time };
-        reporter.timeline.step_ended(track, step.started, &outcome, preview.as_deref());
+        let started = step.started.map(|at| EntryTime(at.0.saturating_add(env.lag_ms)));
+        reporter.timeline.step_ended(track, started, &outcome, preview.as_deref());
         if instance.is_rolled_back {
             let leftover = calls
                 .last_displaced(track.role, step.attempt.step())

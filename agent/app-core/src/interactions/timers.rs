@@ -5,7 +5,7 @@ use rekindle_statemachine::apps::journal::{ChildOutcome, Event, FiredTimer, Reco
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::apps::rollback::ledger::Decision;
-use rekindle_statemachine::ids::SessionId;
+use rekindle_statemachine::ids::{EntryTime, SessionId};
 use rekindle_wire::frames::ToWorker;
 
 use super::instance::Cause;
@@ -129,10 +129,10 @@ pub(crate) fn register(track: &Track, instance: &mut Instance, env: &Env, report
             continue;
         }
         let record = match cause {
-            Cause::Timer { duration_ms, at } => {
-                let duration_ms = at.map_or(duration_ms, |at| at.saturating_sub(env.now.0));
-                Record::SetTimer { role, key: sleep.key.clone(), duration_ms }
+            Cause::Timer { at: Some(at), .. } if env.has_ledger => {
+                Record::SetTimerAt { role, key: sleep.key.clone(), at: EntryTime(at) }
             }
+            Cause::Timer { duration_ms, .. } => Record::SetTimer { role, key: sleep.key.clone(), duration_ms },
             Cause::Signal(note) => Record::Note { role, note },
             Cause::Child(request, None) => Record::Child { role, request },
             Cause::Child(request, Some(span)) => {

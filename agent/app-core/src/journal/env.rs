@@ -17,7 +17,10 @@ pub(crate) struct Env {
     pub(crate) spec: Arc<RevisionSpec>,
     pub(crate) id: SessionId,
     pub(crate) network: Shared<Network>,
+    /// The agent's clock, which counts elapsed time. It is for timeouts; records carry [`Env::real_time`].
     pub(crate) now: EntryTime,
+    /// How far `now` is behind the cluster's time.
+    pub(crate) lag_ms: u64,
     /// Why the session is stopping.
     pub(crate) stop: Option<String>,
     /// Whether a role that cannot repeat its journal is cancelled where its replay ends.
@@ -32,6 +35,10 @@ pub(crate) struct Env {
 }
 
 impl Env {
+    pub(crate) fn real_time(&self) -> EntryTime {
+        EntryTime(self.now.0.saturating_add(self.lag_ms))
+    }
+
     /// Fails the session, unless it is already stopping.
     pub(crate) fn fail(&mut self, reason: String, reporter: &mut Reporter) {
         if self.stop.is_none() {

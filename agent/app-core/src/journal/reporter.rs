@@ -209,7 +209,7 @@ impl Reporter {
 
     /// Adds a line from the agent itself to the session's log.
     pub(crate) fn log(&mut self, role: RoleId, level: &str, text: String, env: &Env) {
-        let line = LogLine { time: env.now, role, level: level.to_owned(), text: truncated(text) };
+        let line = LogLine { time: env.real_time(), role, level: level.to_owned(), text: truncated(text) };
         self.push_soon(Record::Log(line), env.now);
     }
 
@@ -220,7 +220,7 @@ impl Reporter {
     }
 
     pub(crate) fn report_recovery(&mut self, role: RoleId, cause: String, stays_down: bool, env: &Env) {
-        let recovery = Recovery { time: env.now, cause: truncated(cause), role: Some(role), stays_down };
+        let recovery = Recovery { time: env.real_time(), cause: truncated(cause), role: Some(role), stays_down };
         self.push_soon(Record::Recovery(recovery), env.now);
     }
 }

@@ -147,7 +147,7 @@ pub(crate) fn accept(
     calls: &mut CallLog,
     (header, data): (FromWorker, Bytes),
 ) -> Option<Failure> {
-    note_in_timeline(role.compensation.as_deref_mut()?, track, &mut reporter.timeline, &header, env.now);
+    note_in_timeline(role.compensation.as_deref_mut()?, track, &mut reporter.timeline, &header, env.real_time());
     let Compensation { key, duty, execution, .. } = role.compensation.as_deref().cloned()?;
     match header {
         FromWorker::Done { compensations: true, .. } => {
@@ -186,7 +186,7 @@ pub(crate) fn accept(
                         calls.complete(
                             track.role,
                             &key,
-                            StepOutcome { attempt, verdict, value, error, order, time: env.now },
+                            StepOutcome { attempt, verdict, value, error, order, time: env.real_time() },
                             reporter,
                         );
                     } else {

@@ -148,7 +148,7 @@ fn roll_back(
             .then(|| track.recovery_points(track.tentative().iter().filter(|it| !it.progress.down)))
     };
     let trace = trace(slots, &env.network, &stores.channels);
-    let rollback = trace.plan(bounds, checkpoints, (origin, cause, env.now)).map_err(|why| why.to_string())?;
+    let rollback = trace.plan(bounds, checkpoints, (origin, cause, env.real_time())).map_err(|why| why.to_string())?;
     let links = trace.links(&rollback.cuts);
     let execution = format!("{}.{}", env.generation, stores.calls.state.count + 1);
     let (mut removed, mut unstarted) = (BTreeMap::new(), Vec::new());

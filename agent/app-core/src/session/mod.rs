@@ -54,7 +54,7 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    pub(crate) fn new(assignment: Assignment, spec: Arc<RevisionSpec>, now: EntryTime) -> Self {
+    pub(crate) fn new(assignment: Assignment, spec: Arc<RevisionSpec>, now: EntryTime, lag_ms: u64) -> Self {
         let Assignment { id, generation, epoch, seed, started, input, journals, steps, sequence, .. } = assignment;
         let network = assignment.network.unwrap_or_else(|| spec.network.clone());
         let restart = assignment.loss.map(|cause| Restart::new(RestartKind::Agent, &cause));
@@ -119,6 +119,7 @@ impl Session {
             id,
             network,
             now,
+            lag_ms,
             stop: None,
             cuts_replay: false,
             has_extensions: assignment.level.has(Feature::Extensions),
@@ -283,6 +284,11 @@ impl Session {
     /// The protocol, instantiated with the session's family sizes.
     pub(crate) fn network(&self) -> &Network {
         &self.env.network
+    }
+
+    /// Sets how far the agent's clock is behind the cluster's.
+    pub(crate) fn set_lag(&mut self, lag_ms: u64) {
+        self.env.lag_ms = lag_ms;
     }
 
     /// The highest position that a role has ever reached.

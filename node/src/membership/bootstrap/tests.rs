@@ -29,6 +29,7 @@ fn empty(node: u64) -> PeerInfo {
         level: Level::FIRST,
         highest_level: Level::HIGHEST,
         release: String::new(),
+        wall_clock_ms: None,
     }
 }
 

@@ -33,8 +33,8 @@ impl EntryEncoder {
         commands: Vec<(Option<RequestId>, Command)>,
     ) -> Result<(Vec<EntryBytes>, Option<Hold>), RequestError> {
         self.check_feature_level(&commands)?;
-        let time = self.replica.now();
-        let read = self.lookups.look_up(&self.history, commands.iter().map(|(_, command)| command), time);
+        let time = self.replica.entry_time();
+        let read = self.lookups.look_up(&self.history, commands.iter().map(|(_, command)| command), self.replica.now());
         // A read error stops this node, so the client should try another.
         let (lookups, hold) = read.map_err(|_| RequestError::NotLeader { leader: None })?;
         let entry = |((request, command), lookups)| {

@@ -106,6 +106,8 @@ impl AgentStream {
 
     /// Returns when the stream cannot continue.
     async fn serve(&mut self, mut incoming: Streaming<BatchPiece>) -> Option<()> {
+        let mut clock_checks = self.service.replica.clock_check().completions();
+        self.send_time().await?;
         let sessions: BTreeSet<Generation> = self.service.replica.state().app_index().involving(&self.host).collect();
         self.direct(Changes { sessions: sessions.clone(), revisions: true, trials: Vec::new() }).await?;
         self.send(&[ToAgent::Synchronized(sessions)]).await?;
@@ -118,6 +120,7 @@ impl AgentStream {
         loop {
             tokio::select! {
                 biased;
+                Ok(()) = clock_checks.changed() => self.send_time().await?,
                 Some(answers) = proposals.next() => {
                     let answers: Option<Vec<ToAgent>> = answers;
                     self.send(&answers?).await?;
@@ -127,6 +130,8 @@ impl AgentStream {
                     let Some(messages) = assembler.add(&piece.ok()??).ok()? else { continue };
                     let commands = self.sort(messages);
                     if !commands.is_empty() {
+                        // Proposals that waited separately could enter the log in another order.
+                        self.service.consensus.await_clock().await.ok()?;
                         proposals.push(propose(self.service.consensus.clone(), commands));
                     }
                 }
@@ -173,6 +178,16 @@ impl AgentStream {
             for directive in directives {
                 self.send(&[directive]).await?;
             }
+        }
+        Some(())
+    }
+
+    /// Sends the time of applications, if it has been checked.
+    async fn send_time(&self) -> Option<()> {
+        let AppHostsService { consensus, replica, .. } = &self.service;
+        let term = consensus.leading().ok()?;
+        if replica.clock_check().is_valid(term) {
+            self.send(&[ToAgent::Time(replica.now())]).await?;
         }
         Some(())
     }

@@ -70,6 +70,7 @@ impl Scheduler {
         // Compiling a child's protocol may take seconds, and timers must not wait for it.
         let mut compiling = JoinSet::new();
         loop {
+            let is_clock_ready = self.cluster.consensus.is_clock_ready();
             let now = replica.now();
             let (commands, next) = {
                 let (hosts, state) = (replica.apps().hosts(), replica.state());
@@ -86,6 +87,11 @@ impl Scheduler {
                     () = replica.apps().work.notified() => {}
                     Some(_) = compiling.join_next() => {}
                     () = async { sleep(wait.unwrap_or_default()).await }, if wait.is_some() => {}
+                }
+            } else if !is_clock_ready {
+                // Plan again with the corrected time, at which other ticks may be due.
+                if self.cluster.consensus.await_clock().await.is_err() {
+                    sleep(backoff.next_wait()).await;
                 }
             } else if propose(&self.cluster.consensus, commands).await {
                 backoff.reset();

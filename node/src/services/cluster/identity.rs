@@ -87,6 +87,7 @@ impl IdentityService {
             acknowledged: self.acknowledged(),
             level: self.replica.state().level().0,
             highest_level: self.highest_level.0,
+            wall_clock_ms: Some(self.replica.clock().now().0),
             release: env!("CARGO_PKG_VERSION").to_owned(),
         })
     }

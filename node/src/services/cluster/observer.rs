@@ -61,7 +61,7 @@ impl Observed {
             session: emitted.session.0.clone(),
             generation: emitted.generation.0,
             started_at_ms: emitted.started.0,
-            age: Duration::from_millis(self.replica.now().0.saturating_sub(emitted.started.0)),
+            age: Duration::from_millis(self.replica.entry_time().0.saturating_sub(emitted.started.0)),
             protocol: emitted.image().name.clone(),
             recovery,
         })

@@ -43,6 +43,8 @@ pub struct Query {
     pub(crate) sequence: u64,
     pub(crate) ids: Vec<IdHash>,
     pub(crate) expiries_from_second: Option<u64>,
+    /// How far the stored expiry times are behind the time of applications.
+    pub(crate) lag_ms: u64,
 }
 
 impl Query {
@@ -58,6 +60,7 @@ impl Query {
 
     /// Reads the store. `release` is the lowest [sequence](Query::sequence) of all queries whose entries are not applied yet.
     pub fn run<S: Store>(self, store: &S, now: EntryTime, release: u64) -> Result<Lookups, S::Error> {
+        let now = EntryTime(now.0.saturating_sub(self.lag_ms));
         let expiries = self.expiries_from_second.map(|second| expiries(store, second, now)).transpose()?;
         let expiring = expiries.iter().flat_map(|it| &it.due).map(|(_, hash)| *hash);
         let found = self.ids.into_iter().chain(expiring).map(|hash| Ok((hash, store.finished(&id_key(&hash))?)));

@@ -23,6 +23,9 @@ pub(crate) struct StoredIndex {
     by_number: SharedMap<u64, IdHash>,
     /// No session in the store expires before this second.
     first_expiry_second: Option<u64>,
+    /// The expiry times in the store are this much behind the time of applications, so that postponing them rewrites no record.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) lag_ms: Option<u64>,
     /// The lookups of the entry that is being applied, if they are recent enough. `None` between entries.
     #[serde(skip)]
     lookups: Option<Lookups>,

@@ -7,7 +7,7 @@ use super::{
     Attempt, Change, Checkpoint, ChildRequest, Entry, Event, Failures, Lifetime, LogLine, Note, Payload, PermitChange,
     Progress, Question, Recovery, Retry, StoredMessage, TraceContext,
 };
-use crate::ids::{Epoch, Generation, SessionId};
+use crate::ids::{EntryTime, Epoch, Generation, SessionId};
 
 /// A batch of an agent's records about a session, committed as one log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,6 +97,12 @@ pub enum Record {
     Permit {
         role: RoleId,
         change: PermitChange,
+    },
+    /// Starts a timer for a date, unless it exists.
+    SetTimerAt {
+        role: RoleId,
+        key: String,
+        at: EntryTime,
     },
 }
 

@@ -7,6 +7,7 @@
 pub(crate) mod confinement;
 pub(crate) mod control;
 mod orphans;
+pub(crate) mod postponement;
 pub(crate) mod replication;
 pub mod reshaping;
 pub(crate) mod revisions;

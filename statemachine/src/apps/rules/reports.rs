@@ -75,6 +75,7 @@ fn role_of(record: &Record) -> Option<RoleId> {
         | Record::Output { role, .. }
         | Record::Begin { role, .. }
         | Record::SetTimer { role, .. }
+        | Record::SetTimerAt { role, .. }
         | Record::DropTimer { role, .. }
         | Record::Child { role, .. }
         | Record::Store { to: role, .. }
@@ -129,6 +130,7 @@ fn apply_record(
         Record::SetTimer { role, key, duration_ms } => {
             session.timers.set(*role, key, EntryTime(now.0.saturating_add(*duration_ms)));
         }
+        Record::SetTimerAt { role, key, at } => session.timers.set(*role, key, now.max(*at)),
         Record::DropTimer { role, key } => {
             session.timers.remove(*role, |timer| timer.key == *key);
             session.children.ignore(*role, key);

@@ -20,6 +20,14 @@ pub(crate) fn note_record(session: &mut AppSession, record: &Record, now: EntryT
         Record::SetTimer { role, key, duration_ms } if !has_timer(role, key) => {
             note_entry(session, now, *role, Kind::TimerSet { key: key.clone(), duration_ms: *duration_ms });
         }
+        Record::SetTimerAt { role, key, at } if !has_timer(role, key) => {
+            note_entry(
+                session,
+                now,
+                *role,
+                Kind::TimerSet { key: key.clone(), duration_ms: at.0.saturating_sub(now.0) },
+            );
+        }
         Record::Note { role, note } => {
             if let Note::Listen { listener, timeout_ms } = &**note
                 && !has_timer(role, &listener.key)

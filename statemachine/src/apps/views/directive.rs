@@ -60,6 +60,8 @@ pub enum ToAgent {
         epoch: Epoch,
         relocations: Box<Relocations>,
     },
+    /// From level 7. The time of applications when this was sent.
+    Time(EntryTime),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -30,6 +30,7 @@ impl Apps {
         let archived = if let Some(AppCommand::Archive(archive)) = command { Some(archive.ids()) } else { None };
         let query = Query {
             sequence: index.sequence(),
+            lag_ms: self.history.lag_ms(),
             ids: id.map(id_hash).into_iter().chain(child_ids).chain(archived.into_iter().flatten()).collect(),
             expiries_from_second: index.first_expiry_second().filter(|_| matches!(command, Some(AppCommand::Expire))),
         };

@@ -308,6 +308,7 @@ impl Script {
             | Command::CordonAgent { .. }
             | Command::SetLease { .. }
             | Command::RaiseLevel { .. }
+            | Command::SetClock { .. }
             | Command::App(_)
             | Command::CreateToken { .. }
             | Command::RevokeToken { .. }

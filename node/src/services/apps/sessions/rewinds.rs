@@ -58,7 +58,7 @@ pub(crate) async fn rewind(
     let upgrade = network.filter(|_| is_moved && !is_fork).map(|network| (revision, network));
     let is_running = !is_fork && upgrade.is_none() && found.unfinished().is_some_and(|it| it.host().is_some());
     let rewind = Rewind { number: 1, target, is_fork, upgrade };
-    let plan = run_blocking(|| saved.plan(&spec, &rewind, is_running, cluster.replica.state().time()))?;
+    let plan = run_blocking(|| saved.plan(&spec, &rewind, is_running, cluster.replica.state().app_time()))?;
     let roles: Vec<_> = saved.network.roles.iter().map(|it| (it.name.as_str(), spec.is_external(&it.name))).collect();
     let mut reply = v1::AppRewindReply { plan: Some(convert::rollback(&plan, &roles)), ..Default::default() };
     if let Some(session) = found.unfinished().filter(|_| rewind.upgrade.is_some() && !request.force) {

@@ -50,6 +50,20 @@ impl Timers {
         self.0.iter().filter(|timer| !timer.fired && timer.due != NEVER).map(|timer| timer.due).min()
     }
 
+    /// The times of the timers that have not fired.
+    pub(crate) fn pending_mut(&mut self) -> impl Iterator<Item = &mut EntryTime> {
+        self.0.iter_mut().filter(|timer| !timer.fired).map(|timer| &mut timer.due)
+    }
+
+    /// Moves the timers that came due in an outage to its end, so that their roles continue at the real time. They keep their order.
+    pub(crate) fn skip_outage(&mut self, (start, end): (EntryTime, EntryTime)) {
+        let is_missed = |due: &&mut EntryTime| (start..end).contains(&**due);
+        if self.pending_mut().any(|due| is_missed(&due)) {
+            self.0.sort_by_key(|timer| timer.due);
+            self.pending_mut().filter(is_missed).for_each(|due| *due = end);
+        }
+    }
+
     /// Fires the timers that are due, and returns whether there were any.
     pub(crate) fn fire(&mut self, now: EntryTime) -> bool {
         let mut any = false;

@@ -39,6 +39,7 @@ pub(crate) fn wake(
         context.leases.accepts(host, &session.id) && context.index.load(host) < limits::SESSIONS_PER_AGENT
     });
     let (leases, level) = (context.leases, context.level);
+    let outage = context.state.clock.outage();
     let is_admitted = context.change(generation, |session, spec, effects| {
         if let Some(agent) = lost {
             session.flow.revoke_permits();
@@ -55,10 +56,20 @@ pub(crate) fn wake(
         if timed_out {
             stop(session, Status::TimedOut, "the session timed out".to_owned(), level, effects);
         }
+        if let Some(outage) = outage {
+            session.timers.skip_outage(outage);
+        }
         if session.timers.fire(now) {
             session.notify(effects);
         }
         if session.lifecycle.phase == Phase::Delayed && session.lifecycle.not_before <= now {
+            // The roles' logical clocks start at the end of the delay.
+            if let Some((start, end)) = outage
+                && session.placement.epoch.0 == 0
+                && (start..end).contains(&session.lifecycle.not_before)
+            {
+                session.lifecycle.not_before = end;
+            }
             session.lifecycle.phase = Phase::Queued;
         }
         if session.lifecycle.phase == Phase::Queued && may_run {
