@@ -44,6 +44,10 @@ class App:
         durable_messages: Store each message in the Raft log before it is delivered.
         record_arguments: False keeps step arguments, message payloads and inputs of children out of the timeline.
         spread: Run a session's roles on several agents: True, or the label to spread over, such as "zone".
+        on_orphan: What a session does if it does not repeat an effect that a rollback could not undo. "pause" waits
+            for an operator. "report", the default, continues and lists the effect in `orphaned_steps`.
+        claim_timeout: How long a new effect waits for other tasks and roles to repeat such effects. Default: 5 s.
+        keep_checkpoints: How many earlier checkpoints a session keeps, so that their rounds can be forked.
         environment: Variables for the workers.
         hosting: The default for `role`.
         processes: The default for `role`.
@@ -68,6 +72,9 @@ class App:
         durable_messages: bool | None = None,
         record_arguments: bool = True,
         spread: bool | str = False,
+        on_orphan: Literal["pause", "report"] | None = None,
+        claim_timeout: Duration | None = None,
+        keep_checkpoints: int | None = None,
         environment: Mapping[str, str] | None = None,
         hosting: Hosting | None = None,
         processes: int | None = None,
@@ -95,6 +102,9 @@ class App:
         self.recovery_hooks = Hooks("on_recovery", ("recovery",))
         durations = {"timeout": timeout, "keep": keep, "evict_after": evict_after, "abort_timeout": abort_timeout}
         durations["stall_timeout"] = stall_timeout
+        durations["claim_timeout"] = claim_timeout
+        if on_orphan not in (None, "pause", "report"):
+            raise AppError(f'`on_orphan` must be "pause" or "report", but is {on_orphan!r}')
         self.settings = _present(
             global_protocol=global_protocol,
             max_concurrent=_count("max_concurrent", max_concurrent),
@@ -104,6 +114,8 @@ class App:
             durable_messages=durable_messages,
             record_arguments=None if record_arguments else False,
             spread=_spread(spread),
+            on_orphan=on_orphan,
+            keep_checkpoints=_count("keep_checkpoints", keep_checkpoints, least=0),
             # A fixed hash seed makes a set of strings iterate in the same order when another process replays the role.
             environment={"PYTHONHASHSEED": "0", **(environment or {})},
             **{f"{key}_ms": milliseconds(value, key) for key, value in durations.items() if value is not None},
@@ -278,6 +290,7 @@ class App:
 
         def declare(function: RoleFunction) -> RoleFunction:
             role = Role(name or function.__name__, function, calls, names)
+            role.is_deterministic = deterministic
             role.saves_every_round = not deterministic and checkpoint_every is None
             role.saves_locally = deterministic and checkpoint_every is None
             self._declare(role.name, settings)

@@ -11,6 +11,8 @@ from typing import Any
 from .durations import milliseconds
 from .errors import AppError, UsageError, printable
 
+READONLY = "__rekindle_readonly__"
+"""Marks a step as read-only. `Context.step` passes the keyword `readonly` on to the function."""
 DECORATED = "__rekindle_limit__"
 """The keyword by which `rekindle.step` passes its `limit` and `limit_key`, apart from the function's own arguments."""
 

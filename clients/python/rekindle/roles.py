@@ -25,6 +25,7 @@ class Done(Generic[T]):
 class Role:
     """A role that has code."""
 
+    is_deterministic = True
     saves_every_round = False
     """It cannot replay, so it saves at each `ctx.checkpoint` unless that takes much of its time."""
     saves_locally = False

@@ -23,6 +23,7 @@ D = TypeVar("D")
 _VALUE_BYTES = 512 << 10
 _NAME_BYTES = 64
 _LABEL_BYTES = 256
+_REMEMBERED_TOKENS = 256
 _MAX_TIMEOUT_MS = 1 << 50
 _URL_VARIABLE = "REKINDLE_PUBLIC_URL"
 _UNSET: Any = object()
@@ -87,13 +88,17 @@ class Callback(Generic[T]):
         progress = run.progress
         progress.note_call()
         self._context, self._run, self._type = context, run, type
-        self._token = progress.derive_uuid(progress.key("callback")).hex
+        key = progress.key("callback")
+        execution = run.start.get("ledger", {}).get("callbacks", {}).get(key)
+        self._token = progress.derive_uuid(key if execution is None else f"{key}@{execution}").hex
+        run.tokens = (*run.tokens, self._token)[-_REMEMBERED_TOKENS:]
         self._base = (os.environ.get(_URL_VARIABLE) or run.start.get("public_url", "")).rstrip("/")
         self._value: Any = _UNSET
         self._is_open = True
         self.path = f"/api/v1/callbacks/{quote(run.start['session'], safe='')}/{self._token}"
         run.checkpoint.holds += 1
-        run.link.write(json.dumps({"type": "callback", "token": self._token, "public_url": self._base}))
+        header = {"type": "callback", "token": self._token, "public_url": self._base}
+        run.link.write(json.dumps(header | {"key": key} if run.has_ledger else header))
 
     @property
     def url(self) -> str:
@@ -159,15 +164,24 @@ class Signals:
         _enter: Callable[..., RoleRun]
         _saves_every_round: bool
 
+        async def _save_with_wait(self, state: Any) -> bool: ...
+
     @overload
-    async def signal(self, name: str, type: type[T], *, about: Any = ...) -> T: ...
+    async def signal(self, name: str, type: type[T], *, about: Any = ..., state: Any = ...) -> T: ...
     @overload
     async def signal(
-        self, name: str, type: type[T], *, timeout: Duration | datetime | None, about: Any = ...
+        self, name: str, type: type[T], *, timeout: Duration | datetime | None, about: Any = ..., state: Any = ...
     ) -> T | None: ...
     @overload
     async def signal(
-        self, name: str, type: type[T], *, timeout: Duration | datetime | None, default: D, about: Any = ...
+        self,
+        name: str,
+        type: type[T],
+        *,
+        timeout: Duration | datetime | None,
+        default: D,
+        about: Any = ...,
+        state: Any = ...,
     ) -> T | D: ...
     @overload
     async def signal(
@@ -178,6 +192,7 @@ class Signals:
         timeout: Duration | datetime | None = None,
         default: Any = None,
         about: Any = ...,
+        state: Any = ...,
     ) -> Any: ...
     async def signal(
         self,
@@ -187,6 +202,7 @@ class Signals:
         timeout: Duration | datetime | None = None,
         default: Any = None,
         about: Any = _UNSET,
+        state: Any = _UNSET,
     ) -> Any:
         """Returns the payload of the next signal of this name, which a client sends with `handle.send`.
 
@@ -200,8 +216,10 @@ class Signals:
             default: The result if no signal arrives within `timeout`.
             about: What is being asked, such as the refund to approve. Clients see it as the question's payload, and
                 only a signal that names this question counts, so a repeated click cannot answer the next one.
+            state: Saves a checkpoint together with the wait, so that a role with `deterministic=False` can leave its
+                worker meanwhile. With this value in `ctx.restored`, the role must come straight back to this call.
         """
-        received = await self._next_signal("signal", _checked(name), type, timeout, about)
+        received = await self._next_signal("signal", _checked(name), type, timeout, about, state)
         return default if received is None else received[1]
 
     @overload
@@ -254,11 +272,17 @@ class Signals:
         return run
 
     async def _next_signal(
-        self, call: str, name: str, type: Any, timeout: Duration | datetime | None, about: Any
+        self, call: str, name: str, type: Any, timeout: Duration | datetime | None, about: Any, state: Any = _UNSET
     ) -> tuple[int, Any] | None:
         """The number and payload of the next signal that has the type."""
         run = self._enter_signals(call)
         label = call if call == "callback" else name
+        is_saved = state is not _UNSET and await self._save_with_wait(state)
+        if state is not _UNSET and not is_saved:
+            run.link.warn_once(
+                f"the `state` of the wait for `{label}` was not saved: another call, a callback or a child is "
+                "pending, or the role has come back with another state than `ctx.restored`"
+            )
         if run in _awaiting_checkpoint:
             _awaiting_checkpoint.remove(run)
             if run.checkpoint.is_due:
@@ -276,6 +300,9 @@ class Signals:
         while True:
             left_ms = None if limit_ms is None else max(0, limit_ms - (run.now_ms - began_ms))
             fields = {"callback": call == "callback", "timeout_ms": left_ms, "type_name": _type_name(type)}
+            if is_saved and run.has_ledger:
+                fields["saved"] = True
+                is_saved = False
             if (delivery := await run.inbox.wait(name, label, fields, subject)) is None:
                 return None
             header, body = delivery

@@ -39,6 +39,7 @@ def step(
     retry: Retry | int | None = None,
     timeout: Duration | None = None,
     idempotent: bool = False,
+    readonly: bool = False,
     unknown: Callable[..., Any] | None = None,
     compensate: Callable[..., Any] | None = None,
     limit: str | None = None,
@@ -53,7 +54,8 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
         function: A coroutine function, or a function, which runs in a thread.
         name: Identifies the step in the journal. Default: the function's name.
         options: `retry`, `timeout`, `idempotent`, `unknown`, `compensate`, `limit` and `limit_key`, as for
-            `Context.step`.
+            `Context.step`. `readonly=True` declares that the function has no effect, like a query or a model call.
+            It implies `idempotent`, and a rollback may drop the step without a report.
     """
     from .context import Context
 
@@ -62,10 +64,17 @@ def step(function: Callable[..., Any] | None = None, /, *, name: str | None = No
     limit = (options.pop("limit", None), options.pop("limit_key", None))
     if not isinstance(limit[0], str) and limit != (None, None):
         raise UsageError(f"`limit` must name a limit that `app.limit` declares, but is {limit[0]!r}")
+    readonly = options.pop("readonly", False)
+    if not isinstance(readonly, bool):
+        raise UsageError(f"`readonly` must be True or False, but is {readonly!r}")
+    if readonly and options.get("compensate") is not None:
+        raise UsageError("a step with `readonly=True` has no effect to compensate: remove `readonly` or `compensate`")
     if unknown := [option for option in options if option not in known]:
-        names = ", ".join(["name", *known, "limit", "limit_key"])
+        names = ", ".join(["name", *known, "limit", "limit_key", "readonly"])
         raise UsageError(f"`rekindle.step` has no option `{unknown[0]}`; its options are {names}")
     options[flow.DECORATED] = limit
+    if readonly:
+        options[flow.READONLY] = True
 
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
         if not callable(function):

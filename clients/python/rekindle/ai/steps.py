@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from hashlib import blake2b
 from typing import Any, NamedTuple
 
+from .. import flow
 from ..errors import UsageError
 from ..retry import Retry
 from ..worker.replay.scope import current_run
@@ -19,6 +20,9 @@ Options = Mapping[str, Any]
 """Keyword arguments of `Context.step`."""
 
 REPEATABLE: Options = {"idempotent": True, "retry": Retry(on=is_transient, attempts=10, initial=1, max=60)}
+"""The defaults for writes that may be repeated."""
+
+READ: Options = {**REPEATABLE, "readonly": True}
 """The defaults for model calls and other reads."""
 
 INTERRUPTED = (
@@ -33,7 +37,7 @@ TIMED_OUT = (
 )
 """The result of a tool call that timed out and is not idempotent."""
 
-_OPTIONS = ("idempotent", "retry", "timeout", "limit")
+_OPTIONS = ("idempotent", "retry", "timeout", "limit", "readonly")
 
 
 def check_options(options: object, owner: str) -> Options:
@@ -50,7 +54,7 @@ def check_options(options: object, owner: str) -> Options:
         raise UsageError(f"{owner} has the unknown step option {unknown[0]!r}; the options are {', '.join(_OPTIONS)}")
     if not isinstance(options.get("retry"), Retry | int | None):
         raise UsageError(f"{owner}: `retry` must be a `rekindle.Retry(...)` or a number, but is {options['retry']!r}")
-    return dict(options)
+    return {"idempotent": True, **options} if options.get("readonly") else dict(options)
 
 
 @contextlib.contextmanager
@@ -104,10 +108,13 @@ async def run(
     if isinstance(policy, int):
         policy = Retry(attempts=policy)
     call = _Call(body, policy, state)
-    options = {**options, "retry": policy and RecordedRetry(policy)}
+    keywords = {**options, "retry": policy and RecordedRetry(policy)}
+    # A model with tools of its own may have effects, which `"idempotent": False` declares.
+    if keywords.pop("readonly", False) and options.get("idempotent"):
+        keywords[flow.READONLY] = True
     try:
         with waiting():
-            result = await ctx.step(name, call.attempt, argument, **options)
+            result = await ctx.step(name, call.attempt, argument, **keywords)
     except AttemptFailed as failure:
         if not call.has_run:
             states.apply(state, failure.changes)

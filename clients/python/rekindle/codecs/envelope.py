@@ -21,6 +21,8 @@ Body = bytes | bytearray
 Part = bytes | bytearray | memoryview
 Encoded = tuple[str, Sequence[Part]]
 """A content type and the pieces of the body. The pieces may share memory with the encoded value."""
+Substitute = Callable[[Any], Callable[[], Any] | None]
+"""Given a value that cannot be encoded, returns a call that yields it in another process, if there is one."""
 
 _ALIGNMENT = 16
 _USER_DEFINED = 2
@@ -76,7 +78,8 @@ def dump(document: Any, default: Callable[[Any], Any] | None = None) -> bytes:
 class Writer:
     """Collects the buffers of one envelope."""
 
-    def __init__(self, set_order: bool = False) -> None:
+    def __init__(self, set_order: bool = False, substitute: Substitute | None = None) -> None:
+        self.substitute = substitute
         self.set_order = set_order
         self.tags = 0
         self._parts: list[Part] = []

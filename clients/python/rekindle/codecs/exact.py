@@ -18,7 +18,7 @@ from typing import Any
 
 from ..errors import PayloadError, summary
 from . import envelope, generics, responses, sets
-from .envelope import JSON, TAG, Body, Encoded, Writer
+from .envelope import JSON, TAG, Body, Encoded, Substitute, Writer
 from .plain import TEXT_TYPES, lineage, unsupported
 from .references import name_of, resolve, variable_of
 
@@ -30,7 +30,7 @@ _TEXT = frozenset({str})
 Encoder = Callable[[Any, Writer], Any]
 
 
-def encode(value: Any, set_order: bool = False) -> Encoded:
+def encode(value: Any, set_order: bool = False, substitute: Substitute | None = None) -> Encoded:
     """Encodes a value with its types. With `set_order`, its sets also keep their order.
 
     Raises:
@@ -39,9 +39,9 @@ def encode(value: Any, set_order: bool = False) -> Encoded:
     if value is None:
         return "", ()
     try:
-        if _is_json((value,)):
+        if is_json((value,)):
             return JSON, (envelope.dump(value),)
-        writer = Writer(set_order)
+        writer = Writer(set_order, substitute)
         return writer.finish(EXACT, envelope.dump(_walk(value, writer)))
     except RecursionError:
         raise PayloadError("cannot encode a value that contains itself or is nested too deeply") from None
@@ -63,19 +63,19 @@ def decode(content_type: str, body: Body) -> Any:
         raise PayloadError(f"a recorded value does not decode: {summary(error)}") from error
 
 
-def _is_json(items: Iterable[Any]) -> bool:
+def is_json(items: Iterable[Any]) -> bool:
     """Whether `_walk` would only copy these values."""
     for item in items:
         cls = type(item)
         if cls is str or cls is bool or item is None:
             continue
         if cls is int:
-            is_json = item.bit_length() <= 64
+            is_plain = item.bit_length() <= 64
         elif cls is dict:
-            is_json = TAG not in item and _TEXT.issuperset(map(type, item)) and _is_json(item.values())
+            is_plain = TAG not in item and _TEXT.issuperset(map(type, item)) and is_json(item.values())
         else:
-            is_json = _is_json(item) if cls is list else cls is float and isfinite(item)
-        if not is_json:
+            is_plain = is_json(item) if cls is list else cls is float and isfinite(item)
+        if not is_plain:
             return False
     return True
 
@@ -92,7 +92,12 @@ def _walk(value: Any, writer: Writer) -> Any:
         if TAG not in value and all(type(key) is str for key in value):
             return {key: _walk(item, writer) for key, item in value.items()}
         return writer.tag("dict", [[_walk(key, writer), _walk(item, writer)] for key, item in value.items()])
-    return _encoder(cls)(value, writer)
+    try:
+        return _encoder(cls)(value, writer)
+    except PayloadError:
+        if writer.substitute is None or (call := writer.substitute(value)) is None:
+            raise
+    return _walk(_Rebuilt(call), writer)
 
 
 @dataclasses.dataclass

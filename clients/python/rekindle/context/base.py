@@ -42,12 +42,15 @@ class Base:
         return run
 
     def _start_timer(self, call: str, duration: Duration | datetime) -> Answer:
+        date = ""
         if isinstance(duration, datetime):
             if duration.utcoffset() is None:
                 raise UsageError(f"`ctx.{call}` needs a time zone for {duration}: set `tzinfo`, or add to `ctx.now()`")
+            if self._run.has_ledger:
+                date = f',"at":{max(0, (duration - EPOCH) // timedelta(milliseconds=1))}'
             duration = duration - EPOCH - timedelta(milliseconds=self._run.now_ms)
         run = self._run
         ms = min(max(0, math.ceil(round(seconds(duration) * 1000, 6))), _MAX_SLEEP_MS)
         timer = Answer(loop=run.loop)
-        run.timers[run.request("sleep", f',"key":"{run.progress.key("sleep")}","ms":{ms}')] = timer
+        run.timers[run.request("sleep", f',"key":"{run.progress.key("sleep")}","ms":{ms}{date}')] = timer
         return timer

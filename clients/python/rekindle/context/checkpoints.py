@@ -17,6 +17,9 @@ from .base import Base
 # A nondeterministic role saves a larger state only within this share of its time, or when the agent asks.
 _SMALL_CHECKPOINT_BYTES = 64 << 10
 _MAX_SAVING_SHARE = 0.05
+# It always saves if an effect is likely to follow: at first, and for so many rounds after an effect. A state may change
+# before the effect is requested, so it cannot be saved then.
+_ROUNDS_AFTER_EFFECT = 64
 # A local checkpoint stays in the agent's memory, and shortens the replay after the failure of a worker. A role saves one
 # after so many calls, or after more if its state is large. A role without state also saves one after so many seconds.
 _LOCAL_CALLS = 200
@@ -27,9 +30,17 @@ _LOCAL_INTERVAL = 0.1
 class Checkpoints(Base):
     """The part of `Context` that saves checkpoints."""
 
-    __slots__ = ("_checkpoint_every", "_local_at", "_local_calls", "_save_again_at", "_saves_every_round")
+    __slots__ = (
+        "_checkpoint_every",
+        "_has_saved",
+        "_local_at",
+        "_local_calls",
+        "_save_again_at",
+        "_saves_every_round",
+    )
 
     _checkpoint_every: int | None
+    _has_saved: bool
     _local_at: float
     _local_calls: float
     _save_again_at: float
@@ -37,6 +48,8 @@ class Checkpoints(Base):
 
     def _schedule_checkpoints(self, role: Role) -> None:
         self._checkpoint_every = role.checkpoint_every
+        self._run.checkpoint.precedes_effects = self._run.has_ledger and not role.is_deterministic
+        self._has_saved = False
         self._saves_every_round, self._save_again_at = role.saves_every_round, 0.0
         self._local_at = time.monotonic() + _LOCAL_INTERVAL
         self._local_calls = _LOCAL_CALLS if role.saves_locally else math.inf
@@ -74,8 +87,41 @@ class Checkpoints(Base):
             is_stateless = state is None or state is NO_STATE
             if progress.calls >= self._local_calls or (is_stateless and began >= self._local_at):
                 self._save_locally(state)
-        if not (is_new and run.checkpoint.is_due and run.can_checkpoint()):
+        if is_new and run.checkpoint.precedes_effects:
+            await self._save_choice(state, load, began)
+        elif is_new and run.checkpoint.is_due and run.can_checkpoint():
+            await self._save(state, load, began)
+
+    async def _save_with_wait(self, state: Any) -> bool:
+        """Saves without throttling. Returns whether the role's latest checkpoint is this one."""
+        run = self._run
+        is_restored = run.progress.is_restored_state(state)
+        run.checkpoint.is_due |= not is_restored
+        await self.checkpoint(state)
+        return is_restored or not run.checkpoint.is_due
+
+    async def _save_choice(self, state: Any, load: Callable[..., Any] | None, began: float) -> None:
+        """Saves the checkpoint of a nondeterministic role, or notes the reason for a warning at its next effect."""
+        run, checkpoint = self._run, self._run.checkpoint
+        last = checkpoint.last_effect
+        expects_effect = last is not None and run.progress.checkpoint_calls - last <= _ROUNDS_AFTER_EFFECT
+        if self._has_saved and not (checkpoint.is_due or expects_effect):
+            limit = "the state is large" if self._saves_every_round else "the role has `checkpoint_every`"
+            checkpoint.skipped_because = f"{limit} and the last rounds had no effect"
             return
+        checkpoint.skipped_because = "another call, a callback or a child was pending"
+        if not run.can_checkpoint():
+            return
+        self._has_saved = True
+        try:
+            await self._save(state, load, began)
+        except PayloadError as error:
+            if checkpoint.is_due:
+                raise
+            checkpoint.skipped_because = f"it cannot be encoded ({error})"
+
+    async def _save(self, state: Any, load: Callable[..., Any] | None, began: float) -> None:
+        run, progress = self._run, self._run.progress
         directory = None
         if load is not None:
             from ..worker.replay.checkpoints import directories
@@ -83,13 +129,14 @@ class Checkpoints(Base):
             state, directory = None, await directories.pack(state)
             if not run.can_checkpoint():
                 return
-        compensations = [compensation.for_checkpoint() for compensation in self._steps.compensations]
+        compensations = [compensation.for_checkpoint(run) for compensation in self._steps.compensations]
         content_type, parts = progress.save(state, directory, compensations, run.now_ms)
         size = codecs.size((content_type, parts))
         self._postpone_local_save(size)
         if size > _SMALL_CHECKPOINT_BYTES:
             self._save_again_at = began + (time.monotonic() - began) / _MAX_SAVING_SHARE
         run.checkpoint.is_due = False
+        run.checkpoint.skipped_because = ""
         run.timers.clear()
         stopped = ',"stopped":true' if run.checkpoint.is_last else ""
         run.link.write(f'{{"type":"checkpoint","content_type":"{content_type}"{stopped}}}', parts)

@@ -47,6 +47,7 @@ class Children(Base):
         """
         run = self._enter("call")
         name, type = _target("call", app, type)
+        run.note_effect(name)
         _, end = children.request(run, name, input, key, timeout, sizes, priority, started=False, finished=True)
         assert end is not None
         try:
@@ -73,6 +74,7 @@ class Children(Base):
         """
         run = self._enter("start")
         name, type = _target("start", app, type)
+        run.note_effect(name)
         started, end = children.request(run, name, input, key, timeout, sizes, priority, started=True, finished=not detach)
         assert started is not None
         return await children.start(self._run, started, end, type)

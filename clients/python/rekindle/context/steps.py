@@ -99,13 +99,18 @@ class Steps(Base):
         if not (retry is None or isinstance(retry, Retry | int | float)):
             raise UsageError(f"step {key!r}: `retry` must be a `rekindle.Retry(...)` or a number, but is {retry!r}")
         name = printable(str(key)[:200])
-        limit_field = ""
+        limit_field, readonly = "", False
         if kwargs:
+            readonly = kwargs.pop(flow.READONLY, False)
             limit_field = flow.take_limit(run.resources.settings.get("limits", {}), name, fn, args, kwargs)
         undo_keywords = {} if compensate is None else needed_keywords(name, compensate, args, kwargs)
         call = Call(run, run.progress.key(f"step/{key}"), name, fn, args)
         call.keywords, call.idempotent, call.unknown = kwargs, idempotent, unknown
         call.limit_field = limit_field
+        if readonly:
+            call.readonly = call.idempotent = True
+        elif run.checkpoint.precedes_effects:
+            run.note_effect(name)
         call.place = places.caller() or places.definition(fn) or f"role `{self.role}`"
         if retry:
             call.retry = retry if isinstance(retry, Retry) else Retry() if retry is True else Retry(attempts=retry)

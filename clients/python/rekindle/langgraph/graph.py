@@ -197,7 +197,7 @@ class _Node:
 
     def _options(self, input: Any, is_router: bool) -> Options:
         if is_router:
-            return {"idempotent": True}
+            return {"idempotent": True, "readonly": True}
         return {"idempotent": not _ends_with_tool_calls(input), **self._settings.nodes.get(self._name, {})}
 
     async def _call_tool(self, tools: ToolNode, call: Any, input_type: Any, runtime: Any) -> Any:

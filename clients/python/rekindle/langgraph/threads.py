@@ -83,7 +83,7 @@ async def _synchronized(saver: Any, private: InMemorySaver, keys: dict[str, Any]
 
     await private.adelete_thread(keys["thread_id"])
     parent = thread
-    if stored := values.decode(await steps.run("thread.load", load, steps.REPEATABLE, str(keys["thread_id"]))):
+    if stored := values.decode(await steps.run("thread.load", load, steps.READ, str(keys["thread_id"]))):
         checkpoint, metadata = stored
         parent = await private.aput(thread, checkpoint, metadata, checkpoint["channel_versions"])
     elif keys.get("checkpoint_id"):

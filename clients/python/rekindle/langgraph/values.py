@@ -53,7 +53,7 @@ async def with_recorded_ids(writes: Writes) -> Writes:
     async def record() -> list[str]:
         return own
 
-    ids = iter(await steps.run("message_ids", record, {"idempotent": True}, len(own)))
+    ids = iter(await steps.run("message_ids", record, {"idempotent": True, "readonly": True}, len(own)))
 
     def rename(item: Any) -> Any:
         if _message_id(item) is None:

@@ -150,7 +150,7 @@ async def _list_tools(_run: Settings, original: Function, *args: Any, **kwargs: 
 
 
 async def _list_mcp_tools(server: Any, _run: Settings, original: Function, *args: Any, **kwargs: Any) -> Any:
-    return await steps.run(f"mcp.{server.name}.list_tools", _call(original, *args, **kwargs), steps.REPEATABLE)
+    return await steps.run(f"mcp.{server.name}.list_tools", _call(original, *args, **kwargs), steps.READ)
 
 
 def _instrument_tool(tool: object, seen: set[int]) -> None:
@@ -233,7 +233,7 @@ def _instrument_guardrails(*groups: list[Any] | None) -> None:
     async def check(name: str, _run: Settings, original: Function, *args: Any) -> Any:
         call_id = getattr(getattr(args[0], "context", None), "tool_call_id", None)
         key = f"guardrail.{name}:{call_id}" if call_id else f"guardrail.{name}"
-        return await steps.run(key, _call(original, *args), steps.REPEATABLE, steps.digest(args[2:]))
+        return await steps.run(key, _call(original, *args), steps.READ, steps.digest(args[2:]))
 
     for guardrail in (guardrail for group in groups for guardrail in group or ()):
         _wrap(guardrail, "guardrail_function", functools.partial(check, guardrail.get_name()))
@@ -243,7 +243,7 @@ def instrument_session(session: Any) -> None:
     """Covers a store of conversation history. A replay must see the history that the first run saw."""
 
     async def access(name: str, _run: Settings, original: Function, *args: Any, **kwargs: Any) -> Any:
-        options = {} if name == "pop_item" else steps.REPEATABLE
+        options = {} if name == "pop_item" else steps.READ if name == "get_items" else steps.REPEATABLE
         return await steps.run(f"session.{name}", _call(original, *args, **kwargs), options)
 
     async def add(_run: Settings, original: Function, items: list[Any], *args: Any, **kwargs: Any) -> None:

@@ -100,7 +100,7 @@ def _settings(
 ) -> Settings:
     return Settings(
         stream,
-        {**steps.REPEATABLE, **steps.check_options(model, "`model_step`")},
+        {**steps.READ, **steps.check_options(model, "`model_step`")},
         steps.check_options(tool, "`tool_step`"),
         {name: steps.check_options(own, f"tool `{name}`") for name, own in (tools or {}).items()},
     )

@@ -39,9 +39,9 @@ class Backend(JournalCallableOperationBackend[Options]):
 
     def __init__(self, agent_name: str, default_model_id: str | None, model: Options, tool: Options) -> None:
         self._tool = tool
-        reads = steps.REPEATABLE
+        hooks = steps.REPEATABLE
         config = RoleBasedOperationConfig(
-            model={**reads, **model}, event=reads, capability=reads, tool=tool, resolve_tool=self._tool_options
+            model={**steps.READ, **model}, event=hooks, capability=hooks, tool=tool, resolve_tool=self._tool_options
         )
         super().__init__(agent_name=agent_name, default_model_id=default_model_id, config=config)
 
@@ -92,7 +92,7 @@ class Backend(JournalCallableOperationBackend[Options]):
         if own is False:
             return False
         if not isinstance(operation, ToolsetCallToolId):
-            return steps.REPEATABLE
+            return steps.READ
         return {**self._tool, **steps.check_options(own, f"tool `{name}`")}
 
 

@@ -9,21 +9,22 @@ from collections import deque
 from collections.abc import Sequence
 from functools import partial
 from json.encoder import encode_basestring_ascii as quote
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, NoReturn
 
 from .. import codecs, hooks, tracing
 from ..codecs import Body, Encoded, failures
 from ..context import Context
 from ..errors import Aborted, AppError, PayloadError, TerminalError, summary, terminal_error
+from ..roles import Role
 from .diagnostics import mistakes
 from .replay.cancellation import Cancellation
 from .replay.mailbox import Delivery
 from .replay.run import RoleRun
 from .replay.scope import current_run
 from .scope import current_instance
-from .steps import mutations, stragglers, timers
+from .steps import intents, mutations, stragglers, timers
 from .steps.compensations import Compensation
-from .steps.step import StepTable
+from .steps.step import Step, StepTable
 from .transport import Header
 from .transport.introspection import Answer
 
@@ -149,18 +150,23 @@ class Instance:
 
     async def _live(self, input: Body, checkpoint: tuple[str, Body] | None) -> None:
         try:
+            if self.run.has_ledger and (settle := self.run.start["ledger"].get("settle")):
+                await self._settle(settle)
             result, error = await self._play(input, checkpoint)
             if not self.link.is_cancelled:
                 self._send_done(result, error)
                 while self.steps.compensations and not self.link.is_cancelled:
                     await self.run.tasks.change()
             if self.link.is_cancelled:
+                if self.context is None and any(it.has_residents for it in self.steps.compensations):
+                    await self._load_without_role()
                 await self.steps.compensate(self.run)
                 self._send_done(_NO_VALUE, None)
             if not self.link.is_aborted:
                 self._leave()
-                # Without this cycle, the instance is freed at once and the collector rarely runs.
+                # Without these cycles, the instance is freed at once and the collector rarely runs.
                 current_instance.set(None)
+                self.run.context = None
         except GeneratorExit:
             raise
         except BaseException as error:
@@ -168,6 +174,19 @@ class Instance:
                 self._fail(error)
         finally:
             self.run.progress.close()
+
+    async def _settle(self, settle: Header) -> NoReturn:
+        """Reports the outcome of an interrupted step, and waits for the agent to abort the instance."""
+        await self._load_without_role()
+        Step(self.steps, intents.restore(self.run, settle))
+        await Answer(loop=self.run.loop)
+        raise Aborted
+
+    async def _load_without_role(self) -> None:
+        """Provides what a saved call may use."""
+        self.run.role = self._role()
+        self.run.loaded = await self._host.loader.load(self.run.role.name)
+        self.run.context = self.context = Context(self.run, self.steps, None, None)
 
     async def _play(self, input: Body, checkpoint: tuple[str, Body] | None) -> tuple[Encoded, str | None]:
         """Runs the role until its tasks and steps have ended.
@@ -211,10 +230,14 @@ class Instance:
             self.link.log("error", failures.format_traceback(failure))
         return result, None if terminal is None else summary(terminal).removeprefix("TerminalError: ")
 
-    async def _call_role(self, input: Body, checkpoint: tuple[str, Body] | None) -> Encoded:
+    def _role(self) -> Role:
         role = self._app.roles.get(self.run.start["role"].partition("[")[0])
         if role is None:
             raise AppError(f"app `{self._app.name}` has no code for the role `{self.run.start['role']}`")
+        return role
+
+    async def _call_role(self, input: Body, checkpoint: tuple[str, Body] | None) -> Encoded:
+        role = self._role()
         try:
             arguments = role.arguments(self.run.start.get("content_type", ""), input)
         except PayloadError as error:
@@ -223,7 +246,8 @@ class Instance:
         restored = None
         if checkpoint is not None:
             restored, saved, self.run.now_ms = self.run.progress.restore(*checkpoint)
-            self.steps.compensations = [Compensation(*fields) for fields in saved]
+            compensations = (Compensation(*fields) for fields in saved)
+            self.steps.compensations = [it if it.has_residents else it.unpacked() for it in compensations]
         if self._adopted:
             known = {compensation.order for compensation in self.steps.compensations}
             self.steps.compensations += [Compensation.adopt(*it) for it in self._adopted if it[0]["order"] not in known]
@@ -239,7 +263,7 @@ class Instance:
             recovery = hooks.Recovery.of(self.run.start, checkpoint is not None)
             if recovery is not None and (hook := self._app.recovery_hooks.get(role.name)):
                 await hooks.call(hook, recovery)
-            self.context = Context(self.run, self.steps, recovery, restored)
+            self.run.context = self.context = Context(self.run, self.steps, recovery, restored)
             value = await role.function(self.context, *arguments)
         finally:
             self._in_role, self.run.tasks.record_timer = False, None

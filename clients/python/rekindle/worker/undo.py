@@ -27,7 +27,7 @@ _MAX_DEPTH = 8
 
 @dataclass
 class LocalFunction:
-    """A lambda or nested function with the values of its closure, in a form that another process can call."""
+    """A lambda or nested function as release 0.3 stores it. It is written only while that release may have to read it."""
 
     module: str
     magic: bytes
@@ -46,20 +46,22 @@ class LocalFunction:
 
     def _build(self) -> FunctionType:
         if self.magic != MAGIC_NUMBER:
-            raise PayloadError("a compensation that is a local function was recorded by another version of Python")
+            raise PayloadError(
+                "a compensation that is a local function was recorded by another version of Python; "
+                "let the session finish under that version"
+            )
         cells = tuple(map(CellType, self.cells))
         function = FunctionType(marshal.loads(self.code), vars(import_module(self.module)), None, self.defaults, cells)
         function.__kwdefaults__ = self.keyword_defaults
         return function
 
 
-def attach(outcome: Encoded, function: Any, arguments: tuple[Any, ...], keywords: dict[str, Any]) -> Encoded:
-    """Adds the description of a compensation to an outcome.
+def attach(outcome: Encoded, encoded: Encoded) -> Encoded:
+    """Adds a compensation's encoded function, arguments and keywords to an outcome.
 
     Raises:
-        PayloadError: Another process could not run the compensation.
+        PayloadError: They are too large.
     """
-    encoded = exact.encode((_portable(function, 0), arguments, keywords))
     content_type, body = codecs.join(codecs.check_size(encoded, "it", _MAX_BYTES))
     description = content_type.encode() + b"\n" + body
     return f"{outcome[0]}{MARK}{len(description)}", [*outcome[1], description]
@@ -80,9 +82,10 @@ def decode(description: Body) -> tuple[Any, tuple[Any, ...], dict[str, Any]]:
     return function, arguments, keywords
 
 
-def _portable(value: Any, depth: int) -> Any:
+def for_level_6(value: Any, depth: int = 0) -> Any:
+    """Returns a function in the form that workers read below feature level 7."""
     if type(value) is partial:
-        return partial(_portable(value.func, depth), *value.args, **value.keywords)
+        return partial(for_level_6(value.func, depth), *value.args, **value.keywords)
     if type(value) is not FunctionType:
         return value
     try:
@@ -102,5 +105,5 @@ def _portable(value: Any, depth: int) -> Any:
         marshal.dumps(value.__code__),
         value.__defaults__,
         value.__kwdefaults__,
-        [_portable(content, depth + 1) for content in contents],
+        [for_level_6(content, depth + 1) for content in contents],
     )

@@ -31,6 +31,12 @@ class NextCheckpoint:
     """The role continues in another process after it."""
     holds = 0
     """While positive, the role is at a place to which it could not return from a checkpoint."""
+    precedes_effects = False
+    """The role is nondeterministic, and must not lose a choice on which it has acted."""
+    last_effect: int | None = None
+    """The number of its calls of `ctx.checkpoint` before its last effect."""
+    skipped_because = ""
+    """Why its last call of `ctx.checkpoint` did not save."""
 
 
 class RoleRun:
@@ -38,10 +44,15 @@ class RoleRun:
 
     role: Role
     """Is set before any of the role's code runs."""
+    context: object = None
+    """The role's `ctx`."""
+    tokens: tuple[str, ...] = ()
+    """Those of its latest callbacks."""
 
     def __init__(self, link: Link, start: Header, loop: asyncio.AbstractEventLoop, resources: Resources) -> None:
         self.link = link
         self.start = start
+        self.has_ledger = "ledger" in start
         self.loop = loop
         self.resources = resources
         self.now_ms: int = start["now"]
@@ -64,6 +75,16 @@ class RoleRun:
         request = self.link.next_request()
         self.link.write(f'{{"type":"{kind}","request":{request}{fields}}}', parts)
         return request
+
+    def note_effect(self, name: str) -> None:
+        """Notes that a nondeterministic role requests a step or child, and warns if a crash would lose its choice."""
+        checkpoint = self.checkpoint
+        checkpoint.last_effect = self.progress.checkpoint_calls
+        if checkpoint.skipped_because:
+            self.link.warn_once(
+                f"a checkpoint was not saved, because {checkpoint.skipped_because}: after a crash, the role resumes "
+                f"from an earlier one, and may not call `{name}` in the same way again"
+            )
 
     async def receive_batch(self, family: str, take: Literal["each", "available"]) -> list[Delivery]:
         """Returns the messages that answer one request. A call that is cancelled leaves its request to the next one."""

@@ -20,7 +20,7 @@ def idempotency_key() -> str:
     """Returns a UUID that identifies the running step, to pass to an external system.
 
     It is the same in every attempt and after every crash, and differs between sessions, roles and steps. A step that
-    runs again after a rollback has a new one.
+    runs again after a rollback has compensated it, or with other arguments, has a new one.
 
     Raises:
         UsageError: No step is running.
@@ -28,7 +28,7 @@ def idempotency_key() -> str:
     if (attempt := current_attempt.get()) is None:
         raise UsageError("`rekindle.idempotency_key()` is only available inside a function that `ctx.step` runs")
     call = attempt.call
-    return str(call.run.progress.derive_uuid(f"step/{call.key}{call.execution and '@'}{call.execution}"))
+    return str(call.run.progress.derive_uuid(f"step/{call.origin or call.key}{call.execution and '@'}{call.execution}"))
 
 
 def step_attempt() -> int:

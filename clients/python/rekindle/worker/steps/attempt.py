@@ -221,6 +221,8 @@ class Attempt:
                 straggler.end(value, error)
         elif error is None:
             self._succeed(value)
+        elif self.call.settles and (isinstance(error, NotExecuted) if self._looks_up else terminal_error(error)):
+            self._complete("error", failures.encode(error, False), error)
         elif self._looks_up and isinstance(error, NotExecuted) and not self.call.run.link.is_aborted:
             while self._timers:
                 self._timers.pop().cancel()
@@ -249,7 +251,8 @@ class Attempt:
             encoded = codecs.check_size(exact.encode(value if call.compensates is None else None), "it")
         except PayloadError as refusal:
             error = type(refusal)(f"the result of step `{call.name}` cannot be saved: {refusal}")
-            self._complete("unknown" if self._looks_up else "error", failures.encode(error, False), error)
+            is_unknown = self._looks_up or call.settles
+            self._complete("unknown" if is_unknown else "error", failures.encode(error, False), error)
         else:
             self._value = value
             self._complete("ok", encoded, None)
@@ -258,6 +261,7 @@ class Attempt:
         """`is_cut_short` means that the function did not get to report whether it took effect."""
         error, retry = self._decide(error)
         is_unknown = self.call.unknown is not None and not self.call.idempotent and (self._looks_up or is_cut_short)
+        is_unknown |= bool(self.call.settles)
         if self._looks_up and terminal_error(error) is None:
             cause = error
             error = OutcomeUnknown(
@@ -297,7 +301,7 @@ class Attempt:
         # The runtime may hide the step from later replays.
         if outcome == "ok" and call.compensation is not None and "undo" in run.start:
             try:
-                encoded = call.compensation.describe(encoded)
+                encoded = call.compensation.describe(run, encoded)
             except PayloadError as refusal:
                 if run.start["undo"] != "try":
                     run.link.warn_once(

@@ -18,6 +18,14 @@ if TYPE_CHECKING:
 class Call:
     """The function, arguments and options that all attempts of a step share."""
 
+    readonly = False
+    is_marker = False
+    """It does nothing, and only marks a place in the journal."""
+    origin: str | None = None
+    """The key of the call before a rollback that this one continues."""
+    settles = 0
+    """The number of an interrupted attempt whose outcome it only has to learn, in an instance without the role."""
+
     def __init__(self, run: RoleRun, key: str, name: str, function: Callable[..., Any], args: tuple[Any, ...] = ()):
         self.run = run
         self.key = key
@@ -51,7 +59,7 @@ class Call:
         return StepTimeout(f"step `{self.name}` did not finish within {self.timeout or 0:g} s")
 
     def unknown_error(self) -> OutcomeUnknown:
-        return OutcomeUnknown(
-            f"a crash interrupted step `{self.name}`, and its effect may have happened; "
-            "pass `idempotent=True` to run it again, or `unknown=` to look up its result"
-        )
+        text = f"a crash interrupted step `{self.name}`, and its effect may have happened"
+        if self.idempotent or self.unknown is not None:
+            return OutcomeUnknown(text)
+        return OutcomeUnknown(f"{text}; pass `idempotent=True` to run it again, or `unknown=` to look up its result")

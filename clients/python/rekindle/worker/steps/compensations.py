@@ -10,8 +10,10 @@ from typing import Any, NamedTuple
 from ...codecs import Body, Encoded, exact
 from ...errors import PayloadError, UsageError
 from .. import undo
+from ..replay.run import RoleRun
 from ..transport import Header
 from . import mutations
+from .packing import Packed, pack
 
 
 class Compensation(NamedTuple):
@@ -19,7 +21,8 @@ class Compensation(NamedTuple):
 
     key: str
     name: str
-    function: Callable[..., Any]
+    function: Any
+    """Until `unpacked`, it may be a `Packed` function with its arguments and keywords."""
     arguments: tuple[Any, ...]
     order: int
     content_type: str
@@ -36,13 +39,31 @@ class Compensation(NamedTuple):
         key = header["key"].rpartition("/")[0]
         return cls(key, header["name"], function, arguments, header["order"], content_type, bytes(body), keywords)
 
-    def describe(self, outcome: Encoded) -> Encoded:
+    @property
+    def has_residents(self) -> bool:
+        """Whether `unpacked` needs the role's `on_load` function to have run."""
+        return isinstance(self.function, Packed) and self.function.has_residents
+
+    def unpacked(self) -> Compensation:
+        """Returns it in the form that can be called."""
+        if not isinstance(self.function, Packed):
+            return self
+        function, arguments, keywords = self.function.unpack()
+        return self._replace(function=function, arguments=arguments, keywords=keywords)
+
+    def describe(self, run: RoleRun, outcome: Encoded) -> Encoded:
         """Returns the step's outcome in the form that `adopt` takes.
 
         Raises:
             PayloadError: Another process could not run the compensation.
         """
-        return undo.attach(outcome, self.function, self._needed_arguments(), self.keywords)
+        arguments = self._needed_arguments()
+        if not run.has_ledger:
+            return undo.attach(outcome, exact.encode((undo.for_level_6(self.function), arguments, self.keywords)))
+        packed = pack(run, self.function, arguments, self.keywords)
+        if packed.has_residents:
+            return undo.attach(outcome, exact.encode((packed, (), {})))
+        return undo.attach(outcome, (packed.content_type, (packed.body,)))
 
     def recorded_arguments(self) -> tuple[Any, ...]:
         """Returns the positional arguments that undo the recorded result."""
@@ -56,21 +77,25 @@ class Compensation(NamedTuple):
         arguments = ((result,) if takes_result else ()) + (self.arguments if takes_arguments else ())
         return partial(self.function, *arguments, **self.keywords)
 
-    def for_checkpoint(self) -> tuple[Any, ...]:
+    def for_checkpoint(self, run: RoleRun) -> tuple[Any, ...]:
         """Returns the fields to save.
 
         Raises:
             PayloadError: Another process could not run the compensation.
         """
-        fields = tuple(self._replace(arguments=self._needed_arguments()))
+        arguments = self._needed_arguments()
         try:
-            exact.encode((*fields[2:4], self.keywords))
+            exact.encode((self.function, arguments, self.keywords))
+            return tuple(self._replace(arguments=arguments))
         except PayloadError as error:
-            raise PayloadError(
-                f"the compensation of step `{self.name}` cannot be saved in a checkpoint: {error}; "
-                "pass a top-level function, or a `functools.partial` of one"
-            ) from None
-        return fields
+            problem = f"{error}; pass a top-level function, or a `functools.partial` of one"
+        if run.has_ledger:
+            try:
+                packed = pack(run, self.function, arguments, self.keywords)
+                return tuple(self._replace(function=packed, arguments=(), keywords={}))
+            except PayloadError as error:
+                problem = f"{error}; it may use encodable values, `ctx`, `ctx.loaded` and global variables"
+        raise PayloadError(f"the compensation of step `{self.name}` cannot be saved in a checkpoint: {problem}")
 
     def _needed_arguments(self) -> tuple[Any, ...]:
         return self.arguments if self._parameters()[1] else (None,) * len(self.arguments)

@@ -220,7 +220,7 @@ def _with_members(objects: dict[int, Any]) -> set[int]:
     limit = len(ids) + _MAX_PROCESS_OBJECTS
     while pending and len(ids) < limit:
         value = pending.popleft()
-        if type(value) is ModuleType and _is_own(value):
+        if type(value) is ModuleType and is_own(value):
             value = vars(value)
         if issubclass(type(value), dict):
             members = list(islice(dict.values(value), _MAX_PROCESS_MEMBERS))
@@ -432,7 +432,8 @@ def _kind_of(value: object) -> _Kind | None:
     return _kind(cls)
 
 
-def _is_own(module: ModuleType | None) -> bool:
+def is_own(module: ModuleType | None) -> bool:
+    """Whether the module is part of the app, and not of a library."""
     file = getattr(module, "__dict__", {}).get("__file__")
     return file is not None and not file.startswith(_LIBRARIES) and "-packages" + os.sep not in file
 
@@ -448,4 +449,4 @@ def _kind(cls: type) -> _Kind | None:
     if "numpy.ndarray" in names:
         return None if "numpy.MaskedArray" in names else _ARRAY
     is_data = dataclasses.is_dataclass(cls) or "pydantic.BaseModel" in names or cls is SimpleNamespace
-    return _OBJECT if is_data or _is_own(sys.modules.get(cls.__module__)) else None
+    return _OBJECT if is_data or is_own(sys.modules.get(cls.__module__)) else None

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from hashlib import blake2b
 from json.encoder import encode_basestring_ascii as quote
 from typing import TYPE_CHECKING, Literal
@@ -10,7 +11,7 @@ from ...codecs import Body, exact, failures
 from ...errors import PayloadError
 from .. import undo
 from ..transport import Header
-from . import mutations, previews
+from . import intents, mutations, previews
 from .attempt import Attempt, Attempts
 from .call import Call
 from .compensations import Compensation
@@ -43,7 +44,7 @@ class StepTable:
         """Runs the compensations as idempotent steps, newest first."""
         self.compensations.sort(key=lambda compensation: compensation.order)
         while self.compensations:
-            done = self.compensations.pop()
+            done = self.compensations.pop().unpacked()
             call = Call(run, f"undo/{done.key}", f"compensate {done.name}", done.function, done.recorded_arguments())
             call.keywords, call.compensates, call.idempotent = done.keywords, done.order, True
             Step(self, call)
@@ -66,8 +67,8 @@ class Step:
         self.attempt: Attempt | None = None
         """Is set while the step is running."""
         self._table = table
-        self._number = 0
-        self._in_doubt = False
+        self._number = call.settles and call.settles - 1
+        self._in_doubt = bool(call.settles)
         """The previous attempt may have taken effect."""
         self._description = ""
         self._state: State = "requested"
@@ -84,6 +85,7 @@ class Step:
         if kind == "run":
             self._state = "running"
             call.execution = header.get("execution", "")
+            call.origin = header.get("key")
             in_doubt = (self._in_doubt or bool(header.get("unknown"))) and not call.idempotent
             self.attempt = Attempt(self._table.attempts, call, self._number, self._request)
             self.attempt.start(in_doubt, bool(header.get("timed_out")))
@@ -131,8 +133,10 @@ class Step:
             fields += f',"compensates":{call.compensates}'
         elif call.compensation is None:
             fields += f',"grace_ms":{self._table.attempts.grace_ms}'
-        if self._number == 1 and "undo" in start and (begin == "true" or "exposed" in start):
-            self._description = self._describe_call()
+        if self._number == 1 and "undo" in start and not call.settles:
+            has_digest = begin == "true" or "exposed" in start
+            if has_digest or call.readonly or call.run.checkpoint.holds:
+                self._description = self._describe_call(has_digest)
         fields += self._description
         if self._number == 1 and call.run.resources.settings.get("record_arguments", True):
             fields += f',"preview":{quote(previews.arguments(call.function, call.arguments, call.keywords))}'
@@ -141,13 +145,35 @@ class Step:
         arguments = (fingerprint(call.function, call.arguments, call.keywords),) if is_compared else ()
         self._enter("requested", call.run.request("step", fields, arguments))
 
-    def _describe_call(self) -> str:
+    def _describe_call(self, has_digest: bool) -> str:
         """Returns the fields by which the agent recognises the call after a rollback."""
         call = self.call
-        text = fingerprint(call.function, (*call.arguments, *captured(call.function)), call.keywords)
-        digest = blake2b(text, digest_size=12).hexdigest()
+        fields = self._ledger_fields() if call.run.has_ledger else ""
+        if has_digest:
+            text = fingerprint(call.function, (*call.arguments, *captured(call.function)), call.keywords)
+            fields += f',"digest":"{blake2b(text, digest_size=12).hexdigest()}"'
+        if not fields:
+            return ""
         idempotent, compensable = str(call.idempotent).lower(), str(call.compensation is not None).lower()
-        return f',"call":{{"digest":"{digest}","idempotent":{idempotent},"compensable":{compensable}}}'
+        return f',"call":{{"idempotent":{idempotent},"compensable":{compensable}{fields}}}'
+
+    def _ledger_fields(self) -> str:
+        call, run = self.call, self.call.run
+        fields = ',"readonly":true' * call.readonly + ',"marker":true' * call.is_marker
+        is_exposed = "exposed" in run.start
+        # A role that no failure rolls back pays for the digest only while it has a callback to hand out.
+        if not (is_exposed or (run.checkpoint.holds and run.tokens)):
+            return fields
+        from .requests import Request
+
+        request = Request(call)
+        if is_exposed or request.tokens:
+            fields += f',"request":"{request.digest}"' + ',"opaque":true' * request.is_opaque
+        if request.tokens:
+            fields += f',"tokens":{json.dumps(sorted(request.tokens))}'
+        if is_exposed and (intent := intents.describe(call)):
+            fields += f',"intent":"{intent}"'
+        return fields
 
     def _conclude(self, header: Header, body: Body) -> None:
         """Uses only what was recorded, so that the first run and a replay behave alike."""

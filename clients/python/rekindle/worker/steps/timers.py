@@ -53,7 +53,7 @@ def record_cancellation(run: RoleRun, steps: StepTable, place: str) -> None:
     )
     name = f"asyncio timer at {place} cancels a ctx call"
     call = Call(run, run.progress.key("asyncio-timer"), name, _nothing)
-    call.idempotent = True
+    call.idempotent = call.readonly = call.is_marker = True
     Step(steps, call).abandon()
 
 

@@ -183,6 +183,14 @@ class Progress:
         self._occurrences.clear()
         return True
 
+    def is_restored_state(self, state: Any) -> bool:
+        """Whether the role is returning to its checkpoint with the state that it saved, as far as that is known."""
+        if self._saved_draws is None or not self._is_repeat(state):
+            return False
+        if self._stop is None or self._directory is not None:
+            return True
+        return _is_same_state(exact.decode(*self._saved_record)["state"], None if state is NO_STATE else state)
+
     def can_restore(self, state: Any) -> bool:
         """With None for a state, the role would take a restore for its first start, and repeat its earlier calls."""
         return state is not None or bool(self._loop_comes_first)

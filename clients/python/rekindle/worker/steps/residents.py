@@ -1,0 +1,108 @@
+"""Names the objects of which each worker process has its own: `ctx`, `ctx.loaded`, globals, and their direct members.
+
+Stored values name `find` by this module's path, so it cannot move.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import inspect
+import sys
+from collections.abc import Iterable, Iterator
+from functools import cached_property
+from importlib import import_module
+from itertools import islice
+from types import ModuleType
+from typing import Any
+
+from ...errors import PayloadError
+from ..replay.run import RoleRun
+from ..replay.scope import current_run
+from .mutations import is_own
+
+Path = tuple[Any, ...]
+"""A module or one of the two scopes below, a variable, and possibly a member of its value."""
+
+_CONTEXT, _CLOSURE = "<context>", "<closure>"
+_MAX_MEMBERS = 256
+
+
+class Residents:
+    """A view for one call, because variables may be assigned at any time."""
+
+    def __init__(self, run: RoleRun, function: object) -> None:
+        self._run = run
+        self._function = getattr(function, "func", function)
+
+    def variable(self, value: object) -> Path | None:
+        """The variable that holds the value."""
+        return self._variables.get(id(value), (None,))[0]
+
+    def path(self, value: object) -> Path | None:
+        """The variable or member that holds the value."""
+        return self.variable(value) or self._members.get(id(value))
+
+    @cached_property
+    def _variables(self) -> dict[int, tuple[Path, Any]]:
+        modules = [getattr(function, "__module__", None) for function in (self._run.role.function, self._function)]
+        scopes = [_CONTEXT, _CLOSURE, *(name for name in modules if name and name in sys.modules)]
+        found: dict[int, tuple[Path, Any]] = {}
+        for scope in dict.fromkeys(scopes):
+            for name, value in list(_scope(self._run, scope).items()):
+                if not name.startswith("__"):
+                    found.setdefault(id(value), ((scope, name), value))
+        return found
+
+    @cached_property
+    def _members(self) -> dict[int, Path]:
+        owners = reversed(self._variables.values())
+        return {id(member): (*path, key) for path, owner in owners for key, member in _members(owner)}
+
+
+def find(path: Path, type_name: str) -> Any:
+    """Returns this process's object at a path.
+
+    Raises:
+        PayloadError: It has none of that type.
+    """
+    run = current_run.get()
+    assert run is not None
+    scope, name, *keys = path
+    value = _scope(run, scope).get(name)
+    for key in keys:
+        value = dict(_members(value)).get(key)
+    if type(value).__qualname__ != type_name:
+        raise PayloadError(
+            f"a recorded call uses `{'.'.join(map(str, path))}`, which is not a `{type_name}` in this process; "
+            "create it at import or in `app.on_load`"
+        )
+    return value
+
+
+def closure(function: object) -> Iterator[tuple[str, Any]]:
+    """The captured variables that have a value."""
+    if inspect.isfunction(function):
+        for name, cell in zip(function.__code__.co_freevars, function.__closure__ or ()):
+            with contextlib.suppress(ValueError):
+                yield name, cell.cell_contents
+
+
+def _scope(run: RoleRun, scope: str) -> dict[str, Any]:
+    if scope == _CONTEXT:
+        return {"ctx": run.context, "loaded": run.loaded}
+    if scope == _CLOSURE:
+        return dict(closure(inspect.unwrap(run.role.function)))
+    return vars(sys.modules.get(scope) or import_module(scope))
+
+
+def _members(owner: Any) -> list[tuple[Any, Any]]:
+    cls = type(owner)
+    items: Iterable[tuple[Any, Any]] = ()
+    if issubclass(cls, dict):
+        items = dict.items(owner)
+    elif issubclass(cls, list | tuple):
+        items = enumerate(owner)
+    elif cls.__name__ == "SimpleNamespace" or is_own(owner if cls is ModuleType else sys.modules.get(cls.__module__)):
+        with contextlib.suppress(AttributeError):
+            items = object.__getattribute__(owner, "__dict__").items()
+    return [(key, member) for key, member in list(islice(items, _MAX_MEMBERS)) if type(key) in (str, int)]
