@@ -38,7 +38,7 @@ pub(crate) use self::debug::{Bundle, DebugCommand};
 pub(crate) use self::node::{Node, NodeJoin, NodeStart};
 pub(crate) use self::protocol::{
     CodeLanguage, Deny, Protocol, ProtocolAnalyze, ProtocolCheck, ProtocolCodegen, ProtocolFile, ProtocolProject,
-    ProtocolTable,
+    ProtocolTable, RecoveryOptions,
 };
 pub(crate) use self::recovery::Recovery;
 pub(crate) use self::run::{Crash, Run};

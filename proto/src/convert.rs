@@ -6,6 +6,7 @@ pub mod cause;
 pub mod closed;
 pub mod disk;
 pub mod outputs;
+pub mod recovery_table;
 pub mod request;
 pub mod rollbacks;
 pub mod saved;

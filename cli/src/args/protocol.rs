@@ -118,9 +118,23 @@ pub(crate) struct ProtocolProject {
 /// `protocol table`
 #[derive(Args, Debug)]
 pub(crate) struct ProtocolTable {
-    /// A Scribble module, or a deployment file (.toml)
-    pub(crate) file: PathBuf,
-    /// Name of the global protocol to use from the module
+    /// An app file, a Scribble module, or a deployment file (.toml)
+    #[arg(required_unless_present = "app")]
+    pub(crate) file: Option<PathBuf>,
+    /// Read the table of this deployed app from the cluster
+    #[arg(long, conflicts_with = "file")]
+    pub(crate) app: Option<String>,
+    /// With --app: the number of a revision other than the latest
+    #[arg(long, requires = "app", conflicts_with = "file")]
+    pub(crate) revision: Option<u64>,
+    #[command(flatten)]
+    pub(crate) options: RecoveryOptions,
+}
+
+/// The options that `protocol table` and `protocol analyze` share.
+#[derive(Args, Debug)]
+pub(crate) struct RecoveryOptions {
+    /// Name of the global protocol to use from the module, or of an app's workflow
     #[arg(long)]
     pub(crate) protocol: Option<String>,
     /// Directory to search for imported modules; may be repeated
@@ -139,11 +153,20 @@ pub(crate) struct ProtocolTable {
     pub(crate) retention: Option<Retention>,
 }
 
+impl RecoveryOptions {
+    /// Whether a flag overrides the recovery settings of the file.
+    pub(crate) fn has_overrides(&self) -> bool {
+        self.mode.is_some() || self.retention.is_some() || !self.role.is_empty()
+    }
+}
+
 /// `protocol analyze`
 #[derive(Args, Debug)]
 pub(crate) struct ProtocolAnalyze {
+    /// An app file, a Scribble module, or a deployment file (.toml)
+    pub(crate) file: PathBuf,
     #[command(flatten)]
-    pub(crate) of: ProtocolTable,
+    pub(crate) options: RecoveryOptions,
     /// Measure cost in time instead of events, using the output of `run -o json` or `session watch -o json` for a session of this
     /// protocol
     #[arg(long, value_name = "RUN.json")]

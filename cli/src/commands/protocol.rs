@@ -1,6 +1,7 @@
 //! `rekindle protocol …`
 
 mod analyze;
+mod app_file;
 mod check;
 mod codegen;
 mod deployed;
@@ -32,7 +33,7 @@ pub(crate) fn run(protocol: Protocol, global: &Global, output: &Output) -> Resul
         Protocol::Check(check) => return check::run(&check, output),
         Protocol::Graph(source) => graph::run(&source, output)?,
         Protocol::Project(project) => project::run(&project, output)?,
-        Protocol::Table(table) => table::run(&table, output)?,
+        Protocol::Table(table) => table::run(&table, global, output)?,
         Protocol::Analyze(source) => analyze::run(&source, output)?,
         Protocol::Plan { file, sizes } => plan::run(&file, &sizes, output)?,
         Protocol::Codegen(codegen) => codegen::run(&codegen, output)?,

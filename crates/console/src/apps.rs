@@ -10,6 +10,7 @@ pub mod describe;
 mod ignore;
 pub mod payload;
 pub mod python;
+pub mod recovery_table;
 pub mod rollbacks;
 pub mod snapshot;
 pub mod target;

@@ -81,6 +81,7 @@ impl Server {
                 let directory = Path::new(&protocol).parent().unwrap_or(Path::new(""));
                 let read = |path: &str| protocols::module(&directory.join(path).to_string_lossy()).ok();
                 let spec = rekindle_node::apps::local_revision(std::str::from_utf8(&data)?, read);
+                let spec = spec.map(RevisionSpec::with_recovery_tables);
                 self.apps.push(Arc::new(spec.map_err(anyhow::Error::msg)?));
             }
             Request::Start { app, session, now, content_type } => {

@@ -1,5 +1,6 @@
 // Which view is shown, and how it is kept up to date.
 
+import { AppPage } from "./apps/app.js";
 import { Overview } from "./apps/overview.js";
 import { Search } from "./apps/search.js";
 import { AppSession } from "./apps/session.js";
@@ -22,7 +23,7 @@ let wake = () => {};
 function chosen() {
   const [path, query] = location.hash.replace(/^#\//, "").split(/\?(.*)/);
   const [kind, name] = path.split("/").map(decodeURIComponent);
-  if (kind === "apps") return new Overview();
+  if (kind === "apps") return name ? new AppPage(name) : new Overview();
   if (kind === "app-sessions" && name) return new AppSession(name);
   if (kind === "cluster") return new Cluster();
   return kind === "sessions" && name ? new Session(name, news) : new Search(new URLSearchParams(query));

@@ -14,11 +14,12 @@ use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
-use rekindle_console::apps::views;
+use rekindle_console::apps::{recovery_table, views};
+use serde::Deserialize;
 use serde_json::json;
 
 use self::error::{ApiError, Reply};
-use self::extract::{Caller, Segments};
+use self::extract::{Caller, Parameters, Segments};
 use crate::Site;
 use crate::responses::text;
 
@@ -29,6 +30,7 @@ pub(super) fn routes() -> Router<Arc<Site>> {
         .route("/openapi.json", get(|| async { text(OPENAPI.to_owned()) }))
         .route("/apps", get(list_apps))
         .route("/apps/{app}", delete(delete_app))
+        .route("/apps/{app}/recovery-table", get(show_recovery_table))
         .route("/apps/{app}/sessions", post(sessions::start))
         .route("/apps/{app}/schedules/{schedule}/{action}", post(schedules::control))
         .route("/sessions", get(sessions::list))
@@ -55,6 +57,21 @@ pub(super) fn routes() -> Router<Arc<Site>> {
 async fn list_apps(Caller(client): Caller) -> Reply {
     let apps: Vec<_> = client.list_apps().await?.iter().map(views::app).collect();
     Ok(Json(json!({ "apps": apps })).into_response())
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct TableQuery {
+    #[serde(default)]
+    revision: u64,
+}
+
+async fn show_recovery_table(
+    Caller(client): Caller,
+    Segments(app): Segments<String>,
+    Parameters(query): Parameters<TableQuery>,
+) -> Reply {
+    Ok(Json(recovery_table::json(&client.recovery_table(&app, query.revision).await?)).into_response())
 }
 
 async fn delete_app(Caller(client): Caller, Segments(app): Segments<String>) -> Reply {

@@ -72,6 +72,7 @@ files! {
     "/sequence.js" SCRIPT "sequence.js";
     "/chart.js" SCRIPT "chart.js";
     "/apps/api.js" SCRIPT "apps/api.js";
+    "/apps/app.js" SCRIPT "apps/app.js";
     "/apps/chart.js" SCRIPT "apps/chart.js";
     "/apps/families.js" SCRIPT "apps/families.js";
     "/apps/feeds.js" SCRIPT "apps/feeds.js";

@@ -96,6 +96,11 @@ impl Client {
         Ok(self.call_apps(None, v1::ListAppsRequest {}, rpc!(list_apps)).await?.apps)
     }
 
+    /// The recovery table of a revision; of the latest if `revision` is 0.
+    pub async fn recovery_table(&self, app: &str, revision: u64) -> Result<v1::AppRecoveryTable, ClientError> {
+        self.call_apps(None, v1::AppRecoveryTableRequest { app: app.to_owned(), revision }, rpc!(recovery_table)).await
+    }
+
     /// Stops an app's schedules and rejects new sessions. Its running sessions continue.
     pub async fn delete_app(&self, app: &str) -> Result<(), ClientError> {
         let (id, request) = (Some(new_request_id()), v1::DeleteAppRequest { app: app.to_owned() });

@@ -112,6 +112,7 @@ asked! {
     Operate SayRequest Some("send a signal"), |asked| Resource::Session(&asked.session);
     Read ListAppsRequest None, |_asked| named("apps");
     Read AppListRequest None, |_asked| named("sessions");
+    Read AppRecoveryTableRequest None, |asked| Resource::App(&asked.app);
     Read AppInterfaceRequest None, |asked| Resource::App(&asked.app);
     Read AppGetRequest None, |asked| Resource::Session(&asked.id);
     Read AppWaitRequest None, |asked| Resource::Session(&asked.id);

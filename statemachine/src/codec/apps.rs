@@ -20,7 +20,7 @@ layout! {
         schedules;
     extension: schemas if is_set, stall_timeout_ms, policies, workflows, scheduled, has_prompts, workflow, is_plain,
         pools, omits_arguments, max_concurrent_per_key, env_files if is_set, build if is_set, limits, apps,
-        pauses_on_orphan if is_set, claim_timeout_ms if is_set, kept_checkpoints if is_set;
+        pauses_on_orphan if is_set, claim_timeout_ms if is_set, kept_checkpoints if is_set, recovery_table if is_set;
 }
 
 layout! {
@@ -94,6 +94,10 @@ impl<'de> Deserialize<'de> for Workflow {
 impl AppCommand {
     /// The feature that must be in force before the command can be applied.
     pub fn needs(&self) -> Feature {
+        if matches!(self, AppCommand::Deploy(spec) if spec.recovery_table.is_some()) {
+            return Feature::RecoveryTables;
+        }
+
         let needs_ledger = match self {
             AppCommand::Deploy(spec) => spec.ledger_setting().is_some(),
             AppCommand::Restore(restore) => restore.saved.uses_ledger(),

@@ -2,4 +2,5 @@
 
 mod flow;
 mod history;
+mod recovery_table;
 mod scripts;

@@ -4,18 +4,17 @@
 //! ordered with the events, so a later agent finds the journals either before the cut or after it.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
-use rekindle_protocol::image::{Direction, RoleId};
+use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::journal::{Attempt, Event, Record};
-use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::apps::rollback::ledger::Kind;
 use rekindle_statemachine::apps::rollback::plan::Bound;
 use rekindle_statemachine::apps::rollback::{
-    Change, Cut, Origin, Policy, Reason, Rollback, Timeline, Trace, repeat_signals, withdraw_answers,
+    Change, Cut, Origin, Reason, Rollback, Timeline, Trace, repeat_signals, withdraw_answers,
 };
 use rekindle_wire::frames::{Restart, RestartKind};
 
@@ -24,20 +23,6 @@ use super::{Lifecycle, NEVER, Role, Slot, Stores, branches, stability};
 use crate::channels::Channels;
 use crate::interactions::CallLog;
 use crate::journal::{Env, Track};
-
-/// The roles that a failure can roll back: the union of the recovery table's rows for the roles that do not simply replay, at the session's
-/// family sizes. A row has the roles that the failed role's messages reach, directly or through others.
-pub(crate) fn exposed_roles(spec: &RevisionSpec, network: &Network) -> BTreeSet<RoleId> {
-    let mut open: Vec<RoleId> =
-        network.role_ids().filter(|id| spec.policy(network.role_name(*id)) != Policy::Replay).collect();
-    let mut exposed: BTreeSet<RoleId> = open.iter().copied().collect();
-    while let Some(role) = open.pop() {
-        let actions = network.roles[role.index()].nodes.iter().flat_map(|node| &node.edges).map(|edge| &edge.action);
-        let receivers = actions.filter(|action| action.direction == Direction::Send).map(|action| action.peer);
-        open.extend(receivers.filter(|peer| exposed.insert(*peer)));
-    }
-    exposed
-}
 
 pub(crate) fn trace<'a>(slots: &'a [Slot], network: &'a Network, channels: &'a Channels) -> Trace<'a> {
     let timelines = slots.iter().map(|Slot { track, role, .. }| Timeline {
@@ -148,7 +133,11 @@ fn roll_back(
             .then(|| track.recovery_points(track.tentative().iter().filter(|it| !it.progress.down)))
     };
     let trace = trace(slots, &env.network, &stores.channels);
-    let rollback = trace.plan(bounds, checkpoints, (origin, cause, env.real_time())).map_err(|why| why.to_string())?;
+    let mut rollback =
+        trace.plan(bounds, checkpoints, (origin, cause, env.real_time())).map_err(|why| why.to_string())?;
+    if env.has_ledger && origin == Origin::Failure {
+        rollback.failed = bounds.iter().map(|bound| bound.role).collect();
+    }
     let links = trace.links(&rollback.cuts);
     let execution = format!("{}.{}", env.generation, stores.calls.state.count + 1);
     let (mut removed, mut unstarted) = (BTreeMap::new(), Vec::new());
@@ -175,6 +164,16 @@ fn roll_back(
     }
     stores.reporter.push_now(Record::Rollback(Box::new(Change::Cut { rollback, execution })));
     stores.reporter.mark_cut();
+    // These lines follow the cut, so that they are dropped if the state machine refuses it.
+    for cut in applied.cuts.iter().filter(|cut| !cut.is_external) {
+        let why = cut.reason.describe(|id| env.network.role_name(id).to_owned());
+        stores.reporter.log(
+            cut.role,
+            "info",
+            format!("goes back from event {} to event {}: {why}", cut.from, cut.to),
+            env,
+        );
+    }
     for change in unstarted {
         stores.calls.change(change, &mut stores.reporter);
     }
@@ -234,7 +233,6 @@ fn cut_role(
     let Some(role) = role else { return (removed, Vec::new()) };
     let network = &env.network;
     let why = cut.reason.describe(|id| network.role_name(id).to_owned());
-    stores.reporter.log(cut.role, "info", format!("goes back from event {} to event {}: {why}", cut.from, cut.to), env);
     role.restart.get_or_insert_with(|| Restart::new(RestartKind::Rollback, &why));
     let open = role.roll_back(track.is_retired(), env.now);
     (removed, open)

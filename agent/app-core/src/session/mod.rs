@@ -61,13 +61,13 @@ impl Session {
         let mut channels = Channels::restore(&journals);
         let rollbacks = *assignment.rollbacks.unwrap_or_default();
         let returned = |role| rollbacks.effects_of(role).and_then(|it| it.returned.clone());
-        let exposed = rollback::exposed_roles(&spec, &network);
+        let table = spec.recovery_table_for(&network);
         let roles = network.role_ids().zip(&network.roles).zip(journals);
         let slots = roles.map(|((id, machine), mut journal)| {
             let past = (std::mem::take(&mut journal.begun), journal.failures);
             let interval_ms = spec.settings(&machine.name).and_then(|settings| settings.checkpoint_interval_ms);
             let mut track = Track::new(id, machine, journal, started);
-            (track.policy, track.is_exposed) = (spec.policy(&machine.name), exposed.contains(&id));
+            (track.policy, track.is_exposed) = (spec.policy(&machine.name), table.records_intents(id));
             if let Some(returned) =
                 returned(id).filter(|it| !track.base().down && it.progress.joined == track.base().joined)
             {

@@ -14,17 +14,12 @@ use super::deployed::{self, Subject};
 use crate::args::ProtocolAnalyze;
 
 pub(super) fn run(args: &ProtocolAnalyze, output: &Output) -> Result<()> {
-    let of = &args.of;
-    let needs_table = output.format() == Format::Svg
-        || args.weights.is_some()
-        || of.mode.is_some()
-        || of.retention.is_some()
-        || !of.role.is_empty();
-    let (image, mut deployment, has_settings) = match deployed::subject(of)? {
+    let needs_table = output.format() == Format::Svg || args.weights.is_some() || args.options.has_overrides();
+    let (image, mut deployment, has_settings) = match deployed::subject(&args.file, &args.options)? {
         Subject::Table(image, deployment) => (image, deployment, true),
         Subject::AppTable(image, deployment) => (image, deployment, false),
         Subject::App(_, reason) if needs_table => return Err(reason),
-        Subject::App(network, _) => return app::print(&network, output),
+        Subject::App(spec, _) => return app::print(&spec, output),
     };
     if let Some(file) = &args.weights {
         deployment.event_us = Some(weights::read(file, &image)?);

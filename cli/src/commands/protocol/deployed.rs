@@ -1,92 +1,117 @@
-//! Loads a protocol and its recovery settings, from a deployment file or from a module and flags.
+//! Loads a protocol and its recovery settings, from an app file, a deployment file, or a module and flags.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
+use rekindle_console::apps::app_file::is_app_file;
 use rekindle_console::deployment::{DeploymentFile, as_app};
 use rekindle_console::exit;
 use rekindle_console::protocols;
 use rekindle_protocol::image::Image;
-use rekindle_protocol::network::{Network, declared_name, folded};
+use rekindle_protocol::network::{declared_name, folded};
 use rekindle_protocol::program::Program;
 use rekindle_protocol::recovery::analysis::{Deployment, RoleDeployment};
 use rekindle_protocol::recovery::policy::{Mode, Retention};
+use rekindle_statemachine::apps::revision::{Policy, RevisionSpec};
+use rekindle_statemachine::shared::Shared;
 
-use crate::args::ProtocolTable;
+use super::app_file::{self, Workflow};
+use crate::args::RecoveryOptions;
 
 pub(super) enum Subject {
     Table(Image, Deployment),
     /// The protocol runs as an app, whose recovery settings cannot be chosen.
     AppTable(Image, Deployment),
-    /// The protocol runs as an app, and has no recovery table for this reason.
-    App(Network, anyhow::Error),
+    /// The protocol runs as an app, and cannot be analysed state by state for this reason.
+    App(Box<RevisionSpec>, anyhow::Error),
 }
 
 /// Reads the file that the arguments name. Flags override its settings.
-pub(super) fn subject(args: &ProtocolTable) -> Result<Subject> {
-    let deployed = rekindle_files::has_extension(&args.file, "toml");
-    let mut subject = if deployed { from_deployment(args)? } else { from_module(args)? };
+pub(super) fn subject(path: &Path, args: &RecoveryOptions) -> Result<Subject> {
+    let mut subject = if rekindle_files::has_extension(path, "toml") {
+        from_deployment(path, args)?
+    } else if is_app_file(path) {
+        from_app_file(path, args)?
+    } else {
+        from_module(path, args)?
+    };
     if let Subject::Table(image, deployment) | Subject::AppTable(image, deployment) = &mut subject {
         apply_flags(args, image, deployment)?;
     }
     Ok(subject)
 }
 
-/// Like [`subject`], for commands that need a recovery table.
-pub(super) fn read(args: &ProtocolTable) -> Result<(Image, Deployment)> {
-    match subject(args)? {
-        Subject::Table(image, deployment) | Subject::AppTable(image, deployment) => Ok((image, deployment)),
-        Subject::App(_, reason) => Err(reason),
+fn from_app_file(path: &Path, args: &RecoveryOptions) -> Result<Subject> {
+    let mut workflows = app_file::read(path, args)?;
+    if workflows.iter().any(|workflow| workflow.program.is_some()) {
+        workflows.retain(|workflow| workflow.program.is_some());
+    }
+    let names = app_file::names(workflows.iter().map(|workflow| &workflow.spec));
+    match <[Workflow; 1]>::try_from(workflows) {
+        Ok([Workflow { spec, program: Some(program) }]) => {
+            of_app(&program, Some(&spec.network.name), spec.policies.clone())
+        }
+        Ok([Workflow { spec, .. }]) => {
+            Ok(Subject::App(Box::new(spec), anyhow!("workflow {names} has no protocol to analyze")))
+        }
+        Err(_) => {
+            Err(exit::usage(format!("the app has several workflows\nhint: choose one of {names} with --protocol")))
+        }
     }
 }
 
-fn from_deployment(args: &ProtocolTable) -> Result<Subject> {
+fn from_deployment(path: &Path, args: &RecoveryOptions) -> Result<Subject> {
     if args.protocol.is_some() || !args.include.is_empty() {
         return Err(exit::usage(
             "--protocol and --include apply only to a Scribble module; a deployment file sets them itself",
         ));
     }
-    let file = DeploymentFile::read(&args.file)?;
-    let folder = args.file.parent().unwrap_or(Path::new(""));
-    if as_app::is_app(&args.file, &args.sizes.by_family()) {
-        return of_app(&file.program(folder, &args.sizes.by_family())?, file.name.as_deref());
+    let file = DeploymentFile::read(path)?;
+    let folder = path.parent().unwrap_or(Path::new(""));
+    if as_app::is_app(path, &args.sizes.by_family()) {
+        let roles = as_app::nondeterministic_roles(path, &file)?;
+        let policies = roles.into_iter().map(|role| (role, Policy::Checkpoint)).collect();
+        return of_app(&file.program(folder, &args.sizes.by_family())?, file.name.as_deref(), policies);
     }
     let (_, image) = file.protocol(folder, &args.sizes.by_family())?;
-    let roles = file.policy(&image).with_context(|| format!("in {}", args.file.display()))?;
+    let roles = file.policy(&image).with_context(|| format!("in {}", path.display()))?;
     let roles = roles.into_iter().map(|(mode, fresh_at_borders)| RoleDeployment { mode, fresh_at_borders }).collect();
     let checkpoint_every = file.checkpoint_every.borders();
     Ok(Subject::Table(image, Deployment { retention: file.retention, roles, checkpoint_every, event_us: None }))
 }
 
-fn from_module(args: &ProtocolTable) -> Result<Subject> {
-    let program = super::read(&args.file, &args.include, args.protocol.as_deref(), &args.sizes)?;
+fn from_module(path: &Path, args: &RecoveryOptions) -> Result<Subject> {
+    let program = super::read(path, &args.include, args.protocol.as_deref(), &args.sizes)?;
     if let Ok(image) = program.compile(args.protocol.as_deref()) {
-        let deployment = uniform(&image, Mode::default());
+        let deployment = with_modes(&image, |_| Mode::default());
         return Ok(Subject::Table(image, deployment));
     }
-    of_app(&program, args.protocol.as_deref())
+    of_app(&program, args.protocol.as_deref(), BTreeMap::new())
 }
 
-/// Loads a protocol that runs as an app, where every role recovers by replay.
-fn of_app(program: &Program, name: Option<&str>) -> Result<Subject> {
+/// Loads a protocol that runs as an app, where a role without a policy recovers by replay.
+fn of_app(program: &Program, name: Option<&str>, policies: BTreeMap<String, Policy>) -> Result<Subject> {
     match program.compile_for_analysis(name) {
         Ok(image) => {
-            let deployment = uniform(&image, Mode::Replay);
+            let deployment = with_modes(&image, |role| Policy::of(&policies, role).mode());
             Ok(Subject::AppTable(image, deployment))
         }
         Err(reason) => {
             let network = program.compile_network(name, program.sizes()).map_err(protocols::invalid)?;
-            Ok(Subject::App(network, protocols::invalid(reason)))
+            let spec =
+                RevisionSpec { app: network.name.clone(), network: Shared::new(network), policies, ..<_>::default() };
+            Ok(Subject::App(Box::new(spec), protocols::invalid(reason)))
         }
     }
 }
 
-fn uniform(image: &Image, mode: Mode) -> Deployment {
-    let roles = vec![RoleDeployment { mode, fresh_at_borders: false }; image.roles.len()];
+fn with_modes(image: &Image, mode: impl Fn(&str) -> Mode) -> Deployment {
+    let roles = image.roles.iter().map(|role| RoleDeployment { mode: mode(role), fresh_at_borders: false }).collect();
     Deployment { retention: Retention::default(), roles, checkpoint_every: 1, event_us: None }
 }
 
-fn apply_flags(args: &ProtocolTable, image: &Image, deployment: &mut Deployment) -> Result<()> {
+fn apply_flags(args: &RecoveryOptions, image: &Image, deployment: &mut Deployment) -> Result<()> {
     if let Some(retention) = args.retention {
         deployment.retention = retention;
     }

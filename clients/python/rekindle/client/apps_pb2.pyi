@@ -297,6 +297,50 @@ class DeleteAppReply(_message.Message):
     __slots__ = ()
     def __init__(self) -> None: ...
 
+class AppRecoveryTableRequest(_message.Message):
+    __slots__ = ("app", "revision")
+    APP_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    revision: int
+    def __init__(self, app: _Optional[str] = ..., revision: _Optional[int] = ...) -> None: ...
+
+class AppRecoveryTable(_message.Message):
+    __slots__ = ("app", "revision", "stored", "rows")
+    APP_FIELD_NUMBER: _ClassVar[int]
+    REVISION_FIELD_NUMBER: _ClassVar[int]
+    STORED_FIELD_NUMBER: _ClassVar[int]
+    ROWS_FIELD_NUMBER: _ClassVar[int]
+    app: str
+    revision: int
+    stored: bool
+    rows: _containers.RepeatedCompositeFieldContainer[AppRecoveryRow]
+    def __init__(self, app: _Optional[str] = ..., revision: _Optional[int] = ..., stored: _Optional[bool] = ..., rows: _Optional[_Iterable[_Union[AppRecoveryRow, _Mapping]]] = ...) -> None: ...
+
+class AppRecoveryRow(_message.Message):
+    __slots__ = ("workflow", "role", "state", "resumes", "untouched", "stays_down")
+    WORKFLOW_FIELD_NUMBER: _ClassVar[int]
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    STATE_FIELD_NUMBER: _ClassVar[int]
+    RESUMES_FIELD_NUMBER: _ClassVar[int]
+    UNTOUCHED_FIELD_NUMBER: _ClassVar[int]
+    STAYS_DOWN_FIELD_NUMBER: _ClassVar[int]
+    workflow: str
+    role: str
+    state: str
+    resumes: _containers.RepeatedCompositeFieldContainer[AppResumption]
+    untouched: _containers.RepeatedScalarFieldContainer[str]
+    stays_down: bool
+    def __init__(self, workflow: _Optional[str] = ..., role: _Optional[str] = ..., state: _Optional[str] = ..., resumes: _Optional[_Iterable[_Union[AppResumption, _Mapping]]] = ..., untouched: _Optional[_Iterable[str]] = ..., stays_down: _Optional[bool] = ...) -> None: ...
+
+class AppResumption(_message.Message):
+    __slots__ = ("role", "states")
+    ROLE_FIELD_NUMBER: _ClassVar[int]
+    STATES_FIELD_NUMBER: _ClassVar[int]
+    role: str
+    states: _containers.RepeatedScalarFieldContainer[str]
+    def __init__(self, role: _Optional[str] = ..., states: _Optional[_Iterable[str]] = ...) -> None: ...
+
 class AppInterfaceRequest(_message.Message):
     __slots__ = ("app",)
     APP_FIELD_NUMBER: _ClassVar[int]

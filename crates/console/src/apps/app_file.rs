@@ -9,7 +9,7 @@ use rekindle_files::format_size;
 use rekindle_launch::python::{Dependencies, Project, Variables};
 use rekindle_launch::{WORKING_DIRECTORY_FILE, dotenv};
 use rekindle_proto::v1;
-use rekindle_protocol::program::load;
+use rekindle_protocol::program::{Program, load};
 use rekindle_rpc::{Client, ClientError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -112,6 +112,12 @@ impl AppFile {
             sources.extend(read_protocol(&self.directory, manifest)?);
         }
         Ok(sources)
+    }
+
+    /// The module with the protocol of a workflow, if it has one. The empty name stands for the app's own protocol.
+    pub fn program(&self, workflow: &str) -> Result<Option<Program>> {
+        let workflows: BTreeMap<String, Manifest> = self.get("workflows").unwrap_or_default();
+        load_protocol(&self.directory, workflows.get(workflow).unwrap_or(&self.manifest))
     }
 
     fn get<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
@@ -233,9 +239,8 @@ impl AppFile {
     }
 }
 
-/// Compiles the protocol of an app or a workflow, if it has one, and returns the files that it was read from.
-fn read_protocol(directory: &Path, manifest: &Manifest) -> Result<BTreeMap<String, String>> {
-    let Some(main) = manifest.get::<String>("protocol") else { return Ok(BTreeMap::new()) };
+fn load_protocol(directory: &Path, manifest: &Manifest) -> Result<Option<Program>> {
+    let Some(main) = manifest.get::<String>("protocol") else { return Ok(None) };
     let inline = manifest.get::<String>("protocol_text");
     let read = |path: &str| match &inline {
         Some(text) if path == main => Ok(text.clone()),
@@ -249,12 +254,18 @@ fn read_protocol(directory: &Path, manifest: &Manifest) -> Result<BTreeMap<Strin
     let counts: BTreeMap<_, _> = roles.iter().filter_map(count).collect();
     let (external, with_code) = roles.keys().cloned().partition(|name| roles[name]["external"] == true);
     let program = load(&main, &[], &mut |path| read(path).ok()).map_err(protocols::invalid)?;
-    let program = program.with_sizes(counts.clone()).with_code_for(with_code).with_external(external);
+    Ok(Some(program.with_sizes(counts).with_code_for(with_code).with_external(external)))
+}
+
+/// Compiles the protocol of an app or a workflow, if it has one, and returns the files that it was read from.
+fn read_protocol(directory: &Path, manifest: &Manifest) -> Result<BTreeMap<String, String>> {
+    let Some(program) = load_protocol(directory, manifest)? else { return Ok(BTreeMap::new()) };
+    let inline = manifest.get::<String>("protocol_text").and(manifest.get::<String>("protocol"));
     let name = manifest.get::<String>("global_protocol");
     // A family without a `count` gets its size when a session starts, so compile with a typical size.
-    let sizes = program.typical_sizes(name.as_deref()).unwrap_or(counts);
+    let sizes = program.typical_sizes(name.as_deref()).unwrap_or_else(|| program.sizes().clone());
     program.compile_network(name.as_deref(), &sizes).map_err(protocols::invalid)?;
-    let files = program.sources().iter().filter(|source| inline.is_none() || source.path != main);
+    let files = program.sources().iter().filter(|source| inline.as_ref() != Some(&source.path));
     Ok(files.map(|source| (source.path.clone(), source.text.clone())).collect())
 }
 

@@ -79,16 +79,23 @@ pub fn manifest(path: &Path) -> Result<Value> {
     let mut manifest = manifest.with_context(|| format!("{} runs as an app", path.display()))?;
     // An app counts restarts without progress, so it has a default of its own.
     manifest["max_restarts"] = json!(written.contains_key("max_restarts").then_some(file.max_restarts));
-    // An app's roles use replay unless the file sets another recovery mode.
-    for (name, role) in written.get("roles").and_then(toml::Value::as_table).into_iter().flatten() {
-        let mode = role.get("mode").or(role.get("recovery")).and_then(toml::Value::as_str);
-        if matches!(mode, Some("checkpoint" | "restart" | "stateless"))
-            && manifest["roles"][name].get("external").is_none()
-        {
-            manifest["roles"][name]["deterministic"] = json!(false);
-        }
+    for name in nondeterministic_roles(path, &file)? {
+        manifest["roles"][name]["deterministic"] = json!(false);
     }
     Ok(manifest)
+}
+
+/// The roles of the file at `path` that resume at checkpoints. An app's roles use replay unless the file sets another recovery mode.
+pub fn nondeterministic_roles(path: &Path, file: &DeploymentFile) -> Result<Vec<String>> {
+    let written: toml::Table = rekindle_files::read_document(path, MAX_FILE_BYTES)?.parse()?;
+    let sets_mode = |name: &str| {
+        let role = written.get("roles").and_then(|roles| roles.get(name));
+        role.is_some_and(|role| role.get("mode").or(role.get("recovery")).is_some())
+    };
+    let roles = file.roles.iter().filter(|(name, role)| {
+        sets_mode(name) && role.mode != Mode::Replay && !external_role::is_external(&role.command.0)
+    });
+    Ok(roles.map(|(name, _)| name.clone()).collect())
 }
 
 /// Removes variables from a role's command, so that its workers get the app's.

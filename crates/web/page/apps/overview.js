@@ -29,7 +29,7 @@ export class Overview {
 }
 
 /** @param {App} app */
-function card({ name, active, queued, max_concurrent, queued_since_ms, sessions: counts, deleted, revisions, schedules }) {
+export function card({ name, active, queued, max_concurrent, queued_since_ms, sessions: counts, deleted, revisions, schedules }) {
   const link = (/** @type {string} */ text, /** @type {import("./api.js").Query} */ query = {}) =>
     html("a", { href: searchUrl({ app: name, ...query }) }, text);
   const revisionRows = revisions.map(({ number, deployed_ms, sessions, protocol, roles }, at) => [
@@ -62,6 +62,7 @@ function card({ name, active, queued, max_concurrent, queued_since_ms, sessions:
         ),
       ),
       link("Paused and failed", { status: "paused,failed,timed_out" }),
+      html("a", { href: `#/apps/${encodeURIComponent(name)}` }, "Recovery table"),
     ),
     table(["Revision", "Deployed", "Unfinished sessions", "Protocol", "Roles"], revisionRows.reverse(), "No revisions."),
     schedules.length > 0 && table(["Schedule", "Times", "Time zone", "Next start"], scheduleRows),

@@ -29,7 +29,7 @@ use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::{RequestId, SessionId};
 use tonic::{Request, Response, Status};
 
-use self::revisions::{compatibility, listing, manifest, sizes};
+use self::revisions::{compatibility, listing, manifest, recovery_table, sizes};
 use self::scheduler::placement::Placement;
 use self::sessions::{follow, interface, lookup, rewinds, search, signals, snapshots};
 use super::Answer;
@@ -96,6 +96,7 @@ impl v1::applications_server::Applications for AppsService {
         // Validate before proposing: a rejected entry stays in the log, and an invalid environment may contain a secret's value.
         let commit = |spec: RevisionSpec| async {
             spec.check()?;
+            let spec = recovery_table::attach(&self.cluster, spec);
             self.commit(&caller, None, AppCommand::Deploy(Arc::new(spec))).await
         };
         match values::commit_revision(&self.cluster, spec, commit).await? {
@@ -108,7 +109,8 @@ impl v1::applications_server::Applications for AppsService {
         let (caller, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.leading()?;
         let spec = manifest::revision(&self.cluster, &caller, request.revision.unwrap_or_default()).await?;
-        let check = |spec| compatibility::check_revision(&self.cluster, &caller, spec);
+        let check =
+            |spec| compatibility::check_revision(&self.cluster, &caller, recovery_table::attach(&self.cluster, spec));
         Ok(Response::new(values::commit_revision(&self.cluster, spec, check).await?))
     }
 
@@ -128,6 +130,12 @@ impl v1::applications_server::Applications for AppsService {
         let (_, request) = self.cluster.admission.admit(request).await?;
         self.cluster.consensus.read_barrier().await?;
         Ok(Response::new(interface::of_app(&self.cluster, &request.app)?))
+    }
+
+    async fn recovery_table(&self, request: Request<v1::AppRecoveryTableRequest>) -> Answer<v1::AppRecoveryTable> {
+        let (_, request) = self.cluster.admission.admit(request).await?;
+        self.cluster.consensus.read_barrier().await?;
+        Ok(Response::new(recovery_table::read(&self.cluster, &request)?))
     }
 
     async fn allowed(&self, request: Request<v1::AppGetRequest>) -> Answer<v1::AppAllowed> {

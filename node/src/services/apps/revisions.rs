@@ -3,4 +3,5 @@
 pub(super) mod compatibility;
 pub(super) mod listing;
 pub(crate) mod manifest;
+pub(super) mod recovery_table;
 pub(crate) mod sizes;

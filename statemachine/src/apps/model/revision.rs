@@ -1,5 +1,6 @@
 //! Apps and their immutable revisions.
 
+pub mod recovery_table;
 pub mod resources;
 pub mod roles;
 pub mod workflows;
@@ -12,6 +13,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Network, declared_name};
 use serde::{Deserialize, Serialize};
 
+use self::recovery_table::RecoveryTable;
 use super::{Hosting, Limit, Payload, ProtocolSource, Reference, RoleSettings, limits, read_bytes, write_bytes};
 use crate::ids::{EntryTime, Generation};
 use crate::printable::excerpt;
@@ -122,6 +124,8 @@ pub struct RevisionSpec {
     pub claim_timeout_ms: Option<u64>,
     /// The number of superseded checkpoints that a session keeps for forks.
     pub kept_checkpoints: u32,
+    /// The table of `network`. `None` if the revision was deployed below feature level 7.
+    pub recovery_table: Option<RecoveryTable>,
 }
 
 impl RevisionSpec {
@@ -163,7 +167,7 @@ impl RevisionSpec {
 
     /// The recovery policy of a role, or of a member's family.
     pub fn policy(&self, role: &str) -> Policy {
-        self.policies.get(rekindle_protocol::network::declared_name(role)).copied().unwrap_or_default()
+        Policy::of(&self.policies, role)
     }
 
     pub fn has_nondeterministic_role(&self) -> bool {

@@ -208,6 +208,9 @@ pub struct Rollback {
     pub messages: Vec<Arrow>,
     /// The last steps past the line. [`Rollbacks::cut`] adds them.
     pub steps: Vec<AffectedStep>,
+    /// The roles whose failure it answers. Their rows of the recovery table bound `cuts`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub failed: Vec<RoleId>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

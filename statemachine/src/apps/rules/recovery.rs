@@ -5,4 +5,5 @@ pub(crate) mod journals;
 pub mod plan;
 pub(crate) mod rewind;
 pub(crate) mod trace;
+pub(crate) mod verification;
 pub(crate) mod withdrawals;

@@ -9,7 +9,7 @@ use super::lifecycle::scheduling::finish;
 use super::lifecycle::{reshaping, revisions};
 use super::placement::end_delegations;
 use super::recovery::journals::{append, release_output, release_outputs, retract, store_checkpoint};
-use super::recovery::{cuts, rewind};
+use super::recovery::{cuts, rewind, verification};
 use super::signals::waits::{apply_note, prune_waits};
 use super::timeline::note_record;
 use super::{flow, observations};
@@ -37,9 +37,12 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
         return Err(Refusal::Invalid("a report names a role that the protocol does not have".to_owned()));
     }
     let (now, entry, revision) = (context.now, context.entry, session.revision);
-    let stop = context.change(report.session, |session, spec, effects| {
-        session.placement.sequence = report.sequence;
-        for record in &report.records {
+    let outcome = context.change(report.session, |session, spec, effects| {
+        for (at, record) in report.records.iter().enumerate() {
+            if let Err(cut) = verification::check(session, spec, record) {
+                prune_waits(session);
+                return Err((at, cut));
+            }
             if session.placement.level.has(Feature::Extensions) {
                 note_record(session, record, now, !spec.omits_arguments);
             }
@@ -50,8 +53,17 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
         if report.records.iter().any(|record| matches!(record, Record::Checkpoint { .. })) {
             session.measure();
         }
-        session.lifecycle.stop.clone()
+        session.placement.sequence = report.sequence;
+        Ok(session.lifecycle.stop.clone())
     })?;
+    let stop = match outcome {
+        Ok(stop) => stop,
+        // The records before a wrong cut stay, because they include the outcomes of steps that have run.
+        Err((at, cut)) => {
+            follow_report(context, &Report { records: report.records[..at].to_vec(), ..*report });
+            return Err(verification::refuse(context, report.session, &cut));
+        }
+    };
     follow_report(context, report);
     flow::grant(context, report.session)?;
     match (report.records.last(), stop) {

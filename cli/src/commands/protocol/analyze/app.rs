@@ -1,8 +1,11 @@
-//! The analysis of a protocol that runs only as an app, where a crash rolls back no other role.
+//! The analysis of a protocol that runs only as an app: the worst case of each crash.
 
 use anyhow::Result;
 use rekindle_console::terminal::output::{Output, columns};
-use rekindle_protocol::network::{Network, Participant, Trigger, folded};
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::{Network, Trigger, folded};
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::revision::recovery_table::{RecoveryTable, Rows};
 use serde::Serialize;
 
 #[derive(Serialize)]
@@ -20,33 +23,54 @@ struct Role<'a> {
     on_demand: bool,
     /// The fewest failures after which the runtime takes one of the role's `on failure` branches.
     on_failure: Option<u32>,
+    /// The roles that its crash may roll back.
+    rolls_back: Vec<&'a str>,
 }
 
 impl<'a> Role<'a> {
-    fn of(role: &'a Participant) -> Self {
+    fn of(id: RoleId, network: &'a Network, table: &RecoveryTable) -> Self {
+        let role = &network.roles[id.index()];
+        let affected = table.affected((*table.rows(id) != Rows::Alone).then_some((id, None)));
+        let rolls_back = affected.into_iter().map(|other| network.role_name(other)).collect();
         let fallbacks = role.nodes.iter().flat_map(|node| &node.fallbacks);
         let counts =
             fallbacks.filter_map(|it| if let Trigger::Failure { count } = it.trigger { Some(count) } else { None });
-        Role { role: &role.name, restarts: !role.may_crash, on_demand: role.on_demand, on_failure: counts.min() }
+        Role {
+            role: &role.name,
+            restarts: !role.may_crash,
+            on_demand: role.on_demand,
+            on_failure: counts.min(),
+            rolls_back,
+        }
     }
 
     fn effect(&self) -> String {
+        let rollback = (!self.rolls_back.is_empty()).then(|| format!("may roll back {}", folded(&self.rolls_back)));
         if !self.restarts {
-            return "stays down; its peers take their `crash` branches".to_owned();
+            let rollback = rollback.map(|text| format!(", and {text}")).unwrap_or_default();
+            return format!("stays down{rollback}; its peers take their `crash` branches");
         }
+        let recovery = rollback.as_deref().unwrap_or("replays alone from its last checkpoint");
         let started = if self.on_demand { ", if it has started" } else { "" };
         let branch = self.on_failure.map(|count| format!("; failure {count} at its choice takes `on failure`"));
-        format!("replays alone from its last checkpoint{started}{}", branch.unwrap_or_default())
+        format!("{recovery}{started}{}", branch.unwrap_or_default())
     }
 }
 
-pub(super) fn print(network: &Network, output: &Output) -> Result<()> {
-    let roles = network.roles.iter().map(Role::of).collect();
+pub(super) fn print(spec: &RevisionSpec, output: &Output) -> Result<()> {
+    let network = &*spec.network;
+    let table = RecoveryTable::analysed(network, &spec.policies);
+    let roles: Vec<_> = network.role_ids().map(|id| Role::of(id, network, &table)).collect();
+    let most = roles.iter().map(|role| role.rolls_back.len()).fold(1, usize::max);
     output.value(&Report { protocol: &network.name, runs_as: "app", roles }, |Report { protocol, roles, .. }| {
         let rows = roles
             .chunk_by(|one, next| one.effect() == next.effect())
             .map(|alike| vec![folded(&alike.iter().map(|role| role.role).collect::<Vec<_>>()), alike[0].effect()]);
         let table: Vec<_> = std::iter::once(vec!["CRASH OF".to_owned(), "EFFECT".to_owned()]).chain(rows).collect();
-        format!("{protocol} runs as an app: a crash restarts at most 1 of {} roles\n\n{}", roles.len(), columns(&table))
+        format!(
+            "{protocol} runs as an app: a crash restarts at most {most} of {} roles\n\n{}",
+            roles.len(),
+            columns(&table)
+        )
     })
 }

@@ -3,8 +3,8 @@
 //! Termination finishes a session at once, and its agents learn of that later. The remnant lasts until each of them has confirmed that no
 //! code of the session runs, or has lost its lease.
 
-use crate::apps::model::Remnant;
 use crate::apps::model::interactions::permits::Stage;
+use crate::apps::model::{AppSession, Remnant};
 use crate::apps::rules::context::ApplyContext;
 use crate::cluster::leases::Host;
 use crate::ids::Generation;
@@ -26,6 +26,27 @@ pub(crate) fn leave(context: &mut ApplyContext<'_>, generation: Generation) {
         remnant.count(context.index, true);
         context.state.flow.remnants.insert(generation, remnant);
     }
+}
+
+/// Creates a remnant that holds nothing, for an unfinished session that is about to be taken from its agent.
+pub(crate) fn await_agent(context: &mut ApplyContext<'_>, generation: Generation) {
+    let Some(session) = context.state.session(generation) else { return };
+    let remnant = Remnant {
+        hosts: session.host().into_iter().cloned().collect(),
+        app: context.state.spec_of(session).app.clone(),
+        workflow: session.workflow.clone(),
+        key: None,
+        limits: <_>::default(),
+    };
+    context.state.flow.remnants.insert(generation, remnant);
+}
+
+/// Rejects a request that would start the roles of a session while its previous agent may still run them.
+pub(crate) fn check_vacated(context: &ApplyContext<'_>, session: &AppSession) -> Result<(), Refusal> {
+    if context.state.flow.remnants.contains_key(&session.generation) {
+        return Err(Refusal::QueueFull(format!("the agent of session `{}` is still stopping its roles", session.id)));
+    }
+    Ok(())
 }
 
 /// Records that no code of the session runs on this agent any more.

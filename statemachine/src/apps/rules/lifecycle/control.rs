@@ -24,6 +24,9 @@ pub(crate) fn control(
     }
     let session = unfinished(context, id)?;
     let generation = session.generation;
+    if matches!(action, Action::Cancel | Action::Resume | Action::ResumeWithRollback) {
+        remnants::check_vacated(context, session)?;
+    }
     match action {
         Action::Delete => return Err(Refusal::Unfinished(id.clone())),
         Action::Terminate => {

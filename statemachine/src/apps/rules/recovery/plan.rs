@@ -59,7 +59,7 @@ impl Trace<'_> {
         if origin != Origin::Failure {
             cuts.iter().try_for_each(|cut| self.check_reach(cut))?;
         }
-        Ok(Rollback { time, origin, cause, messages: self.arrows(&line), cuts, steps: Vec::new() })
+        Ok(Rollback { time, origin, cause, messages: self.arrows(&line), cuts, ..Rollback::default() })
     }
 
     /// The received messages whose sends these cuts undo, in causal order.

@@ -65,6 +65,8 @@ pub struct Trace<'a> {
     /// For each role, its sends and receives of the messages whose two ends are both in the journals: the position, and the index into
     /// `exchanges`.
     moves: Vec<Vec<(u64, usize)>>,
+    /// Each role's state at the end of its journal; `None` if the journal cannot be followed that far.
+    pub(crate) states: Vec<Option<StateId>>,
 }
 
 /// The state of one role while its journal is traversed.
@@ -119,7 +121,10 @@ impl<'a> Trace<'a> {
         for own in &mut moves {
             own.sort_unstable();
         }
-        Trace { network, timelines, exchanges, moves }
+        let ends = walkers.iter().zip(&timelines);
+        let states =
+            ends.map(|(walker, own)| (walker.passed == own.events.len()).then(|| walker.cursor.state())).collect();
+        Trace { network, timelines, exchanges, moves, states }
     }
 
     /// Builds the trace of journals from the replicated state.

@@ -10,7 +10,7 @@ use rekindle_statemachine::apps::inbox::{Delivery, callback_name};
 use rekindle_statemachine::apps::journal::Report;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::relocation::RelocationRequest;
-use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec, Schedule};
+use rekindle_statemachine::apps::revision::{Policy, RevisionId, RevisionSpec, Schedule};
 use rekindle_statemachine::apps::roles::{Hosting, ProtocolSource, RoleSettings};
 use rekindle_statemachine::apps::rollback::rewind::{Rewind, RewindRequest, Target};
 use rekindle_statemachine::apps::saved::{Restore, Saved};
@@ -66,6 +66,7 @@ fn revision(input: &str, arguments: &mut Arguments<'_>) -> RevisionSpec {
         max_queued: arguments.number("max-queued").unwrap_or(base.max_queued),
         spread: arguments.flag("spread").then(|| "host".to_owned()),
         schedules: Vec::from_iter(arguments.flag("schedule").then_some(schedule)),
+        policies: arguments.word("nondeterministic").map(|role| (role, Policy::Checkpoint)).into_iter().collect(),
         network,
         source,
         ..base
@@ -77,7 +78,14 @@ impl Script {
         let (id, payload) = (arguments.session(), Payload::json("1"));
         let control = |action| AppCommand::Control { id: id.clone(), action, reason: String::new() };
         match directive {
-            "deploy" => AppCommand::Deploy(Arc::new(revision(input, arguments))),
+            "deploy" => {
+                let spec = revision(input, arguments);
+                AppCommand::Deploy(Arc::new(if arguments.flag("without-table") {
+                    spec
+                } else {
+                    spec.with_recovery_tables()
+                }))
+            }
             "delete-app" => AppCommand::DeleteApp { app: app(arguments) },
             "start" => AppCommand::Start(Box::new(Start {
                 app: app(arguments),

@@ -1,12 +1,15 @@
 //! The records of a `report` directive, one on each line.
 
+use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Cursor;
 use rekindle_statemachine::apps::directive::Notices;
 use rekindle_statemachine::apps::inbox::{Listener, Note, callback_name};
 use rekindle_statemachine::apps::journal::{
-    Attempt, ChildRequest, Event, Question, Record, Release, StepOutcome, Verdict,
+    Attempt, Checkpoint, ChildRequest, Event, Progress, Question, Record, Release, StepOutcome, Verdict,
 };
 use rekindle_statemachine::apps::payload::Payload;
+use rekindle_statemachine::apps::rollback::{Change, Cut, Origin, Reason, Rollback};
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 
 use super::Script;
@@ -36,9 +39,47 @@ impl Script {
             ["failed", reason] => Record::Fail { reason: reason.to_owned() },
             ["stopped"] => Record::Finish { result: None },
             ["returned", result] => Record::Finish { result: Some(Payload::json(result)) },
+            ["failure", "of", role, "cuts", ref cuts @ ..] => self.cut(id, Some(role), cuts),
+            ["divergence", "cuts", ref cuts @ ..] => self.cut(id, None, cuts),
+            [role, "sends", "to", peer] => Record::Event {
+                role: self.role(id, role),
+                event: Event::Sent { to: self.role(id, peer), edge: 0, digest: 0 },
+            },
+            [role, "receives", "from", peer] => Record::Event {
+                role: self.role(id, role),
+                event: Event::Received { from: self.role(id, peer), more: false },
+            },
+            [role, "checkpoints", "after", "receiving", "from", peer] => {
+                let role = self.role(id, role);
+                let machine = &self.network(id).roles[role.index()];
+                let cursor = Cursor::at(machine.node(machine.initial).edges[0].to);
+                let mut progress = Progress { position: 1, ..Progress::start(cursor, EntryTime(0)) };
+                progress.received.add(self.role(id, peer));
+                Record::Checkpoint { role, checkpoint: Box::new(Checkpoint { progress, state: Payload::default() }) }
+            }
             [role, ref words @ ..] => self.record_of_role(self.role(id, role), words, notices),
             [] => panic!("an empty line"),
         }
+    }
+
+    /// Each cut is `ROLE:POSITION`, followed by `:PEER` for each message of the role that stays sent.
+    fn cut(&self, id: &SessionId, failed: Option<&str>, cuts: &[&str]) -> Record {
+        let cut = |text: &&str| {
+            let words: Vec<&str> = text.split(':').collect();
+            let (role, to) = (self.role(id, words[0]), number(words[1]));
+            let mut sent = Counts::default();
+            for peer in &words[2..] {
+                sent.add(self.role(id, peer));
+            }
+            Cut { role, from: to, to, sent, reason: Reason::Lost, is_external: false }
+        };
+        let rollback = Rollback {
+            origin: if failed.is_some() { Origin::Failure } else { Origin::Divergence },
+            failed: failed.map(|role| self.role(id, role)).into_iter().collect(),
+            cuts: cuts.iter().map(cut).collect(),
+            ..Rollback::default()
+        };
+        Record::Rollback(Box::new(Change::Cut { rollback, execution: "1.1".to_owned() }))
     }
 
     fn record_of_role(&self, role: RoleId, words: &[&str], notices: Notices) -> Record {

@@ -1,0 +1,59 @@
+// One app, with the recovery table of its newest revision.
+
+import { html } from "../elements.js";
+import { table } from "../words.js";
+import { get, listApps } from "./api.js";
+import { card } from "./overview.js";
+import { note } from "./parts.js";
+
+/**
+ * @typedef {{workflow: string, role: string, state: string, resumes: Record<string, string[]>, untouched: string[],
+ *   stays_down: boolean}} Row
+ */
+
+const HEADINGS = ["If this role fails", "here", "these roles may go back", "Unaffected"];
+
+export class AppPage {
+  pace = 2000;
+  /** @type {Date | undefined} */
+  seen;
+  /** @type {import("./api.js").App | undefined} */
+  #app;
+  /** @type {Row[]} */
+  #rows = [];
+
+  /** @param {string} name */
+  constructor(name) {
+    this.title = name;
+  }
+
+  async look() {
+    const app = (await listApps()).find(({ name }) => name === this.title);
+    const newest = app?.revisions.at(-1);
+    if (newest && newest.deployed_ms !== this.#app?.revisions.at(-1)?.deployed_ms) {
+      /** @type {{rows: Row[]}} */
+      const reply = await get(["v1", "apps", this.title, "recovery-table"], { revision: newest.number });
+      this.#rows = reply.rows;
+    }
+    this.#app = app;
+    this.seen = new Date();
+  }
+
+  draw() {
+    const heading = html("h1", {}, "App");
+    if (!this.#app) return [heading, note(`There is no app “${this.title}”.`)];
+    const rows = table(HEADINGS, this.#rows.map(cells), "No role has code.");
+    return [heading, card(this.#app), html("section", { id: "recovery-table" }, html("h2", {}, "Recovery table"), rows)];
+  }
+}
+
+/** @param {Row} row */
+function cells({ workflow, role, state, resumes, untouched, stays_down }) {
+  const roles = Object.keys(resumes).join(", ");
+  return [
+    workflow && workflow !== role ? `${role} in ${workflow}` : role,
+    state === "any" ? "anywhere" : state === "end" ? "after its last message" : `about to ${state}`,
+    stays_down ? `${roles || "none"}; it stays down` : roles || "none; it replays alone",
+    untouched.join(", "),
+  ];
+}

@@ -1,0 +1,36 @@
+//! Computes the recovery tables of a new revision, and reads those of a deployed one.
+
+use rekindle_proto::convert::recovery_table::of_revision;
+use rekindle_proto::status::RequestError;
+use rekindle_proto::v1;
+use rekindle_statemachine::apps::revision::{RevisionSpec, unknown_app};
+use rekindle_statemachine::features::Feature;
+
+use crate::runtime::threads::run_blocking;
+use crate::services::cluster::ClusterService;
+
+/// Adds the tables if the cluster can store them. Deploying the content of a revision without tables must still change nothing.
+pub(crate) fn attach(cluster: &ClusterService, spec: RevisionSpec) -> RevisionSpec {
+    let needs_tables = {
+        let state = cluster.replica.state();
+        let is_new = state.apps().latest(&spec.app).is_none_or(|(_, latest)| *latest.spec != spec);
+        is_new && state.level().has(Feature::RecoveryTables)
+    };
+    if needs_tables { run_blocking(|| spec.with_recovery_tables()) } else { spec }
+}
+
+pub(crate) fn read(
+    cluster: &ClusterService,
+    request: &v1::AppRecoveryTableRequest,
+) -> Result<v1::AppRecoveryTable, RequestError> {
+    let apps = cluster.replica.state().apps().clone();
+    let (app, number) = (&request.app, request.revision);
+    let revision = if number == 0 || apps.app(app).is_none() {
+        apps.latest(app).ok_or_else(|| unknown_app(app))?.1
+    } else {
+        let found = apps.revisions().find(|(_, revision)| revision.spec.app == *app && revision.number == number);
+        let hint = "hint: an earlier revision is kept only while it has unfinished sessions";
+        found.ok_or_else(|| RequestError::invalid(format!("app `{app}` has no revision {number}\n{hint}")))?.1
+    };
+    Ok(run_blocking(|| of_revision(&revision.spec, revision.number)))
+}
