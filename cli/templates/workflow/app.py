@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 import rekindle
 
-app = rekindle.App("my-app")
+app = rekindle.App("my-app", on_orphan="pause")
 
 
 @dataclass(frozen=True)
