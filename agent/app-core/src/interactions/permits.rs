@@ -72,14 +72,12 @@ pub(super) fn bounded_key(key: &str) -> String {
 }
 
 impl Permits {
-    /// Takes the grants out of the notices. Each grant raises their version.
-    pub(crate) fn notify(&mut self, notices: &mut Notices) {
-        let grants: Vec<Grant> = notices.fired.iter().filter_map(Grant::of).collect();
-        notices.fired.retain(|notice| Grant::of(notice).is_none());
+    /// Notes the grants that are new. Each grant raises the version of the notices.
+    pub(crate) fn notify(&mut self, notices: &Notices) {
         if notices.version > self.seen.0 {
-            let numbers = grants.iter().map(|grant| grant.number).collect();
+            let numbers = notices.grants.iter().map(|grant| grant.number).collect();
             let (_, known) = std::mem::replace(&mut self.seen, (notices.version, numbers));
-            self.unused.extend(grants.into_iter().filter(|grant| !known.contains(&grant.number)));
+            self.unused.extend(notices.grants.iter().filter(|grant| !known.contains(&grant.number)).cloned());
         }
     }
 

@@ -9,6 +9,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::Network;
 use serde::{Deserialize, Serialize};
 
+use crate::apps::model::interactions::permits::Grant;
 use crate::apps::model::session::placement::{Permit, Stage};
 use crate::apps::model::{
     AppSession, Cut, DelegationId, FiredTimer, Journal, Layout, Payload, REFERENCE, Relocations, Report, Reshape,
@@ -201,7 +202,7 @@ impl Assignment {
 }
 
 /// Inputs from the cluster that the session's journals do not contain yet, such as fired timers, signals and stop requests.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Notices {
     /// Grows with each change.
     pub version: u64,
@@ -212,6 +213,7 @@ pub struct Notices {
     /// Whether the agent must release the session for a pause.
     pub pause: bool,
     pub fired: Vec<(RoleId, FiredTimer)>,
+    pub grants: Vec<Grant>,
     pub signals: Vec<Signal>,
     pub reshape: Option<Box<Reshape>>,
     pub layout: Option<Box<Layout>>,
@@ -224,7 +226,8 @@ impl From<&AppSession> for Notices {
             stop: session.lifecycle.stop.as_ref().map(|stop| stop.reason.clone()),
             cuts_replay: session.lifecycle.stop.as_ref().is_some_and(|stop| stop.cuts_replay),
             pause: session.lifecycle.pause.is_some(),
-            fired: session.timers.fired().chain(session.flow.grant_notices()).collect(),
+            fired: session.timers.fired().collect(),
+            grants: session.flow.grants().collect(),
             signals: session.signals.buffered.clone(),
             reshape: session.reshape.clone(),
             layout: session.placement.layout.clone(),

@@ -6,11 +6,6 @@
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
-use crate::apps::model::FiredTimer;
-
-/// A grant reaches the agent as a fired timer whose key starts with this.
-pub(crate) const GRANT_KEY: &str = "@permit/";
-
 /// A limit as declared with `app.limit`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -72,14 +67,6 @@ pub struct Grant {
     pub attempt: String,
     /// Unique within the session.
     pub number: u64,
-}
-
-impl Grant {
-    /// Decodes a grant from a fired-timer notice. `None` for an ordinary timer.
-    pub fn of((role, timer): &(RoleId, FiredTimer)) -> Option<Self> {
-        let (number, attempt) = timer.key.strip_prefix(GRANT_KEY)?.split_once('/')?;
-        Some(Grant { role: *role, attempt: attempt.to_owned(), number: number.parse().ok()? })
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

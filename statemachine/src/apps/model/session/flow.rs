@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use rekindle_protocol::image::RoleId;
 use serde::{Deserialize, Serialize};
 
-use crate::apps::model::interactions::permits::{GRANT_KEY, Permit, Stage};
-use crate::apps::model::{FiredTimer, PermitChange, Phase, StepLimit};
+use crate::apps::model::interactions::permits::{Grant, Permit, Stage};
+use crate::apps::model::{PermitChange, Phase, StepLimit};
 use crate::cluster::leases::Host;
-use crate::ids::{EntryTime, Generation};
+use crate::ids::Generation;
 use crate::shared::SharedMap;
 
 /// A session's queueing key and priority, as given at its start.
@@ -157,11 +157,9 @@ impl SessionFlow {
         });
     }
 
-    pub(crate) fn grant_notices(&self) -> impl Iterator<Item = (RoleId, FiredTimer)> {
-        self.permits().iter().filter(|permit| permit.stage == Stage::Granted).map(|permit| {
-            let key = format!("{GRANT_KEY}{}/{}", permit.number, permit.attempt);
-            (permit.role, FiredTimer { key, time: EntryTime::default(), outcome: None })
-        })
+    pub(crate) fn grants(&self) -> impl Iterator<Item = Grant> {
+        let granted = self.permits().iter().filter(|permit| permit.stage == Stage::Granted);
+        granted.map(|permit| Grant { role: permit.role, attempt: permit.attempt.clone(), number: permit.number })
     }
 
     /// The name of a limit for which one of its steps waits.

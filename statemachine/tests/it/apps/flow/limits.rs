@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rekindle_protocol::image::RoleId;
 use rekindle_statemachine::apps::command::{Action, AppCommand};
 use rekindle_statemachine::apps::directive::Notices;
-use rekindle_statemachine::apps::flow::permits::{Grant, Limit, PermitChange, Rate, StepLimit};
+use rekindle_statemachine::apps::flow::permits::{Limit, PermitChange, Rate, StepLimit};
 use rekindle_statemachine::apps::journal::{Record, Release};
 use rekindle_statemachine::apps::revision::RevisionSpec;
 
@@ -27,7 +27,7 @@ fn request(cluster: &mut Cluster, id: &str, key: &str) {
 }
 
 fn grant(cluster: &Cluster, id: &str) -> Option<u64> {
-    Notices::from(cluster.session(id)).fired.iter().find_map(Grant::of).map(|grant| grant.number)
+    Notices::from(cluster.session(id)).grants.first().map(|grant| grant.number)
 }
 
 fn granted(cluster: &mut Cluster) -> Vec<String> {
