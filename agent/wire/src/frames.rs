@@ -340,9 +340,13 @@ pub enum FromWorker {
     Log {
         level: String,
         text: String,
-        /// The key of a step whose late success the worker has compensated.
+        /// The form that [`FromWorker::Undone`] has below feature level 7. Agents forward it unchanged, for those of that release.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         undone: Option<String>,
+    },
+    /// The worker has compensated the late success of the step with this key. It counts even if the instance's other frames are ignored.
+    Undone {
+        key: String,
     },
     Idle {
         seen: u64,
@@ -368,10 +372,14 @@ pub enum FromWorker {
 }
 
 impl FromWorker {
-    /// Whether the frame reports that a step's late success was compensated. Such a frame is processed even if the instance's other frames
-    /// are ignored.
+    /// Removes the `undone` frame that a `log` frame carries.
+    pub fn split_off_undone(&mut self) -> Option<FromWorker> {
+        let FromWorker::Log { undone, .. } = self else { return None };
+        undone.take().map(|key| FromWorker::Undone { key })
+    }
+
     pub fn is_undo_notice(&self) -> bool {
-        matches!(self, FromWorker::Log { undone: Some(_), .. })
+        matches!(self, FromWorker::Undone { .. })
     }
 }
 
@@ -427,6 +435,9 @@ pub struct LedgerInfo {
     /// For the key of each callback that a rollback has withdrawn, the execution that becomes part of its next token.
     #[serde(skip_serializing_if = "is_default")]
     pub callbacks: BTreeMap<String, String>,
+    /// The role cannot replay, so the checkpoint before an effect has to reach the agent.
+    #[serde(skip_serializing_if = "is_default")]
+    pub nondeterministic: bool,
     /// The instance only settles this step.
     #[serde(skip_serializing_if = "is_default")]
     pub settle: Option<Settle>,

@@ -197,7 +197,10 @@ impl Engine {
 
     /// Handles a frame from a worker. Call [`Engine::poll`] after each batch of frames.
     pub fn accept(&mut self, process: ProcessId, frame: Frame<FromWorker>, now: EntryTime) {
-        let Frame { instance, header, body } = frame;
+        let Frame { instance, mut header, body } = frame;
+        if let Some(header) = header.split_off_undone() {
+            self.accept(process, Frame { instance, header, body: body.clone() }, now);
+        }
         if matches!(header, FromWorker::Hello { .. }) {
             return self.host.pools.mark_ready(process);
         }

@@ -49,10 +49,11 @@ fn inherit_instance(
     // Compensation notices apply even if the instance does not continue. A duplicate is harmless: it only changes an idempotency key
     // that no attempt has used yet.
     for (line, body) in segments.iter().flat_map(|segment| &segment.lines) {
-        if let Line::Output(header) = line
-            && header.is_undo_notice()
-        {
-            hosted.session.accept(role, header.clone(), body.clone(), now);
+        let Line::Output(header) = line else { continue };
+        let mut header = header.clone();
+        let header = header.split_off_undone().unwrap_or(header);
+        if header.is_undo_notice() {
+            hosted.session.accept(role, header, body.clone(), now);
         }
     }
     let fits = |stamp| ledger.may_continue && hosted.session.continues_from(role, stamp);

@@ -9,7 +9,6 @@ use rekindle_statemachine::apps::rollback::effects::{Call, Displaced};
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind, Withdrawn};
 use rekindle_statemachine::apps::rollback::rewind::Rewind;
 use rekindle_statemachine::apps::rollback::{Change, Rollbacks};
-use rekindle_wire::frames::FromWorker;
 
 use super::index::Index;
 use crate::journal::{Env, Reporter, Track};
@@ -198,13 +197,12 @@ impl CallLog {
 
     /// Gives a step a new idempotency key once its late success is compensated. If it ran again under the old one, after `resume` or a
     /// rollback, the external system would answer with the effect that no longer exists.
-    pub(crate) fn note_undone(&mut self, role: RoleId, header: &FromWorker, reporter: &mut Reporter) {
-        let FromWorker::Log { undone: Some(key), .. } = header else { return };
+    pub(crate) fn note_undone(&mut self, role: RoleId, key: &str, reporter: &mut Reporter) {
         let Some(effects) = self.state.effects_of(role) else { return };
         let change = match effects.calls.get(key) {
             Some(call) => {
                 let call = Call { execution: format!("{}+", call.execution), ..call.clone() };
-                Change::Call { role, key: key.clone(), attempt: String::new(), call }
+                Change::Call { role, key: key.to_owned(), attempt: String::new(), call }
             }
             None => match self.last_displaced(role, key) {
                 Some((id, _)) => Change::Forget { role, key: id.clone() },

@@ -52,7 +52,7 @@ pub(crate) fn defer_step_failure(
     body: Bytes,
     now: EntryTime,
 ) -> Option<(FromWorker, Bytes)> {
-    role.outage_state.has_called_agent |= !matches!(header, FromWorker::Log { .. });
+    role.outage_state.has_called_agent |= !matches!(header, FromWorker::Log { .. } | FromWorker::Undone { .. });
     if let FromWorker::Complete { request, outcome: Verdict::Error, .. } = header
         && !role.providers.is_empty()
         && role.instance.steps.iter().any(|step| step.request == request && !step.begin)

@@ -22,7 +22,10 @@ pub(super) fn accept(
     let instance = &mut role.instance;
     instance.outbox.set_idle(if let FromWorker::Idle { seen } = header { Some(seen) } else { None });
     instance.spent += credit_cost(&header, &data);
-    calls.note_undone(track.role, &header, reporter);
+    if let FromWorker::Undone { key } = &header {
+        calls.note_undone(track.role, key, reporter);
+        return Ok(());
+    }
     if !matches!(
         header,
         FromWorker::Idle { .. } | FromWorker::Log { .. } | FromWorker::Stream { .. } | FromWorker::Complete { .. }

@@ -59,6 +59,7 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, env: &Env, stores:
         let ledger = env.has_ledger.then(|| {
             Box::new(LedgerInfo {
                 callbacks: effects.map(|it| it.callback_executions.clone()).unwrap_or_default(),
+                nondeterministic: track.is_nondeterministic(),
                 settle: compensation.as_ref().and_then(|it| match &it.duty {
                     Duty::Settle(step) => Some(step.clone()),
                     Duty::Undo(_) => None,

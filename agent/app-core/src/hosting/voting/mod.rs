@@ -142,7 +142,7 @@ impl Voter {
             return self.actions.push(Action::Accept(header, body));
         }
         match header {
-            FromWorker::Log { undone: Some(_), .. } => self.actions.push(Action::Accept(header, body)),
+            FromWorker::Undone { .. } => self.actions.push(Action::Accept(header, body)),
             FromWorker::Log { .. } if self.steps.runs_in(seat) => self.actions.push(Action::Accept(header, body)),
             _ if !is_voting
                 || matches!(header, FromWorker::Complete { .. } | FromWorker::Stream { step: Some(_), .. }) => {}

@@ -141,6 +141,7 @@ pub(super) fn requests_of(header: &mut FromWorker) -> [Option<&mut u64>; 2] {
         | FromWorker::Stream { .. }
         | FromWorker::Checkpoint { .. }
         | FromWorker::Log { .. }
+        | FromWorker::Undone { .. }
         | FromWorker::Idle { .. }
         | FromWorker::Done { .. }
         | FromWorker::Failed { .. }

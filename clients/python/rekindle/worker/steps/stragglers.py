@@ -61,7 +61,11 @@ class Straggler:
             else:
                 # The step gets a new idempotency key, in case it runs again. Even an aborted instance reports that.
                 text = f"step `{call.name}` was compensated"
-                header = {"type": "log", "level": "info", "text": text, "undone": call.key}
+                header = {"type": "log", "level": "info", "text": text}
+                if run.has_ledger:
+                    run.link.write(json.dumps({"type": "undone", "key": call.key}), always=True)
+                else:
+                    header["undone"] = call.key
                 run.link.write(json.dumps(header), always=True)
                 break
         else:
