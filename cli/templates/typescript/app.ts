@@ -14,7 +14,7 @@ import type { Order, Receipt } from "./types.js";
 
 class CardDeclined extends Error {}
 
-export const app = new App("my-app", { protocol: "protocol.scr", errors: [CardDeclined] });
+export const app = new App("my-app", { protocol: "protocol.scr", errors: [CardDeclined], onOrphan: "pause" });
 
 // As the first role, it returns the session's result.
 app.role(

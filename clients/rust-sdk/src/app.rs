@@ -14,11 +14,24 @@ use serde_json::{Map, Value, json};
 
 use crate::error::{Error, ErrorKind, Result};
 use crate::instance::compensations::{Registry, Undo};
+use crate::instance::functions::Function;
 use crate::limit::Limit;
-use crate::payload::{Decode, milliseconds};
+use crate::payload::{Decode, Encode, milliseconds};
 use crate::role::{Role, RoleFn, RoleSettings};
 use crate::schedule::Schedule;
 use crate::{host, panics};
+
+/// What happens if a role does not repeat an effect that a rollback could not undo.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum OnOrphan {
+    /// The session pauses before its next effect, and resuming it accepts the orphan.
+    Pause,
+    /// The session continues, and lists the effect among its orphaned steps.
+    #[default]
+    Report,
+}
 
 /// Workflows, or a protocol and the code of its roles, or both.
 ///
@@ -34,7 +47,7 @@ pub struct App {
     role_settings: Map<String, Value>,
     schedules: Vec<Value>,
     roles: HashMap<String, Arc<Role>>,
-    compensations: Registry,
+    registry: Registry,
     /// The first mistake in the declaration.
     mistake: Option<String>,
 }
@@ -60,7 +73,7 @@ impl App {
             role_settings: Map::new(),
             schedules: Vec::new(),
             roles: HashMap::new(),
-            compensations: Registry::default(),
+            registry: Registry::default(),
             mistake: None,
         }
     }
@@ -71,7 +84,7 @@ impl App {
     }
 
     /// Adds another app as the workflow `APP.NAME`, which shares this app's revision and workers, and inherits the settings that it
-    /// lacks. It has a protocol, or one role with its own name. Schedules, variables and compensations belong on this app.
+    /// lacks. It has a protocol, or one role with its own name. Schedules, variables, steps and compensations belong on this app.
     pub fn add_workflow(mut self, mut workflow: App) -> Self {
         let name = &workflow.name;
         let is_nested =
@@ -103,6 +116,7 @@ impl App {
             function: Box::new(move |context, input| function.call(context, input)),
             checkpoint_every: settings.checkpoint_every,
             saves_every_round: settings.saves_every_round(),
+            is_nondeterministic: settings.is_nondeterministic(),
             returns_result: self.roles.is_empty(),
         };
         self.roles.insert(name.to_owned(), role.into());
@@ -127,7 +141,20 @@ impl App {
         F: Fn(T) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = Result> + Send + 'static,
     {
-        self.mistake = self.mistake.or(self.compensations.insert(name, Undo::new(function)).err());
+        self.mistake = self.mistake.or(self.registry.insert(name, Undo::new(function)).err());
+        self
+    }
+
+    /// Names a function that is passed to [`Context::step_with`](crate::Context::step_with) or [`Step::lookup`](crate::Step::lookup), so
+    /// that a rollback can finish or look up an interrupted step, and then compensate it.
+    pub fn step<I, T, F, Fut>(mut self, name: &str, function: F) -> Self
+    where
+        I: Decode,
+        T: Encode + Decode + 'static,
+        F: Fn(I) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<T>> + Send + 'static,
+    {
+        self.mistake = self.mistake.or(self.registry.steps.insert(name, Function::new(function)).err());
         self
     }
 
@@ -214,6 +241,21 @@ impl App {
     /// Runs a session's roles on several agents: over `"host"`, or over the values of a label such as `"zone"`.
     pub fn spread(self, over: &str) -> Self {
         self.set("spread", over)
+    }
+
+    /// What happens if a role does not repeat an effect that a rollback could not undo. Default: [`OnOrphan::Report`].
+    pub fn on_orphan(self, policy: OnOrphan) -> Self {
+        self.set("on_orphan", policy)
+    }
+
+    /// After a rollback, how long a new effect waits for other tasks and roles to repeat the kept ones. Default: 5 s.
+    pub fn claim_timeout(self, timeout: Duration) -> Self {
+        self.set("claim_timeout_ms", milliseconds(timeout))
+    }
+
+    /// How many earlier checkpoints are kept, so that their rounds can be forked.
+    pub fn keep_checkpoints(self, checkpoints: u32) -> Self {
+        self.set("keep_checkpoints", checkpoints)
     }
 
     /// Sets an environment variable for the workers.
@@ -315,7 +357,7 @@ impl App {
         for App { name, roles, .. } in self.workflows {
             self.roles.extend(roles.into_iter().map(|(role, code)| (host::role_key(&name, &role), code)));
         }
-        match host::serve(self.roles, self.compensations, reader, writer).await {
+        match host::serve(self.roles, self.registry, reader, writer).await {
             Err(error) if error.kind() == io::ErrorKind::InvalidData => Err(format!("malformed frame: {error}").into()),
             // Dropping the runtime would wait for steps that block a thread.
             _ => std::process::exit(0),

@@ -107,6 +107,7 @@ impl ChildCall {
             name += &format!("~{round}.{occurrence}");
         }
         let mut state = instance.enter("child")?;
+        instance.store_choices(&mut state, true);
         let [started, request] = [started, ended].map(|answer| {
             let (answer, number) = (answer?, state.requests.next_number());
             state.children.insert(number, answer);

@@ -24,6 +24,7 @@ use crate::child::ChildCall;
 use crate::error::{Error, ErrorKind, Result};
 use crate::frames::{Restart, Take, ToAgent};
 use crate::instance::checkpoint::Unsent;
+use crate::instance::choices::{Precaution, SMALL_CHECKPOINT_BYTES};
 use crate::instance::mailbox::{Message, family_of, index_of};
 use crate::instance::progress::Dispatching;
 use crate::instance::prologue::Site;
@@ -31,8 +32,6 @@ use crate::instance::{Instance, attempt, progress};
 use crate::payload::{Decode, Encode, Payload, STREAM_BYTES, VALUE_BYTES, milliseconds};
 use crate::step::Step;
 
-/// A nondeterministic role saves a larger state only when the agent asks.
-const SMALL_CHECKPOINT_BYTES: usize = 64 << 10;
 const AMBIGUOUS_DRAW_WARNING: &str = "the restored role drew a UUID or random number on its way back to its checkpoint, from a line \
     that also draws in its loop, so that value differs from the first run; draw after the checkpoint, or mark the function that draws \
     with `#[track_caller]`";
@@ -195,15 +194,43 @@ impl Context {
         Step::new(&self.instance, name, function)
     }
 
+    /// Like [`step`](Self::step), for an `async fn` and its input. A rollback compares such calls without [`Step::arguments`]. If
+    /// [`App::step`](crate::App::step) declares the function, it can also finish and compensate one that was interrupted.
+    ///
+    /// ```
+    /// # use rekindle_sdk::{Context, Result};
+    /// # async fn reserve(item: String) -> Result<u64> { Ok(1) }
+    /// # async fn release(reservation: u64) -> Result { Ok(()) }
+    /// # async fn role(ctx: Context, item: String) -> Result {
+    /// let reservation = ctx.step_with("reserve", reserve, item).idempotent().compensate(release).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// Those of [`step`](Self::step), and [`ErrorKind::Payload`] if the input cannot be encoded.
+    pub fn step_with<I, T, F, Fut>(&self, name: &str, function: F, input: I) -> Step<T>
+    where
+        I: serde::Serialize + Clone + Send + Sync + 'static,
+        T: Encode + Decode + 'static,
+        F: Fn(I) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<T>> + Send + 'static,
+    {
+        Step::with_input(&self.instance, name, function, input)
+    }
+
     /// Waits. The cluster holds the timer, so it survives crashes.
     pub fn sleep(&self, duration: Duration) -> impl Future<Output = Result<(), Error>> + Send + '_ {
+        self.timer(duration, None)
+    }
+
+    fn timer(&self, duration: Duration, at: Option<u64>) -> impl Future<Output = Result<(), Error>> + Send + '_ {
         // Keys follow the order of the calls, because `select!` may poll futures in a random order.
         let key = self.instance.state_for("sleep").map(|mut state| state.requests.progress.key("sleep".to_owned()));
         async move {
             let (key, ms, (timer, fired)) = (key?, milliseconds(duration), oneshot::channel());
             {
                 let mut state = self.instance.enter("sleep")?;
-                let request = state.requests.send(|request| ToAgent::Sleep { request, key, ms });
+                let request = state.requests.send(|request| ToAgent::Sleep { request, key, ms, at });
                 state.timers.insert(request, timer);
             }
             self.instance.answer(fired).await
@@ -213,7 +240,8 @@ impl Context {
     /// Waits until a time, measured from [`now`](Self::now).
     pub fn sleep_until(&self, time: SystemTime) -> impl Future<Output = Result<(), Error>> + Send + '_ {
         let now = SystemTime::UNIX_EPOCH + Duration::from_millis(self.instance.state().now_ms);
-        self.sleep(time.duration_since(now).unwrap_or_default())
+        let at = milliseconds(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
+        self.timer(time.duration_since(now).unwrap_or_default(), self.instance.start.ledger.is_some().then_some(at))
     }
 
     /// Limits a call with a durable timer, as in `ctx.timeout(day, ctx.receive("manager"))`.
@@ -342,7 +370,7 @@ impl Context {
         let is_catching_up = self.instance.state_for("checkpoint")?.requests.progress.is_catching_up();
         let has_saved_state =
             is_catching_up && self.restored.as_ref().is_none_or(|saved| state.encode().as_ref() == Ok(saved));
-        {
+        let is_held = {
             let mut own = self.instance.state();
             if has_saved_state && own.requests.progress.has_drawn_ahead() {
                 self.instance.log("warning", AMBIGUOUS_DRAW_WARNING);
@@ -351,17 +379,38 @@ impl Context {
             let Some((number, may_save)) = passed else { return Ok(()) };
             own.checkpoint_due |= self.saves_every_round && own.saved_bytes <= SMALL_CHECKPOINT_BYTES;
             own.checkpoint_due |= self.checkpoint_every.is_some_and(|every| number.is_multiple_of(every));
-            if !(may_save && own.checkpoint_due && own.can_checkpoint()) {
+            let own = &mut *own;
+            let precaution = own.choices.pass(own.requests.progress.calls(), own.saved_bytes);
+            own.checkpoint_due |= precaution == Precaution::Send;
+            own.held_checkpoint = None;
+            if !own.can_checkpoint() {
+                own.choices.omission = Some("a call or a callback was pending");
                 return Ok(());
             }
-        }
+            let is_held = !(may_save && own.checkpoint_due);
+            if is_held && precaution == Precaution::None {
+                own.choices.omission = Some("its state is too large to save in every round");
+                return Ok(());
+            }
+            is_held
+        };
         let (stopped, hold) = oneshot::channel();
         {
-            let (state, mut own) = (state.encode()?, self.instance.state());
+            let (state, mut own) = (state.encode(), self.instance.state());
             let mut position = own.requests.progress.save(dispatching);
             position.now_ms = Some(own.now_ms);
-            let unsent = Unsent::new(&self.instance, &own, position, state)?;
-            (own.checkpoint_due, own.saved_bytes) = (false, unsent.payload.data.len());
+            own.choices.omission = Some("it cannot be encoded");
+            let unsent = match state.and_then(|state| Unsent::new(&self.instance, &own, position, state)) {
+                Err(_) if is_held => return Ok(()),
+                unsent => unsent?,
+            };
+            own.saved_bytes = unsent.payload.data.len();
+            own.choices.omission = is_held.then_some("it was not due, and the role made another call first");
+            if is_held {
+                own.held_checkpoint = Some(unsent);
+                return Ok(());
+            }
+            own.checkpoint_due = false;
             own.forget_requests();
             if !own.stops_at_checkpoint {
                 own.unsent_checkpoint = Some(unsent);

@@ -57,6 +57,39 @@ pub(crate) struct Start {
     pub(crate) undo: Option<UndoMode>,
     #[serde(default)]
     pub(crate) trace: Box<Trace>,
+    /// The failure of some role can roll this one back.
+    #[serde(default)]
+    pub(crate) exposed: bool,
+    /// Set from feature level 7 on.
+    pub(crate) ledger: Option<Box<Ledger>>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Ledger {
+    /// For the key of each callback that a rollback has withdrawn, the execution that becomes part of its next token.
+    pub(crate) callbacks: BTreeMap<String, String>,
+    pub(crate) settle: Option<Settle>,
+}
+
+/// An interrupted step, which has to be looked up or finished before it can be compensated.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Settle {
+    pub(crate) key: String,
+    pub(crate) name: String,
+    pub(crate) attempt: u32,
+    pub(crate) intent: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct Run {
+    pub(crate) request: u64,
+    pub(crate) unknown: bool,
+    pub(crate) timed_out: bool,
+    pub(crate) execution: String,
+    /// The key that the call had before a rollback.
+    pub(crate) key: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -76,6 +109,20 @@ pub(crate) struct CallInfo {
     pub(crate) digest: Option<String>,
     pub(crate) idempotent: bool,
     pub(crate) compensable: bool,
+    #[serde(flatten)]
+    pub(crate) ledger: Option<Box<LedgerCall>>,
+}
+
+/// What the ledger records of a step.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct LedgerCall {
+    pub(crate) request: String,
+    pub(crate) opaque: bool,
+    pub(crate) readonly: bool,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) tokens: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) intent: Option<String>,
 }
 
 /// The step of an `adopt` frame. `key` is that of its attempt.
@@ -167,17 +214,10 @@ pub(crate) enum Outcome {
 pub(crate) enum FromAgent {
     Restore,
     Adopt(Adopt),
-    Start(Start),
+    Start(Box<Start>),
     Message(Delivery),
     Child(ChildStatus),
-    Run {
-        request: u64,
-        unknown: bool,
-        #[serde(default)]
-        timed_out: bool,
-        #[serde(default)]
-        execution: String,
-    },
+    Run(Run),
     Result {
         request: u64,
         outcome: Outcome,
@@ -262,6 +302,8 @@ pub(crate) enum ToAgent {
         request: u64,
         key: String,
         ms: u64,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        at: Option<u64>,
     },
     Listen {
         request: u64,
@@ -271,6 +313,8 @@ pub(crate) enum ToAgent {
         timeout_ms: Option<u64>,
         type_name: String,
         exclusive: bool,
+        #[serde(skip_serializing_if = "std::ops::Not::not")]
+        saved: bool,
     },
     Withdraw {
         key: String,
@@ -282,6 +326,8 @@ pub(crate) enum ToAgent {
     },
     Callback {
         token: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        key: Option<String>,
         closed: bool,
         public_url: String,
     },
@@ -300,9 +346,13 @@ pub(crate) enum ToAgent {
     Log {
         level: String,
         text: String,
-        /// The key of a step whose late success is compensated.
+        /// Replaces `Undone` below feature level 7.
         #[serde(skip_serializing_if = "Option::is_none")]
         undone: Option<String>,
+    },
+    /// The late success of this step is compensated.
+    Undone {
+        key: String,
     },
     Idle {
         seen: u64,

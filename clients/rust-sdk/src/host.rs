@@ -83,7 +83,7 @@ impl Host {
             FromAgent::Start(start) => {
                 let (sender, inbox) = mpsc::unbounded_channel();
                 routes.inboxes.insert(id, sender);
-                let instance = Instance::new(start, frame.now_ms, self.outbox.to(id), Arc::clone(&self.registry));
+                let instance = Instance::new(*start, frame.now_ms, self.outbox.to(id), Arc::clone(&self.registry));
                 tasks.spawn(Arc::clone(self).run(
                     instance.into(),
                     frame.payload,

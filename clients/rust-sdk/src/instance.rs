@@ -4,16 +4,19 @@
 
 pub(crate) mod attempt;
 pub(crate) mod checkpoint;
+pub(crate) mod choices;
 pub(crate) mod compensations;
 mod credit;
+pub(crate) mod functions;
 pub(crate) mod inbox;
+pub(crate) mod ledger;
 pub(crate) mod mailbox;
 pub(crate) mod progress;
 pub(crate) mod prologue;
 mod requests;
 mod steps;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use futures::channel::oneshot;
@@ -21,6 +24,7 @@ use tokio::sync::RwLock;
 
 use self::attempt::Attempt;
 use self::checkpoint::Unsent;
+use self::choices::Choices;
 use self::compensations::{Compensation, Registry};
 use self::credit::Credit;
 use self::inbox::Inbox;
@@ -51,6 +55,8 @@ pub(crate) struct State {
     pub(crate) requests: Requests,
     pub(crate) mailbox: Mailbox,
     pub(crate) inbox: Inbox,
+    /// The tokens of the open callbacks.
+    pub(crate) callbacks: BTreeSet<String>,
     /// The tokens of dropped callbacks. The agent is told once the role has blocked, which shows that it is still alive.
     pub(crate) closed_callbacks: Vec<String>,
     pub(crate) timers: BTreeMap<u64, oneshot::Sender<()>>,
@@ -64,6 +70,9 @@ pub(crate) struct State {
     started_ms: u64,
     pub(crate) checkpoint_due: bool,
     pub(crate) unsent_checkpoint: Option<Unsent>,
+    /// The last checkpoint, if it was not due.
+    pub(crate) held_checkpoint: Option<Unsent>,
+    pub(crate) choices: Choices,
     /// Of its last checkpoint.
     pub(crate) saved_bytes: usize,
     /// While positive, the role is at a place to which it could not return from a checkpoint.
@@ -84,6 +93,7 @@ impl Instance {
             requests: Requests::new(port.clone(), start.stable_keys),
             mailbox: Mailbox::default(),
             inbox: Inbox::default(),
+            callbacks: BTreeSet::new(),
             closed_callbacks: Vec::new(),
             timers: BTreeMap::new(),
             children: BTreeMap::new(),
@@ -94,6 +104,8 @@ impl Instance {
             started_ms: now_ms,
             checkpoint_due: false,
             unsent_checkpoint: None,
+            held_checkpoint: None,
+            choices: Choices::default(),
             saved_bytes: 0,
             checkpoint_holds: 0,
             stops_at_checkpoint: false,
@@ -153,9 +165,28 @@ impl Instance {
         }
     }
 
+    /// Precedes a call that is an effect, or may lead to one. Sends the last checkpoint if it was held back.
+    pub(crate) fn store_choices(&self, state: &mut State, is_effect: bool) {
+        if state.cancelled.is_some() {
+            return;
+        }
+        if let Some(held) =
+            state.held_checkpoint.take().filter(|_| state.choices.calls == state.requests.progress.calls())
+        {
+            state.forget_requests();
+            state.choices.omission = None;
+            state.checkpoint_due = state.stops_at_checkpoint;
+            state.unsent_checkpoint = Some(held);
+            self.send_checkpoint(state);
+        }
+        if is_effect && let Some(warning) = state.choices.act() {
+            self.log("warning", &warning);
+        }
+    }
+
     pub(crate) fn close_callbacks(&self) {
         for token in std::mem::take(&mut self.state().closed_callbacks) {
-            self.port.write(ToAgent::Callback { token, closed: true, public_url: String::new() });
+            self.port.write(ToAgent::Callback { token, key: None, closed: true, public_url: String::new() });
         }
     }
 
@@ -173,9 +204,7 @@ impl Instance {
                     let _ = answer.send((child, payload));
                 }
             }
-            FromAgent::Run { request, unknown, timed_out, execution } => {
-                return state.steps.run(self, request, unknown, timed_out, &execution);
-            }
+            FromAgent::Run(run) => return state.steps.run(self, run),
             FromAgent::Result { request, outcome, order } => {
                 state.compensations.extend(state.steps.conclude(
                     &mut state.requests,

@@ -21,7 +21,7 @@ mod role;
 mod schedule;
 mod step;
 
-pub use app::App;
+pub use app::{App, OnOrphan};
 pub use child::{Child, ChildCall};
 pub use client::Client;
 pub use context::{Callback, Context, Family, Request, Signal};

@@ -54,6 +54,7 @@ pub(crate) struct Role {
     pub(crate) function: Box<Function>,
     pub(crate) checkpoint_every: Option<u64>,
     pub(crate) saves_every_round: bool,
+    pub(crate) is_nondeterministic: bool,
     pub(crate) returns_result: bool,
 }
 
@@ -190,8 +191,12 @@ impl RoleSettings {
         self.set("on_divergence", "rollback")
     }
 
-    pub(crate) fn saves_every_round(&self) -> bool {
+    pub(crate) fn is_nondeterministic(&self) -> bool {
         self.keys.contains_key("deterministic")
+    }
+
+    pub(crate) fn saves_every_round(&self) -> bool {
+        self.is_nondeterministic()
             && self.checkpoint_every.is_none()
             && !self.keys.contains_key("checkpoint_interval_ms")
     }

@@ -1,5 +1,6 @@
 //! The options of a step.
 
+use std::any::type_name;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,9 +11,12 @@ use futures::future::BoxFuture;
 use crate::error::{Error, ErrorKind, Result, shortened};
 use crate::frames::{KEY_BYTES, StepLimit};
 use crate::instance::Instance;
-use crate::instance::attempt::{self, Action, Options, Plan};
+use crate::instance::attempt::{self, Options, Plan};
 use crate::instance::compensations::Undo;
-use crate::payload::{Decode, Encode, VALUE_BYTES};
+use crate::instance::functions::{Function, action, identity};
+use crate::instance::ledger::Signature;
+use crate::json;
+use crate::payload::{Decode, Encode};
 use crate::retry::Retry;
 
 /// More than the agent keeps, so that it marks the cut.
@@ -25,6 +29,9 @@ const PREVIEW_BYTES: usize = 1_100;
 pub struct Step<T> {
     instance: Arc<Instance>,
     plan: Plan,
+    signature: Signature,
+    /// Why the input cannot be encoded.
+    refusal: Option<Error>,
     result: PhantomData<fn() -> T>,
 }
 
@@ -38,7 +45,27 @@ impl<T: Encode + Decode + 'static> Step<T> {
         let key = instance.state_for("step").map(|mut state| state.requests.progress.key(format!("step/{name}")));
         let (name, action) = (shortened(name, 200).to_owned(), action(function));
         let plan = Plan { key: key.unwrap_or_default(), name, action, options: Options::default() };
-        Step { instance: Arc::clone(instance), plan, result: PhantomData }
+        let signature = Signature { code: code::<F, Fut>(), hides_values: !is_named::<F>(), ..Signature::default() };
+        Step { instance: Arc::clone(instance), plan, signature, refusal: None, result: PhantomData }
+    }
+
+    pub(crate) fn with_input<I, F, Fut>(instance: &Arc<Instance>, name: &str, function: F, input: I) -> Self
+    where
+        I: serde::Serialize + Clone + Send + Sync + 'static,
+        F: Fn(I) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<T>> + Send + 'static,
+    {
+        let input = Arc::new(input);
+        let captured = Arc::clone(&input);
+        let mut step = Step::new(instance, name, move || function(I::clone(&captured))).arguments(&*input);
+        step.signature.code = code::<F, Fut>();
+        step.signature.hides_values = !is_named::<F>();
+        step.signature.function = identity::<F>();
+        match I::encode(&input) {
+            Ok(input) => step.signature.input = input,
+            Err(error) => step.refusal = Some(error.context(format_args!("the input of step `{name}`"))),
+        }
+        step
     }
 
     /// Attempts the step again after an error. Default: one attempt.
@@ -61,10 +88,18 @@ impl<T: Encode + Decode + 'static> Step<T> {
         self
     }
 
-    /// Declares the values that the step's closure captures. After a rollback, a call with the same values gets the recorded outcome.
-    /// Without them, an idempotent step runs again, and any other pauses the session. The timeline shows their start.
+    /// Declares all the values that the step's closure uses, including a callback's URL. After a rollback, a call with the same values
+    /// gets the recorded outcome. Without them, an idempotent step runs again and is reported, and any other pauses the session. The
+    /// timeline shows their start.
     pub fn arguments(mut self, values: &impl serde::Serialize) -> Self {
-        let json = serde_json::to_value(values).ok().map(|json| json.to_string());
+        let tree = serde_json::to_value(values).ok();
+        let exact = tree.clone().filter(|_| json::check_readable(values).and_then(|()| json::to_vec(values)).is_ok());
+        self.signature.hides_values = false;
+        self.signature.values.push(exact.map(|mut tree| {
+            tree.sort_all_objects();
+            tree.to_string()
+        }));
+        let json = tree.map(|tree| tree.to_string());
         self.plan.options.arguments = json.as_ref().map(|json| blake3::hash(json.as_bytes()).to_hex()[..24].to_owned());
         self.plan.options.preview = json.map(|json| shortened(&json, PREVIEW_BYTES).to_owned());
         self
@@ -87,6 +122,12 @@ impl<T: Encode + Decode + 'static> Step<T> {
         self
     }
 
+    /// The step changes nothing, like a query or a model call, so a rollback may drop it. Implies [`idempotent`](Self::idempotent).
+    pub fn readonly(mut self) -> Self {
+        self.signature.is_readonly = true;
+        self.idempotent()
+    }
+
     /// If a crash interrupts the step, calls `lookup` and uses its result. So does a retry after a timeout.
     ///
     /// `lookup` returns [`Error::not_executed`] to have the step run. After any other error the outcome stays unknown.
@@ -96,6 +137,25 @@ impl<T: Encode + Decode + 'static> Step<T> {
         Fut: Future<Output = Result<T>> + Send + 'static,
     {
         self.plan.options.unknown = Some(action(lookup));
+        self.signature.lookup = None;
+        self
+    }
+
+    /// Like [`unknown`](Self::unknown), for a function that takes the input of [`Context::step_with`](crate::Context::step_with). If
+    /// [`App::step`](crate::App::step) declares it, a rollback can call it too.
+    pub fn lookup<I, F, Fut>(mut self, lookup: F) -> Self
+    where
+        I: Decode,
+        F: Fn(I) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = Result<T>> + Send + 'static,
+    {
+        // A mismatch would otherwise show only after a crash.
+        if let Err(error) = self.signature.input.decode::<I>() {
+            self.refusal
+                .get_or_insert(error.context(format_args!("the input of the lookup of step `{}`", self.plan.name)));
+        }
+        self.plan.options.unknown = Some((Function::new(lookup).bind)(self.signature.input.clone()));
+        self.signature.lookup = identity::<F>();
         self
     }
 
@@ -119,10 +179,20 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
     type IntoFuture = BoxFuture<'static, Self::Output>;
 
     fn into_future(self) -> Self::IntoFuture {
-        let Step { instance, plan, .. } = self;
+        let Step { instance, mut plan, signature, refusal, .. } = self;
         async move {
+            if let Some(refusal) = refusal {
+                return Err(refusal);
+            }
+            if signature.is_readonly && plan.options.undo.is_some() {
+                let problem = format!("step `{}` is read-only, so it has nothing to compensate", plan.name);
+                return Err(Error::new(ErrorKind::Usage, problem));
+            }
             let answer = {
                 let state = &mut *instance.enter("step")?;
+                plan.options.ledger =
+                    signature.describe(&plan.options, &instance.start, &instance.registry, &state.callbacks);
+                instance.store_choices(state, !signature.is_readonly);
                 state.steps.begin(&mut state.requests, plan)
             };
             instance.answer(answer).await??.decode()
@@ -131,17 +201,14 @@ impl<T: Decode + 'static> IntoFuture for Step<T> {
     }
 }
 
-fn action<T, F, Fut>(function: F) -> Action
-where
-    T: Encode + Decode + 'static,
-    F: Fn() -> Fut + Send + Sync + 'static,
-    Fut: Future<Output = Result<T>> + Send + 'static,
-{
-    let save = |value: T| {
-        let payload = value.encode()?.within(VALUE_BYTES, "it")?;
-        payload.decode::<T>().map(drop).and(Ok(payload))
-    };
-    Arc::new(move || function().map(move |result| result.map(save)).boxed())
+/// Whether the name of a function's type identifies it. All closures of one function have the same name.
+fn is_named<F>() -> bool {
+    size_of::<F>() == 0 && !type_name::<F>().contains("{closure")
+}
+
+/// The path of a function, or of the `async fn` whose future a closure returns.
+fn code<F, Fut>() -> &'static str {
+    if is_named::<F>() { type_name::<F>() } else { type_name::<Fut>().trim_end_matches("::{{closure}}") }
 }
 
 /// A UUID that identifies the running step, to pass to an external system.

@@ -68,6 +68,12 @@ export interface AppOptions extends HostingOptions {
   recordArguments?: boolean;
   /** Run a session's roles on several agents: `true`, or the label to spread over, such as "zone". */
   spread?: boolean | string;
+  /** What happens if a role does not repeat an effect that a rollback could not undo. Default: "report". */
+  onOrphan?: "pause" | "report";
+  /** After a rollback, how long a new effect waits for other tasks and roles to repeat the kept ones. Default: 5 seconds. */
+  claimTimeout?: Duration;
+  /** How many earlier checkpoints are kept, so that their rounds can be forked. */
+  keepCheckpoints?: number;
   /** Variables for the workers. */
   environment?: Readonly<Record<string, string>>;
 }
@@ -111,7 +117,7 @@ export interface ScheduleOptions {
 
 /** The options of a workflow that are its role's. */
 const ROLE_OPTIONS =
-  /^(input|memoryBytes|cpu|maxProcesses|openFiles|secrets|resources|labels|standby|replicas|deterministic|(checkpoint|restart|on)[A-Z]\w*)$/;
+  /^(input|memoryBytes|cpu|maxProcesses|openFiles|secrets|resources|labels|standby|replicas|deterministic|(checkpoint|restart|on(?!Orphan))[A-Z]\w*)$/;
 
 /** @internal */
 export interface Role extends Hooks {
@@ -120,6 +126,7 @@ export interface Role extends Hooks {
   readonly checkpointEvery: number | undefined;
   /** It cannot replay, so it saves at each `ctx.checkpoint` while its state is small. */
   readonly savesEveryRound: boolean;
+  readonly isNondeterministic: boolean;
 }
 
 /**
@@ -167,8 +174,12 @@ export class App {
     }
     const { protocol, globalProtocol, errors = [], timeout, keep, evictAfter, abortTimeout, spread, ...limits } = options;
     const { maxConcurrent, maxQueued, maxRestarts, durableMessages, environment, hosting, processes, ...others } = limits;
-    const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, recordArguments, maxConcurrentPerKey, ...rest } = others;
+    const { cancelGrace = parent?.cancelGraceMs ?? 5000, stallTimeout, recordArguments, maxConcurrentPerKey, ...ledger } = others;
+    const { onOrphan, claimTimeout, keepCheckpoints, ...rest } = ledger;
     rejectUnknown(`app \`${name}\``, rest);
+    if (onOrphan !== undefined && onOrphan !== "pause" && onOrphan !== "report") {
+      throw new AppError(`\`onOrphan\` must be "pause" or "report", but is ${JSON.stringify(onOrphan)}`);
+    }
     this.cancelGraceMs = milliseconds(cancelGrace);
     const inherited = parent ? parent.#hosting : {};
     this.#hosting = { hosting: hosting ?? inherited.hosting, processes: processes ?? inherited.processes };
@@ -191,6 +202,9 @@ export class App {
       max_restarts: integer("maxRestarts", maxRestarts, 0),
       durable_messages: durableMessages,
       record_arguments: recordArguments,
+      on_orphan: onOrphan,
+      claim_timeout_ms: optionalMs(claimTimeout),
+      keep_checkpoints: integer("keepCheckpoints", keepCheckpoints, 0),
       spread: spread === true ? "host" : spread === false ? undefined : spread,
       environment,
     };
@@ -284,8 +298,9 @@ export class App {
       ...keys,
     });
     integer("checkpointEvery", checkpointEvery);
-    const savesEveryRound = deterministic === false && (checkpointEvery ?? checkpointInterval) === undefined;
-    this.roles.set(name, { run: run as RoleFunction, input, checkpointEvery, savesEveryRound, ...hooks });
+    const isNondeterministic = deterministic === false;
+    const savesEveryRound = isNondeterministic && (checkpointEvery ?? checkpointInterval) === undefined;
+    this.roles.set(name, { run: run as RoleFunction, input, checkpointEvery, savesEveryRound, isNondeterministic, ...hooks });
     return this;
   }
 

@@ -111,12 +111,15 @@ export interface StepOptions<T> {
    */
   timeout?: Duration;
   /**
-   * The values that the function uses. After a rollback, a call with the same values gets the recorded outcome. Without
-   * them, an idempotent step runs again, and any other pauses the session. The timeline shows them.
+   * All the values that the function captures, including a callback's URL. After a rollback, a call of the same function with
+   * the same values gets the recorded outcome. Without them, an idempotent step runs again and is reported, and any other
+   * pauses the session. The timeline shows them. A top-level function of `step` needs none.
    */
   args?: unknown;
   /** If a crash interrupts the step, run it again. */
   idempotent?: boolean;
+  /** The step changes nothing, like a query or a model call, so a rollback may drop it. Implies `idempotent`. */
+  readonly?: boolean;
   /**
    * If a crash or a timeout interrupts the step, call this and use its result. It throws `NotExecuted` if the effect did
    * not happen, and the step then runs. After any other error the outcome stays unknown, and a retry calls it again.

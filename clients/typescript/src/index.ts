@@ -7,7 +7,7 @@ export { Client } from "./client/client.js";
 export type { ClientOptions, ListOptions, StartOptions } from "./client/client.js";
 export { Handle } from "./client/handle.js";
 export type { FollowOptions, OutputOptions, ResultOptions, SendOptions } from "./client/handle.js";
-export type { LogLine, Question, Recovery, SessionInfo, Status, StepInfo, StreamEvent } from "./client/models.js";
+export type { LogLine, OrphanedStep, Question, Recovery, SessionInfo, Status, StepInfo, StreamEvent } from "./client/models.js";
 export { NdArray } from "./codecs/arrays.js";
 export * from "./context.js";
 export type { Duration } from "./durations.js";

@@ -8,9 +8,11 @@ import { App } from "./app.js";
 import { traceback } from "./describe.js";
 import { AppError, RekindleError, UsageError } from "./errors.js";
 import { serve } from "./worker/process.js";
+import { endDeclarations } from "./worker/steps/declarations.js";
 
 async function load(file: string): Promise<App> {
   const module = (await import(pathToFileURL(resolve(file)).href)) as { default?: object };
+  endDeclarations();
   // The exports of a CommonJS module are its default export.
   const exported: unknown[] = [...Object.values(module), ...Object.values(module.default ?? {})];
   const [app, other] = new Set(exported.filter((value): value is App => value instanceof App).map((it) => it.parent ?? it));

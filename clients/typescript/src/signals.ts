@@ -9,6 +9,11 @@ export interface SignalOptions<T> extends ParseOptions<T>, WaitOptions {
    * names this question counts, so a repeated click cannot answer the next one.
    */
   about?: unknown;
+  /**
+   * Saves this state with the wait, as `ctx.checkpoint` does, so that a role with `deterministic: false` can leave its worker
+   * meanwhile. The restored role must come back to this call without another one.
+   */
+  state?: unknown;
 }
 
 /** A durable limit on a wait, after which the call returns `undefined`. */
@@ -55,8 +60,8 @@ export interface Signals {
   signal<T = unknown>(name: string, options?: SignalOptions<T>): Promise<T>;
 
   /** Returns the next request of this name, which a client sends with `handle.request`. */
-  request<T = unknown>(name: string, options: ParseOptions<T> & WaitOptions & Timed): Promise<Request<T> | undefined>;
-  request<T = unknown>(name: string, options?: ParseOptions<T> & WaitOptions): Promise<Request<T>>;
+  request<T = unknown>(name: string, options: Omit<SignalOptions<T>, "about"> & Timed): Promise<Request<T> | undefined>;
+  request<T = unknown>(name: string, options?: Omit<SignalOptions<T>, "about">): Promise<Request<T>>;
 
   /** Opens a callback for a webhook or an approval link. Hand out its `url` in a step, and then `wait` for it. */
   callback<T = unknown>(options?: ParseOptions<T>): Callback<T>;

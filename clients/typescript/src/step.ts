@@ -1,12 +1,18 @@
-import { AsyncLocalStorage } from "node:async_hooks";
-
-import type { Attempt, StepOptions } from "./context.js";
+import type { StepFunction, StepOptions } from "./context.js";
+import { UsageError } from "./errors.js";
+import { type Declaration, attempts, bind, bindLookup, declareStep } from "./worker/steps/declarations.js";
 import { scope } from "./worker/steps/scope.js";
 
-const attempts = new AsyncLocalStorage<Attempt>();
+interface Lookup<Arguments extends unknown[], Result> {
+  /** Like `unknown`, but takes the step's arguments. */
+  lookup?: (...values: Arguments) => Result | PromiseLike<Result>;
+}
 
 /**
  * Makes each call of a function in a role a step. Outside a session, and inside another step, it is a plain call.
+ *
+ * Declare it at the top level. A rollback then compares its calls by their arguments, and can finish and compensate one that
+ * was interrupted.
  *
  * ```ts
  * const charge = step("charge", (order: Order) => bank.charge(order, idempotencyKey()), { retry: 5 });
@@ -15,13 +21,19 @@ const attempts = new AsyncLocalStorage<Attempt>();
 export function step<Arguments extends unknown[], Result>(
   name: string,
   run: (...values: Arguments) => Result | PromiseLike<Result>,
-  options: StepOptions<Result> = {},
+  { lookup, ...options }: StepOptions<Result> & Lookup<Arguments, Result> = {},
 ): (...values: Arguments) => Promise<Result> {
+  if (lookup !== undefined && (typeof lookup !== "function" || options.unknown !== undefined)) {
+    throw new UsageError(`the \`lookup\` of step \`${name}\` must be a function, and replaces \`unknown\``);
+  }
+  const declaration = { name, run, lookup, options } as Declaration;
+  declareStep(declaration);
   return async (...values) => {
     const current = scope.getStore();
     const context = current?.attempt === undefined ? current?.instance.context : undefined;
     if (context === undefined) return run(...values);
-    return context.step(name, (attempt) => attempts.run(attempt, () => run(...values)), options);
+    const unknown = bindLookup(declaration, values) as StepFunction<Result> | undefined;
+    return context.step(name, bind(declaration, values) as StepFunction<Result>, { ...options, unknown });
   };
 }
 

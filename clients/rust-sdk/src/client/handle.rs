@@ -1,6 +1,7 @@
 //! The calls about one session.
 
 use std::fmt;
+use std::io::{self, Write};
 use std::sync::Arc;
 
 use super::models::{LogLine, Question, SessionInfo, Status, StreamEvent};
@@ -37,6 +38,8 @@ impl Handle {
     }
 
     /// Waits until the session has finished, and returns its result. Limit the wait with `tokio::time::timeout`.
+    ///
+    /// Writes a warning to standard error if the session has [orphaned steps](SessionInfo::orphaned_steps).
     ///
     /// # Errors
     /// [`ErrorKind::Failed`], [`ErrorKind::Cancelled`], [`ErrorKind::TimedOut`] or [`ErrorKind::Terminated`] if it did not
@@ -171,7 +174,12 @@ impl Handle {
     async fn wait<T: Decode>(&self, or_paused: bool) -> Result<T, Error> {
         let request = v1::AppWaitRequest { id: self.id.clone(), or_paused, details: false };
         let session = Attempts::waiting(&self.router).call(&request, |mut api, it| async move { api.wait(it).await });
-        let SessionInfo { id, status, reason, result, .. } = session.await?.try_into()?;
+        let SessionInfo { id, status, reason, result, orphaned_steps, .. } = session.await?.try_into()?;
+        if let Some(first) = orphaned_steps.first() {
+            let problem =
+                format!("session `{id}` has orphaned steps, whose effects may remain, such as `{}`", first.name);
+            let _ = writeln!(io::stderr(), "warning: {problem}; `Handle::status` lists them all");
+        }
         let (kind, ending) = match status {
             Status::Completed => {
                 return result.decode().map_err(|error| error.context(format!("the result of `{id}`")));

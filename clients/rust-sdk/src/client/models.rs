@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
+use super::rollback::AffectedStep;
 use super::v1;
 use crate::error::{Error, ErrorKind};
 use crate::payload::Payload;
@@ -71,6 +72,8 @@ pub struct SessionInfo {
     pub recoveries: Vec<Recovery>,
     /// The messages that external roles have not answered.
     pub questions: Vec<Question>,
+    /// The effects that stay in the outside world, although the session's run does not account for them.
+    pub orphaned_steps: Vec<AffectedStep>,
 }
 
 /// The attempts of a step.
@@ -213,6 +216,7 @@ impl TryFrom<v1::AppSession> for SessionInfo {
             steps: steps.collect(),
             recoveries: recoveries.collect(),
             questions: questions.collect(),
+            orphaned_steps: session.orphaned_steps.into_iter().map(AffectedStep::of).collect(),
         })
     }
 }

@@ -81,12 +81,18 @@ pub struct AffectedStep {
     pub fate: String,
 }
 
+impl AffectedStep {
+    pub(super) fn of(step: v1::AppAffectedStep) -> Self {
+        AffectedStep { role: step.role, key: step.key, name: step.name, fate: step.fate }
+    }
+}
+
 impl Rollback {
     pub(super) fn of(plan: v1::AppRollback) -> Self {
         let cut =
             |v1::AppCut { role, from_position, to_position, reason }| Cut { role, from_position, to_position, reason };
-        let step = |v1::AppAffectedStep { role, key, name, fate, .. }| AffectedStep { role, key, name, fate };
-        let (cuts, steps) = (plan.cuts.into_iter().map(cut).collect(), plan.steps.into_iter().map(step).collect());
+        let (cuts, steps) =
+            (plan.cuts.into_iter().map(cut).collect(), plan.steps.into_iter().map(AffectedStep::of).collect());
         Rollback { cuts, unaffected: plan.unaffected, steps }
     }
 }

@@ -31,6 +31,7 @@ pub struct Signal<'a> {
     is_callback: bool,
     timeout: Option<Duration>,
     about: Option<Result<Payload, Error>>,
+    state: Option<Result<Payload, Error>>,
 }
 
 /// A request whose client waits for the reply.
@@ -65,18 +66,29 @@ impl Context {
     /// # Ok(()) }
     /// ```
     pub fn signal(&self, name: &str) -> Signal<'_> {
-        Signal { context: self, name: name.to_owned(), is_callback: false, timeout: None, about: None }
+        Signal { context: self, name: name.to_owned(), is_callback: false, timeout: None, about: None, state: None }
     }
 
     /// Opens a callback for a webhook or an approval link. Hand out its URL in a step, and then wait for it.
     pub fn callback<T: Decode>(&self) -> Result<Callback<T>, Error> {
         let (mut state, start) = (self.enter_signals("callback")?, &self.instance.start);
+        self.instance.store_choices(&mut state, false);
         state.requests.progress.note_call();
         state.checkpoint_holds += 1;
-        let token = format!("{:032x}", progress::derive(start, &state.requests.progress.key("callback".to_owned())));
+        let key = state.requests.progress.key("callback".to_owned());
+        let execution = start.ledger.as_ref().and_then(|ledger| ledger.callbacks.get(&key));
+        let purpose = execution.map_or_else(|| key.clone(), |execution| format!("{key}@{execution}"));
+        let token = format!("{:032x}", progress::derive(start, &purpose));
+        let key = start.ledger.is_some().then_some(key);
+        state.callbacks.insert(token.clone());
         let base = std::env::var(URL_VARIABLE).ok().filter(|url| !url.is_empty());
         let base = base.as_ref().unwrap_or(&start.public_url).trim_end_matches('/').to_owned();
-        self.instance.port.write(ToAgent::Callback { token: token.clone(), closed: false, public_url: base.clone() });
+        self.instance.port.write(ToAgent::Callback {
+            token: token.clone(),
+            key,
+            closed: false,
+            public_url: base.clone(),
+        });
         Ok(Callback { context: self.clone(), token, base, is_used: false, value: PhantomData })
     }
 
@@ -122,6 +134,12 @@ impl Signal<'_> {
         Signal { about: Some(small(subject, "the subject of a question")), ..self }
     }
 
+    /// Saves this state with the wait, as [`Context::checkpoint`] does, so that a nondeterministic role can leave its worker meanwhile.
+    /// The restored role must come back to this call without another one.
+    pub fn state<T: Encode + ?Sized>(self, state: &T) -> Self {
+        Signal { state: Some(state.encode()), ..self }
+    }
+
     /// Returns the payload of the next signal.
     pub async fn receive<T: Decode>(self) -> Result<T, Error> {
         Ok(self.request().await?.payload)
@@ -149,6 +167,10 @@ impl Signal<'_> {
             let problem =
                 format!("{name:?} cannot name a signal: use 1 to {NAME_BYTES} printable bytes, without a leading `@`");
             return Err(Error::new(ErrorKind::Usage, problem));
+        }
+        if let Some(state) = self.state.clone().transpose()? {
+            self.context.enter_signals("signal")?.checkpoint_due = true;
+            self.context.checkpoint(&state).await?;
         }
         let deadline_ms = self.timeout.map(|timeout| instance.state().now_ms + milliseconds(timeout));
         let type_name = std::any::type_name::<T>().rsplit("::").next().unwrap_or_default().trim_end_matches('>');
@@ -178,6 +200,13 @@ impl Signal<'_> {
         let (instance, exclusive) = (&*self.context.instance, about.is_some());
         let mut listening = {
             let state = &mut *self.context.enter_signals("signal")?;
+            instance.store_choices(state, false);
+            let saves = self.state.is_some() && state.choices.are_guarded;
+            if let Some(omission) = state.choices.omission.filter(|_| saves) {
+                instance.log("warning", &format!("the state of a wait is not saved, because {omission}"));
+            }
+            let saved =
+                saves && state.choices.omission.is_none() && state.choices.calls == state.requests.progress.calls();
             let shared_name = (!exclusive).then(|| self.name.clone());
             if let Some(received) = shared_name.as_ref().and_then(|name| state.inbox.take(name)) {
                 return Ok(Some(received));
@@ -187,7 +216,7 @@ impl Signal<'_> {
             let answer = state.inbox.wait(request, key.clone(), shared_name.clone());
             let timeout_ms = deadline_ms.map(|deadline| deadline.saturating_sub(state.now_ms));
             let (name, callback, type_name) = (self.name.clone(), self.is_callback, type_name.to_owned());
-            let frame = ToAgent::Listen { request, key, name, callback, timeout_ms, type_name, exclusive };
+            let frame = ToAgent::Listen { request, key, name, callback, timeout_ms, type_name, exclusive, saved };
             instance.port.write_with(frame, about.unwrap_or_default());
             Listening { instance, request, name: shared_name, answer }
         };
@@ -286,6 +315,7 @@ impl<T> Drop for Callback<T> {
         let instance = &self.context.instance;
         let mut state = instance.state();
         state.checkpoint_holds -= 1;
+        state.callbacks.remove(&self.token);
         state.inbox.take(&self.token);
         // An aborted or failed role is dropped too, and its next incarnation still needs the callback.
         if !self.is_used {

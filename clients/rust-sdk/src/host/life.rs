@@ -9,10 +9,11 @@ use futures::FutureExt;
 use crate::context::Context;
 use crate::error::{Error, ErrorKind, Result, is_terminal, summary};
 use crate::frames::{Adopt, ToAgent, UndoMode};
-use crate::instance::attempt::{Action, Options, Plan};
+use crate::instance::attempt::{Options, Plan};
 use crate::instance::compensations::Compensation;
+use crate::instance::functions::Action;
 use crate::instance::progress::Progress;
-use crate::instance::{Instance, State, checkpoint};
+use crate::instance::{Instance, State, checkpoint, ledger};
 use crate::panics;
 use crate::payload::Payload;
 use crate::role::Role;
@@ -33,6 +34,12 @@ pub(super) async fn live(
     past: Past,
 ) -> Result<(), String> {
     let role = role.ok_or_else(|| format!("the app has no code for the role `{}`", instance.start.role))?;
+    if let Some(settle) = instance.start.ledger.as_ref().and_then(|ledger| ledger.settle.as_ref()) {
+        let plan = ledger::settling_step(settle, &instance.registry).map_err(|error| summary(&*error))?;
+        // The agent aborts the instance instead of answering.
+        return run_step(&instance, plan).await.map_err(|error| summary(&error));
+    }
+    instance.state().choices.are_guarded = role.is_nondeterministic && instance.start.ledger.is_some();
     let returned = panics::catch(play(&instance, &role, input, past)).await;
     instance.send_checkpoint(&mut instance.state());
     if returned.as_ref().is_err_and(|error| is_terminal(&**error)) {
@@ -118,6 +125,10 @@ async fn compensate(instance: &Instance, Compensation { step, result, undo }: Co
         Arc::new(move || (undo.function)(result.clone()).map(|done| done.map(|()| Ok(Payload::default()))).boxed());
     let options = Options { idempotent: true, compensates: Some(step.order), ..Options::default() };
     let plan = Plan { key: format!("undo/{}", step.key), name: format!("compensate {}", step.name), action, options };
+    run_step(instance, plan).await
+}
+
+async fn run_step(instance: &Instance, plan: Plan) -> Result<(), Error> {
     let answer = {
         let state = &mut *instance.state();
         state.steps.begin(&mut state.requests, plan)

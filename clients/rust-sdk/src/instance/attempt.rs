@@ -4,15 +4,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::channel::oneshot;
-use futures::future::{BoxFuture, Shared};
+use futures::future::Shared;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, RwLock};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
 use super::compensations::Undo;
+use super::functions::{Action, Returned};
 use crate::error::{BoxError, Error, ErrorKind, Result, is_marked, is_terminal, summary};
-use crate::frames::{Outcome, Port, ToAgent};
+use crate::frames::{LedgerCall, Outcome, Port, ToAgent};
 use crate::panics;
 use crate::payload::{Encode, Payload};
 use crate::retry::Retry;
@@ -20,9 +21,6 @@ use crate::retry::Retry;
 const CANCEL_GRACE: Duration = Duration::from_secs(5);
 /// The least time that a call gets to end after its timeout, if a second run depends on its result.
 const OVERRUN: Duration = Duration::from_secs(30);
-
-/// The function of a step. The inner error means that the effect has happened but its result cannot be saved.
-pub(crate) type Action = Arc<dyn Fn() -> BoxFuture<'static, Result<Result<Payload, Error>>> + Send + Sync>;
 
 /// What a call of `step` asks for.
 pub(crate) struct Plan {
@@ -47,6 +45,9 @@ pub(crate) struct Options {
     pub(crate) undo: Option<Undo>,
     /// The `order` of the step that this one undoes.
     pub(crate) compensates: Option<u64>,
+    pub(crate) ledger: Option<Box<LedgerCall>>,
+    /// The number of the interrupted attempt whose outcome this step establishes. Unless it is idempotent, its action is the lookup.
+    pub(crate) settles: Option<u32>,
 }
 
 impl Options {
@@ -118,8 +119,6 @@ pub(crate) enum Beginning {
     TimedOut,
 }
 
-type Returned = Result<Result<Payload, Error>>;
-
 /// Why a call has no result.
 enum Miss {
     Error(BoxError),
@@ -189,6 +188,9 @@ impl Attempt {
 
     async fn perform(self: &Arc<Self>) -> Result<Payload, (Outcome, Failure)> {
         let Plan { action, options, .. } = &*self.plan;
+        if options.settles.is_some() {
+            return self.settle().await;
+        }
         if let Some(lookup) = options.unknown.as_ref().filter(|_| self.beginning == Beginning::InDoubt) {
             match self.call(lookup, true).await {
                 Ok(result) => return Ok(result),
@@ -208,7 +210,22 @@ impl Attempt {
         Err((if is_in_doubt { Outcome::Unknown } else { Outcome::Error }, self.failure(miss, false).await))
     }
 
-    async fn call(self: &Arc<Self>, action: &Action, is_lookup: bool) -> Result<Payload, Miss> {
+    /// Reports an error only if the interrupted attempt has certainly had no effect.
+    async fn settle(self: &Arc<Self>) -> Result<Payload, (Outcome, Failure)> {
+        let is_lookup = !self.plan.options.idempotent;
+        let miss = match self.call(&self.plan.action, true).await {
+            Ok(result) => return Ok(result),
+            Err(miss) => miss,
+        };
+        let had_no_effect = match &miss {
+            Miss::Error(error) if is_lookup => is_marked(&**error, ErrorKind::NotExecuted),
+            Miss::Error(error) => is_terminal(&**error),
+            Miss::Unsaved(_) | Miss::Timeout { .. } => false,
+        };
+        Err((if had_no_effect { Outcome::Error } else { Outcome::Unknown }, self.failure(miss, false).await))
+    }
+
+    async fn call(self: &Arc<Self>, action: &Action, ignores_late_success: bool) -> Result<Payload, Miss> {
         let action = Arc::clone(action);
         let call = panics::catch(async move { action().await });
         let returned = match self.plan.options.timeout {
@@ -218,7 +235,7 @@ impl Attempt {
                 let mut task = Owned(tokio::spawn(CURRENT.scope(Arc::clone(self), call)));
                 match timeout(limit, &mut task.0).await {
                     Ok(returned) => returned.unwrap_or_else(|error| Err(error.into())),
-                    Err(_) if is_lookup => return Err(Miss::Timeout { may_retry: true }),
+                    Err(_) if ignores_late_success => return Err(Miss::Timeout { may_retry: true }),
                     Err(_) => Ok(self.overrun(task, limit).await?),
                 }
             }
@@ -260,11 +277,14 @@ impl Attempt {
         self.warn(&format!("still ran after its {limit}, and has succeeded; it is compensated now"));
         let identity = Arc::new(Attempt { idempotency_key: idempotency_key.to_owned(), ..self.clone() });
         match CURRENT.scope(identity, panics::catch(async move { (undo.function)(result).await })).await {
-            Ok(()) => self.port.write(ToAgent::Log {
-                level: "info".to_owned(),
-                text: format!("step `{}` was compensated", self.plan.name),
-                undone: Some(self.plan.key.clone()),
-            }),
+            Ok(()) => {
+                let mut undone = Some(self.plan.key.clone());
+                if let Some(key) = undone.take_if(|_| self.plan.options.ledger.is_some()) {
+                    self.port.write(ToAgent::Undone { key });
+                }
+                let text = format!("step `{}` was compensated", self.plan.name);
+                self.port.write(ToAgent::Log { level: "info".to_owned(), text, undone });
+            }
             Err(error) => self.warn(&format!("could not be compensated after its {limit}: {}", summary(&*error))),
         }
     }

@@ -7,6 +7,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
+use super::functions::{Functions, identity};
 use crate::error::{Error, ErrorKind, Result};
 use crate::frames::Adopt;
 use crate::payload::{Decode, Payload};
@@ -41,7 +42,7 @@ impl Undo {
             let call = result.decode().map(&function);
             async move { call?.await }.boxed()
         });
-        Undo { function, identity: (size_of::<F>() == 0).then(TypeId::of::<F>) }
+        Undo { function, identity: identity::<F>() }
     }
 }
 
@@ -59,9 +60,12 @@ pub(crate) struct Compensation {
     pub(crate) undo: Undo,
 }
 
-/// The compensations that have a name, by which a checkpoint refers to them.
+/// The functions that have a name, by which another process finds them.
 #[derive(Default)]
-pub(crate) struct Registry(Vec<(String, Undo)>);
+pub(crate) struct Registry {
+    compensations: Vec<(String, Undo)>,
+    pub(crate) steps: Functions,
+}
 
 impl Registry {
     pub(crate) fn insert(&mut self, name: &str, undo: Undo) -> Result<(), String> {
@@ -71,14 +75,17 @@ impl Registry {
         if self.function(name).is_ok() {
             return Err(format!("the compensation `{name}` is declared twice"));
         }
-        self.0.push((name.to_owned(), undo));
+        self.compensations.push((name.to_owned(), undo));
         Ok(())
     }
 
     /// The end of the content type with which a later instance can adopt a compensation, if that has a name.
     pub(crate) fn describe(&self, undo: &Undo) -> Option<String> {
-        let entry = self.0.iter().find(|(name, known)| known.identity == undo.identity && name.len() <= MAX_NAME_BYTES);
-        entry.map(|(name, _)| format!("{UNDO}{name}"))
+        self.name_of(undo).filter(|name| name.len() <= MAX_NAME_BYTES).map(|name| format!("{UNDO}{name}"))
+    }
+
+    pub(crate) fn name_of(&self, undo: &Undo) -> Option<&str> {
+        self.compensations.iter().find(|(_, known)| known.identity == undo.identity).map(|(name, _)| name.as_str())
     }
 
     pub(crate) fn adopt(&self, Adopt { key, name, order }: Adopt, mut result: Payload) -> Result<Compensation, Error> {
@@ -88,8 +95,7 @@ impl Registry {
     }
 
     pub(crate) fn name(&self, compensation: &Compensation) -> Result<String, Error> {
-        let entry = self.0.iter().find(|(_, undo)| undo.identity == compensation.undo.identity);
-        entry.map(|(name, _)| name.clone()).ok_or_else(|| {
+        self.name_of(&compensation.undo).map(str::to_owned).ok_or_else(|| {
             let (step, remedy) =
                 (&compensation.step.name, "pass an `async fn`, and declare it with `App::compensation`");
             Error::new(
@@ -100,7 +106,7 @@ impl Registry {
     }
 
     pub(crate) fn function(&self, name: &str) -> Result<Undo, Error> {
-        let entry = self.0.iter().find(|(known, _)| known == name);
+        let entry = self.compensations.iter().find(|(known, _)| known == name);
         entry.map(|(_, undo)| undo.clone()).ok_or_else(|| {
             Error::new(ErrorKind::InvalidApp, format!("the session needs the undeclared compensation `{name}`"))
         })

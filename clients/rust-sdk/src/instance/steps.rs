@@ -15,7 +15,7 @@ use super::compensations::{Compensation, Completed, take_undo};
 use super::requests::Requests;
 use super::{Instance, progress};
 use crate::error::Error;
-use crate::frames::{CallInfo, Outcome, ToAgent, UndoMode};
+use crate::frames::{CallInfo, Outcome, Run, ToAgent, UndoMode};
 use crate::payload::{Payload, milliseconds};
 
 type Answer = Result<Payload, Error>;
@@ -58,19 +58,13 @@ impl Steps {
     }
 
     /// Handles `run`.
-    pub(crate) fn run(
-        &mut self,
-        instance: &Instance,
-        request: u64,
-        interrupted: bool,
-        timed_out: bool,
-        execution: &str,
-    ) -> Option<Attempt> {
+    pub(crate) fn run(&mut self, instance: &Instance, run: Run) -> Option<Attempt> {
+        let Run { request, unknown: interrupted, timed_out, execution, key } = run;
         let step = self.0.get_mut(&request)?;
         step.has_run = true;
         let derive = |prefix: &str, suffix: &str| {
             let at = if execution.is_empty() { "" } else { "@" };
-            let purpose = format!("step/{prefix}{}{suffix}{at}{execution}", step.plan.key);
+            let purpose = format!("step/{prefix}{}{suffix}{at}{execution}", key.as_ref().unwrap_or(&step.plan.key));
             progress::uuid(progress::derive(&instance.start, &purpose))
         };
         let idempotency_key = derive("", "");
@@ -86,8 +80,8 @@ impl Steps {
         let role_failed = Arc::clone(&step.role_failed);
         let beginning = match (timed_out, (interrupted || step.is_in_doubt) && !plan.options.idempotent) {
             (true, _) => Beginning::TimedOut,
-            (false, true) => Beginning::InDoubt,
-            (false, false) => Beginning::Fresh,
+            (false, true) if plan.options.settles.is_none() => Beginning::InDoubt,
+            (false, _) => Beginning::Fresh,
         };
         let undo = plan.options.undo.as_ref().filter(|_| instance.start.undo.is_some());
         let description = undo.map(|undo| instance.registry.describe(undo));
@@ -177,7 +171,8 @@ impl Steps {
     }
 
     fn next_attempt(&mut self, requests: &mut Requests, step: Pending) {
-        let (Plan { key, name, options, .. }, attempt) = (&*step.plan, step.attempt.saturating_add(1));
+        let Plan { key, name, options, .. } = &*step.plan;
+        let attempt = options.settles.unwrap_or(step.attempt.saturating_add(1));
         let request = requests.send(|request| ToAgent::Step {
             request,
             key: format!("{key}/{attempt}"),
@@ -191,6 +186,7 @@ impl Steps {
                 digest: options.arguments.clone(),
                 idempotent: options.idempotent,
                 compensable: options.undo.is_some(),
+                ledger: options.ledger.clone(),
             },
             preview: options.preview.clone().filter(|_| attempt == 1),
             limit: options.limit.clone(),
@@ -204,7 +200,7 @@ impl Steps {
             return self.next_attempt(requests, step);
         }
         let key = format!("{}/{}/wait", step.plan.key, step.attempt);
-        let request = requests.send(|request| ToAgent::Sleep { request, key, ms });
+        let request = requests.send(|request| ToAgent::Sleep { request, key, ms, at: None });
         self.0.insert(request, Pending { backing_off: true, ..step });
     }
 }

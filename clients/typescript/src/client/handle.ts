@@ -59,7 +59,8 @@ export class Handle<Result = unknown> {
   }
 
   /**
-   * Waits until the session has finished, and returns its result. The cluster pushes it.
+   * Waits until the session has finished, and returns its result. The cluster pushes it. If the session has orphaned steps,
+   * the process emits an `OrphanedStepsWarning`.
    *
    * @throws SessionError if the session has no result: `SessionFailed`, `SessionCancelled` and so on.
    * @throws Timeout if `timeout` passes. The session continues.

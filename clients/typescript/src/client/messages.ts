@@ -9,6 +9,7 @@ import type { SessionInfo, Status } from "./models.js";
 import type { Rollback } from "./rollbacks.js";
 import type { Decoded, Init } from "./schema.js";
 
+const SHOWN_ORPHANS = 5;
 const STATUSES = Object.keys(AppStatus) as Status[];
 
 const ENDINGS: Partial<Record<Status, [typeof errors.SessionError, string]>> = {
@@ -36,11 +37,19 @@ export function fromPayload<T>(payload: Decoded<"Payload"> | undefined, parser?:
 
 /** Returns the result of a session, or throws the reason why it has none. */
 export function sessionResult<T>(session: Decoded<"AppSession">, parser: Parser<T> | undefined): T {
+  warnOfOrphans(session);
   if (session.status === AppStatus.completed) return fromPayload(session.result, parser);
   const info = sessionInfo(session);
   const [type, ending] = ENDINGS[info.status] ?? [];
   if (type === undefined) throw new errors.Timeout(`session \`${info.id}\` has not finished`);
   throw new type(`session \`${info.id}\` ${ending}${info.reason && `: ${info.reason}`}`, info.reason, info);
+}
+
+function warnOfOrphans({ id, orphanedSteps }: Decoded<"AppSession">): void {
+  if (orphanedSteps.length === 0) return;
+  const names = [...new Set(orphanedSteps.map(({ name }) => `\`${name}\``))].slice(0, SHOWN_ORPHANS).join(", ");
+  const problem = `session \`${id}\` has orphaned steps, whose effects may remain: ${names}`;
+  process.emitWarning(`${problem}; \`status().orphanedSteps\` lists them all`, "OrphanedStepsWarning");
 }
 
 export function date(ms: bigint): Date {
@@ -74,6 +83,7 @@ export function sessionInfo(session: Decoded<"AppSession">): SessionInfo {
       restarted,
       unaffected,
     })),
+    orphanedSteps: session.orphanedSteps,
     questions: session.roles.flatMap(({ name, question, waits }) =>
       [...(question ? [question] : []), ...waits].map(({ number, sender, label, payload, answers }) => ({
         role: name,

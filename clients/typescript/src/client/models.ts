@@ -43,6 +43,14 @@ export interface Recovery {
   readonly unaffected: readonly string[];
 }
 
+/** An effect that stays in the outside world, although the session's run does not account for it. */
+export interface OrphanedStep {
+  readonly role: string;
+  readonly key: string;
+  readonly name: string;
+  readonly fate: string;
+}
+
 /** A session at one moment. `list` leaves the fields from `input` on empty. */
 export interface SessionInfo {
   readonly id: string;
@@ -64,6 +72,7 @@ export interface SessionInfo {
   readonly steps: readonly StepInfo[];
   readonly recoveries: readonly Recovery[];
   readonly questions: readonly Question[];
+  readonly orphanedSteps?: readonly OrphanedStep[];
 }
 
 /** A streamed value or, if `retracted`, the notice that the values of this role and scope from `index` on are void. */

@@ -17,6 +17,7 @@ import { RoleSpans } from "./replay/spans.js";
 import { Waits } from "./replay/waits.js";
 import { Activity } from "./steps/activity.js";
 import { Compensations } from "./steps/compensations.js";
+import { settlingStep } from "./steps/ledger.js";
 import type { StepPlan } from "./steps/plan.js";
 import { scope } from "./steps/scope.js";
 import { Step } from "./steps/step.js";
@@ -191,9 +192,12 @@ export class Instance implements Caller {
     if (checkpoint !== undefined) this.checkpoints.restore(checkpoint);
     // Emptying the list releases the buffers that its frames were read into.
     this.compensations.adopt(adopted.splice(0));
-    if (this.start.undo === "only") return NO_VALUE;
+    const settle = this.start.ledger?.settle;
+    if (this.start.undo === "only" && settle === undefined) return NO_VALUE;
     // What the load starts belongs to the process, not to this instance.
     if (role.load !== undefined) await scope.exit(role.load);
+    // The agent aborts the instance instead of answering.
+    if (settle !== undefined) return this.step(settlingStep(settle)).then(() => NO_VALUE);
     const api = openTelemetry();
     this.spans = api && new RoleSpans(api, this.app.name, this.start);
     if (context.recovery !== undefined && role.onRecovery !== undefined) await role.onRecovery(context.recovery);

@@ -6,8 +6,11 @@ import type { Waits } from "../replay/waits.js";
 import type { StepOwner } from "../steps/attempt.js";
 import { type Compensation, UNDO, splitUndo } from "../steps/compensations.js";
 
-/** A nondeterministic role saves a larger state only when the agent asks. */
+/** A nondeterministic role saves a larger state only when the agent asks, or for an effect. */
 const SMALL_CHECKPOINT_BYTES = 64 << 10;
+/** For so many rounds after its start and after each effect, it expects an effect, and encodes a state of up to this size. */
+const ALERT_ROUNDS = 16;
+const ALERT_CHECKPOINT_BYTES = 4 << 20;
 
 interface Checkpoint {
   state: unknown;
@@ -24,7 +27,17 @@ export class Checkpoints {
   #holds = 0;
   /** The role continues in another process after its next checkpoint. */
   #stops = false;
-  #isSmall = true;
+  #lastBytes = 0;
+  #hasActed = false;
+  #roundsSinceEffect = 0;
+  /** The number of calls that the role had made at its last checkpoint. */
+  #calls = 0;
+  /** Sends the last checkpoint, which was not due. */
+  #held: (() => void) | undefined;
+  /** Why the agent lacks the last checkpoint. */
+  #omission: string | undefined;
+  /** The encoded state from which the role resumes, until its first checkpoint. */
+  #restoredBody: Buffer | undefined;
   #restored: unknown;
   #readsRestored = false;
 
@@ -40,11 +53,22 @@ export class Checkpoints {
     return this.#restored;
   }
 
+  /** Whether the agent has the last checkpoint, and the role has made no call since. */
+  get isCurrent(): boolean {
+    return this.#omission === undefined && this.#calls === this.instance.progress.calls;
+  }
+
+  /** Whether the role's checkpoints hold choices that it could not make again, which have to be stored before an effect. */
+  get #holdsChoices(): boolean {
+    return this.role?.isNondeterministic === true && this.instance.start.ledger !== undefined;
+  }
+
   restore(checkpoint: Payload): void {
     const saved = exact.decode({ ...checkpoint, contentType: splitUndo(checkpoint.contentType)[0] }) as Checkpoint;
     this.instance.progress.restore(saved.position, saved.nowMs);
     this.instance.compensations.restore(saved.compensations);
     this.#restored = saved.state;
+    if (this.#holdsChoices) this.#restoredBody = exact.encode(saved.state).body;
   }
 
   makeDue({ stop }: { stop?: boolean } = {}): void {
@@ -58,38 +82,102 @@ export class Checkpoints {
     return () => void (this.#holds -= 1);
   }
 
+  /** Precedes a call that is an effect, or may lead to one. Sends the last checkpoint if it was held back. */
+  precede(isEffect: boolean): void {
+    const { link, progress, gate } = this.instance;
+    if (gate.cancellation) return;
+    if (this.#calls === progress.calls) this.#held?.();
+    this.#held = undefined;
+    if (!isEffect || !this.#holdsChoices) return;
+    this.#hasActed = true;
+    this.#roundsSinceEffect = 0;
+    if (this.#omission === undefined) return;
+    link.warnOnce(
+      `the checkpoint before an effect is not stored, because ${this.#omission}; after a failure, the role resumes at an ` +
+        "earlier one and may choose differently",
+    );
+  }
+
+  /** Saves the state of a wait. */
+  async passUnthrottled(state: unknown): Promise<void> {
+    this.makeDue();
+    await this.pass(state, undefined);
+    this.precede(false);
+    if (this.#omission === undefined || !this.#holdsChoices) return;
+    this.instance.link.warnOnce(`the state of a wait is not saved, because ${this.#omission}`);
+  }
+
   /** See `Context.checkpoint`. */
   async pass(state: unknown, dispatching: Dispatching | undefined): Promise<void> {
-    const { start, link, progress, gate, waits } = this.instance;
+    const { progress, waits } = this.instance;
     if (waits.inbox.hasRequests) await waits.inbox.settle();
-    const maySave = progress.passCheckpoint(dispatching !== undefined);
+    const maySave = this.#count(state, dispatching !== undefined);
     if (maySave === undefined) return;
+    const isSmall = this.#lastBytes <= SMALL_CHECKPOINT_BYTES;
+    const isAlert = this.#roundsSinceEffect++ < ALERT_ROUNDS && this.#lastBytes <= ALERT_CHECKPOINT_BYTES;
     if (this.role?.checkpointEvery && progress.passes % this.role.checkpointEvery === 0) this.#isDue = true;
-    if (this.role?.savesEveryRound && this.#isSmall) this.#isDue = true;
+    if ((this.role?.savesEveryRound && isSmall) || (this.#hasActed && isAlert)) this.#isDue = true;
+    this.#calls = progress.calls;
+    this.#held = undefined;
+    this.#omission = this.#obstacle(state);
+    if (this.#omission !== undefined) return;
+    if (maySave && this.#isDue) {
+      this.#prepare(state, dispatching, this.#stops || undefined)();
+      if (this.#stops) await waits.stop();
+    } else if (this.#holdsChoices && (isSmall || isAlert || this.#isDue)) {
+      this.#omission = "it was not due, and the role made another call first";
+      try {
+        this.#held = this.#prepare(state, dispatching, undefined);
+      } catch (error) {
+        this.#omission = `it cannot be encoded (${(error as Error).message})`;
+      }
+    } else {
+      this.#omission = "its state is too large to save in every round";
+    }
+  }
+
+  /** Like `Progress.passCheckpoint`, but a restored role that has made a new choice does not repeat its checkpoint. */
+  #count(state: unknown, isInDispatch: boolean): boolean | undefined {
+    const { progress } = this.instance;
+    const restored = this.#restoredBody;
+    this.#restoredBody = undefined;
+    const maySave = progress.passCheckpoint(isInDispatch);
+    const hasChosen = maySave === undefined && restored?.equals(exact.encode(state).body) === false;
+    return hasChosen ? progress.passCheckpoint(isInDispatch) : maySave;
+  }
+
+  /** Why the role could not resume here. */
+  #obstacle(state: unknown): string | undefined {
+    const { progress, gate } = this.instance;
     // The role would take such a restore for its first start, and repeat the calls before its loop.
-    const looksNew = state === undefined && this.#readsRestored && !progress.position.loopComesFirst;
-    if (!maySave || looksNew || !this.#isDue || this.#holds > 0 || gate.cancellation || !this.isQuiet()) return;
+    if (state === undefined && this.#readsRestored && !progress.position.loopComesFirst) return "its state is undefined";
+    if (gate.cancellation) return "the session is stopping";
+    return this.#holds > 0 || !this.isQuiet() ? "a call or a callback was pending" : undefined;
+  }
+
+  /** Encodes a checkpoint, and returns the function that sends it. */
+  #prepare(state: unknown, dispatching: Dispatching | undefined, stopped: true | undefined): () => void {
+    const { start, link, progress, waits } = this.instance;
     const compensations = this.instance.compensations.save();
     const saved: Checkpoint = { state, position: progress.save(dispatching), compensations, nowMs: progress.nowMs };
-    const stopped = this.#stops || undefined;
     const encoded = checkSize(exact.encode(saved), "the checkpoint");
     const mark = compensations.length > 0 && start.undo !== undefined ? UNDO : "";
     const marked = ({ contentType, body }: Payload): Payload => ({ contentType: contentType + mark, body });
     const { draws } = progress;
-    if (stopped || !draws.hasPrologue) {
-      link.write({ type: "checkpoint", stopped }, marked(encoded));
-    } else {
-      // A role that resumes here must know which of the lines that it passes before its next call are in the loop.
-      const { exclusions } = draws;
-      link.writeCheckpointLater(() => {
-        if (draws.exclusions === exclusions) return marked(encoded);
-        const copy = exact.decode(encoded) as Checkpoint;
-        return marked(exact.encode({ ...copy, position: { ...copy.position, prologue: draws.prologue } }));
-      });
-    }
-    this.#isDue = false;
-    this.#isSmall &&= encoded.body.length <= SMALL_CHECKPOINT_BYTES;
-    waits.clear();
-    if (stopped) await waits.stop();
+    const { exclusions } = draws;
+    // A role that resumes here must know which of the lines that it passes before its next call are in the loop.
+    const corrected = (): Payload => {
+      if (draws.exclusions === exclusions) return marked(encoded);
+      const copy = exact.decode(encoded) as Checkpoint;
+      return marked(exact.encode({ ...copy, position: { ...copy.position, prologue: draws.prologue } }));
+    };
+    this.#lastBytes = encoded.body.length;
+    return () => {
+      if (stopped || !draws.hasPrologue) link.write({ type: "checkpoint", stopped }, corrected());
+      else link.writeCheckpointLater(corrected);
+      this.#isDue = this.#stops && !stopped;
+      this.#omission = undefined;
+      waits.clear();
+    };
   }
 }

@@ -60,6 +60,7 @@ function request(
   const timeoutMs = options.timeout === undefined ? undefined : Math.max(1, milliseconds(options.timeout));
   const appName = typeof app === "string" ? app : String(app.name);
   const stem = String(options.key ?? appName).slice(0, NAME_CHARACTERS);
+  instance.checkpoints.precede(true);
   const key = instance.progress.key(`call/${stem}`);
   // The first use of a key before any checkpoint names the child as it is.
   const suffix = key.replace(/\/.*\//s, ".");

@@ -5,6 +5,7 @@ import { createHash } from "node:crypto";
 import type { App } from "../../app.js";
 import { type Payload, STREAM_BYTES, checkSize } from "../../codecs/envelope.js";
 import * as exact from "../../codecs/exact.js";
+import { standIns } from "../../codecs/fingerprint.js";
 import * as plain from "../../codecs/plain.js";
 import type { Child, ChildOptions, Context, DispatchOptions, Message, ParseOptions } from "../../context.js";
 import type { ReceiveOptions, StepFunction, StepOptions, WaitOptions } from "../../context.js";
@@ -17,6 +18,8 @@ import { RetryPolicy } from "../../retry.js";
 import type { Delivery } from "../replay/mailbox.js";
 import type { Dispatching } from "../replay/progress.js";
 import { lineOf } from "../replay/sites.js";
+import { boundCall } from "../steps/declarations.js";
+import { describeCall } from "../steps/ledger.js";
 import { preview } from "../steps/previews.js";
 import { scope } from "../steps/scope.js";
 import { Answer } from "../transport/answer.js";
@@ -40,6 +43,7 @@ export class RoleContext extends RoleSignals implements Context {
 
   constructor(instance: Caller, fromCheckpoint: boolean) {
     super(instance);
+    standIns.set(this, "ctx");
     this.#instance = instance;
     this.session = instance.start.session;
     this.role = instance.start.role;
@@ -156,7 +160,7 @@ export class RoleContext extends RoleSignals implements Context {
 
   step<T>(key: string, fn: StepFunction<T>, options: StepOptions<T> = {}): Promise<T> {
     return perform(this.#instance, "step", (instance) => {
-      const { retry, timeout, idempotent, unknown, compensate, args, limit, limitKey, ...rest } = options;
+      const { retry, timeout, idempotent, readonly, unknown, compensate, args, limit, limitKey, ...rest } = options;
       if (
         typeof fn !== "function" ||
         [unknown, compensate].some((it) => it !== undefined && typeof it !== "function")
@@ -165,20 +169,26 @@ export class RoleContext extends RoleSignals implements Context {
       }
       const [misspelt] = Object.keys(rest);
       if (misspelt !== undefined) throw new UsageError(`step \`${key}\` has no option \`${misspelt}\``);
+      if (readonly && compensate !== undefined) {
+        throw new UsageError(`step \`${key}\` is read-only, so it has nothing to compensate; remove one of the two options`);
+      }
       const policy = retry === undefined ? undefined : new RetryPolicy(retry);
       const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
       const limited = stepLimit(instance.app.limits, key, limit, limitKey);
+      const shown = args === undefined && instance.start.exposed ? boundCall(fn)?.values : args;
+      instance.checkpoints.precede(!readonly);
       return instance.step({
         key: instance.progress.key(`step/${key}`),
         name: String(key).slice(0, NAME_CHARACTERS),
         run: fn,
         retry: policy,
         timeoutMs,
-        idempotent,
+        idempotent: idempotent || readonly,
         unknown,
         compensate,
         digest: args === undefined ? undefined : digest(args),
-        arguments: args !== undefined && instance.app.recordsArguments ? preview([args].flat()) : undefined,
+        ledger: describeCall(instance, fn, options, instance.waits.inbox.tokens),
+        arguments: shown !== undefined && instance.app.recordsArguments ? preview([shown].flat()) : undefined,
         limit: limited,
         origin: new Error(),
       }) as Promise<T>;
@@ -190,6 +200,7 @@ export class RoleContext extends RoleSignals implements Context {
       if (signal?.aborted) throw signal.reason;
       const timer = instance.waits.startTimer(
         milliseconds(duration instanceof Date ? duration.getTime() - instance.progress.nowMs : duration),
+        duration instanceof Date ? duration : undefined,
       );
       instance.gate.rejectOn(signal, timer);
       return timer.promise;

@@ -1,6 +1,7 @@
 /** Implements `Signals`, which documents the calls. */
 
 import type { Payload } from "../../codecs/envelope.js";
+import { standIns } from "../../codecs/fingerprint.js";
 import { decode, encode } from "../../codecs/plain.js";
 import type { ParseOptions, WaitOptions } from "../../context.js";
 import { milliseconds } from "../../durations.js";
@@ -50,19 +51,24 @@ export class RoleSignals implements Signals {
     rejectInStep("callback");
     const instance = supported(this.#instance, "callback");
     const { progress, start } = instance;
+    instance.checkpoints.precede(false);
     progress.noteCall();
-    const token = progress.deriveUuid(progress.key("callback")).replace(/-/g, "");
+    const key = progress.key("callback");
+    const execution = start.ledger?.callbacks?.[key];
+    const token = progress.deriveUuid(execution === undefined ? key : `${key}@${execution}`).replace(/-/g, "");
     const base = (process.env["REKINDLE_PUBLIC_URL"] || (start.public_url ?? "")).replace(/\/+$/, "");
     const path = `/api/v1/callbacks/${encodeURIComponent(start.session)}/${token}`;
     let isOpen = true;
     let received: { value: T } | undefined;
     const release = instance.checkpoints.hold();
-    instance.link.write({ type: "callback", token, public_url: base });
+    instance.link.write({ type: "callback", token, key: start.ledger && key, public_url: base });
+    instance.waits.inbox.tokens.add(token);
     const close = (): void => {
       if (!isOpen) return;
       isOpen = false;
       release();
       instance.waits.inbox.take(token);
+      instance.waits.inbox.tokens.delete(token);
       if (received === undefined && !instance.gate.isClosed) instance.link.write({ type: "callback", token, closed: true });
     };
     const wait = async (options: WaitOptions & Partial<Timed> = {}): Promise<T> => {
@@ -70,7 +76,7 @@ export class RoleSignals implements Signals {
       close();
       return received?.value as T;
     };
-    return {
+    const callback: Callback<T> = {
       get url() {
         if (base !== "") return base + path;
         throw new UsageError(
@@ -82,6 +88,8 @@ export class RoleSignals implements Signals {
       wait,
       close,
     };
+    standIns.set(callback, path);
+    return callback;
   }
 
   publish(value: unknown): Promise<void> {
@@ -107,13 +115,16 @@ export class RoleSignals implements Signals {
       if (typeof name !== "string" || !/^[^@\p{C}]\P{C}*$/u.test(name) || Buffer.byteLength(name) > NAME_BYTES) {
         throw new UsageError(`a signal's name has 1 to ${NAME_BYTES} printable bytes, and does not start with \`@\``);
       }
-      const { timeout, signal, parse } = options;
+      const { timeout, signal, parse, state } = options;
       const about = "about" in options ? small(options.about, "`about`") : undefined;
+      if (state !== undefined) await instance.checkpoints.passUnthrottled(state);
       const deadline = timeout === undefined ? undefined : instance.progress.nowMs + milliseconds(timeout);
       for (;;) {
         if (signal?.aborted) throw signal.reason;
         const left = deadline === undefined ? undefined : Math.max(0, deadline - instance.progress.nowMs);
-        const listen = { name, callback: call === "callback", timeout_ms: left };
+        instance.checkpoints.precede(false);
+        const saved = (state !== undefined && instance.start.ledger && instance.checkpoints.isCurrent) || undefined;
+        const listen = { name, callback: call === "callback", timeout_ms: left, saved };
         const received = await instance.waits.inbox.wait(listen, about, signal);
         if (received === undefined) return undefined;
         try {

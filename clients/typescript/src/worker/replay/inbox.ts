@@ -21,6 +21,8 @@ interface Wait {
 
 /** An aborted call withdraws its request. A signal that crosses the withdrawal is left to the next call. */
 export class Inbox {
+  /** The tokens of the open callbacks. */
+  readonly tokens = new Set<string>();
   readonly #waits = new Map<number, Wait>();
   readonly #unclaimed: [string, Received][] = [];
 

@@ -1,4 +1,5 @@
 import type { Payload } from "../../codecs/envelope.js";
+import { milliseconds } from "../../durations.js";
 import { Answer, type Pending } from "../transport/answer.js";
 import type { ChildNews, ToWorker } from "../transport/frames.js";
 import { Inbox } from "./inbox.js";
@@ -23,10 +24,12 @@ export class Waits {
     return this.#timers.size + this.#children.size > 0 || this.mailbox.hasRequests || this.inbox.hasRequests;
   }
 
-  startTimer(ms: number): Answer<void> {
-    const { requests, progress } = this.recorder;
+  /** @param date The time at which it fires, if the role has named one. */
+  startTimer(ms: number, date?: Date): Answer<void> {
+    const { requests, progress, start } = this.recorder;
+    const at = date && start.ledger && milliseconds(date.getTime());
     const timer = new Answer<void>();
-    this.#timers.set(requests.send({ type: "sleep", key: progress.key("sleep"), ms }), timer);
+    this.#timers.set(requests.send({ type: "sleep", key: progress.key("sleep"), ms, at }), timer);
     return timer;
   }
 

@@ -13,7 +13,7 @@ import { NotExecuted, OutcomeUnknown, PayloadError, PayloadTooLarge, StepTimeout
 import type { Recorder } from "../replay/recorder.js";
 import { lineOf } from "../replay/sites.js";
 import type { AttemptSpan, RoleSpans } from "../replay/spans.js";
-import type { Outcome } from "../transport/frames.js";
+import type { Outcome, RunFrame } from "../transport/frames.js";
 import type { Activity, Running } from "./activity.js";
 import { watchCaptures } from "./captures.js";
 import { CHANGED, type Compensations } from "./compensations.js";
@@ -53,8 +53,7 @@ export class RunningAttempt implements Running {
     private readonly plan: StepPlan,
     readonly request: number,
     private readonly number: number,
-    /** Tells the step from one with the same key that a rollback has displaced. */
-    private readonly execution: string | undefined,
+    private readonly identity: Pick<RunFrame, "key" | "execution">,
   ) {}
 
   /**
@@ -113,7 +112,7 @@ export class RunningAttempt implements Running {
       try {
         return await this.#call(plan.unknown);
       } catch (error) {
-        if (!(error instanceof NotExecuted) || this.controller.signal.aborted) throw error;
+        if (!(error instanceof NotExecuted) || this.controller.signal.aborted || plan.settles !== undefined) throw error;
       }
       this.#isLookingUp = false;
     }
@@ -129,8 +128,14 @@ export class RunningAttempt implements Running {
     return this.#span ? this.#span.run(call) : call();
   }
 
-  #argument(key = this.plan.key, controller = this.controller): Attempt {
-    const { instance, execution } = this;
+  /** The key from which the idempotency keys derive. */
+  get #key(): string {
+    return this.identity.key ?? this.plan.key;
+  }
+
+  #argument(key = this.#key, controller = this.controller): Attempt {
+    const { instance } = this;
+    const { execution } = this.identity;
     return {
       attempt: this.number,
       get idempotencyKey() {
@@ -176,6 +181,8 @@ export class RunningAttempt implements Running {
       if (this.#timeout !== undefined) this.#warn("succeeded after its timeout, so it is not retried");
       return this.#finish(() => this.#returned(value));
     }
+    // The agent settles the step again, and then compensates it.
+    if (this.plan.settles !== undefined) return;
     if (this.#isAbandoned || (this.#timeout !== undefined && !this.#isLookingUp)) await this.#undo(value);
   }
 
@@ -188,12 +195,14 @@ export class RunningAttempt implements Running {
     if (undo === undefined) return;
     // A step that has failed may run again and need another compensation. Any other may be recorded after all, and then
     // its ordinary compensation repeats this one.
-    const argument = this.#argument(`undo/${plan.key}${this.#isAbandoned ? "" : "/late"}`, new AbortController());
+    const argument = this.#argument(`undo/${this.#key}${this.#isAbandoned ? "" : "/late"}`, new AbortController());
     try {
       await scope.run({ instance, attempt: this }, () => undo(value as never, argument));
       // This gives the step a new idempotency key, in case it runs again.
       const text = `step \`${plan.name}\` was compensated`;
-      instance.link.writeAlways({ type: "log", level: "info", text, undone: plan.key });
+      const hasLedger = instance.start.ledger !== undefined;
+      if (hasLedger) instance.link.writeAlways({ type: "undone", key: plan.key });
+      instance.link.writeAlways({ type: "log", level: "info", text, undone: hasLedger ? undefined : plan.key });
     } catch (error) {
       this.#warn(`could not be compensated after its ${limit}: ${summary(error)}`);
     }
@@ -213,12 +222,16 @@ export class RunningAttempt implements Running {
     } catch (error) {
       const type = error instanceof PayloadTooLarge ? PayloadTooLarge : PayloadError;
       const problem = `the result of step \`${this.plan.name}\` cannot be saved: ${(error as Error).message}`;
-      this.#fail("error", new type(problem), false);
+      this.#fail(this.plan.settles === undefined ? "error" : "unknown", new type(problem), false);
     }
   }
 
   #threw(thrown: unknown, mayRetry = true): void {
     const { plan } = this;
+    if (plan.settles !== undefined) {
+      const hadNoEffect = thrown instanceof (this.#isLookingUp ? NotExecuted : TerminalError);
+      return this.#fail(hadNoEffect ? "error" : "unknown", thrown, false);
+    }
     let [error, retry] = [thrown, false];
     try {
       retry = mayRetry && (plan.retry?.allows(thrown, this.number) ?? false);

@@ -1,6 +1,7 @@
 import type { Compensate, StepFunction } from "../../context.js";
 import type { StepLimit } from "../../flow.js";
 import type { RetryPolicy } from "../../retry.js";
+import type { LedgerCall } from "../transport/frames.js";
 
 export interface StepPlan {
   readonly key: string;
@@ -20,4 +21,7 @@ export interface StepPlan {
   readonly compensates?: number;
   /** Of its declared arguments. */
   readonly digest?: string;
+  readonly ledger?: LedgerCall;
+  /** The number of the interrupted attempt whose outcome this step establishes. */
+  readonly settles?: number;
 }

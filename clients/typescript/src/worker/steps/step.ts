@@ -7,7 +7,7 @@ import * as exact from "../../codecs/exact.js";
 import * as failures from "../../codecs/failures.js";
 import { ReplayDiffers } from "../../errors.js";
 import { Answer } from "../transport/answer.js";
-import type { StepFrame } from "../transport/frames.js";
+import type { RunFrame, StepFrame } from "../transport/frames.js";
 import { RunningAttempt, type StepOwner, describeChange, unknownError } from "./attempt.js";
 import { CHANGED, splitUndo } from "./compensations.js";
 import type { StepPlan } from "./plan.js";
@@ -38,7 +38,7 @@ export class Step {
   beginAttempt(): void {
     const { key, name, idempotent, compensate, compensates, timeoutMs, digest } = this.plan;
     const { app } = this.instance;
-    const attempt = (this.#attempt += 1);
+    const attempt = (this.#attempt = this.plan.settles ?? this.#attempt + 1);
     const begin = !idempotent || compensate !== undefined;
     this.#backingOff = false;
     this.#running = undefined;
@@ -52,7 +52,7 @@ export class Step {
       limit: this.plan.limit,
       grace_ms: compensate === undefined && compensates === undefined ? app.cancelGraceMs : undefined,
       timeout_ms: timeoutMs === undefined ? undefined : Math.min(Math.ceil(timeoutMs), 2 ** 50),
-      call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined },
+      call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined, ...this.plan.ledger },
       preview: attempt === 1 ? this.plan.arguments : undefined,
     });
     this.pending.set(this.#request, this);
@@ -78,7 +78,7 @@ export class Step {
 
   /** Handles a frame for the current request. */
   receive(header: StepFrame, payload: Payload): void {
-    if (header.type === "run") return this.#run(header.unknown === true, header.timed_out === true, header.execution);
+    if (header.type === "run") return this.#run(header);
     this.pending.delete(this.#request);
     if (header.type === "fired") return this.beginAttempt();
     // Only the record is used, so that the first run and a replay behave alike.
@@ -117,11 +117,11 @@ export class Step {
     this.pending.set(this.#request, this);
   }
 
-  #run(wasInterrupted: boolean, hasTimedOut: boolean, execution: string | undefined): void {
+  #run(frame: RunFrame): void {
     this.#hasRun = true;
-    this.#running = new RunningAttempt(this.instance, this.plan, this.#request, this.#attempt, execution);
-    if (hasTimedOut) return this.#running.reportTimeout();
-    this.#running.start(this.#caller, wasInterrupted || this.#isInDoubt);
+    this.#running = new RunningAttempt(this.instance, this.plan, this.#request, this.#attempt, frame);
+    if (frame.timed_out) return this.#running.reportTimeout();
+    this.#running.start(this.#caller, frame.unknown === true || this.#isInDoubt);
     if (this.#graceMs !== undefined) this.#running.interruptAfter(this.#graceMs);
   }
 }

@@ -13,6 +13,23 @@ export interface Pool {
   asks_first?: boolean;
 }
 
+/** An interrupted step, which has to be looked up or finished before it can be compensated. */
+export interface Settle {
+  key: string;
+  name: string;
+  attempt: number;
+  intent: string;
+}
+
+/** What the ledger records of a step. */
+export interface LedgerCall {
+  request?: string;
+  opaque?: boolean;
+  readonly?: boolean;
+  tokens?: string[];
+  intent?: string;
+}
+
 export interface Start {
   type: "start";
   session: string;
@@ -31,6 +48,8 @@ export interface Start {
   undo?: "describe" | "try" | "only";
   /** The failure of some role can roll it back. */
   exposed?: boolean;
+  /** Set from feature level 7 on. `callbacks` has the executions of the callbacks that a rollback has withdrawn. */
+  ledger?: { callbacks?: Record<string, string>; settle?: Settle };
   workflow?: string;
   /** Whether the agent accepts the frames of `Signals`. */
   signals?: boolean;
@@ -74,12 +93,24 @@ export interface Listen {
   name: string;
   callback: boolean;
   timeout_ms: number | undefined;
+  saved?: boolean;
 }
 
 export type Take = "each" | "available";
 
+export interface RunFrame {
+  type: "run";
+  request: number;
+  unknown?: boolean;
+  timed_out?: boolean;
+  /** Tells the step from one with the same key that a rollback has displaced. */
+  execution?: string;
+  /** The key that the call had before a rollback. */
+  key?: string;
+}
+
 export type StepFrame =
-  | { type: "run"; request: number; unknown?: boolean; timed_out?: boolean; execution?: string }
+  | RunFrame
   | { type: "result"; request: number; outcome: Outcome; order: number; now: number }
   | { type: "fired"; request: number; now: number };
 
@@ -108,11 +139,11 @@ export type Request =
       compensates: number | undefined;
       grace_ms: number | undefined;
       timeout_ms: number | undefined;
-      call: { digest: string | undefined; idempotent: boolean; compensable: boolean };
+      call: { digest: string | undefined; idempotent: boolean; compensable: boolean } & LedgerCall;
       preview?: string;
       limit?: { name: string; key: string };
     }
-  | { type: "sleep"; key: string; ms: number };
+  | { type: "sleep"; key: string; ms: number; at?: number };
 
 export type FromWorker =
   | (Request & { request: number })
@@ -136,10 +167,11 @@ export type FromWorker =
   | { type: "withdraw"; key: string }
   | { type: "reply"; signal: number; error: string | undefined; mistyped?: boolean }
   | { type: "dead_letters"; total: number }
-  | { type: "callback"; token: string; closed?: boolean; public_url?: string }
+  | { type: "callback"; token: string; key?: string; closed?: boolean; public_url?: string }
   | { type: "label"; key: string; value: string }
   | { type: "publish" }
   | { type: "log"; level: string; text: string; undone?: string }
+  | { type: "undone"; key: string }
   | { type: "idle"; seen: number }
   | { type: "done"; compensations: boolean; error?: string }
   | { type: "failed"; error: string; traceback: string; diverged?: boolean }

@@ -1,0 +1,74 @@
+/** The functions that `step` has wrapped. Every process finds those that the app declares while it loads. */
+
+import { AsyncLocalStorage } from "node:async_hooks";
+import { createHash } from "node:crypto";
+
+import type { Attempt, StepFunction, StepOptions } from "../../context.js";
+import { scope } from "./scope.js";
+
+/** Bounds the list in a process that is no worker, whose loading never ends. */
+const MAX_DECLARATIONS = 4096;
+
+export interface Declaration {
+  readonly name: string;
+  readonly run: (...values: unknown[]) => unknown;
+  readonly lookup: ((...values: unknown[]) => unknown) | undefined;
+  readonly options: StepOptions<unknown>;
+}
+
+export interface BoundCall {
+  readonly declaration: Declaration;
+  readonly values: unknown[];
+}
+
+export const attempts = new AsyncLocalStorage<Attempt>();
+
+const declared: Declaration[] = [];
+const boundCalls = new WeakMap<object, BoundCall>();
+let isLoading = true;
+
+export function declareStep(declaration: Declaration): void {
+  if (isLoading && scope.getStore() === undefined && declared.length < MAX_DECLARATIONS) declared.push(declaration);
+}
+
+/** A function that is wrapped later may capture the values of a session. */
+export function endDeclarations(): void {
+  isLoading = false;
+}
+
+/** The name by which another process finds a declaration, if it can. */
+export function idOf(declaration: Declaration): string | undefined {
+  const namesakes = declared.filter(({ name }) => name === declaration.name);
+  if (!namesakes.includes(declaration)) return undefined;
+  if (namesakes.length === 1) return declaration.name;
+  const source = sourceDigest(declaration.run);
+  const twins = namesakes.filter(({ run }) => sourceDigest(run) === source);
+  return `${declaration.name}#${source}#${twins.indexOf(declaration)}`;
+}
+
+export function findDeclaration(id: string): Declaration | undefined {
+  return declared.find((declaration) => idOf(declaration) === id);
+}
+
+/** Identifies a function's code, however it is indented. */
+export function sourceDigest(fn: object): string {
+  const source = Function.prototype.toString.call(fn).replace(/\n\s*/g, "\n");
+  return createHash("sha256").update(source).digest("hex").slice(0, 16);
+}
+
+/** Returns the function that `ctx.step` runs for a call with these arguments. */
+export function bind(declaration: Declaration, values: unknown[]): StepFunction<unknown> {
+  const { run } = declaration;
+  const bound: StepFunction<unknown> = (attempt) => attempts.run(attempt, () => run(...values));
+  boundCalls.set(bound, { declaration, values });
+  return bound;
+}
+
+/** Returns the option `unknown` for a call with these arguments. */
+export function bindLookup({ lookup, options }: Declaration, values: unknown[]): StepFunction<unknown> | undefined {
+  return lookup === undefined ? options.unknown : (attempt) => attempts.run(attempt, () => lookup(...values));
+}
+
+export function boundCall(fn: object): BoundCall | undefined {
+  return boundCalls.get(fn);
+}

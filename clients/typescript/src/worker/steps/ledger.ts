@@ -1,0 +1,80 @@
+/** Describes a step for the ledger, and makes the step again from that description. */
+
+import { JSON_TYPE } from "../../codecs/envelope.js";
+import * as exact from "../../codecs/exact.js";
+import { fingerprint } from "../../codecs/fingerprint.js";
+import type { StepOptions } from "../../context.js";
+import { milliseconds } from "../../durations.js";
+import { AppError } from "../../errors.js";
+import type { LedgerCall, Settle } from "../transport/frames.js";
+import type { StepOwner } from "./attempt.js";
+import { bind, bindLookup, boundCall, findDeclaration, idOf, sourceDigest } from "./declarations.js";
+import type { StepPlan } from "./plan.js";
+
+const INTENT_BYTES = 768 << 10;
+const MAX_TOKENS = 1024;
+
+/** The first line of an intent. The arguments follow as they are, so that the agent recognises a secret in them. */
+interface Intent {
+  step: string;
+  contentType: string;
+}
+
+/** @param ownTokens Those of the instance's open callbacks. */
+export function describeCall<T>(
+  { start, compensations }: StepOwner,
+  fn: object,
+  { args, readonly, idempotent, unknown, compensate }: StepOptions<T>,
+  ownTokens: ReadonlySet<string>,
+): LedgerCall | undefined {
+  if (start.ledger === undefined) return undefined;
+  const isRecorded = start.exposed || ownTokens.size > 0 || compensate !== undefined || !(idempotent || readonly);
+  const call: LedgerCall = readonly ? { readonly: true } : {};
+  if (!isRecorded) return call;
+  const bound = boundCall(fn);
+  const id = bound && idOf(bound.declaration);
+  const identity = id ?? sourceDigest(bound?.declaration.run ?? fn);
+  const { digest, isOpaque, tokens } = fingerprint([identity, bound?.values, args], ownTokens);
+  call.request = digest;
+  if (isOpaque || (id === undefined && args === undefined)) {
+    call.opaque = true;
+    // The part that cannot be seen may hold any of them.
+    for (const token of ownTokens) tokens.add(token);
+  }
+  if (tokens.size > 0) call.tokens = [...tokens].slice(0, MAX_TOKENS);
+  const canSettle = (idempotent || unknown) && compensate && compensations.describe(compensate);
+  if (start.exposed && canSettle && id !== undefined) call.intent = encodeIntent(id, bound?.values);
+  return call;
+}
+
+/** The step that establishes the outcome of an interrupted one. */
+export function settlingStep({ key, name, attempt, intent }: Settle): StepPlan {
+  const end = intent.indexOf("\n");
+  const { step, contentType } = JSON.parse(intent.slice(0, end)) as Intent;
+  const declaration = findDeclaration(step);
+  if (declaration === undefined) throw new AppError(`the session needs the step \`${name}\`, which the app lacks`);
+  const { idempotent, compensate, timeout } = declaration.options;
+  const body = Buffer.from(intent.slice(end + 1), textEncoding(contentType));
+  const values = exact.decode({ contentType, body }) as unknown[];
+  const run = bind(declaration, values);
+  const unknown = bindLookup(declaration, values);
+  const timeoutMs = timeout === undefined ? undefined : milliseconds(timeout);
+  return { key, name, run, idempotent, unknown, compensate, timeoutMs, settles: attempt };
+}
+
+function encodeIntent(step: string, values: unknown): string | undefined {
+  try {
+    const { contentType, body } = exact.encode(values);
+    if (body.length > INTENT_BYTES) return undefined;
+    const intent: Intent = { step, contentType };
+    const text = `${JSON.stringify(intent)}\n${body.toString(textEncoding(contentType))}`;
+    // The frame's header escapes it once more.
+    return Buffer.byteLength(JSON.stringify(text)) <= INTENT_BYTES ? text : undefined;
+  } catch {
+    return undefined;
+  }
+}
+
+function textEncoding(contentType: string): BufferEncoding {
+  return contentType === JSON_TYPE ? "utf8" : "latin1";
+}
