@@ -109,6 +109,9 @@ fn finds_sessions(browser: &mut Browser) {
     browser.reads("of at most 500");
     browser.reads("Europe/Berlin");
     browser.reads("1 paused");
+    click(browser, "Recovery table");
+    browser.reads("none; it replays alone");
+    check_page(browser);
     click(browser, "Paused and failed");
     shows(browser, ROW_SELECTOR, &["failed", "stuck"]);
     fill(browser, "#status", "");

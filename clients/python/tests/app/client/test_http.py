@@ -191,6 +191,9 @@ def test_the_openapi_document_matches_the_server(api):
             refusals = ("UNKNOWN_APP", "UNKNOWN_SESSION", "UNKNOWN_CALLBACK", "INVALID")
             assert response.is_success or error(response)[1] in refusals, path
     schemas = document["components"]["schemas"]
+    table = api.get("/apps/shop/recovery-table").json()
+    assert set(table) == set(schemas["RecoveryTable"]["required"])
+    assert set(table["rows"][0]) == set(schemas["RecoveryRow"]["required"])
     start(api, "documented", {}, WAIT)
     session = api.get("/sessions/documented").json()
     assert set(session) == {*schemas["Summary"]["required"], *schemas["Session"]["allOf"][1]["required"]}
