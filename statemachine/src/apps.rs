@@ -26,6 +26,7 @@ pub use self::state::index::AppIndex;
 pub use self::state::{Apps, SessionRef};
 pub use self::views::cursors::cursors;
 pub use self::views::directive;
+pub use self::views::forks;
 
 pub mod command {
     pub use crate::apps::model::{Action, AppCommand, AppEffect, HistoryWrite, SignalRequest, Start, StartChild, Tick};

@@ -441,6 +441,29 @@ pub struct LedgerInfo {
     /// The instance only settles this step.
     #[serde(skip_serializing_if = "is_default")]
     pub settle: Option<Settle>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub fork: Option<ForkInfo>,
+}
+
+/// What an instance of a fork borrows from other sessions.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ForkInfo {
+    /// Becomes part of the tokens of the fork's own callbacks.
+    pub execution: String,
+    /// For the key of each borrowed callback, the session in its URL.
+    pub callbacks: BTreeMap<String, String>,
+    /// The sessions whose events the instance replays, oldest first.
+    pub originals: Vec<Borrowed>,
+}
+
+/// The role sees this session's id until it has had this many answers, and has sent this many messages to `peer`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Borrowed {
+    pub session: String,
+    pub answers: usize,
+    /// The receiver of its last borrowed message; empty if there is none.
+    pub peer: String,
+    pub sends: usize,
 }
 
 /// An interrupted step, which has to be looked up or finished before it can be compensated.

@@ -89,13 +89,13 @@ class Callback(Generic[T]):
         progress.note_call()
         self._context, self._run, self._type = context, run, type
         key = progress.key("callback")
-        execution = run.start.get("ledger", {}).get("callbacks", {}).get(key)
-        self._token = progress.derive_uuid(key if execution is None else f"{key}@{execution}").hex
+        session, purpose = run.lineage.callback(key)
+        self._token = progress.derive_uuid(purpose).hex
         run.tokens = (*run.tokens, self._token)[-_REMEMBERED_TOKENS:]
         self._base = (os.environ.get(_URL_VARIABLE) or run.start.get("public_url", "")).rstrip("/")
         self._value: Any = _UNSET
         self._is_open = True
-        self.path = f"/api/v1/callbacks/{quote(run.start['session'], safe='')}/{self._token}"
+        self.path = f"/api/v1/callbacks/{quote(session, safe='')}/{self._token}"
         run.checkpoint.holds += 1
         header = {"type": "callback", "token": self._token, "public_url": self._base}
         run.link.write(json.dumps(header | {"key": key} if run.has_ledger else header))

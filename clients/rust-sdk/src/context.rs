@@ -59,9 +59,9 @@ pub struct Context {
 }
 
 impl Context {
-    /// The session's id.
+    /// The session's id. Before the line of a fork, it is that of the original.
     pub fn session(&self) -> &str {
-        &self.instance.start.session
+        self.instance.state().lineage.session(&self.instance.start)
     }
 
     /// The role's name, such as `shop` or `trainer[3]`.
@@ -152,6 +152,7 @@ impl Context {
     ) -> Result<(), Error> {
         let payload = payload.encode()?.within(VALUE_BYTES, "the message")?;
         self.instance.enter_protocol("send")?.requests.progress.note_call();
+        self.instance.state().lineage.note_send(&self.instance.start, to);
         let place = (self.instance.start.replay > 0).then(|| format!("{}:{}", location.file(), location.line()));
         self.emit(ToAgent::Send { to: to.to_owned(), label: label.to_owned(), place }, payload).await
     }
@@ -451,7 +452,10 @@ impl Context {
 
 impl fmt::Debug for Context {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Context").field("session", &self.session()).field("role", &self.role()).finish_non_exhaustive()
+        f.debug_struct("Context")
+            .field("session", &self.instance.start.session)
+            .field("role", &self.role())
+            .finish_non_exhaustive()
     }
 }
 

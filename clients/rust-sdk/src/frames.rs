@@ -70,6 +70,24 @@ pub(crate) struct Ledger {
     /// For the key of each callback that a rollback has withdrawn, the execution that becomes part of its next token.
     pub(crate) callbacks: BTreeMap<String, String>,
     pub(crate) settle: Option<Settle>,
+    pub(crate) fork: Option<Fork>,
+}
+
+/// What an instance of a fork borrows from other sessions.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Fork {
+    pub(crate) execution: String,
+    pub(crate) callbacks: BTreeMap<String, String>,
+    pub(crate) originals: Vec<Borrowed>,
+}
+
+/// The role sees this session's id until it has had this many answers, and has sent this many messages to `peer`.
+#[derive(Debug, Deserialize)]
+pub(crate) struct Borrowed {
+    pub(crate) session: String,
+    pub(crate) answers: usize,
+    pub(crate) peer: String,
+    pub(crate) sends: usize,
 }
 
 /// An interrupted step, which has to be looked up or finished before it can be compensated.

@@ -10,6 +10,7 @@ mod credit;
 pub(crate) mod functions;
 pub(crate) mod inbox;
 pub(crate) mod ledger;
+mod lineage;
 pub(crate) mod mailbox;
 pub(crate) mod progress;
 pub(crate) mod prologue;
@@ -28,6 +29,7 @@ use self::choices::Choices;
 use self::compensations::{Compensation, Registry};
 use self::credit::Credit;
 use self::inbox::Inbox;
+use self::lineage::Lineage;
 use self::mailbox::Mailbox;
 use self::requests::Requests;
 use self::steps::Steps;
@@ -54,6 +56,7 @@ pub(crate) struct Instance {
 pub(crate) struct State {
     pub(crate) requests: Requests,
     pub(crate) mailbox: Mailbox,
+    pub(crate) lineage: Lineage,
     pub(crate) inbox: Inbox,
     /// The tokens of the open callbacks.
     pub(crate) callbacks: BTreeSet<String>,
@@ -92,6 +95,7 @@ impl Instance {
         let state = State {
             requests: Requests::new(port.clone(), start.stable_keys),
             mailbox: Mailbox::default(),
+            lineage: Lineage::default(),
             inbox: Inbox::default(),
             callbacks: BTreeSet::new(),
             closed_callbacks: Vec::new(),
@@ -194,6 +198,7 @@ impl Instance {
     pub(crate) fn handle(&self, Frame { kind, now_ms, payload, .. }: Frame) -> Option<Attempt> {
         let state = &mut *self.state();
         state.now_ms = state.now_ms.max(now_ms);
+        state.lineage.note_frame(&kind);
         match kind {
             FromAgent::Message(delivery) => {
                 state.requests.progress.note_taken(delivery.taken);

@@ -36,7 +36,17 @@ pub fn rollback(rollback: &Rollback, roles: &Roles<'_>) -> v1::AppRollback {
         unaffected: spared.filter(|(_, (_, is_external))| !is_external).map(|(id, _)| name(roles, id)).collect(),
         steps: rollback.steps.iter().map(|it| step(it, roles)).collect(),
         messages: rollback.messages.iter().map(arrow).collect(),
+        borrowed: Vec::new(),
     }
+}
+
+/// The plan of a fork. Each borrowed step comes with whether the original may still undo it.
+pub fn fork(plan: &Rollback, borrowed: &[(AffectedStep, bool)], roles: &Roles<'_>) -> v1::AppRollback {
+    let entry = |(borrowed, is_revocable): &(AffectedStep, bool)| v1::AppAffectedStep {
+        fate: if *is_revocable { "revocable" } else { "borrowed" }.to_owned(),
+        ..step(borrowed, roles)
+    };
+    v1::AppRollback { borrowed: borrowed.iter().map(entry).collect(), ..rollback(plan, roles) }
 }
 
 pub fn step(step: &AffectedStep, roles: &Roles<'_>) -> v1::AppAffectedStep {

@@ -27,7 +27,7 @@ pub(crate) use self::stored_index::StoredIndex;
 use self::summary::{Details, Summary};
 use crate::apps::model::blobs::id_hash;
 use crate::apps::model::revision::workflows::qualified;
-use crate::apps::model::{AppEffect, Archive, HistoryWrite, IdHash, Saved};
+use crate::apps::model::{AppEffect, Archive, HistoryWrite, IdHash, Name, Payload, Reference, Saved};
 use crate::ids::{EntryTime, Generation, SessionId};
 
 /// The number of index entries that one entry moves from the state to the store.
@@ -148,6 +148,19 @@ impl History {
         self.insert(Finished { hash, generation, expires_second, bytes, kind }, effects);
     }
 
+    /// Keeps the blobs of other sessions among these values for as long as the history has this session.
+    pub(crate) fn borrow_blobs<'a>(&mut self, borrower: Generation, values: impl Iterator<Item = &'a Payload>) {
+        let is_foreign = |name: &Name| matches!(name, Name::Reported { session, .. } if *session != borrower);
+        let names: BTreeSet<Name> = values.filter_map(Reference::of).map(|it| it.name).filter(is_foreign).collect();
+        if let Some(index) = self.stored.as_mut().filter(|_| !names.is_empty()) {
+            index.borrowed_blobs.insert(borrower, names.into_iter().collect());
+        }
+    }
+
+    pub(crate) fn borrowed_blobs(&self) -> impl Iterator<Item = Name> {
+        self.stored.iter().flat_map(|index| index.borrowed_blobs.values()).flatten().copied()
+    }
+
     /// Stores a session of a deployment file.
     pub(crate) fn add_snapshot(
         &mut self,
@@ -186,6 +199,7 @@ impl History {
         effects.extend(finished.deletions().into_iter().map(AppEffect::History));
         if let Some(index) = &mut self.stored {
             index.set(finished.hash, None);
+            index.borrowed_blobs.remove(&finished.generation);
             effects.extend(finished.index_deletions().map(AppEffect::History));
         }
     }

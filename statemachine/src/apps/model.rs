@@ -7,6 +7,7 @@ pub(crate) mod effect;
 pub(crate) mod interactions;
 pub(crate) mod journal;
 pub mod limits;
+pub(crate) mod lineage;
 pub mod payload;
 pub(crate) mod report;
 pub mod revision;
@@ -35,6 +36,8 @@ pub use self::journal::{
     Attempt, BACKOFF_KEY, Checkpoint, ChildOutcome, DEADLINE_KEY, Event, Failures, FiredTimer, Journal, LogLine,
     Message, Progress, Question, Recovery, Signal, StepOutcome, StoredMessage, Taken, Verdict,
 };
+pub(crate) use self::lineage::EarlierCopy;
+pub use self::lineage::Original;
 pub use self::payload::{JSON, Payload, truncated};
 pub(crate) use self::payload::{read_bytes, write_bytes};
 pub use self::report::{Record, Release, Report};

@@ -3,6 +3,7 @@
 pub(crate) mod audit;
 pub(crate) mod cursors;
 pub mod directive;
+pub mod forks;
 pub(crate) mod garbage;
 pub(crate) mod lookups;
 pub(crate) mod rewinds;

@@ -47,7 +47,8 @@ layout! {
 
 layout! {
     Saved: app, network, seed, input, started, roles, timers, signals, signalled, steps, past_steps, version, external;
-    extension: stable_keys, rollbacks, workflow, inbox, flow, apps;
+    extension: stable_keys, rollbacks, workflow, inbox, flow, apps, earlier if is_set, keeps_blobs if is_set,
+        starts_fork if is_set;
 }
 
 layout! {
@@ -65,11 +66,11 @@ layout! {
         deadline, phase, layout, admitted, epoch, sequence, version, stop, pause, roles, timers, signals, signalled,
         steps, past_steps, branches, recoveries, recovered, epoch_after_loss, log, bytes, spilled_bytes;
     extension: apps, level, stable_keys, evicted, reruns, refused_children, rollbacks, workflow, inbox, timeline,
-        traces, flow if is_set, relocations if is_set;
+        traces, flow if is_set, relocations if is_set, earlier if is_set;
     unstored: dropped_children;
     shape: {
         id, generation, revision, workflow, network, reshape, seed, stable_keys, input, labels, apps, roles, steps,
-        rollbacks, timers, flow, traces, version, bytes, spilled_bytes,
+        rollbacks, earlier, timers, flow, traces, version, bytes, spilled_bytes,
         lifecycle: Lifecycle { started, not_before, deadline, phase, admitted, stop, pause },
         placement: Placement { epoch, sequence, level, evicted, epoch_after_loss, layout, relocations },
         signals: Signals { buffered: signals, count: signalled, inbox },
@@ -98,6 +99,9 @@ impl AppCommand {
             return Feature::RecoveryTables;
         }
 
+        if matches!(self, AppCommand::Restore(restore) if restore.saved.uses_safe_forks()) {
+            return Feature::SafeForks;
+        }
         let needs_ledger = match self {
             AppCommand::Deploy(spec) => spec.ledger_setting().is_some(),
             AppCommand::Restore(restore) => restore.saved.uses_ledger(),
@@ -147,6 +151,11 @@ impl RevisionSpec {
 }
 
 impl Saved {
+    /// Whether it needs [`Feature::SafeForks`].
+    fn uses_safe_forks(&self) -> bool {
+        self.starts_fork || self.rollbacks.as_ref().is_some_and(|it| !it.originals.is_empty())
+    }
+
     /// Whether it needs [`Feature::Ledger`].
     pub fn uses_ledger(&self) -> bool {
         self.rollbacks.as_ref().is_some_and(|it| it.uses_ledger())

@@ -289,13 +289,18 @@ impl Track {
     }
 
     /// The recorded events that an instance at this position sees. Hidden rounds are left out.
-    fn visible_from(&self, mut position: u64) -> impl Iterator<Item = &Event> {
+    fn visible_from(&self, position: u64) -> impl Iterator<Item = &Event> {
+        self.numbered_from(position).map(|(_, event)| event)
+    }
+
+    /// The events that a replay from this position sees, with their positions.
+    pub(crate) fn numbered_from(&self, mut position: u64) -> impl Iterator<Item = (u64, &Event)> {
         std::iter::from_fn(move || {
             while let Some(end) = self.hidden.get(&position) {
                 position = end + 1;
             }
             position += 1;
-            self.events.get(usize::try_from(position - 1 - self.base.position).ok()?)
+            Some((position - 1, self.events.get(usize::try_from(position - 1 - self.base.position).ok()?)?))
         })
     }
 

@@ -7,7 +7,7 @@ use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{FamilyInfo, LedgerInfo, Restart, ToWorker, Trace, Undo};
 use rekindle_wire::machine::Machine;
 
-use super::Output;
+use super::{Output, lineage};
 use crate::journal::{Env, Marks};
 use crate::recovery::{Duty, Gate, Lifecycle, Slot, Stores, compensation};
 
@@ -25,6 +25,7 @@ pub(super) struct Identity {
 pub(super) fn launch(slots: &mut [Slot], identity: &Identity, env: &Env, stores: &Stores, out: &mut Vec<Output>) {
     let gate = compensation::gate(slots, &stores.calls);
     let network = &*env.network;
+    let prompts = lineage::prompts(slots, env, stores);
     for Slot { track, role, incarnation, candidate, .. } in slots {
         let Some(role) = role else { continue };
         if role.is_dormant() && track.returned().is_some() {
@@ -58,6 +59,7 @@ pub(super) fn launch(slots: &mut [Slot], identity: &Identity, env: &Env, stores:
         let effects = stores.calls.state.effects_of(track.role);
         let ledger = env.has_ledger.then(|| {
             Box::new(LedgerInfo {
+                fork: lineage::info(track, &stores.calls.state, network, &prompts),
                 callbacks: effects.map(|it| it.callback_executions.clone()).unwrap_or_default(),
                 nondeterministic: track.is_nondeterministic(),
                 settle: compensation.as_ref().and_then(|it| match &it.duty {

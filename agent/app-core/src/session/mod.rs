@@ -7,6 +7,7 @@ mod external;
 mod inheritance;
 mod intake;
 mod launch;
+mod lineage;
 mod output;
 mod relocation;
 mod reshaping;
@@ -83,7 +84,7 @@ impl Session {
                     role.restart_at(NEVER);
                 }
                 Some(role) => {
-                    role.restart.clone_from(&restart);
+                    role.restart = restart.clone().or_else(|| lineage::first_restart(id, &rollbacks, &network, epoch));
                     role.repeats_logs = assignment.follows_eviction;
                 }
                 None => {}

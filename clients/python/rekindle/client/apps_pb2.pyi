@@ -625,7 +625,7 @@ class AppRecovery(_message.Message):
     def __init__(self, time_ms: _Optional[int] = ..., cause: _Optional[str] = ..., restarted: _Optional[_Iterable[str]] = ..., unaffected: _Optional[_Iterable[str]] = ...) -> None: ...
 
 class AppRollback(_message.Message):
-    __slots__ = ("time_ms", "origin", "cause", "cuts", "unaffected", "steps", "messages")
+    __slots__ = ("time_ms", "origin", "cause", "cuts", "unaffected", "steps", "messages", "borrowed")
     TIME_MS_FIELD_NUMBER: _ClassVar[int]
     ORIGIN_FIELD_NUMBER: _ClassVar[int]
     CAUSE_FIELD_NUMBER: _ClassVar[int]
@@ -633,6 +633,7 @@ class AppRollback(_message.Message):
     UNAFFECTED_FIELD_NUMBER: _ClassVar[int]
     STEPS_FIELD_NUMBER: _ClassVar[int]
     MESSAGES_FIELD_NUMBER: _ClassVar[int]
+    BORROWED_FIELD_NUMBER: _ClassVar[int]
     time_ms: int
     origin: str
     cause: str
@@ -640,7 +641,8 @@ class AppRollback(_message.Message):
     unaffected: _containers.RepeatedScalarFieldContainer[str]
     steps: _containers.RepeatedCompositeFieldContainer[AppAffectedStep]
     messages: _containers.RepeatedCompositeFieldContainer[AppRollbackMessage]
-    def __init__(self, time_ms: _Optional[int] = ..., origin: _Optional[str] = ..., cause: _Optional[str] = ..., cuts: _Optional[_Iterable[_Union[AppCut, _Mapping]]] = ..., unaffected: _Optional[_Iterable[str]] = ..., steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., messages: _Optional[_Iterable[_Union[AppRollbackMessage, _Mapping]]] = ...) -> None: ...
+    borrowed: _containers.RepeatedCompositeFieldContainer[AppAffectedStep]
+    def __init__(self, time_ms: _Optional[int] = ..., origin: _Optional[str] = ..., cause: _Optional[str] = ..., cuts: _Optional[_Iterable[_Union[AppCut, _Mapping]]] = ..., unaffected: _Optional[_Iterable[str]] = ..., steps: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ..., messages: _Optional[_Iterable[_Union[AppRollbackMessage, _Mapping]]] = ..., borrowed: _Optional[_Iterable[_Union[AppAffectedStep, _Mapping]]] = ...) -> None: ...
 
 class AppCut(_message.Message):
     __slots__ = ("role", "from_position", "to_position", "reason")

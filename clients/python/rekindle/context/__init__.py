@@ -27,24 +27,27 @@ class Context(Families, Messages, Children, Steps, Clock, Outputs, Checkpoints, 
     must be deterministic: put I/O, clocks and randomness into `step`, or use `now`, `random` and `uuid`.
 
     Attributes:
-        session: The session's id.
         role: The role's name, such as `shop` or `trainer[3]`.
         incarnation: Increases each time the role restarts. For diagnostics only: it differs on replay.
         restored: The state of the checkpoint from which the role resumes, or None. For a pair of functions, the
             directory. If None would hide that earlier calls are done, `NO_STATE`, which is false.
     """
 
-    __slots__ = ("_recovery", "incarnation", "restored", "session")
+    __slots__ = ("_recovery", "incarnation", "restored")
 
     def __init__(self, run: RoleRun, steps: StepTable, recovery: Recovery | None, restored: Any) -> None:
         self._run = run
         self._steps = steps
         self._recovery = recovery
         self._schedule_checkpoints(run.role)
-        self.session: str = run.start["session"]
         self.role = run.start["role"]
         self.incarnation: int = run.start["incarnation"]
         self.restored = restored
+
+    @property
+    def session(self) -> str:
+        """The session's id. Before the line of a fork, it is that of the original."""
+        return self._run.lineage.session
 
     @property
     def session_id(self) -> str:

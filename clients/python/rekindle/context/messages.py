@@ -54,6 +54,8 @@ class Messages(Base):
                 fields += f',"place":{quote(place)}'
         run.progress.note_call()
         run.position.note_send(to, label)
+        if run.lineage.originals:
+            run.lineage.note_send(to)
         return run.credit.emit(fields, encoded, run.tasks.is_concurrent)
 
     def allowed(self) -> AllowedMessages:

@@ -100,6 +100,8 @@ class Instance:
             run.now_ms = now_ms
         if run.span is not None:
             run.span.note_frame(kind)
+        if run.lineage.originals:
+            run.lineage.note_frame(kind)
         if kind != "run":
             run.tasks.woken_by_timer = None
         if kind == "message":

@@ -48,6 +48,7 @@ pub struct Request<T> {
 /// The role saves no checkpoint while it has one.
 pub struct Callback<T> {
     context: Context,
+    session: String,
     token: String,
     base: String,
     is_used: bool,
@@ -76,8 +77,7 @@ impl Context {
         state.requests.progress.note_call();
         state.checkpoint_holds += 1;
         let key = state.requests.progress.key("callback".to_owned());
-        let execution = start.ledger.as_ref().and_then(|ledger| ledger.callbacks.get(&key));
-        let purpose = execution.map_or_else(|| key.clone(), |execution| format!("{key}@{execution}"));
+        let (session, purpose) = state.lineage.callback(start, &key);
         let token = format!("{:032x}", progress::derive(start, &purpose));
         let key = start.ledger.is_some().then_some(key);
         state.callbacks.insert(token.clone());
@@ -89,7 +89,7 @@ impl Context {
             closed: false,
             public_url: base.clone(),
         });
-        Ok(Callback { context: self.clone(), token, base, is_used: false, value: PhantomData })
+        Ok(Callback { context: self.clone(), session, token, base, is_used: false, value: PhantomData })
     }
 
     /// Replaces the value that [`Handle::query`](crate::client::Handle::query) returns, also after the session has finished.
@@ -281,7 +281,7 @@ impl<T: Decode> Callback<T> {
             return Err(Error::new(ErrorKind::Usage, format!("{problem}\nhint: {hint} {URL_VARIABLE}")));
         }
         let mut url = format!("{}/api/v1/callbacks/", self.base);
-        for byte in self.context.session().bytes() {
+        for byte in self.session.bytes() {
             if byte.is_ascii_alphanumeric() || b"-_.".contains(&byte) {
                 url.push(byte.into());
             } else {

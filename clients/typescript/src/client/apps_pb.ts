@@ -241,6 +241,7 @@ export const MESSAGES = {
     unaffected: [5, "string", "repeated"],
     steps: [6, "AppAffectedStep", "repeated"],
     messages: [7, "AppRollbackMessage", "repeated"],
+    borrowed: [8, "AppAffectedStep", "repeated"],
   },
   AppAffectedStep: {
     role: [1, "string"],

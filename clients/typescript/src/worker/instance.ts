@@ -11,6 +11,7 @@ import { Checkpoints } from "./calls/checkpoints.js";
 import { RoleContext } from "./calls/context.js";
 import type { Host } from "./host.js";
 import { Gate } from "./replay/gate.js";
+import { Lineage } from "./replay/lineage.js";
 import { Progress } from "./replay/progress.js";
 import { Requests } from "./replay/requests.js";
 import { RoleSpans } from "./replay/spans.js";
@@ -33,6 +34,7 @@ export class Instance implements Caller {
   readonly link: Link;
   readonly outbox: Outbox;
   readonly progress: Progress;
+  readonly lineage: Lineage;
   readonly requests: Requests;
   readonly gate: Gate;
   readonly waits: Waits;
@@ -60,6 +62,7 @@ export class Instance implements Caller {
     this.link = new Link(id, start.session, host.write);
     this.outbox = new Outbox(this.link, onActivity);
     this.progress = new Progress(start);
+    this.lineage = new Lineage(start);
     this.requests = new Requests(this.link, this.progress, onActivity);
     this.gate = new Gate(this.link, this.requests, () => this.#answers().length > 0);
     this.waits = new Waits(this);
@@ -108,6 +111,7 @@ export class Instance implements Caller {
     const [header, payload] = next;
     if (header.type !== "run" && header.type !== "due") this.gate.beginTurn();
     this.spans?.noteFrame(header.type);
+    this.lineage.noteFrame(header.type);
     if ("now" in header) this.progress.advanceClock(header.now);
     this.waits.deliver(header, payload);
     switch (header.type) {

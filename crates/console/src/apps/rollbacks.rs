@@ -17,6 +17,7 @@ pub fn json(it: &v1::AppRollback) -> Json {
         "time_ms": it.time_ms, "origin": it.origin, "cause": it.cause, "unaffected": it.unaffected,
         "cuts": it.cuts.iter().map(cut).collect::<Vec<_>>(), "steps": it.steps.iter().map(step).collect::<Vec<_>>(),
         "messages": it.messages.iter().map(message).collect::<Vec<_>>(),
+        "borrowed": it.borrowed.iter().map(step).collect::<Vec<_>>(),
     })
 }
 
@@ -30,13 +31,18 @@ pub fn lines(it: &v1::AppRollback) -> Vec<String> {
         let (from, to) = (cut.from_position, cut.to_position);
         format!("{} goes back from event {from} to event {to}: {}", shown(&cut.role), shown(&cut.reason))
     });
-    let steps = it.steps.iter().map(|step| {
+    let steps = it.steps.iter().chain(&it.borrowed).map(|step| {
         let fate = match step.fate.as_str() {
             "compensated" => "is compensated",
             "kept" => "keeps its outcome for the same call",
             "repeated" => "runs again",
+            "borrowed" => "is borrowed",
+            "revocable" => "is borrowed, and the original may still undo it",
             _ => "is NOT compensated, and may run again",
         };
+        if step.key.is_empty() {
+            return format!("the work of {} before its checkpoint {fate}", shown(&step.role));
+        }
         format!("step {} of {} ({}) {fate}", shown(&step.name), shown(&step.role), shown(&step.key))
     });
     let spared = (!it.unaffected.is_empty()).then(|| format!("not affected: {}", shown(&it.unaffected.join(", "))));

@@ -1,6 +1,7 @@
 //! The RPCs that read or change app sessions.
 
 pub(super) mod follow;
+mod forks;
 mod graph;
 pub(super) mod interface;
 pub(crate) mod lookup;

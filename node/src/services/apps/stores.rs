@@ -81,7 +81,6 @@ impl StoreStream {
         found.retain(|name| !self.replica.apps().stores.is_protected(name));
         self.consensus.read_barrier().await.ok()?;
         let (apps, history) = (self.replica.state().apps().clone(), self.consensus.history().clone());
-        // A record that cannot be read keeps its blobs.
-        offload(move || apps.garbage(found, |key| !matches!(history.get(key), Ok(None)))).await.ok()
+        offload(move || apps.garbage(found, |key| history.get(key))).await.ok()
     }
 }

@@ -109,17 +109,23 @@ impl Page {
                 next = None;
                 break;
             }
-            let is_inline =
-                || values(key, details).is_some_and(|(_, it)| it.iter().all(|it| Reference::of(it).is_none()));
-            if summary.finished.is_none_or(|at| at > cutoff) || !is_inline() {
+
+            if summary.finished.is_none_or(|at| at > cutoff) || !is_inline(key, details) {
                 continue;
             }
             let finished = get(&finished_key(&summary.id))?.and_then(|it| decode::<Finished>(it.as_ref()).ok());
             let Some(finished) = finished.filter(|it| it.generation == session) else { continue };
             let journals = get(&journals_key(session))?.map(|it| it.as_ref().to_vec());
+            if journals.as_ref().is_some_and(|journals| !is_inline(&journals_key(session), journals)) {
+                continue;
+            }
             let draft = drafts.entry(finished.expires_second / ARCHIVE_PERIOD_SECONDS).or_default();
             draft.add(&finished, Records { details: details.to_vec(), journals });
         }
         Ok(Page { drafts: drafts.into_values().collect(), next })
     }
+}
+
+fn is_inline(key: &[u8], record: &[u8]) -> bool {
+    values(key, record).is_some_and(|(_, values)| values.iter().all(|value| Reference::of(value).is_none()))
 }

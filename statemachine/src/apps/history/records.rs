@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::summary::Details;
 use crate::apps::model::blobs::{id_hash, prefix};
-use crate::apps::model::{AppEffect, HistoryWrite, IdHash, Outputs, Payload, Reference};
+use crate::apps::model::{AppEffect, HistoryWrite, IdHash, Outputs, Payload, Reference, Saved};
 use crate::encoding::bytes::{self, DecodeError};
 use crate::ids::{Generation, SessionId};
 
@@ -201,12 +201,15 @@ pub fn segment_of(details: &[u8]) -> Option<Reference> {
     bytes::decode(details.strip_prefix(&[ARCHIVED])?).ok()
 }
 
-/// The session that a stored record belongs to, and the inputs, results and outputs in the record, or the reference to its segment.
+/// The session that a stored record belongs to, and the values in the record, or the reference to its segment.
 pub fn values(key: &[u8], value: &[u8]) -> Option<(Generation, Vec<Payload>)> {
-    let (generation, chunk) =
-        key.strip_prefix(&[DETAILS])?.split_first_chunk().filter(|(_, chunk)| *chunk != JOURNALS)?;
+    let (generation, chunk) = key.strip_prefix(&[DETAILS])?.split_first_chunk()?;
     let values = if let Some(segment) = segment_of(value) {
         vec![segment.payload()]
+    } else if chunk == JOURNALS {
+        let mut saved: Saved = decode(value).ok()?;
+        // Level 6 has deleted the blobs of its journals.
+        if saved.keeps_blobs { saved.values_mut().into_iter().map(std::mem::take).collect() } else { Vec::new() }
     } else if chunk.is_empty() {
         let details: Details = decode(value).ok()?;
         let outputs = details.roles.into_iter().flat_map(|role| role.outputs.recent);

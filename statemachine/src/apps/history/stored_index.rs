@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::lookups::Lookups;
 use super::records::Finished;
-use crate::apps::model::IdHash;
+use crate::apps::model::{IdHash, Name};
+use crate::encoding::is_default;
+use crate::ids::Generation;
 use crate::shared::SharedMap;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +28,9 @@ pub(crate) struct StoredIndex {
     /// The expiry times in the store are this much behind the time of applications, so that postponing them rewrites no record.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) lag_ms: Option<u64>,
+    /// The finished sessions that refer to blobs of others: a child to its input, or a parent to the results of its children.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) borrowed_blobs: SharedMap<Generation, Vec<Name>>,
     /// The lookups of the entry that is being applied, if they are recent enough. `None` between entries.
     #[serde(skip)]
     lookups: Option<Lookups>,

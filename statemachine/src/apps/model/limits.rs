@@ -71,3 +71,5 @@ pub const TIMELINE_BYTES: usize = 256 << 10;
 /// The arguments, result or error of a step in the timeline, or the value of a signal or child.
 pub const PREVIEW_BYTES: usize = 1_024;
 pub const MESSAGE_PREVIEW_BYTES: usize = 256;
+/// The length of a chain of forks.
+pub const FORK_DEPTH: usize = 256;

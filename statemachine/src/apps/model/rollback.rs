@@ -13,11 +13,13 @@ use std::collections::BTreeMap;
 
 use rekindle_protocol::counts::Counts;
 use rekindle_protocol::image::RoleId;
-use rekindle_protocol::network::Network;
+use rekindle_protocol::network::{Network, PROMPT};
 use serde::{Deserialize, Serialize};
 
 use super::interactions::ledger::Withdrawn;
-use super::{Attempt, Call, Checkpoint, Consent, Decision, Effects, Event, Fate, Payload, RevisionId, StepOutcome};
+use super::{
+    Attempt, Call, Checkpoint, Consent, Decision, Effects, Event, Fate, Original, Payload, RevisionId, StepOutcome,
+};
 use crate::encoding::is_default;
 use crate::ids::EntryTime;
 use crate::shared::Shared;
@@ -57,6 +59,9 @@ pub struct Rollbacks {
     /// The number of effects that have become orphans so far.
     #[serde(skip_serializing_if = "is_default")]
     pub discrepancies: u64,
+    /// The sessions from which it was forked, oldest first.
+    #[serde(skip_serializing_if = "is_default")]
+    pub originals: Vec<Original>,
 }
 
 impl Rollbacks {
@@ -265,6 +270,12 @@ pub enum Reason {
     Stopped,
     /// The role has received a message whose send is rolled back.
     Orphan { from: RoleId, label: String },
+    /// A fork cannot borrow this step or child, because the original has undone it.
+    Undone { what: String },
+    /// A fork cannot borrow the callback that the role made at that position.
+    Callback,
+    /// A fork starts from a kept checkpoint, which has none of the role's later events.
+    EarlierRound,
 }
 
 impl Reason {
@@ -277,6 +288,12 @@ impl Reason {
             Reason::Requested { step: Some(step) } => format!("it is rewound to before step `{step}`"),
             Reason::Requested { step: None } => "it is rewound to its checkpoint".to_owned(),
             Reason::Stopped => "the original was stopped there".to_owned(),
+            Reason::Undone { what } => format!("the original has undone {what}"),
+            Reason::Callback => "it made a callback there, whose URL leads to the original".to_owned(),
+            Reason::EarlierRound => "the fork starts from an earlier round".to_owned(),
+            Reason::Orphan { from, label } if label == PROMPT => {
+                format!("`{}` began to wait for its answer, and that wait is rolled back", name(*from))
+            }
             Reason::Orphan { from, label } => {
                 format!("it received `{label}` from `{}`, and that send is rolled back", name(*from))
             }

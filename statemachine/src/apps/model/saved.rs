@@ -7,7 +7,8 @@ use rekindle_protocol::network::Network;
 
 use super::revision::workflows::qualified;
 use super::{
-    AppSession, Event, Flow, Inbox, Journal, Payload, Question, RevisionSpec, Rollbacks, Signal, StepSummary, Timers,
+    AppSession, EarlierCopy, Event, Flow, Inbox, Journal, Payload, Question, RevisionSpec, Rollbacks, Signal,
+    StepSummary, Timers,
 };
 use crate::cluster::features::Feature;
 use crate::ids::EntryTime;
@@ -41,6 +42,12 @@ pub struct Saved {
     pub flow: Flow,
     /// See [`AppSession::apps`].
     pub apps: String,
+    /// Empty unless the copy is for forks.
+    pub(crate) earlier: Vec<EarlierCopy>,
+    /// The history keeps the blobs that it refers to.
+    pub(crate) keeps_blobs: bool,
+    /// It is the initial state of a fork, and its last rollback is the fork's.
+    pub(crate) starts_fork: bool,
 }
 
 impl Saved {
@@ -84,7 +91,16 @@ impl Saved {
                 .has(Feature::Extensions)
                 .then(|| session.rollbacks().unwrap_or_default()),
             flow: session.flow.options(),
+            earlier: Vec::new(),
+            keeps_blobs: false,
+            starts_fork: false,
         }
+    }
+
+    /// Copies a session with the kept checkpoints that its code can replay.
+    pub fn for_forks(session: &AppSession, spec: &RevisionSpec) -> Self {
+        let earlier = session.earlier.iter().filter(|copy| copy.revision == session.revision).cloned().collect();
+        Saved { earlier, keeps_blobs: true, ..Saved::copy(session, spec) }
     }
 
     pub(crate) fn journals(&self) -> impl Iterator<Item = &Journal> {
@@ -106,6 +122,7 @@ impl Saved {
         let mut values = vec![&mut self.input];
         values.extend(self.signals.iter_mut().map(|signal| &mut signal.payload));
         values.extend(self.timers.results_mut());
+        values.extend(self.earlier.iter_mut().flat_map(|copy| &mut copy.blobs));
         values.extend(self.rollbacks.iter_mut().flat_map(|rollbacks| rollbacks.values_mut()));
         for (journal, _) in &mut self.roles {
             values.extend(journal.checkpoint.as_mut().map(|checkpoint| &mut checkpoint.state));

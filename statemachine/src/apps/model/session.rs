@@ -16,8 +16,8 @@ use serde::{Deserialize, Serialize};
 
 use self::placement::seats;
 use super::{
-    Activity, AppEffect, ChildRequest, Children, Inbox, Journal, Lifecycle, LogLine, Payload, Phase, Placement,
-    Question, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow, Signals, Timers, Traces, Wait, limits,
+    Activity, AppEffect, ChildRequest, Children, EarlierCopy, Inbox, Journal, Lifecycle, LogLine, Payload, Phase,
+    Placement, Question, RevisionId, RevisionSpec, Rollbacks, Seat, SessionFlow, Signals, Timers, Traces, Wait, limits,
 };
 use crate::cluster::features::Feature;
 use crate::cluster::leases::Host;
@@ -55,6 +55,8 @@ pub struct AppSession {
     /// The number of step outcomes so far.
     pub(crate) steps: u64,
     pub rollbacks: Option<Box<Rollbacks>>,
+    /// See [`RevisionSpec::kept_checkpoints`]. Oldest first.
+    pub(crate) earlier: Vec<EarlierCopy>,
     pub(crate) timers: Timers,
     pub signals: Signals,
     pub children: Children,
@@ -123,6 +125,7 @@ impl AppSession {
         let own = own + self.rollbacks.as_ref().map_or(0, |rollbacks| rollbacks.bytes());
         let own = own + self.signals.inbox().map_or(0, Inbox::bytes);
         let own = own + self.activity.timeline.bytes();
+        let own = own + self.earlier.iter().map(|copy| copy.encoded.len()).sum::<usize>();
         self.bytes = (own + roles.chain(outputs).chain(signals).sum::<usize>()) as u64 + self.activity.log.bytes;
     }
 

@@ -101,7 +101,10 @@ fn start_child(
         Some(holder) if holder < generation => with_suffix(&request.id, generation),
         _ => request.id.clone(),
     };
-    let seed = blake3::Hasher::new().update(&parent.seed).update(request.id.0.as_bytes()).finalize();
+    // A fork has its original's seed, and may have the id of a deleted fork.
+    let fork = parent.rollbacks.as_ref().and_then(|it| it.originals.last()).map_or("", |it| &it.next_execution);
+    let seed =
+        blake3::Hasher::new().update(&parent.seed).update(request.id.0.as_bytes()).update(fork.as_bytes()).finalize();
     let mut start = Start {
         app: request.app.clone(),
         id,

@@ -8,6 +8,7 @@ pub(crate) mod confinement;
 pub(crate) mod control;
 mod orphans;
 pub(crate) mod postponement;
+mod renumbering;
 pub(crate) mod replication;
 pub mod reshaping;
 pub(crate) mod revisions;

@@ -1,6 +1,7 @@
 //! Journals and checkpoints, recovery lines, and the cuts, rewinds and forks that roll a session back.
 
 pub(crate) mod cuts;
+pub(crate) mod earlier;
 pub(crate) mod journals;
 pub mod plan;
 pub(crate) mod rewind;

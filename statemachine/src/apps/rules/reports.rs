@@ -9,7 +9,7 @@ use super::lifecycle::scheduling::finish;
 use super::lifecycle::{reshaping, revisions};
 use super::placement::end_delegations;
 use super::recovery::journals::{append, release_output, release_outputs, retract, store_checkpoint};
-use super::recovery::{cuts, rewind, verification};
+use super::recovery::{cuts, earlier, rewind, verification};
 use super::signals::waits::{apply_note, prune_waits};
 use super::timeline::note_record;
 use super::{flow, observations};
@@ -47,6 +47,7 @@ pub(crate) fn apply(context: &mut ApplyContext<'_>, report: &Report) -> Result<A
                 note_record(session, record, now, !spec.omits_arguments);
             }
             observations::measure_record(record, session, &spec.app, effects);
+            earlier::note_record(session, spec, record);
             apply_record(session, spec, record, (now, entry), effects);
         }
         prune_waits(session);

@@ -189,6 +189,11 @@ impl Assignment {
 
     /// Changes a copy for a trial replay to the state that the session would have after these cuts and their compensations.
     pub fn cut(&mut self, cuts: &[Cut]) {
+        // A trial runs no step, so it would wait forever for a settlement or a compensation.
+        if let Some(rollbacks) = &mut self.rollbacks {
+            rollbacks.request = None;
+            rollbacks.effects.values_mut().for_each(|effects| effects.displaced.clear());
+        }
         for cut in cuts {
             for (role, journal) in (0..).map(RoleId).zip(&mut self.journals) {
                 journal.stored.retain(|stored| stored.from != cut.role || stored.index <= cut.sent.get(role));

@@ -3,7 +3,7 @@
 use std::cell::OnceCell;
 use std::collections::BTreeSet;
 
-use crate::apps::history::summary_key;
+use crate::apps::history::{journals_key, summary_key, values};
 use crate::apps::model::{AppSession, Code, Lifetime, Name, Reference};
 use crate::apps::state::Apps;
 use crate::ids::Generation;
@@ -26,28 +26,49 @@ impl Apps {
     }
 
     /// The blobs in `found` that no entry refers to or will refer to. The state must be at least as recent as the listing of the store, and
-    /// the caller must exclude uploads that it has yet to propose. `is_stored` tells whether the history store has a key.
-    pub fn garbage(&self, mut found: Vec<Name>, is_stored: impl Fn(&[u8]) -> bool) -> Vec<Name> {
+    /// the caller must exclude uploads that it has yet to propose. `get` reads the history store; an unreadable record keeps its blobs.
+    pub fn garbage<V: AsRef<[u8]>, E>(
+        &self,
+        mut found: Vec<Name>,
+        get: impl Fn(&[u8]) -> Result<Option<V>, E>,
+    ) -> Vec<Name> {
+        let is_stored = |key: &[u8]| !matches!(get(key), Ok(None));
+        let needed_by = |generation: Generation| -> Option<BTreeSet<Name>> {
+            if let Some(session) = self.session(generation) {
+                return Some(blobs(session).collect());
+            }
+            let key = journals_key(generation);
+            let Some(journals) = get(&key).ok()? else { return Some(BTreeSet::new()) };
+            let (_, values) = values(&key, journals.as_ref())?;
+            Some(values.iter().filter_map(Reference::of).map(|it| it.name).collect())
+        };
         // Reading every session is slow, and needed only for a blob whose own session is unknown.
         let everywhere = OnceCell::<BTreeSet<Name>>::new();
         let is_used = |name: &Name| {
-            everywhere.get_or_init(|| self.sessions.values().flat_map(|it| blobs(it)).collect()).contains(name)
+            everywhere
+                .get_or_init(|| {
+                    self.sessions.values().flat_map(|it| blobs(it)).chain(self.history.borrowed_blobs()).collect()
+                })
+                .contains(name)
         };
         let is_code = |name: &Name| self.bundles().any(|bundle| bundle.name == *name);
-        let mut own: Option<(Generation, BTreeSet<Name>)> = None;
+        let mut own: Option<(Generation, Option<BTreeSet<Name>>)> = None;
         found.sort_unstable();
         found.retain(|name| match *name {
-            Name::Uploaded { id, .. } => !self.history.has_hash(&id, &is_stored) && !is_code(name) && !is_used(name),
+            Name::Uploaded { id, .. } => !self.history.has_hash(&id, is_stored) && !is_code(name) && !is_used(name),
             Name::Archived { expires_second, .. } => !self.history.may_have_until(expires_second),
             Name::Reported { session, lifetime: Lifetime::History, .. } => {
                 self.session(session).is_none() && !is_stored(&summary_key(session)) && !is_used(name)
             }
-            Name::Reported { session, epoch, sequence, .. } => self.session(session).is_none_or(|session| {
-                let last_applied = if session.host().is_some() { session.placement.sequence } else { u64::MAX };
-                own.take_if(|(generation, _)| *generation != session.generation);
-                let (_, used) = own.get_or_insert_with(|| (session.generation, blobs(session).collect()));
-                (epoch, sequence) <= (session.placement.epoch, last_applied) && !used.contains(name)
-            }),
+            Name::Reported { session, epoch, sequence, .. } => {
+                let is_applied = self.session(session).is_none_or(|session| {
+                    let last_applied = if session.host().is_some() { session.placement.sequence } else { u64::MAX };
+                    (epoch, sequence) <= (session.placement.epoch, last_applied)
+                });
+                own.take_if(|(generation, _)| *generation != session);
+                let (_, needed) = own.get_or_insert_with(|| (session, needed_by(session)));
+                is_applied && needed.as_ref().is_some_and(|needed| !needed.contains(name))
+            }
         });
         found
     }
@@ -64,5 +85,6 @@ fn references(session: &AppSession) -> impl Iterator<Item = Reference> {
     let child_inputs = session.children.unfinished.iter().map(|child| &child.request.input);
     let child_results = session.timers.iter().filter_map(|timer| timer.outcome.as_ref()).map(|child| &child.result);
     let values = [&session.input].into_iter().chain(journals).chain(signals).chain(child_inputs).chain(child_results);
+    let values = values.chain(session.earlier.iter().flat_map(|copy| &copy.blobs));
     values.chain(session.rollbacks.iter().flat_map(|it| it.values())).filter_map(Reference::of)
 }

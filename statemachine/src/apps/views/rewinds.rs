@@ -4,9 +4,10 @@ use std::collections::BTreeSet;
 
 use rekindle_protocol::image::RoleId;
 
+use crate::apps::model::interactions::ledger::Kind;
 use crate::apps::model::revision::unknown_role;
 use crate::apps::model::{
-    Attempt, Cut, Event, Journal, Policy, Reason, RevisionSpec, Rewind, Rollback, Saved, Target, Verdict, limits,
+    Attempt, Call, Cut, Event, Journal, Policy, Reason, RevisionSpec, Rewind, Rollback, Saved, Target, Verdict, limits,
 };
 use crate::apps::rules::recovery::plan::Bound;
 use crate::apps::rules::recovery::trace::Trace;
@@ -68,22 +69,8 @@ impl Saved {
     ) -> Result<Rollback, Refusal> {
         let journals: Vec<&Journal> = self.journals().collect();
         let trace = Trace::of(spec, &self.network, &journals);
-        let is_open = |role: RoleId, key: &str| journals[role.index()].begun.iter().any(|it| it.step() == key);
-        let refuse = |why: String| Refusal::Invalid(format!("the session cannot go back that far: {why}"));
-        let mut bounds = rewind.bounds(&trace, is_open).map_err(refuse)?;
-        let cannot_replay = |role| spec.policy(self.network.role_name(role)) == Policy::Checkpoint;
-        let returned = |role| Some(self.rollbacks.as_ref()?.effects_of(role)?.returned.as_ref()?.progress.position);
-        let lost = self.network.role_ids().zip(&trace.timelines).filter(|(role, timeline)| {
-            !is_running && cannot_replay(*role) && !timeline.events.is_empty() && returned(*role).is_none()
-        });
-        bounds.extend(lost.map(|(role, timeline)| Bound { role, position: timeline.end(), reason: Reason::Lost }));
-        let (origin, cause) = rewind.describe();
-        let planned = trace.plan(
-            &bounds,
-            |role| cannot_replay(role).then(|| Vec::from_iter(returned(role))),
-            (origin, cause, now),
-        );
-        let mut rollback = planned.map_err(|why| refuse(format!("{why}\nhint: name a later step")))?;
+        let bounds = self.bounds(spec, &trace, rewind, is_running)?;
+        let mut rollback = self.line(spec, &trace, &bounds, (rewind, now))?;
         let cut_journal = |cut: &Cut| {
             let journal = journals[cut.role.index()];
             (journal.events[journal.index_of(cut.to)..].to_vec(), journal.begun.clone())
@@ -92,6 +79,57 @@ impl Saved {
         self.rollbacks().displace(&mut rollback, "", (journals.len(), &links), cut_journal);
         Ok(rollback)
     }
+
+    pub(super) fn bounds(
+        &self,
+        spec: &RevisionSpec,
+        trace: &Trace<'_>,
+        rewind: &Rewind,
+        is_running: bool,
+    ) -> Result<Vec<Bound>, Refusal> {
+        let is_open = |role: RoleId, key: &str| self.roles[role.index()].0.begun.iter().any(|it| it.step() == key);
+        let mut bounds = rewind.bounds(trace, is_open).map_err(|why| too_far(&why))?;
+        let lost = self.network.role_ids().zip(&trace.timelines).filter(|(role, timeline)| {
+            let has_calls = self.calls_of(*role).any(|(_, call)| matches!(call.kind(), Kind::Step | Kind::Child));
+            !is_running
+                && self.cannot_replay(spec, *role)
+                && (has_calls || !timeline.events.is_empty())
+                && !timeline.base.down
+                && self.return_position(*role).is_none()
+        });
+        bounds.extend(lost.map(|(role, timeline)| Bound { role, position: timeline.end(), reason: Reason::Lost }));
+        Ok(bounds)
+    }
+
+    pub(super) fn line(
+        &self,
+        spec: &RevisionSpec,
+        trace: &Trace<'_>,
+        bounds: &[Bound],
+        (rewind, now): (&Rewind, EntryTime),
+    ) -> Result<Rollback, Refusal> {
+        let (origin, cause) = rewind.describe();
+        let checkpoints = |role| self.cannot_replay(spec, role).then(|| Vec::from_iter(self.return_position(role)));
+        trace.plan(bounds, checkpoints, (origin, cause, now)).map_err(|why| {
+            too_far(&format!("{why}\nhint: name a later step; with `keep_checkpoints`, a fork can go back further"))
+        })
+    }
+
+    pub(super) fn calls_of(&self, role: RoleId) -> impl Iterator<Item = (&String, &Call)> {
+        self.rollbacks.as_ref().and_then(|it| it.effects_of(role)).into_iter().flat_map(|it| &it.calls)
+    }
+
+    fn cannot_replay(&self, spec: &RevisionSpec, role: RoleId) -> bool {
+        spec.policy(self.network.role_name(role)) == Policy::Checkpoint
+    }
+
+    fn return_position(&self, role: RoleId) -> Option<u64> {
+        Some(self.rollbacks.as_ref()?.effects_of(role)?.returned.as_ref()?.progress.position)
+    }
+}
+
+fn too_far(why: &str) -> Refusal {
+    Refusal::Invalid(format!("the session cannot go back that far: {why}"))
 }
 
 /// The attempts in a journal before any cleanup, oldest first, each with its `order` and whether it failed.

@@ -14,6 +14,7 @@ from ..transport.introspection import Answer
 from ..transport.link import Credit, Link
 from .checkpoints.progress import Progress
 from .inbox import Inbox
+from .lineage import Lineage
 from .mailbox import Batch, Delivery, Mailbox
 from .position import Position
 from .resources import Resources
@@ -63,6 +64,7 @@ class RoleRun:
         self.progress = Progress(start)
         self.checkpoint = NextCheckpoint()
         self.position = Position(start)
+        self.lineage = Lineage(start)
         self.mailbox = Mailbox()
         self.inbox = Inbox(link, self.progress, self.tasks)
         self.timers: dict[int, Answer] = {}

@@ -32,7 +32,6 @@ import { RoleSignals } from "./signals.js";
 const NAME_CHARACTERS = 200;
 
 export class RoleContext extends RoleSignals implements Context {
-  readonly session: string;
   readonly role: string;
   readonly incarnation: number;
   readonly recovery: Restart | undefined;
@@ -45,13 +44,16 @@ export class RoleContext extends RoleSignals implements Context {
     super(instance);
     standIns.set(this, "ctx");
     this.#instance = instance;
-    this.session = instance.start.session;
     this.role = instance.start.role;
     this.incarnation = instance.start.incarnation;
     const { session, role: name, recovery, replica } = instance.start;
     this.recovery = recovery && { session, role: name, fromCheckpoint, ...recovery };
     this.replica = replica;
     this.joined = instance.start.joined === true;
+  }
+
+  get session(): string {
+    return this.#instance.lineage.session;
   }
 
   get restored(): unknown {
@@ -253,6 +255,7 @@ export class RoleContext extends RoleSignals implements Context {
 
   #sendEncoded(to: string, label: string, payload: Payload): Promise<void> {
     this.#instance.progress.noteCall();
+    this.#instance.lineage.noteSend(to);
     // A stack is slow to get, and only a send that is compared with a recorded one needs its line.
     const place = this.#sends++ < (this.#instance.start.replay ?? 0) ? { place: lineOf(new Error()) } : {};
     return this.#instance.outbox.emit({ type: "send", to, label, ...place }, payload);

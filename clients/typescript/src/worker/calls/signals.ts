@@ -54,10 +54,10 @@ export class RoleSignals implements Signals {
     instance.checkpoints.precede(false);
     progress.noteCall();
     const key = progress.key("callback");
-    const execution = start.ledger?.callbacks?.[key];
-    const token = progress.deriveUuid(execution === undefined ? key : `${key}@${execution}`).replace(/-/g, "");
+    const { session, purpose } = instance.lineage.callback(key);
+    const token = progress.deriveUuid(purpose).replace(/-/g, "");
     const base = (process.env["REKINDLE_PUBLIC_URL"] || (start.public_url ?? "")).replace(/\/+$/, "");
-    const path = `/api/v1/callbacks/${encodeURIComponent(start.session)}/${token}`;
+    const path = `/api/v1/callbacks/${encodeURIComponent(session)}/${token}`;
     let isOpen = true;
     let received: { value: T } | undefined;
     const release = instance.checkpoints.hold();

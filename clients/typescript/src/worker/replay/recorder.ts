@@ -1,6 +1,7 @@
 import type { Start } from "../transport/frames.js";
 import type { Link } from "../transport/link.js";
 import type { Gate } from "./gate.js";
+import type { Lineage } from "./lineage.js";
 import type { Progress } from "./progress.js";
 import type { Requests } from "./requests.js";
 
@@ -9,6 +10,7 @@ export interface Recorder {
   readonly start: Start;
   readonly link: Link;
   readonly progress: Progress;
+  readonly lineage: Lineage;
   readonly requests: Requests;
   readonly gate: Gate;
 }

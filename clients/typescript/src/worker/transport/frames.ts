@@ -21,6 +21,21 @@ export interface Settle {
   intent: string;
 }
 
+/** The role sees this session's id until it has had this many answers, and has sent this many messages to `peer`. */
+export interface Borrowed {
+  session: string;
+  answers: number;
+  peer: string;
+  sends: number;
+}
+
+/** What an instance of a fork borrows from other sessions. */
+interface Fork {
+  execution: string;
+  callbacks: Record<string, string>;
+  originals: Borrowed[];
+}
+
 /** What the ledger records of a step. */
 export interface LedgerCall {
   request?: string;
@@ -49,7 +64,7 @@ export interface Start {
   /** The failure of some role can roll it back. */
   exposed?: boolean;
   /** Set from feature level 7 on. `callbacks` has the executions of the callbacks that a rollback has withdrawn. */
-  ledger?: { callbacks?: Record<string, string>; settle?: Settle };
+  ledger?: { callbacks?: Record<string, string>; settle?: Settle; fork?: Fork };
   workflow?: string;
   /** Whether the agent accepts the frames of `Signals`. */
   signals?: boolean;

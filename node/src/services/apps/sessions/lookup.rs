@@ -18,6 +18,7 @@ use rekindle_statemachine::printable::excerpt;
 use serde::de::DeserializeOwned;
 
 use super::graph;
+use crate::runtime::threads::run_blocking;
 use crate::services::apps::archive;
 use crate::services::cluster::ClusterService;
 use crate::services::cluster::history::unreadable;
@@ -60,6 +61,12 @@ pub(crate) fn generation(
     }
 }
 
+pub(crate) fn exists(cluster: &ClusterService, id: &SessionId) -> Result<bool, RequestError> {
+    let state = cluster.replica.state();
+    let finished = cluster.consensus.history().find(state.apps(), id).map_err(unreadable)?;
+    Ok(state.apps().find(id).is_some() || finished.is_some_and(|finished| finished.kind.is_of_app()))
+}
+
 /// Unlike [`find`], this never needs the blob store.
 pub(crate) fn summary(cluster: &ClusterService, id: &SessionId) -> Result<Summary, RequestError> {
     match locate(cluster, id, None)? {
@@ -89,7 +96,7 @@ pub(crate) async fn find(
 }
 
 /// The journals of a finished session; `None` if the history has none.
-pub(crate) async fn journals(cluster: &ClusterService, session: Generation) -> Result<Option<Saved>, RequestError> {
+async fn journals(cluster: &ClusterService, session: Generation) -> Result<Option<Saved>, RequestError> {
     if let Some(saved) = read(cluster, &history::journals_key(session))? {
         return Ok(Some(saved));
     }
@@ -120,6 +127,16 @@ fn shown_details(session: &AppSession, revision: &Revision) -> Details {
 }
 
 impl Found {
+    /// A copy for a rewind or fork; `None` if the history has none.
+    pub(crate) async fn journals(&self, cluster: &ClusterService) -> Result<Option<Saved>, RequestError> {
+        match self {
+            Found::Unfinished(session, revision) => {
+                Ok(Some(run_blocking(|| Saved::for_forks(session, &revision.spec))))
+            }
+            Found::Finished(record) => journals(cluster, record.0.generation).await,
+        }
+    }
+
     pub(crate) fn unfinished(&self) -> Option<&AppSession> {
         if let Found::Unfinished(session, _) = self { Some(session) } else { None }
     }

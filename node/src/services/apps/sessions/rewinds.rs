@@ -1,6 +1,5 @@
 //! Plans a rewind or a fork from a session's journals, and proposes it.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use rekindle_proto::convert::{request, rollbacks as convert};
@@ -8,21 +7,26 @@ use rekindle_proto::status::RequestError;
 use rekindle_proto::v1;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::command::{AppCommand, AppReply, Refusal};
+use rekindle_statemachine::apps::forks::Fork;
 use rekindle_statemachine::apps::limits::SAVED_BYTES;
 use rekindle_statemachine::apps::revision::{RevisionId, RevisionSpec};
 use rekindle_statemachine::apps::rollback::rewind::{Rewind, RewindRequest};
 use rekindle_statemachine::apps::saved::{Restore, Saved};
 use rekindle_statemachine::apps::summary::Summary;
+use rekindle_statemachine::features::Feature;
 use rekindle_statemachine::ids::SessionId;
 use rekindle_statemachine::shared::Shared;
 
 use super::lookup::{self, Found};
-use super::snapshots;
+use super::{forks, snapshots};
 use crate::runtime::threads::run_blocking;
 use crate::services::apps::AppsService;
 use crate::services::apps::revisions::{compatibility, sizes};
 use crate::services::authorization::Caller;
 use crate::services::cluster::ClusterService;
+
+/// The label of a fork that names its original.
+const ORIGINAL_LABEL: &str = "forked_from";
 
 /// The revision on which the session or its fork continues.
 struct Continuation {
@@ -37,56 +41,90 @@ pub(crate) async fn rewind(
     caller: &Caller,
     request: v1::AppRewindRequest,
 ) -> Result<v1::AppRewindReply, RequestError> {
-    let (cluster, id, is_fork) = (&*service.cluster, SessionId(request.id.clone()), !request.fork_as.is_empty());
+    let (cluster, id) = (&*service.cluster, SessionId(request.id.clone()));
     cluster.consensus.read_barrier().await?;
     let found = lookup::find(cluster, &id, None).await?;
-    if found.unfinished().is_none() && !is_fork {
+    if !request.fork_as.is_empty() {
+        return fork(service, caller, &found, &request).await;
+    }
+    let Some(session) = found.unfinished() else {
         return Err(RequestError::invalid(format!(
             "session `{id}` has finished, so it cannot be rewound\nhint: `rekindle session fork` continues it under a new id"
         )));
-    }
-    let (summary, saved) = (found.summary(), journals(cluster, &found).await?);
-    let given = |text: &'_ String| Some(text.clone()).filter(|text| !text.is_empty());
-    let target = saved.target(given(&request.role).as_deref(), given(&request.step).as_deref())?;
-    if target.is_none() && !is_fork {
+    };
+    let saved = journals(cluster, &found).await?;
+    let target = saved.target(given(&request.role), given(&request.step))?;
+    if target.is_none() {
         return Err(RequestError::invalid(format!(
             "the last step of session `{id}` has not failed: name a step or a role"
         )));
     }
-    let Continuation { revision, spec, network } = continuation(cluster, &summary, &saved, request.upgrade).await?;
-    let is_moved = found.unfinished().is_none_or(|session| session.revision != revision);
-    let upgrade = network.filter(|_| is_moved && !is_fork).map(|network| (revision, network));
-    let is_running = !is_fork && upgrade.is_none() && found.unfinished().is_some_and(|it| it.host().is_some());
-    let rewind = Rewind { number: 1, target, is_fork, upgrade };
-    let plan = run_blocking(|| saved.plan(&spec, &rewind, is_running, cluster.replica.state().app_time()))?;
-    let roles: Vec<_> = saved.network.roles.iter().map(|it| (it.name.as_str(), spec.is_external(&it.name))).collect();
-    let mut reply = v1::AppRewindReply { plan: Some(convert::rollback(&plan, &roles)), ..Default::default() };
-    if let Some(session) = found.unfinished().filter(|_| rewind.upgrade.is_some() && !request.force) {
+    let Continuation { revision, spec, network } =
+        continuation(cluster, &found.summary(), &saved, request.upgrade).await?;
+    let upgrade = network.filter(|_| session.revision != revision).map(|network| (revision, network));
+    let is_running = upgrade.is_none() && session.host().is_some();
+    let rewind = Rewind { number: 1, target, is_fork: false, upgrade };
+    let plan = run_blocking(|| saved.plan(&spec, &rewind, is_running, cluster.replica.state().time()))?;
+    let mut reply =
+        v1::AppRewindReply { plan: Some(convert::rollback(&plan, &roles(&saved, &spec))), ..Default::default() };
+    if rewind.upgrade.is_some() && !request.force {
         let network = saved.network.clone();
         reply.unchecked = compatibility::check_move(cluster, (session, &plan.cuts), revision, network).await?;
     }
-    if is_fork {
-        caller.check_session_access(&request.fork_as)?;
-    }
-    match (request.dry_run, is_fork) {
-        (true, _) => {}
-        (false, true) => {
-            let restore = forked(SessionId(request.fork_as), revision, summary, saved, rewind);
-            reply.created = fork(service, caller, restore).await? == AppReply::Started { created: true };
-        }
-        (false, false) => {
-            let command = AppCommand::Rewind(Box::new(RewindRequest { id, rewind }));
-            service.commit(caller, Some(request::request_id(&request.request_id)?), command).await?;
-        }
+    if !request.dry_run {
+        let command = AppCommand::Rewind(Box::new(RewindRequest { id, rewind }));
+        service.commit(caller, Some(request::request_id(&request.request_id)?), command).await?;
     }
     Ok(reply)
 }
 
-async fn journals(cluster: &ClusterService, found: &Found) -> Result<Saved, RequestError> {
-    if let Found::Unfinished(session, revision) = found {
-        return Ok(run_blocking(|| Saved::copy(session, &revision.spec)));
+async fn fork(
+    service: &AppsService,
+    caller: &Caller,
+    found: &Found,
+    request: &v1::AppRewindRequest,
+) -> Result<v1::AppRewindReply, RequestError> {
+    caller.check_session_access(&request.fork_as)?;
+    let (cluster, id) = (&*service.cluster, SessionId(request.fork_as.clone()));
+    let (original, mut saved) = (found.summary(), journals(cluster, found).await?);
+    let (role, step) = (given(&request.role), given(&request.step));
+    let Continuation { revision, spec, .. } = continuation(cluster, &original, &saved, request.upgrade).await?;
+    let level = cluster.replica.state().level();
+    let planned = if level.has(Feature::SafeForks) {
+        forks::plan(cluster, (found, saved), &spec, (role, step)).await
+    } else {
+        let rewind = Rewind { number: 1, target: saved.target(role, step)?, is_fork: true, upgrade: None };
+        let plan = run_blocking(|| saved.plan(&spec, &rewind, false, cluster.replica.state().time()))?;
+        saved.fork(rewind);
+        Ok(Fork { saved, labels: original.labels, plan, borrowed: Vec::new() })
+    };
+    // A retry succeeds although the original has since moved on.
+    let is_its_fork = |summary: Summary| summary.labels.get(ORIGINAL_LABEL) == Some(&request.id);
+    if planned.is_err() && !request.dry_run && lookup::summary(cluster, &id).is_ok_and(is_its_fork) {
+        return Ok(v1::AppRewindReply::default());
     }
-    lookup::journals(cluster, found.generation()).await?.ok_or_else(|| {
+    let Fork { saved, mut labels, plan, borrowed } = planned?;
+    let mut reply =
+        v1::AppRewindReply { plan: Some(convert::fork(&plan, &borrowed, &roles(&saved, &spec))), ..Default::default() };
+    if !request.dry_run {
+        labels.retain(|key, _| !["parent", "schedule"].contains(&key.as_str()));
+        labels.insert(ORIGINAL_LABEL.to_owned(), request.id.clone());
+        let restore = Restore { id, revision, timeout_ms: None, labels, saved };
+        reply.created = start(service, caller, restore).await? == AppReply::Started { created: true };
+    }
+    Ok(reply)
+}
+
+fn given(text: &str) -> Option<&str> {
+    Some(text).filter(|text| !text.is_empty())
+}
+
+fn roles<'a>(saved: &'a Saved, spec: &RevisionSpec) -> Vec<(&'a str, bool)> {
+    saved.network.roles.iter().map(|role| (role.name.as_str(), spec.is_external(&role.name))).collect()
+}
+
+async fn journals(cluster: &ClusterService, found: &Found) -> Result<Saved, RequestError> {
+    found.journals(cluster).await?.ok_or_else(|| {
         RequestError::invalid(format!(
             "the history has no journals of session `{}`: it finished before feature level 6, or had more than {} MiB since its \
              last checkpoints",
@@ -127,15 +165,7 @@ async fn continuation(
     Ok(Continuation { revision, spec, network: Some(network) })
 }
 
-fn forked(id: SessionId, revision: RevisionId, original: Summary, mut saved: Saved, rewind: Rewind) -> Restore {
-    saved.fork(rewind);
-    let mut labels: BTreeMap<String, String> = original.labels;
-    labels.retain(|key, _| !["parent", "schedule"].contains(&key.as_str()));
-    labels.insert("forked_from".to_owned(), original.id.0);
-    Restore { id, revision, timeout_ms: None, labels, saved }
-}
-
-async fn fork(service: &AppsService, caller: &Caller, mut restore: Restore) -> Result<AppReply, RequestError> {
+async fn start(service: &AppsService, caller: &Caller, mut restore: Restore) -> Result<AppReply, RequestError> {
     service.cluster.check_history_budget(&restore.id.0)?;
     let (apps, inherited) = (caller.access()?.apps, &mut restore.saved.apps);
     // Keep the stricter app prefix. Both are prefixes of the app's name, so the longer one implies the other.

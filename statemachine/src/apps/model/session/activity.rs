@@ -62,6 +62,10 @@ impl Log {
         self.bytes.saturating_sub(before)
     }
 
+    pub(crate) fn roles_mut(&mut self) -> impl Iterator<Item = &mut RoleId> {
+        self.lines.iter_mut().map(|line| &mut line.role)
+    }
+
     /// The lines after a number, with their numbers.
     pub fn after(&self, after: u64) -> impl Iterator<Item = (u64, &LogLine)> {
         let first = self.count.saturating_sub(self.lines.len() as u64) + 1;

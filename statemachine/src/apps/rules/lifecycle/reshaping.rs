@@ -3,17 +3,18 @@
 //! A session that has run changes at the head of a loop: its agent holds each role there, commits its checkpoint, and releases the
 //! session. The change is that one record, so a crash leaves the session either before it, with the request still pending, or after it.
 //!
-//! Invariant: a role keeps its id for the life of the session. A member that is removed stays, with nothing to do.
+//! Invariant: once a session has run, a role keeps its id. A member that is removed stays, with nothing to do.
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::network::{Cursor, Network};
 
-use super::{revisions, validation};
+use super::{renumbering, revisions, validation};
 use crate::apps::model::{
     AppSession, Checkpoint, Hosting, Journal, Payload, Progress, Reshape, RevisionId, RevisionSpec, RoleState,
 };
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::placement::dismiss_survivors;
+use crate::cluster::features::Feature;
 use crate::ids::Generation;
 use crate::reply::{AppReply, Refusal};
 use crate::shared::Shared;
@@ -40,7 +41,13 @@ pub(crate) fn request(
     let Plan { at_once, network } = plan(session, (spec, target), network, may_switch)?;
     let own = (*network != *target.network).then(|| network.clone());
     let before = session.revisions();
+    let is_renumbered = session.placement.epoch.0 == 0 && context.level.has(Feature::SafeForks);
+    let renumbered =
+        is_renumbered.then(|| renumbering::renumbered(session, session.network(spec), &network)).transpose()?;
     context.change(generation, |session, _, effects| {
+        if let Some(renumbered) = renumbered {
+            *session = renumbered;
+        }
         session.reshape = None;
         if at_once {
             session.roles.resize_with(network.roles.len(), RoleState::default);

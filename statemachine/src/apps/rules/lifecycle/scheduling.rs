@@ -10,6 +10,7 @@ use crate::apps::model::{
 };
 use crate::apps::rules::context::ApplyContext;
 use crate::apps::rules::placement::{assign, direct_delegates, follow_leases};
+use crate::apps::rules::recovery::rewind::is_unstarted_fork;
 use crate::apps::rules::{children, flow, observations};
 use crate::apps::state::buckets::Reservations;
 use crate::cluster::features::{Feature, Level};
@@ -27,7 +28,7 @@ pub(crate) fn wake(
     let session = context.state.session(generation).ok_or(Refusal::Stale)?;
     let timed_out =
         session.lifecycle.stop.is_none() && session.lifecycle.deadline.is_some_and(|deadline| deadline <= now);
-    if timed_out && session.placement.epoch.0 == 0 {
+    if timed_out && has_never_run(session) {
         finish(context, generation, Status::TimedOut, "the session timed out before it ran".to_owned(), None);
         return Ok(AppReply::Done);
     }
@@ -91,10 +92,14 @@ pub(crate) fn wake(
     Ok(AppReply::Done)
 }
 
+fn has_never_run(session: &AppSession) -> bool {
+    session.placement.epoch.0 == 0 || is_unstarted_fork(session)
+}
+
 /// Begins a graceful stop, if the session is unfinished.
 pub(crate) fn cancel(context: &mut ApplyContext<'_>, generation: Generation, reason: String) {
     let level = context.level;
-    if context.state.session(generation).is_some_and(|session| session.placement.epoch.0 == 0) {
+    if context.state.session(generation).is_some_and(has_never_run) {
         finish(context, generation, Status::Cancelled, reason, None);
     } else if context
         .change(generation, |session, _, effects| stop(session, Status::Cancelled, reason, level, effects))
@@ -131,7 +136,13 @@ pub(crate) fn finish(
     let journal_bytes: usize = session.roles.iter().map(|role| role.journal.bytes()).sum();
     let can_fork =
         context.level.has(Feature::Extensions) && journal_bytes + session.input.size() <= limits::SAVED_BYTES;
-    let journals = can_fork.then(|| Saved::copy(&session, &revision.spec));
+    let keeps_blobs = context.level.has(Feature::SafeForks);
+    let copy = if keeps_blobs { Saved::for_forks } else { Saved::copy };
+    let mut journals = can_fork.then(|| copy(&session, &revision.spec));
+    if keeps_blobs {
+        let values = journals.iter_mut().flat_map(Saved::values_mut).map(|value| &*value);
+        context.state.history.borrow_blobs(generation, values.chain([&session.input]));
+    }
     context.state.history.add((&summary, &details, journals.as_ref()), session.spilled_bytes, expires, context.effects);
     context.effects.extend(session.host().map(|host| AppEffect::Direct { host: host.clone(), session: generation }));
     direct_delegates(&session, context.effects);

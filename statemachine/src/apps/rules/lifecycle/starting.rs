@@ -14,6 +14,7 @@ use crate::apps::model::{
     effect, limits,
 };
 use crate::apps::rules::context::ApplyContext;
+use crate::apps::rules::recovery::rewind;
 use crate::apps::rules::{flow, observations, signals};
 use crate::cluster::features::Feature;
 use crate::ids::{EntryTime, Epoch, Generation, SessionId};
@@ -27,7 +28,9 @@ impl Saved {
         let rollbacks = self.rollbacks.iter();
         let mut affected =
             rollbacks.flat_map(|it| it.effects.keys().copied().chain(it.held_outputs().map(|(role, _)| role)));
+        let mut cuts = self.rollbacks.iter().flat_map(|it| &it.history).flat_map(|rollback| &rollback.cuts);
         self.roles.len() == self.network.roles.len()
+            && (!self.starts_fork || cuts.all(|cut| cut.role.index() < self.roles.len()))
             && affected.all(|role| role.index() < self.roles.len())
             && named.all(|role| role.index() < self.roles.len())
             && self.version < u64::MAX / 2
@@ -51,6 +54,9 @@ impl Saved {
             session.rollbacks.clone_from(&self.rollbacks);
             session.placement.level = Feature::Extensions.since();
             separate_from_original(session);
+        }
+        if self.starts_fork {
+            rewind::note_fork(session, &self.network);
         }
         // The session counts as having run, so that a cancellation compensates its steps.
         session.placement.epoch = Epoch(1);

@@ -1,8 +1,9 @@
 //! Computes the cuts of all roles from the positions to which some of them must roll back.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::PROMPT;
 
 use super::trace::{Exchange, Points, Trace};
 use crate::apps::model::{Arrow, Cut, Link, Origin, Reason, Rollback, limits};
@@ -54,12 +55,41 @@ impl Trace<'_> {
                 cuts.push(Cut { role, from, to, sent, reason, is_external });
             }
         }
+        self.break_circles(&mut cuts, bounds, &line);
         // Skip the check for a failure: it never rolls back past the stable line, although a message that a quorum discarded may make it
         // seem so.
         if origin != Origin::Failure {
             cuts.iter().try_for_each(|cut| self.check_reach(cut))?;
         }
         Ok(Rollback { time, origin, cause, messages: self.arrows(&line), cuts, ..Rollback::default() })
+    }
+
+    /// Makes every chain of reasons end at a bound. Roles that resume at checkpoints may each have received an orphan of the other.
+    fn break_circles(&self, cuts: &mut [Cut], bounds: &[Bound], line: &[u64]) {
+        let mut open: BTreeSet<RoleId> = cuts.iter().map(|cut| cut.role).collect();
+        while !open.is_empty() {
+            let before = open.len();
+            for cut in &*cuts {
+                if !matches!(&cut.reason, Reason::Orphan { from, .. } if open.contains(from)) {
+                    open.remove(&cut.role);
+                }
+            }
+            if open.len() < before {
+                continue;
+            }
+            let is_orphan =
+                |it: &&Exchange<'_>| it.received.is_some() && it.sent.is_some_and(|sent| sent >= line[it.from.index()]);
+            let mut orphans = self.exchanges.iter().filter(is_orphan);
+            let orphan = orphans.find(|it| open.contains(&it.to) && !open.contains(&it.from));
+            let orphan = orphan.map(|it| (it.to, Reason::Orphan { from: it.from, label: it.label.to_owned() }));
+            let own = bounds.iter().filter(|it| open.contains(&it.role));
+            let own = own.min_by_key(|it| (it.reason == Reason::Stopped, it.reason == Reason::Lost));
+            let Some((role, reason)) = own.map(|it| (it.role, it.reason.clone())).or(orphan) else { return };
+            open.remove(&role);
+            if let Some(cut) = cuts.iter_mut().find(|cut| cut.role == role) {
+                cut.reason = reason;
+            }
+        }
     }
 
     /// The received messages whose sends these cuts undo, in causal order.
@@ -84,7 +114,8 @@ impl Trace<'_> {
     /// The messages around the first one that is rolled back.
     fn arrows(&self, line: &[u64]) -> Vec<Arrow> {
         let is_undone = |it: &Exchange<'_>| it.sent.is_some_and(|sent| sent >= line[it.from.index()]);
-        let (undone, kept): (Vec<&Exchange<'_>>, Vec<_>) = self.exchanges.iter().partition(|it| is_undone(it));
+        let (undone, kept): (Vec<&Exchange<'_>>, Vec<_>) =
+            self.exchanges.iter().filter(|it| it.label != PROMPT).partition(|it| is_undone(it));
         let half = limits::SUMMARY_ENTRIES / 2;
         let arrow = |it: &&Exchange<'_>| Arrow {
             from: it.from,

@@ -1,16 +1,18 @@
 //! Rewinds and forks: rollbacks that an operator asks for.
 //!
 //! The session holds the request until its agent performs it, so a rewind takes the same path as the rollback after a failure. A fork
-//! is a session that starts from a copy with such a request.
+//! starts from a copy that the leader has already cut. At level 6 it starts from a whole copy, with such a request.
 
 use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::Network;
 
 use super::plan::Bound;
 use super::trace::{Timeline, Trace};
-use crate::apps::model::{Event, Reason, Rewind, RewindRequest, Rollbacks, Saved, Target};
+use crate::apps::model::{AppSession, Event, Reason, Recovery, Rewind, RewindRequest, Rollbacks, Saved, Target};
 use crate::apps::rules::context::{ApplyContext, unfinished};
 use crate::apps::rules::lifecycle::reshaping;
 use crate::apps::rules::lifecycle::scheduling::lift_pause;
+use crate::apps::rules::timeline::note_rollback;
 use crate::ids::Generation;
 use crate::reply::{AppReply, Refusal};
 
@@ -40,17 +42,45 @@ impl Rewind {
 }
 
 impl Saved {
-    /// Turns this copy into the initial state of a fork.
+    /// Gives this copy the request of a fork, and makes its steps the original's.
     pub fn fork(&mut self, rewind: Rewind) {
         let (request, inherited, history, held) = (Some(rewind), self.steps, Vec::new(), Vec::new());
         let rollbacks = Rollbacks { request, inherited, held, replies: Vec::new(), history, ..self.rollbacks() };
         self.rollbacks = Some(Box::new(rollbacks));
+        self.keeps_blobs = false;
     }
 
     pub(crate) fn rollbacks(&self) -> Rollbacks {
         let unrecorded = || Rollbacks { unrecorded: self.steps, ..Rollbacks::default() };
         self.rollbacks.as_deref().cloned().unwrap_or_else(unrecorded)
     }
+}
+
+/// Shows the rollback with which a fork starts among its recoveries, and in its timeline and log.
+pub(crate) fn note_fork(session: &mut AppSession, network: &Network) {
+    let Some(rollback) = session.rollbacks.as_ref().and_then(|it| it.history.last()).cloned() else { return };
+    let Some(first) = rollback.cuts.first() else { return };
+    let cause = rollback.cause.clone();
+    session.activity.note_recovery(Recovery { time: rollback.time, cause, role: Some(first.role), stays_down: false });
+    note_rollback(session, &rollback);
+    let name = |role: RoleId| network.roles.get(role.index()).map(|it| it.name.clone()).unwrap_or_default();
+    for cut in rollback.cuts.iter().filter(|cut| !cut.is_external) {
+        let text = format!("goes back from event {} to event {}: {}", cut.from, cut.to, cut.reason.describe(name));
+        session.log_line(cut.role, "info", text, rollback.time);
+    }
+}
+
+/// Whether the session is a fork that has never run. Any cleanup would concern its original.
+pub(crate) fn is_unstarted_fork(session: &AppSession) -> bool {
+    let has_only_borrowed = |rollbacks: &Rollbacks| {
+        let ends = session.roles.iter().map(|role| role.journal.end());
+        rollbacks.inherited == session.steps
+            && rollbacks.leftovers().next().is_none()
+            && rollbacks.originals.last().is_some_and(|original| ends.eq(original.line.iter().copied()))
+    };
+    session.placement.epoch.0 == 1
+        && session.rollbacks.as_deref().is_some_and(has_only_borrowed)
+        && session.roles.iter().all(|role| role.journal.begun.is_empty())
 }
 
 fn first_attempt(timeline: &Timeline<'_>, key: &str) -> Option<u64> {

@@ -45,8 +45,8 @@ impl Node {
     }
 
     fn collect_garbage(&self, blobs: &mut BlobStore) {
-        let is_stored = |key: &[u8]| self.records.0.contains_key(key);
-        for name in self.machine.apps().garbage(blobs.keys().copied().collect(), is_stored) {
+        let get = |key: &[u8]| Ok::<_, ()>(self.records.0.get(key));
+        for name in self.machine.apps().garbage(blobs.keys().copied().collect(), get) {
             blobs.remove(&name);
         }
     }

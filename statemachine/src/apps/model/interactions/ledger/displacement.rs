@@ -39,6 +39,7 @@ impl Rollbacks {
         for cut in &rollback.cuts {
             let (removed, open) = cut_journal(cut);
             self.cut_outputs(cut, origin, &removed);
+            self.originals.iter_mut().for_each(|original| original.cut(cut.role, cut.to));
             let (number, inherited, unrecorded) = (self.count, self.inherited, self.unrecorded);
             let effects = self.of(cut.role);
             let fresh = effects.take_past(cut, (&removed, &open), unrecorded);

@@ -1,0 +1,50 @@
+/** The id that a role of a fork sees: that of the original while it replays the original's events, and then its own. */
+
+import type { Borrowed, Start } from "../transport/frames.js";
+import { declaredName } from "../transport/names.js";
+
+const ANSWERS = new Set(["message", "result", "fired", "child", "signal"]);
+
+/** Whether a send to `W`, `W[*]`, `W[2]` or `W[2..5]` reaches this role. */
+function reaches(to: string, peer: string): boolean {
+  const numbers = (name: string): number[] => (name.split("[")[1]?.match(/\d+/g) ?? []).map(Number);
+  const [index = 0] = numbers(peer);
+  const [first = index, last = first] = numbers(to);
+  return declaredName(to) === declaredName(peer) && first <= index && index <= last;
+}
+
+export class Lineage {
+  readonly #start: Start;
+  /** With the answers and sends that are left of each. */
+  readonly #originals: Borrowed[];
+
+  constructor(start: Start) {
+    this.#start = start;
+    this.#originals = (start.ledger?.fork?.originals ?? []).map((original) => ({ ...original }));
+  }
+
+  get session(): string {
+    return (this.#current ?? this.#start).session;
+  }
+
+  get #current(): Borrowed | undefined {
+    return this.#originals.find(({ answers, sends }) => answers > 0 || (answers === 0 && sends > 0));
+  }
+
+  noteFrame(type: string): void {
+    for (const original of this.#originals) if (ANSWERS.has(type)) original.answers -= 1;
+  }
+
+  noteSend(to: string): void {
+    for (const original of this.#originals) if (reaches(to, original.peer)) original.sends -= 1;
+  }
+
+  /** The session in the URL of the callback with this key, and the text from which its token derives. */
+  callback(key: string): { session: string; purpose: string } {
+    const { ledger, session } = this.#start;
+    const renewal = ledger?.callbacks?.[key];
+    const owner = ledger?.fork?.callbacks[key] ?? (renewal === undefined ? this.#current?.session : undefined);
+    const execution = renewal ?? (owner === undefined ? ledger?.fork?.execution : undefined);
+    return { session: owner ?? session, purpose: execution === undefined ? key : `${key}@${execution}` };
+  }
+}

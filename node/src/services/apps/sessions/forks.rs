@@ -1,0 +1,74 @@
+//! Reads the sessions that a fork depends on, and plans it.
+
+use std::collections::BTreeMap;
+
+use futures::future::BoxFuture;
+use rekindle_proto::status::RequestError;
+use rekindle_statemachine::apps::forks::{Fork, Relative, Relatives};
+use rekindle_statemachine::apps::revision::RevisionSpec;
+use rekindle_statemachine::apps::saved::Saved;
+use rekindle_statemachine::ids::{Generation, SessionId};
+
+use super::lookup::{self, Found};
+use crate::runtime::threads::run_blocking;
+use crate::services::cluster::ClusterService;
+
+/// Descendants below this depth are not read, and count as having lasting effects.
+const MAX_DEPTH: usize = 4;
+
+/// Plans the fork from the newest copy that allows it.
+pub(super) async fn plan(
+    cluster: &ClusterService,
+    (found, saved): (&Found, Saved),
+    spec: &RevisionSpec,
+    (role, step): (Option<&str>, Option<&str>),
+) -> Result<Fork, RequestError> {
+    let original = relative(found, Some(&saved));
+    let now = cluster.replica.state().time();
+    let mut first_refusal = None;
+    for source in run_blocking(|| saved.sources(spec, role, step))? {
+        let others = relatives(cluster, &source.saved, found.generation(), MAX_DEPTH).await?;
+        let relatives = Relatives { original: original.clone(), others };
+        match run_blocking(|| source.fork(spec, &relatives, rand::random(), now)) {
+            Ok(fork) => return Ok(fork),
+            Err(refusal) => first_refusal = first_refusal.or(Some(refusal)),
+        }
+    }
+    Err(first_refusal.map_or_else(|| RequestError::invalid("the session has no such step"), Into::into))
+}
+
+fn relative(found: &Found, journals: Option<&Saved>) -> Relative {
+    match found {
+        Found::Unfinished(session, revision) => Relative::unfinished(session, revision),
+        Found::Finished(record) => Relative::finished(&record.0, &record.1, journals),
+    }
+}
+
+fn relatives<'a>(
+    cluster: &'a ClusterService,
+    saved: &'a Saved,
+    generation: Generation,
+    depth: usize,
+) -> BoxFuture<'a, Result<BTreeMap<SessionId, Relative>, RequestError>> {
+    Box::pin(async move {
+        let mut all = BTreeMap::new();
+        for id in saved.relatives(generation) {
+            if !lookup::exists(cluster, &id)? {
+                continue;
+            }
+            let found = lookup::find(cluster, &id, None).await?;
+            let journals = found.journals(cluster).await?;
+            let mut relative = relative(&found, journals.as_ref());
+            // An older session is an original, whose own children do not matter.
+            if depth > 0
+                && found.generation() > generation
+                && let Some(journals) = &journals
+            {
+                let others = relatives(cluster, journals, found.generation(), depth - 1).await?;
+                relative = run_blocking(|| relative.inspect(journals, others));
+            }
+            all.insert(id, relative);
+        }
+        Ok(all)
+    })
+}

@@ -1,0 +1,56 @@
+//! What a fork remembers of its originals, and what a session keeps for its forks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use rekindle_protocol::image::RoleId;
+use serde::{Deserialize, Serialize};
+
+use super::{Payload, RevisionId, read_bytes, write_bytes};
+use crate::ids::{EntryTime, Generation, SessionId};
+
+/// A session from which a fork borrows its first events.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Original {
+    pub id: SessionId,
+    pub(crate) generation: Generation,
+    pub(crate) forked: EntryTime,
+    /// The first execution of its fork.
+    pub next_execution: String,
+    /// For each role, the position at which the borrowed events end.
+    pub(crate) line: Vec<u64>,
+    /// The `order` of its last step outcome.
+    pub(crate) steps: u64,
+    /// The names of the borrowed callbacks.
+    pub callbacks: BTreeSet<String>,
+}
+
+impl Original {
+    pub fn end_of(&self, role: RoleId) -> u64 {
+        self.line.get(role.index()).copied().unwrap_or(0)
+    }
+
+    /// Stops borrowing the role's events from this position on.
+    pub(crate) fn cut(&mut self, role: RoleId, position: u64) {
+        if let Some(end) = self.line.get_mut(role.index()) {
+            *end = position.min(*end);
+        }
+    }
+}
+
+/// A copy of a session from just before a checkpoint truncated its journals.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct EarlierCopy {
+    /// The roles whose checkpoints followed it.
+    pub(crate) roles: BTreeSet<RoleId>,
+    pub(crate) revision: RevisionId,
+    /// The end of each role's journal.
+    pub(crate) ends: Vec<u64>,
+    /// The positions from which later rollbacks have undone its events.
+    pub(crate) cuts: BTreeMap<RoleId, u64>,
+    /// Its references to blobs.
+    pub(crate) blobs: Vec<Payload>,
+    /// A [`Saved`](super::Saved) without the session's input.
+    #[serde(serialize_with = "write_bytes", deserialize_with = "read_bytes")]
+    pub(crate) encoded: Bytes,
+}

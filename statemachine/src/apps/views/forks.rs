@@ -1,0 +1,130 @@
+//! Makes the initial state of a fork: a copy of its original, cut to a line before which everything can be borrowed.
+//!
+//! The leader cuts the copy before it proposes the start. So a dry run is exact, and a fork never holds what lies past its line.
+
+mod inventory;
+mod line;
+mod relatives;
+mod sources;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::image::RoleId;
+
+use self::inventory::{Footprint, Item};
+use self::line::{Line, is_past};
+pub use self::relatives::{Relative, Relatives};
+pub use self::sources::Source;
+use crate::apps::model::interactions::ledger::Kind;
+use crate::apps::model::{
+    AffectedStep, AppSession, Change, Event, FiredTimer, Original, RevisionSpec, Rewind, Rollback, Saved, Verdict,
+    limits,
+};
+use crate::apps::rules::recovery::cuts;
+use crate::cluster::features::Feature;
+use crate::ids::EntryTime;
+use crate::reply::Refusal;
+
+#[derive(Debug)]
+pub struct Fork {
+    pub saved: Saved,
+    /// The original's labels at the line.
+    pub labels: BTreeMap<String, String>,
+    pub plan: Rollback,
+    /// The steps and children before the line, each with whether its session may still undo it.
+    pub borrowed: Vec<(AffectedStep, bool)>,
+}
+
+impl Source {
+    /// `nonce` must differ for each fork of a session, because the fork's ids derive from it.
+    pub fn fork(
+        &self,
+        spec: &RevisionSpec,
+        relatives: &Relatives,
+        nonce: u64,
+        now: EntryTime,
+    ) -> Result<Fork, Refusal> {
+        if self.saved.originals().len() >= limits::FORK_DEPTH {
+            return Err(Refusal::Limit(format!("a chain of forks has at most {} sessions", limits::FORK_DEPTH)));
+        }
+        let items = self.saved.inventory(relatives);
+        let Line { mut plan, renewed } = self.line(spec, relatives, &items, now)?;
+        let (repeated, borrowed): (Vec<&Item>, Vec<_>) = items.iter().partition(|it| is_past(&plan, it.role, it.last));
+        let later = self.later_items(relatives);
+        plan.steps = repeated.into_iter().chain(&later).map(Item::repetition).collect();
+        plan.steps.extend(self.saved.rollbacks.iter().flat_map(|it| it.unresolved()).map(inventory::repeated_leftover));
+
+        let mut session = AppSession {
+            network: Some(self.saved.network.clone()),
+            labels: relatives.original.summary.labels.clone(),
+            ..AppSession::default()
+        };
+        let mut saved = self.saved.clone();
+        saved.fork(Rewind::default());
+        saved.copy_into(&mut session, now);
+        session.placement.level = Feature::SafeForks.since();
+        for (role, key) in renewed {
+            if let Some(callback) = session.rollbacks_mut().of(role).calls.get_mut(&key) {
+                callback.position = u64::MAX;
+            }
+        }
+        let execution = format!("{nonce}.0");
+        cuts::apply(
+            &mut session,
+            spec,
+            &Change::Cut { rollback: plan.clone(), execution: execution.clone() },
+            &mut Vec::new(),
+        );
+        for item in &borrowed {
+            if let Some((key, outcome)) = item.missed_outcome.clone() {
+                session.timers.add_fired(item.role, FiredTimer { key, time: now, outcome: Some(Box::new(outcome)) });
+            }
+        }
+        separate(&mut session, &relatives.original, execution, now);
+        let steps = plan.steps[plan.steps.len().saturating_sub(limits::SUMMARY_ENTRIES)..].to_vec();
+        session.rollbacks_mut().history = vec![Rollback { steps, ..plan.clone() }];
+
+        let Saved { roles, timers, signals, inbox, rollbacks, .. } = Saved::copy(&session, spec);
+        let saved = Saved { roles, timers, signals, inbox, rollbacks, starts_fork: true, ..saved };
+        let borrowed = borrowed.iter().map(|it| (it.repetition(), it.footprint == Footprint::Revocable));
+        let borrowed = self.saved.revocable_checkpoints(relatives).map(|it| (it, true)).chain(borrowed).collect();
+        Ok(Fork { saved, labels: session.labels, plan, borrowed })
+    }
+}
+
+/// Records what the session borrows, and gives the further attempts of its failed steps keys of their own.
+fn separate(session: &mut AppSession, original: &Relative, execution: String, now: EntryTime) {
+    let rollbacks = session.rollbacks.get_or_insert_default();
+    let mut callbacks = BTreeSet::new();
+    for (role, state) in (0..).map(RoleId).zip(&session.roles) {
+        let Some(effects) = rollbacks.effects.get_mut(&role) else { continue };
+        let successes = state.journal.events.iter().filter_map(Event::outcome).filter(|it| it.verdict == Verdict::Ok);
+        let successes: BTreeSet<&str> = successes.map(|it| it.attempt.step()).collect();
+        for (key, call) in &mut effects.calls {
+            match call.kind() {
+                Kind::Step if !successes.contains(key.as_str()) => {
+                    (call.execution, call.origin) = (execution.clone(), None)
+                }
+                Kind::Callback if rollbacks.originals.iter().all(|it| !it.callbacks.contains(&call.name)) => {
+                    callbacks.insert(call.name.clone());
+                    // The original is a fork too, and has derived the token from its first execution.
+                    if let Some(earlier) = rollbacks.originals.last() {
+                        effects.callback_executions.entry(key.clone()).or_insert(earlier.next_execution.clone());
+                    }
+                }
+                Kind::Step | Kind::Callback | Kind::Child | Kind::Timer | Kind::Wait => {}
+            }
+        }
+        let renewed = effects.callback_executions.iter_mut().filter(|(key, _)| !effects.calls.contains_key(*key));
+        renewed.for_each(|(_, its)| its.clone_from(&execution));
+    }
+    rollbacks.originals.push(Original {
+        id: original.summary.id.clone(),
+        generation: original.summary.generation,
+        forked: now,
+        next_execution: execution,
+        line: session.roles.iter().map(|role| role.journal.end()).collect(),
+        steps: session.steps,
+        callbacks,
+    });
+}

@@ -1,0 +1,292 @@
+//! Lists the steps and children in a session's journals, with what remains of each in the outside world.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::image::RoleId;
+
+use super::relatives::{Relative, Relatives};
+use crate::apps::model::interactions::ledger::STARTED_KEY;
+use crate::apps::model::session::with_suffix;
+use crate::apps::model::{
+    AffectedStep, Call, ChildOutcome, Event, Fate, Journal, Original, Saved, Status, StepOutcome, Verdict,
+};
+use crate::ids::{Generation, SessionId};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Footprint {
+    /// It is read-only, or has failed.
+    Nothing,
+    Lasting,
+    /// Its session is unfinished, and may still compensate it.
+    Revocable,
+    Undone,
+    PartlyUndone,
+    Unfinished,
+}
+
+#[derive(Debug)]
+pub(super) struct Item {
+    pub(super) role: RoleId,
+    pub(super) key: String,
+    pub(super) name: String,
+    pub(super) is_child: bool,
+    /// The role has to go back to this position to run it from the start.
+    pub(super) first: u64,
+    /// A cut up to this position displaces it.
+    pub(super) last: u64,
+    pub(super) footprint: Footprint,
+    /// It is idempotent, and has no compensation.
+    is_plain: bool,
+    /// The outcome of a child that its stopped parent has not received, with the key of the wait.
+    pub(super) missed_outcome: Option<(String, ChildOutcome)>,
+}
+
+impl Item {
+    pub(super) fn describe(&self) -> String {
+        format!("{} `{}`", if self.is_child { "child" } else { "step" }, self.name)
+    }
+
+    pub(super) fn is_undone(&self) -> bool {
+        matches!(self.footprint, Footprint::Undone | Footprint::PartlyUndone)
+    }
+
+    pub(super) fn has_lasting_effect(&self) -> bool {
+        !matches!(self.footprint, Footprint::Nothing | Footprint::Undone)
+    }
+
+    /// Its entry in a plan in which it runs again.
+    pub(super) fn repetition(&self) -> AffectedStep {
+        let fate = if self.has_lasting_effect() && !self.is_plain { Fate::Uncompensated } else { Fate::Repeated };
+        AffectedStep { role: self.role, key: self.key.clone(), name: self.name.clone(), fate, arguments: String::new() }
+    }
+}
+
+/// A fork claims none of its original's leftovers.
+pub(super) fn repeated_leftover(step: AffectedStep) -> AffectedStep {
+    AffectedStep { fate: if step.fate == Fate::Kept { Fate::Repeated } else { step.fate }, ..step }
+}
+
+/// A role's events before any cleanup, with their positions.
+pub(super) fn events(journal: &Journal) -> impl Iterator<Item = (u64, &Event)> {
+    let start = journal.end() - journal.events.len() as u64;
+    (start..).zip(&journal.events).take_while(|(_, event)| **event != Event::Cancelled)
+}
+
+/// A child that a role has requested, with the answers that have reached the session.
+struct Child<'a> {
+    key: &'a str,
+    call: &'a Call,
+    start: Option<&'a ChildOutcome>,
+    /// With its position, which is the greatest one if the role has yet to receive it.
+    end: Option<(u64, &'a ChildOutcome)>,
+}
+
+impl Child<'_> {
+    /// The ids that it may have, in order of precedence.
+    fn ids(&self, parent: Generation) -> Vec<SessionId> {
+        let requested = SessionId(self.call.name.clone());
+        match self.end.map(|(_, outcome)| outcome).or(self.start) {
+            Some(outcome) => vec![outcome.id.clone()],
+            None => vec![with_suffix(&requested, parent), requested],
+        }
+    }
+
+    fn has_completed(&self) -> bool {
+        self.end.is_some_and(|(_, outcome)| outcome.status == Status::Completed)
+    }
+
+    /// `last_action` is the position of the last thing that its role has done.
+    fn footprint(&self, session: Option<&Relative>, parent: &Relative, last_action: u64) -> Footprint {
+        let has_residue = session.is_none_or(|it| it.has_lasting_effects);
+        let undone = if has_residue { Footprint::PartlyUndone } else { Footprint::Undone };
+        let has_given_up = parent.has_stopped || matches!(parent.summary.status, Status::Paused | Status::Terminated);
+        let has_undone = !has_residue || session.is_some_and(|it| it.has_compensations);
+        match (self.end, session) {
+            _ if self.has_completed() => Footprint::Lasting,
+            (Some((position, _)), _) if has_given_up && last_action <= position && has_undone => undone,
+            // The role has handled the failure, and relies on nothing that the child has undone.
+            (Some(_), _) if has_residue => Footprint::Lasting,
+            (Some(_), _) => Footprint::Nothing,
+            (None, _) if parent.children.contains(&self.call.name) => Footprint::Unfinished,
+            // A detached child has failed, and has undone nothing.
+            (None, Some(it)) if it.summary.status == Status::Failed && self.start.is_some() && !has_undone => {
+                Footprint::Lasting
+            }
+            (None, Some(it)) if it.has_stopped => undone,
+            (None, Some(it)) if !it.is_finished() => Footprint::Revocable,
+            (None, None) if self.start.is_none() => Footprint::Unfinished,
+            (None, _) => Footprint::Lasting,
+        }
+    }
+}
+
+impl Relative {
+    /// Learns from its journals what it leaves behind. `others` are its own relatives.
+    #[must_use]
+    pub fn inspect(self, saved: &Saved, others: BTreeMap<SessionId, Relative>) -> Self {
+        let relatives = Relatives { original: self, others };
+        let items = saved.inventory(&relatives);
+        let checkpoints = || saved.journals().filter_map(|journal| journal.checkpoint.as_ref());
+        Relative {
+            has_lasting_effects: items.iter().any(Item::has_lasting_effect)
+                || checkpoints().any(|it| it.progress.position > 0),
+            has_compensations: items.iter().any(Item::is_undone) || checkpoints().any(|it| it.state.describes_undo()),
+            ..relatives.original
+        }
+    }
+}
+
+impl Saved {
+    pub(super) fn originals(&self) -> &[Original] {
+        self.rollbacks.as_ref().map_or(&[], |it| &it.originals)
+    }
+
+    /// The ids of the other sessions that a fork of this one depends on. `generation` is its own.
+    pub fn relatives(&self, generation: Generation) -> BTreeSet<SessionId> {
+        let children = self.network.role_ids().flat_map(|role| self.children(role)).filter(|it| !it.has_completed());
+        children.flat_map(|it| it.ids(generation)).chain(self.originals().iter().map(|it| it.id.clone())).collect()
+    }
+
+    /// By role, in the order of its journal.
+    pub(super) fn inventory(&self, relatives: &Relatives) -> Vec<Item> {
+        let of_role = |role| self.step_items(role, relatives).into_iter().chain(self.child_items(role, relatives));
+        let mut items: Vec<Item> = self.network.role_ids().flat_map(of_role).collect();
+        items.sort_by_key(|item| (item.role, item.first));
+        items
+    }
+
+    /// The sessions whose compensations the role's checkpoint may hold.
+    pub(super) fn checkpoint_owners<'a>(&self, role: RoleId, relatives: &'a Relatives) -> Vec<&'a Relative> {
+        let checkpoint = self.roles[role.index()].0.checkpoint.as_ref().filter(|it| it.state.describes_undo());
+        let position = checkpoint.map_or(0, |it| it.progress.position);
+        let (mut owners, mut start) = (Vec::new(), 0);
+        for original in self.originals().iter().map(Some).chain([None]) {
+            let end = original.map_or(position, |it| it.end_of(role).min(position));
+            owners.extend(relatives.owner(original).filter(|_| start < end));
+            start = end;
+        }
+        owners
+    }
+
+    /// An entry without a key for each role whose checkpoint holds compensations that may still run.
+    pub(super) fn revocable_checkpoints(&self, relatives: &Relatives) -> impl Iterator<Item = AffectedStep> {
+        let is_revocable = |role: &RoleId| self.checkpoint_owners(*role, relatives).iter().any(|it| !it.is_finished());
+        self.network.role_ids().filter(is_revocable).map(|role| AffectedStep {
+            role,
+            key: String::new(),
+            name: String::new(),
+            fate: Fate::Kept,
+            arguments: String::new(),
+        })
+    }
+
+    fn step_items(&self, role: RoleId, relatives: &Relatives) -> Vec<Item> {
+        let journal = &self.roles[role.index()].0;
+        let effects = self.rollbacks.as_ref().and_then(|it| it.effects_of(role));
+        let is_live =
+            !journal.events.contains(&Event::Cancelled) && journal.checkpoint.iter().all(|it| !it.progress.down);
+        let ended = events(journal)
+            .filter_map(|(position, event)| Some((position, &event.outcome()?.attempt, event.outcome())));
+        let open = journal.begun.iter().filter(|_| is_live).map(|attempt| (journal.end(), attempt, None));
+        let mut items = BTreeMap::<&str, Item>::new();
+        for (position, attempt, outcome) in ended.chain(open) {
+            let key = attempt.step();
+            let call = effects.and_then(|it| it.calls.get(key));
+            let has_compensation =
+                call.is_some_and(|it| it.has_compensation) || outcome.is_some_and(|it| it.value.describes_undo());
+            let footprint = match outcome {
+                _ if call.is_some_and(|it| !it.is_effect()) => Footprint::Nothing,
+                None => Footprint::Unfinished,
+                Some(it) if it.verdict == Verdict::Error => Footprint::Nothing,
+                Some(it) if it.verdict == Verdict::Ok && has_compensation => {
+                    self.footprint_of_reversible(role, it, relatives)
+                }
+                Some(_) => Footprint::Lasting,
+            };
+            let item = Item {
+                role,
+                key: key.to_owned(),
+                name: attempt.name.clone(),
+                is_child: false,
+                first: items.get(key).map_or(position, |earlier| earlier.first),
+                last: position,
+                footprint,
+                is_plain: !has_compensation && call.is_none_or(|it| it.is_idempotent),
+                missed_outcome: None,
+            };
+            items.insert(key, item);
+        }
+        items.into_values().collect()
+    }
+
+    fn footprint_of_reversible(&self, role: RoleId, outcome: &StepOutcome, relatives: &Relatives) -> Footprint {
+        let original = self.originals().iter().find(|it| outcome.order <= it.steps);
+        // A fork of level 6 does not know its original.
+        let is_unknown = original.is_none() && self.rollbacks.as_ref().is_some_and(|it| outcome.order <= it.inherited);
+        let Some(owner) = relatives.owner(original).filter(|_| !is_unknown) else { return Footprint::Lasting };
+        let since_fork =
+            owner.rollbacks.iter().filter(|rollback| original.is_some_and(|it| rollback.time >= it.forked));
+        let is_its = |step: &AffectedStep| step.role == role && step.key == outcome.attempt.step();
+        let was_rolled_back = since_fork.flat_map(|it| &it.steps).any(|it| is_its(it) && it.fate == Fate::Compensated);
+        match owner.summary.status {
+            Status::Terminated if owner.has_stopped => Footprint::PartlyUndone,
+            _ if owner.has_stopped || was_rolled_back => Footprint::Undone,
+            _ if owner.is_finished() => Footprint::Lasting,
+            _ => Footprint::Revocable,
+        }
+    }
+
+    fn children(&self, role: RoleId) -> Vec<Child<'_>> {
+        let journal = &self.roles[role.index()].0;
+        let cleanup = (journal.events.len() - events(journal).count()) as u64;
+        let pending = self.timers.iter().filter(|timer| timer.role == role);
+        let mut answers: BTreeMap<&str, (u64, &ChildOutcome)> =
+            pending.filter_map(|timer| Some((timer.key.as_str(), (u64::MAX, timer.outcome.as_deref()?)))).collect();
+        for (position, event) in events(journal) {
+            if let Event::Fired(timer) = event {
+                answers.extend(timer.outcome.as_deref().map(|outcome| (timer.key.as_str(), (position, outcome))));
+            }
+        }
+        let calls = self.calls_of(role).filter(|(_, call)| call.is_child && call.position <= journal.end() - cleanup);
+        let children = calls.map(|(key, call)| {
+            let id = call.id(key);
+            let start = answers.get(format!("{id}{STARTED_KEY}").as_str()).map(|(_, outcome)| *outcome);
+            Child { key, call, start, end: answers.get(id.as_str()).copied() }
+        });
+        children.collect()
+    }
+
+    fn child_items(&self, role: RoleId, relatives: &Relatives) -> Vec<Item> {
+        let (children, parent) = (self.children(role), &relatives.original);
+        let actions = events(&self.roles[role.index()].0)
+            .filter(|(_, event)| matches!(event, Event::Step(_) | Event::Sent { .. } | Event::Signal(_)));
+        let requests = children.iter().map(|child| child.call.position);
+        let last_action = actions.map(|(position, _)| position).chain(requests).max().unwrap_or(0);
+        let item = |child: &Child<'_>| {
+            let session = child.ids(parent.summary.generation).iter().find_map(|id| relatives.others.get(id));
+            let missed = session.filter(|it| {
+                child.end.is_none()
+                    && it.is_finished()
+                    && (parent.has_stopped || parent.summary.status == Status::Terminated)
+            });
+            let outcome = |Relative { summary, result, .. }: &Relative| ChildOutcome {
+                id: summary.id.clone(),
+                status: summary.status,
+                reason: summary.reason.clone(),
+                result: result.clone(),
+            };
+            Item {
+                role,
+                key: child.key.to_owned(),
+                name: child.call.name.clone(),
+                is_child: true,
+                first: child.call.position,
+                last: child.call.position,
+                footprint: child.footprint(session, parent, last_action),
+                is_plain: false,
+                missed_outcome: missed.map(|it| (child.call.id(child.key), outcome(it))),
+            }
+        };
+        children.iter().map(item).collect()
+    }
+}

@@ -1,0 +1,155 @@
+//! Moves a fork's line before whatever it cannot borrow, unless that would repeat an effect which the request does not cover.
+
+use rekindle_protocol::image::RoleId;
+
+use super::inventory::{Footprint, Item, events};
+use super::relatives::Relatives;
+use super::sources::Source;
+use crate::apps::model::interactions::ledger::Kind;
+use crate::apps::model::{Call, Event, Journal, Reason, RevisionSpec, Rewind, Rollback, Saved};
+use crate::apps::rules::recovery::plan::Bound;
+use crate::apps::rules::recovery::trace::Trace;
+use crate::ids::EntryTime;
+use crate::reply::Refusal;
+
+pub(super) struct Line {
+    pub(super) plan: Rollback,
+    /// The keys of the callbacks before the line that get new tokens.
+    pub(super) renewed: Vec<(RoleId, String)>,
+}
+
+/// What a fork does with a callback that was made before its line.
+enum Treatment {
+    Borrow,
+    /// Only calls past the line have its token.
+    Renew,
+    GoBack,
+}
+
+pub(super) fn is_past(plan: &Rollback, role: RoleId, position: u64) -> bool {
+    plan.cuts.binary_search_by_key(&role, |cut| cut.role).is_ok_and(|at| position >= plan.cuts[at].to)
+}
+
+impl Source {
+    pub(super) fn line(
+        &self,
+        spec: &RevisionSpec,
+        relatives: &Relatives,
+        items: &[Item],
+        now: EntryTime,
+    ) -> Result<Line, Refusal> {
+        let saved = &self.saved;
+        saved.check_checkpoints(relatives, items)?;
+        let journals: Vec<&Journal> = saved.journals().collect();
+        let trace = Trace::of(spec, &saved.network, &journals);
+        let rewind = Rewind { target: self.target.clone(), is_fork: true, ..Rewind::default() };
+        let (stopped, mut bounds): (Vec<_>, Vec<_>) =
+            saved.bounds(spec, &trace, &rewind, false)?.into_iter().partition(|it| it.reason == Reason::Stopped);
+        bounds.extend_from_slice(&self.bounds);
+        let requested = saved.line(spec, &trace, &bounds, (&rewind, now))?;
+        let wanted = || items.iter().filter(|it| !is_past(&requested, it.role, it.last));
+        if let Some(item) = wanted().find(|it| it.footprint == Footprint::Unfinished) {
+            return Err(Refusal::Invalid(format!(
+                "the fork cannot borrow {}, which has not finished\nhint: retry when it has, or pass {} to run it again in the fork",
+                saved.describe(item),
+                saved.flags(item)
+            )));
+        }
+        let undone = || wanted().filter(|it| it.is_undone());
+        bounds.extend(undone().map(|it| Bound {
+            role: it.role,
+            position: it.first,
+            reason: Reason::Undone { what: it.describe() },
+        }));
+        bounds.extend(stopped);
+        let line = loop {
+            let plan = saved.line(spec, &trace, &bounds, (&rewind, now))?;
+            let (known, mut renewed) = (bounds.len(), Vec::new());
+            for role in saved.network.role_ids().filter(|role| !trace.timelines[role.index()].base.down) {
+                let is_before = |call: &Call| call.kind() == Kind::Callback && !is_past(&plan, role, call.position);
+                for (key, call) in saved.calls_of(role).filter(|(_, call)| is_before(call)) {
+                    let is_new = !bounds.iter().any(|it| it.role == role && it.position <= call.position);
+                    match saved.treatment(role, call, &plan) {
+                        Treatment::GoBack if is_new => {
+                            bounds.push(Bound { role, position: call.position, reason: Reason::Callback })
+                        }
+                        Treatment::Renew => renewed.push((role, key.clone())),
+                        Treatment::Borrow | Treatment::GoBack => {}
+                    }
+                }
+            }
+            if bounds.len() == known {
+                break Line { plan, renewed };
+            }
+        };
+        let Some(repeated) = wanted().find(|it| it.has_lasting_effect() && is_past(&line.plan, it.role, it.last))
+        else {
+            return Ok(line);
+        };
+        let cause = match undone().next() {
+            Some(item) => format!("{}, which the original has undone", saved.describe(item)),
+            None if bounds.iter().any(|it| it.reason == Reason::Callback) => {
+                "a callback whose URL leads to the original".to_owned()
+            }
+            None => "the point at which the original was stopped".to_owned(),
+        };
+        Err(Refusal::Invalid(format!(
+            "the fork has to go back before {cause}, and that would repeat {}, which has an effect that is not undone\n\
+             hint: pass {} to run it again anyway; a step without an effect can be declared `readonly`",
+            saved.describe(repeated),
+            saved.flags(repeated)
+        )))
+    }
+}
+
+impl Saved {
+    fn describe(&self, item: &Item) -> String {
+        format!("{} of role `{}`", item.describe(), self.network.role_name(item.role))
+    }
+
+    fn flags(&self, item: &Item) -> String {
+        format!("`--role {} --step {}`", self.network.role_name(item.role), item.key)
+    }
+
+    /// Refuses a fork that could not get before a compensated step.
+    fn check_checkpoints(&self, relatives: &Relatives, items: &[Item]) -> Result<(), Refusal> {
+        let is_down = |role: RoleId| self.roles[role.index()].0.checkpoint.iter().any(|it| it.progress.down);
+        if let Some(item) = items.iter().find(|it| it.is_undone() && is_down(it.role)) {
+            return Err(Refusal::Invalid(format!(
+                "the original has undone {}, and that role has crashed or was removed\nhint: start a new session",
+                self.describe(item)
+            )));
+        }
+        for role in self.network.role_ids() {
+            if let Some(owner) = self.checkpoint_owners(role, relatives).into_iter().find(|it| it.has_stopped) {
+                return Err(Refusal::Invalid(format!(
+                    "session `{}` has compensated steps from before the checkpoint of role `{}`, so a fork cannot resume there\n\
+                     hint: if the app sets `keep_checkpoints`, name the key of the first of those steps; otherwise start a new session",
+                    owner.summary.id,
+                    self.network.role_name(role)
+                )));
+            }
+        }
+        Ok(())
+    }
+
+    fn treatment(&self, role: RoleId, callback: &Call, plan: &Rollback) -> Treatment {
+        let since = || events(&self.roles[role.index()].0).filter(|(position, _)| *position >= callback.position);
+        let kept = || since().filter(|(position, _)| !is_past(plan, role, *position)).map(|(_, event)| event);
+        let is_answer = |event: &Event| matches!(event, Event::Signal(signal) if signal.label == callback.name);
+        if kept().any(is_answer) {
+            return Treatment::Borrow;
+        }
+        let calls = self.network.role_ids().flat_map(|role| self.calls_of(role).map(move |(_, call)| (role, call)));
+        let mut holders = calls.filter(|(_, call)| call.callbacks.contains(&callback.name)).peekable();
+        if holders.peek().is_some() && holders.all(|(role, call)| is_past(plan, role, call.position)) {
+            let is_shared = kept().any(|event| matches!(event, Event::Sent { .. } | Event::Output));
+            return if is_shared { Treatment::GoBack } else { Treatment::Renew };
+        }
+        let is_answered =
+            since().any(|(_, event)| is_answer(event)) || self.signals.iter().any(|it| it.label == callback.name);
+        let is_open = self.inbox.as_ref().is_some_and(|inbox| inbox.callbacks.contains_key(&callback.name));
+        let has_expired = !is_open && kept().any(|event| matches!(event, Event::Fired(it) if it.outcome.is_none()));
+        if is_answered || has_expired { Treatment::Borrow } else { Treatment::GoBack }
+    }
+}

@@ -1,0 +1,73 @@
+//! The sessions whose course decides what a fork can borrow: its original, and that session's originals and children.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::apps::history::summary::{Details, Summary};
+use crate::apps::model::{AppSession, Event, Original, Payload, Revision, Rollback, Saved, Status};
+use crate::ids::SessionId;
+
+#[derive(Clone, Debug)]
+pub struct Relative {
+    pub(super) summary: Summary,
+    /// Whether it has begun to compensate its steps.
+    pub(super) has_stopped: bool,
+    pub(super) rollbacks: Vec<Rollback>,
+    pub(super) result: Payload,
+    /// The ids that its unfinished children, other than detached ones, have asked for.
+    pub(super) children: BTreeSet<String>,
+    /// The effects that it leaves behind if it has stopped, as far as [`Relative::inspect`] has ruled them out.
+    pub(super) has_lasting_effects: bool,
+    pub(super) has_compensations: bool,
+}
+
+impl Relative {
+    pub fn unfinished(session: &AppSession, revision: &Revision) -> Self {
+        Relative {
+            summary: Summary::of(session, revision),
+            has_stopped: session.lifecycle.stop.is_some(),
+            rollbacks: session.rollbacks.as_ref().map(|it| it.history.clone()).unwrap_or_default(),
+            result: Payload::default(),
+            children: session.children.unfinished.iter().map(|child| child.request.id.0.clone()).collect(),
+            has_lasting_effects: true,
+            has_compensations: false,
+        }
+    }
+
+    pub fn finished(summary: &Summary, details: &Details, journals: Option<&Saved>) -> Self {
+        let was_cancelled = |saved: &Saved| saved.journals().any(|journal| journal.events.contains(&Event::Cancelled));
+        let has_stopped = match summary.status {
+            Status::Terminated => journals.is_some_and(was_cancelled),
+            status => status != Status::Completed,
+        };
+        Relative {
+            summary: summary.clone(),
+            has_stopped,
+            rollbacks: details.rollbacks.clone(),
+            result: details.result.clone().unwrap_or_default(),
+            children: BTreeSet::new(),
+            has_lasting_effects: true,
+            has_compensations: false,
+        }
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.summary.finished.is_some()
+    }
+}
+
+#[derive(Debug)]
+pub struct Relatives {
+    pub original: Relative,
+    /// Those of [`Saved::relatives`] that still exist.
+    pub others: BTreeMap<SessionId, Relative>,
+}
+
+impl Relatives {
+    /// The session that an earlier fork has borrowed from, or the direct original for `None`.
+    pub(super) fn owner(&self, earlier: Option<&Original>) -> Option<&Relative> {
+        match earlier {
+            Some(earlier) => self.others.get(&earlier.id).filter(|it| it.summary.generation == earlier.generation),
+            None => Some(&self.original),
+        }
+    }
+}

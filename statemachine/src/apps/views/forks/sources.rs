@@ -1,0 +1,126 @@
+//! Finds the copies of a session that have the step at which a fork begins.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rekindle_protocol::image::RoleId;
+use rekindle_protocol::network::declared_name;
+
+use super::inventory::{Item, events};
+use super::relatives::Relatives;
+use crate::apps::model::{CALLBACK_PREFIX, EarlierCopy, Event, Reason, RevisionSpec, Saved, Signal, Target};
+use crate::apps::rules::recovery::plan::Bound;
+use crate::encoding::bytes;
+use crate::reply::Refusal;
+
+/// A copy from which a fork can be made, and how far the request takes it back.
+#[derive(Debug)]
+pub struct Source {
+    pub saved: Saved,
+    pub(super) target: Option<Target>,
+    /// In addition to those of the target.
+    pub(super) bounds: Vec<Bound>,
+    /// The newer copies, newest first.
+    later: Vec<Saved>,
+}
+
+impl Saved {
+    /// The copies that have the target, newest first, and at least one. `step` may also be the key or id of a child.
+    pub fn sources(
+        mut self,
+        spec: &RevisionSpec,
+        role: Option<&str>,
+        step: Option<&str>,
+    ) -> Result<impl Iterator<Item = Source> + use<>, Refusal> {
+        if self.rollbacks.as_ref().and_then(|it| it.request.as_ref()).is_some_and(|it| it.is_fork) {
+            return Err(Refusal::Invalid("the session is a fork that has not run\nhint: fork its original".to_owned()));
+        }
+        let earlier = std::mem::take(&mut self.earlier);
+        let current = self.resolve(role, step);
+        let mut found: Vec<_> = current.iter().map(|(target, bounds)| (0, target.clone(), bounds.clone())).collect();
+        let mut copies = vec![self];
+        for copy in earlier.iter().rev().filter(|_| step.is_some()) {
+            let Some(saved) = copies[0].open(copy) else { break };
+            // A name stands for its last call, and not for that of each round.
+            let resolved = saved.resolve(role, step).ok();
+            if let Some((target, mut bounds)) =
+                resolved.filter(|(target, _)| found.first().is_none_or(|first| target.is_some() && first.1 == *target))
+            {
+                bounds.extend(saved.earlier_bounds(spec, copy));
+                found.push((copies.len(), target, bounds));
+            }
+            copies.push(saved);
+        }
+        if found.is_empty() {
+            current?;
+        }
+        Ok(found.into_iter().map(move |(at, target, bounds)| {
+            let (mut saved, later) = (copies[at].clone(), copies[..at].to_vec());
+            saved.buffer_signals_of(&later);
+            Source { saved, target, bounds, later }
+        }))
+    }
+
+    fn resolve(&self, role: Option<&str>, step: Option<&str>) -> Result<(Option<Target>, Vec<Bound>), Refusal> {
+        let roles = self.network.role_ids().filter(|id| role.is_none_or(|name| name == self.network.role_name(*id)));
+        let calls = roles.flat_map(|role| self.calls_of(role).map(move |(key, call)| (role, key, call)));
+        let named =
+            calls.filter(|(_, key, call)| call.is_child && step.is_some_and(|it| it == *key || it == call.name));
+        let bounds: Vec<Bound> = named
+            .map(|(role, _, call)| Bound {
+                role,
+                position: call.position,
+                reason: Reason::Requested { step: Some(call.name.clone()) },
+            })
+            .collect();
+        Ok(if bounds.len() == 1 { (None, bounds) } else { (self.target(role, step)?, Vec::new()) })
+    }
+
+    /// `None` if the copy was too large to keep, or is from before a resize.
+    fn open(&self, copy: &EarlierCopy) -> Option<Saved> {
+        let saved = bytes::decode::<Saved>(&copy.encoded).ok().filter(|it| it.network == self.network)?;
+        Some(Saved { input: self.input.clone(), ..saved })
+    }
+
+    /// Whatever was in flight when the copy was taken has ended after it, and runs again too.
+    fn earlier_bounds(&self, spec: &RevisionSpec, copy: &EarlierCopy) -> Vec<Bound> {
+        let bound = |role: RoleId| {
+            let journal = &self.roles[role.index()].0;
+            let runs = !spec.is_external(self.network.role_name(role))
+                && journal.checkpoint.iter().all(|it| !it.progress.down);
+            let position = copy.cuts.get(&role).copied().or(runs.then(|| journal.end()))?;
+            Some(Bound { role, position, reason: Reason::EarlierRound })
+        };
+        self.network.role_ids().filter_map(bound).collect()
+    }
+
+    /// Buffers the signals for roles with code that have arrived since this copy was taken.
+    fn buffer_signals_of(&mut self, later: &[Saved]) {
+        let Some(newest) = later.first() else { return };
+        let received = later.iter().flat_map(Saved::journals).flat_map(events).filter_map(|(_, event)| match event {
+            Event::Signal(signal) => Some(&**signal),
+            _ => None,
+        });
+        let counts = |signal: &&Signal| {
+            let is_open = self.inbox.as_ref().is_some_and(|inbox| inbox.callbacks.contains_key(&signal.label));
+            signal.number > self.signalled
+                && (is_open || !signal.label.starts_with(CALLBACK_PREFIX))
+                && !self.external.iter().any(|name| name == declared_name(self.network.role_name(signal.role)))
+        };
+        let signals: BTreeMap<u64, &Signal> =
+            received.chain(&newest.signals).filter(counts).map(|it| (it.number, it)).collect();
+        self.signals.extend(signals.into_values().map(|signal| Signal { question: None, ..signal.clone() }));
+        self.signalled = newest.signalled;
+    }
+}
+
+impl Source {
+    /// The steps and children that only the newer copies have.
+    pub(super) fn later_items(&self, relatives: &Relatives) -> Vec<Item> {
+        if self.later.is_empty() {
+            return Vec::new();
+        }
+        let mut seen: BTreeSet<_> = self.saved.inventory(relatives).into_iter().map(|it| (it.role, it.key)).collect();
+        let items = self.later.iter().rev().flat_map(|saved| saved.inventory(relatives));
+        items.filter(|it| seen.insert((it.role, it.key.clone()))).collect()
+    }
+}
