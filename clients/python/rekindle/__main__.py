@@ -130,6 +130,9 @@ def _test(
     report = runner.execute(plan, crash, events, progress=ProgressPrinter())
     content_type, body = codecs.join(codecs.encode(report.result))
     print(body.decode() if content_type == codecs.JSON else "null" if report.result is None else repr(report.result))
+    for run, names in {"no crash is injected": report.orphaned_steps, **report.crash_orphans}.items():
+        if names:
+            print(f"warning: when {run}, these steps are orphaned: {', '.join(names)}", file=sys.stderr)
     if report.inconclusive:
         print(runner.explain_inconclusive(report.inconclusive), file=sys.stderr)
     print(f"ok: the same result and outputs after each of {report.crashes} crashes", file=sys.stderr)

@@ -128,6 +128,7 @@ class Outcome:
     steps: Steps = field(default_factory=dict)
     restless: set[str] = field(default_factory=set)
     """Families that may never be seen to block, such as one with a heartbeat task. Their turns end without a wait."""
+    orphaned_steps: list[str] = field(default_factory=list)
     has_crashed: bool = False
     elapsed_ms: int = 0
     inconclusive: bool = False

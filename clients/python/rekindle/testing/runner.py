@@ -60,6 +60,10 @@ class Report:
     replies: list[Any] = field(default_factory=list)
     """The replies to requests, in order."""
     labels: dict[str, str] = field(default_factory=dict)
+    orphaned_steps: list[str] = field(default_factory=list)
+    """The names of the steps whose effects a rollback has left behind."""
+    crash_orphans: dict[str, list[str]] = field(default_factory=dict)
+    """The same for each run with a crash that had any, by a description of the crash."""
 
 
 def run(
@@ -224,6 +228,7 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | No
         if death is not None:
             _check_death(baseline, death)
         crashes = inconclusive = 0
+        crash_orphans = {}
         points = _crash_points(baseline, crash, max_crashes)
         for done, (point, description) in enumerate(points):
             if progress is not None:
@@ -235,6 +240,8 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | No
                 else:
                     _compare(baseline, outcome, plan.may_roll_back)
                     crashes += 1
+                if outcome.orphaned_steps:
+                    crash_orphans[f"role `{point.role}` crashes {description}"] = outcome.orphaned_steps
             except RekindleError as error:
                 error.args = (f"when role `{point.role}` crashes {description}: {error}",)
                 raise
@@ -258,6 +265,8 @@ def _explore(plan: Plan, crash: CrashPoints, max_crashes: int, death: Crash | No
         published=[codecs.decode(*value) for value in baseline.published],
         replies=[codecs.decode(*value) for value in baseline.replies],
         labels=baseline.labels,
+        orphaned_steps=baseline.orphaned_steps,
+        crash_orphans=crash_orphans,
     )
 
 

@@ -59,6 +59,7 @@ class Session:
         """Instances whose `start` frame has yet to arrive."""
         self._now_ms = plan.start_ms
         self._signals = list(plan.signals)
+        self._spare_answers = [it for it in plan.signals if not it.role] if crash and plan.may_roll_back else []
         self._cancel_ms = None if plan.cancel_after_ms is None else plan.start_ms + plan.cancel_after_ms
         self._expected: dict[str, str] = {}
         self._waits_at_timeout = ""
@@ -305,6 +306,10 @@ class Session:
             self._on_pause(notice["session"], notice["reason"])
         elif kind == "finished":
             outcome.result, self._is_over = payload, True
+            outcome.orphaned_steps = notice.get("orphaned", [])
+            # A rollback takes labels back.
+            final = notice.get("labels", outcome.labels)
+            outcome.labels = {key: final[key] for key in outcome.labels if key in final}
             outcome.error = errors.ending(notice["status"], notice["reason"], self._waits_at_timeout)
             if outcome.error is not None:
                 self._blame(outcome.error, self._plan.session, notice["reason"])
@@ -356,10 +361,20 @@ class Session:
         elif next_ms is not None:
             self._advance(next_ms)
             self._send_signals()
-        else:
+        elif not self._answer_again():
             raise errors.Deadlock(f"no role can continue:{self._describe_waits()}")
         self._sync()
         return True
+
+    def _answer_again(self) -> bool:
+        """Repeats a scripted answer, because the test's own crash may have withdrawn its question or callback."""
+        requests = [request for player in self._players.values() for request in player.requests.values()]
+        names = {request["name"] for request in requests if request.get("callback") or request.get("exclusive")}
+        answer = next((it for it in reversed(self._spare_answers) if it.label in names), None)
+        if answer is not None:
+            self._spare_answers.remove(answer)
+            answer.send(self._cluster)
+        return answer is not None
 
     def _advance(self, to_ms: int) -> None:
         app = self._plan.app

@@ -1,5 +1,7 @@
 //! The frames of instance 0, with which a test controls and observes the simulated cluster.
 
+use std::collections::BTreeMap;
+
 use bytes::{Bytes, BytesMut};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::summary::Status;
@@ -107,6 +109,9 @@ pub(super) enum Notice<'a> {
     /// The session that the test started has ended. The body is its result.
     Finished {
         status: Status,
+        /// The names of its orphaned steps.
+        orphaned: Vec<&'a str>,
+        labels: &'a BTreeMap<String, String>,
         reason: &'a str,
         content_type: &'a str,
     },

@@ -143,13 +143,16 @@ impl World {
     /// The command that sends the first scripted signal whose question is open.
     fn next_answer(&mut self) -> Option<AppCommand> {
         let sessions = || self.machine.apps().sessions_from(Generation(u64::MAX));
-        let (at, id, number) = self.answers.iter().enumerate().find_map(|(at, (name, _))| {
+        let (at, id, question) = self.answers.iter().enumerate().find_map(|(at, (name, _))| {
             let mut waits = sessions().flat_map(|it| it.open_waits().into_iter().map(move |wait| (it, wait)));
             let is_open = |wait: &Wait| wait.listener.label() == name && wait.due.is_none_or(|due| due > self.now);
-            waits.find(|(_, wait)| is_open(wait)).map(|(session, wait)| (at, session.id.clone(), wait.number))
+            let (session, wait) = waits.find(|(_, wait)| is_open(wait))?;
+            // A rollback drops a signal that names a question without a subject, and delivers any other again.
+            let is_plain = wait.listener.about.is_none() && wait.listener.name == *name;
+            Some((at, session.id.clone(), (!is_plain).then_some(wait.number)))
         })?;
         let (name, payload) = self.answers.remove(at);
-        let delivery = Box::new(Delivery { name, payload, question: Some(number), ..Delivery::default() });
+        let delivery = Box::new(Delivery { name, payload, question, ..Delivery::default() });
         Some(AppCommand::Send { id, delivery })
     }
 
@@ -200,8 +203,15 @@ impl World {
         if let Some((summary, details)) = self.ending().filter(|_| !self.is_finished) {
             self.is_finished = true;
             let (status, result) = (summary.status, details.result.unwrap_or_default());
+            let orphaned = details.orphaned.iter().map(|step| step.name.as_str()).collect();
             out.value(
-                &Notice::Finished { status, reason: &summary.reason, content_type: &result.content_type },
+                &Notice::Finished {
+                    status,
+                    orphaned,
+                    labels: &summary.labels,
+                    reason: &summary.reason,
+                    content_type: &result.content_type,
+                },
                 &result,
             );
         }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from base64 import b64decode, b64encode
+import json
 from functools import partial
 from typing import NoReturn
 
@@ -14,12 +14,11 @@ from .call import Call
 from .compensations import Compensation
 from .packing import Packed, pack
 
-# Base64 makes this a little less than the agent's limit of 768 KiB.
-_MAX_BYTES = 575 << 10
+_MAX_BYTES = 768 << 10
 
 
 def describe(call: Call) -> str | None:
-    """Returns None if the call needs no intent or cannot have one."""
+    """Returns a JSON string, or None if the call needs no intent or cannot have one."""
     undo = call.compensation
     function = call.function if call.idempotent else call.unknown
     if undo is None or function is None:
@@ -28,13 +27,16 @@ def describe(call: Call) -> str | None:
     try:
         packed = pack(call.run, function, call.arguments, call.keywords, *options)
         codecs.check_size((packed.content_type, (packed.body,)), "it", _MAX_BYTES)
+        # Unlike Base64, Latin-1 lets the agent find a role's secrets in it.
+        text = json.dumps(f"{packed.content_type} {packed.body.decode('latin-1')}")
+        codecs.check_size((codecs.JSON, (text.encode(),)), "it", _MAX_BYTES)
     except PayloadError as refusal:
         call.run.link.warn_once(
             f"{call.place}: step `{call.name}` cannot be compensated after a rollback that interrupts it, because "
             f"its call or its compensation cannot be saved: {refusal}"
         )
         return None
-    return f"{packed.content_type} {b64encode(packed.body).decode()}"
+    return text
 
 
 def restore(run: RoleRun, settle: Header) -> Call:
@@ -42,7 +44,7 @@ def restore(run: RoleRun, settle: Header) -> Call:
     content_type, _, text = settle["intent"].partition(" ")
     key, name = settle["key"], settle["name"]
     try:
-        fields = Packed(content_type, b64decode(text), has_residents=True).unpack()
+        fields = Packed(content_type, text.encode("latin-1"), has_residents=True).unpack()
     except PayloadError as error:
         call = Call(run, key, name, _refuse)
         call.unknown = partial(_refuse, error)

@@ -172,7 +172,7 @@ class Step:
         if request.tokens:
             fields += f',"tokens":{json.dumps(sorted(request.tokens))}'
         if is_exposed and (intent := intents.describe(call)):
-            fields += f',"intent":"{intent}"'
+            fields += f',"intent":{intent}'
         return fields
 
     def _conclude(self, header: Header, body: Body) -> None:
