@@ -137,11 +137,11 @@ impl Session {
         session
     }
 
-    pub(crate) fn notify(&mut self, mut notices: Notices) {
+    pub(crate) fn notify(&mut self, notices: Notices) {
         if notices.version < self.stores.inbox.version {
             return;
         }
-        self.stores.permits.notify(&mut notices);
+        self.stores.permits.notify(&notices);
         self.stores.inbox.notify(notices.version, notices.signals, notices.fired);
         self.env.stop = self.env.stop.take().or(notices.stop);
         self.env.cuts_replay = notices.cuts_replay;
