@@ -83,6 +83,7 @@ nav:
       - concepts/how-it-works.md
       - concepts/applications.md
       - concepts/recovery-lines.md
+      - concepts/recovery-table.md
       - concepts/transparency.md
       - concepts/failures.md
       - concepts/glossary.md

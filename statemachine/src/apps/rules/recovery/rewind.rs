@@ -10,6 +10,7 @@ use super::plan::Bound;
 use super::trace::{Timeline, Trace};
 use crate::apps::model::{AppSession, Event, Reason, Recovery, Rewind, RewindRequest, Rollbacks, Saved, Target};
 use crate::apps::rules::context::{ApplyContext, unfinished};
+use crate::apps::rules::flow::remnants;
 use crate::apps::rules::lifecycle::reshaping;
 use crate::apps::rules::lifecycle::scheduling::lift_pause;
 use crate::apps::rules::timeline::note_rollback;
@@ -96,6 +97,7 @@ pub(crate) fn request(context: &mut ApplyContext<'_>, request: &RewindRequest) -
     if session.rollbacks.as_ref().is_some_and(|it| it.request.is_some()) || session.reshape.is_some() {
         return Err(Refusal::QueueFull(format!("session `{id}` has a rewind, resize or upgrade pending")));
     }
+    remnants::check_vacated(context, session)?;
     let (generation, number) = (session.generation, context.entry);
     context.change(generation, |session, _, effects| {
         session.rollbacks_mut().request = Some(Rewind { number, is_fork: false, ..request.rewind.clone() });
