@@ -25,6 +25,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// How often the leader looks for a jump of its own wall clock.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_DELAY: Duration = Duration::from_millis(100);
+/// How long the leader waits for a further clock to decide between those that differ slightly.
+const STRAGGLER_TIMEOUT: Duration = Duration::from_millis(200);
 /// Rounds of queries after which applications continue although no majority agrees.
 const ATTEMPTS: usize = 3;
 /// A smaller error is not worth a log entry.
@@ -142,20 +144,23 @@ impl ClockSync {
         Ok((!bounds.agree()).then_some("no majority of the nodes agrees on the time"))
     }
 
-    /// Reads the voters' clocks until a majority agrees, so that a node that is down causes no delay.
+    /// Reads the voters' clocks until a majority shows the same time, so that a node that is down causes no delay.
     async fn survey(&self) -> Option<Bounds> {
         let own = self.own_offset();
         let mut voters = self.consensus.progress().members;
         voters.retain(|member| member.voter);
         let mut answers: FuturesUnordered<_> = voters.iter().map(|voter| self.offset_of(voter, own)).collect();
         let mut offsets = Vec::new();
-        while let Some(answer) = answers.next().await {
+        loop {
+            let bounds = Bounds::of(&mut offsets, voters.len());
+            let answer = match bounds {
+                Some(bounds) if bounds.low.abs_diff(bounds.high) <= TOLERANCE_MS => None,
+                Some(bounds) if bounds.agree() => timeout(STRAGGLER_TIMEOUT, answers.next()).await.ok().flatten(),
+                _ => answers.next().await,
+            };
+            let Some(answer) = answer else { return bounds };
             offsets.extend(answer);
-            if Bounds::of(&mut offsets, voters.len()).is_some_and(Bounds::agree) {
-                break;
-            }
         }
-        Bounds::of(&mut offsets, voters.len())
     }
 
     /// A reading is too low if the thread was interrupted between the two clocks, so the higher of two counts.
