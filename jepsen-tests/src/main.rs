@@ -15,7 +15,7 @@ use rekindle_jepsen::netns::upgrade::{self, Build};
 use rekindle_jepsen::netns::{self, Layout, enter};
 use rekindle_jepsen::run::{self, Options};
 use rekindle_jepsen::schedule::{self, PlannedFault};
-use rekindle_jepsen::sim::nodes::{self, CaseRunner};
+use rekindle_jepsen::sim::nodes::{self, CaseRunner, Workload};
 use rekindle_jepsen::sim::{self, Case, Outcome};
 use rekindle_jepsen::verdict::Verdict;
 use rekindle_jepsen::{compose, search};
@@ -106,6 +106,9 @@ struct Sim {
     /// Also run app sessions on the nodes, with the agents' real engine and model workers
     #[arg(long, requires = "nodes")]
     apps: bool,
+    /// Instead of the usual faults, check timers and schedules against true time through outages and wrong clocks
+    #[arg(long, requires = "nodes", conflicts_with = "apps")]
+    clocks: bool,
     /// Number of threads
     #[arg(long, default_value_t = 2)]
     threads: usize,
@@ -123,6 +126,8 @@ struct One {
     traced: bool,
     #[arg(long)]
     apps: bool,
+    #[arg(long)]
+    clocks: bool,
     #[arg(long)]
     mutant: Option<String>,
 }
@@ -228,7 +233,7 @@ fn main() -> Result<ExitCode> {
                 let play = CaseRunner {
                     program: std::env::current_exe()?,
                     nodes: nodes.into(),
-                    has_apps: sim.apps,
+                    workload: Workload::from_flags(sim.apps, sim.clocks),
                     mutant: None,
                 };
                 simulate(&sim, play.kinds(), |case| play.planned(case), |case, traced| play.run(case, traced))
@@ -236,7 +241,12 @@ fn main() -> Result<ExitCode> {
         },
         Command::One(one) => {
             let case = Case { seed: one.seed, without: one.without.into_iter().collect() };
-            let told = nodes::one(&case, (one.nodes, one.apps), one.traced, one.mutant.as_deref());
+            let told = nodes::one(
+                &case,
+                (one.nodes, Workload::from_flags(one.apps, one.clocks)),
+                one.traced,
+                one.mutant.as_deref(),
+            );
             say(&told.map_err(anyhow::Error::msg)?);
             Ok(ExitCode::SUCCESS)
         }

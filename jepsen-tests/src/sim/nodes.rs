@@ -13,7 +13,8 @@
 //! * `setting`, `faults`: the scenario that a seed generates;
 //! * `world`, `machine`: time and scheduling; `breaking`: injecting and ending faults;
 //! * `node`, `disk`, `network`: what nodes run on; `clients`, `operator`: the workload;
-//! * `agent`, `roles`: the agents and model workers for app sessions, if the case has any;
+//! * `agent`, `roles`, `naps`: the agents and model workers for app sessions, if the case has any;
+//! * `timekeeping`: a scenario of its own, which checks timers and schedules against true time;
 //! * `invariants`: the checked invariants, one file each.
 
 mod agent;
@@ -24,11 +25,13 @@ mod disk;
 mod faults;
 mod invariants;
 mod machine;
+mod naps;
 mod network;
 mod node;
 mod operator;
 mod roles;
 mod setting;
+mod timekeeping;
 mod world;
 
 use std::path::PathBuf;
@@ -51,6 +54,36 @@ use world::World;
 /// The simulation thread's stack size. Futures are large in unoptimised builds, and this only reserves address space.
 const STACK_BYTES: usize = 256 << 20;
 
+/// What runs on the nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Workload {
+    /// Clients that send commands.
+    Commands,
+    /// App sessions beside those clients.
+    Apps,
+    /// Timers and schedules, with faults of their own.
+    Clocks,
+}
+
+impl Workload {
+    /// The workload for the flags `--apps` and `--clocks`.
+    pub fn from_flags(apps: bool, clocks: bool) -> Self {
+        match (apps, clocks) {
+            (_, true) => Workload::Clocks,
+            (true, false) => Workload::Apps,
+            (false, false) => Workload::Commands,
+        }
+    }
+
+    fn flag(self) -> Option<&'static str> {
+        match self {
+            Workload::Commands => None,
+            Workload::Apps => Some("--apps"),
+            Workload::Clocks => Some("--clocks"),
+        }
+    }
+}
+
 /// Runs each case in a child process.
 #[derive(Clone, Debug)]
 pub struct CaseRunner {
@@ -58,8 +91,8 @@ pub struct CaseRunner {
     pub program: PathBuf,
     /// The cluster size.
     pub nodes: usize,
-    /// Whether app sessions run beside the other clients.
-    pub has_apps: bool,
+    /// What runs on the nodes.
+    pub workload: Workload,
     /// The name of a bug to inject into the product.
     pub mutant: Option<String>,
 }
@@ -90,7 +123,7 @@ impl CaseRunner {
         let mut command = Command::new(&self.program);
         command.args(["one", "--nodes", &self.nodes.to_string(), "--seed", &case.seed.to_string()]);
         command.args((!without.is_empty()).then(|| format!("--without={}", without.join(","))));
-        command.args(traced.then_some("--traced")).args(self.has_apps.then_some("--apps"));
+        command.args(traced.then_some("--traced")).args(self.workload.flag());
         command.args(self.mutant.iter().map(|name| format!("--mutant={name}")));
         let told = command.output().and_then(|output| {
             serde_json::from_slice(&output.stdout).map_err(|_| {
@@ -113,7 +146,7 @@ impl CaseRunner {
 /// Runs a case in this process, which must not have run another one. Returns the JSON report that [`CaseRunner::run`] parses.
 pub fn one(
     case: &Case,
-    (nodes, has_apps): (usize, bool),
+    (nodes, workload): (usize, Workload),
     traced: bool,
     mutant: Option<&str>,
 ) -> Result<String, String> {
@@ -129,7 +162,7 @@ pub fn one(
         {
             return Err(format!("this build has no mutant `{name}`"));
         }
-        serde_json::to_string(&play(&case, (nodes, has_apps), traced)).map_err(|error| error.to_string())
+        serde_json::to_string(&play(&case, (nodes, workload), traced)).map_err(|error| error.to_string())
     };
     let thread = thread::Builder::new().stack_size(STACK_BYTES).spawn(run).map_err(|error| error.to_string())?;
     thread.join().unwrap_or_else(|_| Err("the simulation itself panicked".to_owned()))
@@ -147,15 +180,25 @@ fn draw(case: &Case, nodes: usize) -> (Scenario, Vec<faults::PlannedFault>) {
     (setting, faults::plan(&mut dice, nodes, &case.without))
 }
 
-fn play(case: &Case, (nodes, has_apps): (usize, bool), traced: bool) -> CaseReport {
-    let (mut setting, faults) = draw(case, nodes);
-    setting.has_apps = has_apps;
+fn play(case: &Case, (nodes, workload): (usize, Workload), traced: bool) -> CaseReport {
+    let (mut setting, mut faults) = draw(case, nodes);
+    setting.has_apps = workload == Workload::Apps;
+    if workload == Workload::Clocks {
+        faults.clear();
+        // All clocks but one show true time. After a restore, the invariants need the whole log.
+        setting.drift = 0;
+        setting.compaction = rekindle_node::Compaction::default();
+    }
     let numbers = faults.iter().map(|planned| planned.number).collect();
     let header = traced.then(|| setting.to_string());
     let mut world = None;
     let ran = watched(|| {
         let trace = if traced { Trace::on() } else { Trace::default() };
-        world.insert(World::new(case.seed, setting, faults, trace)).run();
+        let world = world.insert(World::new(case.seed, setting, faults, trace));
+        match workload {
+            Workload::Commands | Workload::Apps => world.run(),
+            Workload::Clocks => timekeeping::run(world, case.seed),
+        }
     });
     let violation = ran.err().map(|violation| (violation.invariant.to_owned(), violation.what));
     let (coverage, trace) = world.map_or_else(Default::default, World::into_story);

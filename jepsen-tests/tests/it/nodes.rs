@@ -2,11 +2,11 @@
 
 use rekindle_jepsen::search::{search_with, tell_with};
 use rekindle_jepsen::sim::Case;
-use rekindle_jepsen::sim::nodes::{CaseRunner, Coverage};
+use rekindle_jepsen::sim::nodes::{CaseRunner, Coverage, Workload};
 
 fn play(nodes: usize, mutant: Option<&str>) -> CaseRunner {
     let program = env!("CARGO_BIN_EXE_rekindle-jepsen").into();
-    CaseRunner { program, nodes, has_apps: false, mutant: mutant.map(str::to_owned) }
+    CaseRunner { program, nodes, workload: Workload::Commands, mutant: mutant.map(str::to_owned) }
 }
 
 /// Runs the first seeds, which must all pass. `rekindle-jepsen sim --nodes 3 --apps --seeds N` runs more.
@@ -22,20 +22,35 @@ fn search(play: &CaseRunner, seeds: u64) -> Coverage {
 
 #[test]
 fn a_seed_with_app_sessions_passes() {
-    let met = search(&CaseRunner { has_apps: true, ..play(3, None) }, 1);
+    let met = search(&CaseRunner { workload: Workload::Apps, ..play(3, None) }, 1);
     assert!(met.app_sessions > 1, "{met}");
 }
 
 #[test]
 fn the_first_seeds_pass() {
     let (with_apps, without_apps) = (40, 20);
-    let mut met = search(&CaseRunner { has_apps: true, ..play(3, None) }, with_apps);
+    let mut met = search(&CaseRunner { workload: Workload::Apps, ..play(3, None) }, with_apps);
     assert!(met.app_sessions > with_apps && met.app_recoveries > 0, "{met}");
     met += &search(&play(3, None), without_apps);
     assert_eq!(met.missing(3), Vec::<String>::new(), "{met}");
     assert!(met.repeated > 0 && met.snapshots > 0 && met.damaged > 0, "{met}");
     assert!(met.leaders > with_apps + without_apps, "{met}");
     search(&play(5, None), 8);
+}
+
+#[test]
+fn timers_and_schedules_follow_true_time() {
+    let met = search(&CaseRunner { workload: Workload::Clocks, ..play(3, None) }, 2);
+    assert!(met.app_sessions > 0, "{met}");
+}
+
+#[test]
+fn a_clock_that_is_not_set_by_a_majority_is_caught() {
+    for mutant in ["ClockNeverSet", "OwnClockTrusted"] {
+        let play = CaseRunner { workload: Workload::Clocks, ..play(3, Some(mutant)) };
+        let found = play.run(&Case::from(1), false).violation;
+        assert_eq!(found.map(|found| found.invariant), Some("time"), "{mutant}");
+    }
 }
 
 /// Every mutant is caught within this many seeds.

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
@@ -28,6 +28,7 @@ use tonic::Streaming;
 
 use super::super::invariants::broken;
 use super::invariants::APPS;
+use super::naps::Nap;
 use super::roles::Instance;
 use crate::checkers::apps::Entry;
 use crate::load::commands::Clients;
@@ -52,10 +53,15 @@ pub(super) struct Agent {
     host: Host,
     has_held_lease: bool,
     engine: Engine,
-    processes: BTreeMap<ProcessId, BTreeMap<InstanceId, Instance>>,
+    processes: BTreeMap<ProcessId, BTreeMap<InstanceId, Model>>,
     /// Frames in transit to the engine. All are delivered at `arrival`.
     in_transit: Vec<(ProcessId, Frame<FromWorker>)>,
     arrival: Option<Instant>,
+}
+
+enum Model {
+    Order(Box<Instance>),
+    Nap(Nap),
 }
 
 /// The two streams to a leader.
@@ -213,7 +219,12 @@ impl Agent {
         let body = if frame.body.is_empty() { Value::Null } else { serde_json::from_slice(&frame.body)? };
         let written = {
             let ledger = &mut self.ledger.lock().unwrap_or_else(PoisonError::into_inner);
-            instances.entry(frame.instance).or_default().take((&header, &body), ledger, self.dice.roll())?
+            let new =
+                || if Nap::is_started_by(&header) { Model::Nap(Nap::default()) } else { Model::Order(Box::default()) };
+            match instances.entry(frame.instance).or_insert_with(new) {
+                Model::Order(instance) => instance.take((&header, &body), ledger, self.dice.roll())?,
+                Model::Nap(nap) => nap.take(&header, &body),
+            }
         };
         for (header, body) in written {
             let body = if body.is_null() { Bytes::new() } else { body.to_string().into() };
@@ -235,6 +246,9 @@ impl Agent {
     }
 }
 
+/// Like a real agent, it reads the wall clock once.
 fn now() -> EntryTime {
-    EntryTime(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX))
+    static ORIGIN: LazyLock<(Instant, Duration)> =
+        LazyLock::new(|| (Instant::now(), SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()));
+    EntryTime((ORIGIN.1 + ORIGIN.0.elapsed()).as_millis().try_into().unwrap_or(u64::MAX))
 }

@@ -78,6 +78,11 @@ impl Load {
         load
     }
 
+    /// Starts agents without the orders of the usual workload.
+    pub(super) fn add_agents(&self, machine: &mut Machine) {
+        start_agents(machine, &self.clients);
+    }
+
     pub(super) fn secret(&self) -> ClusterSecret {
         self.clients.secret.clone()
     }

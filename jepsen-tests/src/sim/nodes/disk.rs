@@ -132,6 +132,18 @@ impl Disk {
         state.pairs = state.synced.clone();
     }
 
+    /// Returns a function that puts back the current contents.
+    pub(super) fn back_up(&self) -> impl FnOnce() + use<> {
+        let disk = self.clone();
+        let pairs = self.state().pairs.clone();
+        move || {
+            let mut state = disk.state();
+            state.journal.clear();
+            state.synced.clone_from(&pairs);
+            state.pairs = pairs;
+        }
+    }
+
     /// Erases the disk.
     pub(super) fn wipe(&self) {
         let mut state = self.state();

@@ -34,8 +34,12 @@ pub(super) const CLIENTS: &str = "clients";
 /// App sessions pass the [checkers](crate::checkers::apps) of real runs.
 pub(super) const APPS: &str = "apps";
 
+/// Timers, schedules and the clocks of roles follow true time.
+pub(super) const TIME: &str = "time";
+
 /// The names of all invariants.
-pub(super) const ALL: [&str; 14] = [
+pub(super) const ALL: [&str; 15] = [
+    TIME,
     APPS,
     ASSERT,
     PROCESS,

@@ -2,11 +2,16 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::runtime::{Builder, Runtime};
 
 use super::super::invariants::broken;
+
+/// The wall clock of the machine that is running. On the clients' machine, this is true time.
+pub(super) fn wall_clock_ms() -> u64 {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_millis().try_into().unwrap_or(u64::MAX)
+}
 
 /// Virtual time since the start of the simulation. Clones share it.
 #[derive(Clone, Debug, Default)]

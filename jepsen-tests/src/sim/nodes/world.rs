@@ -57,8 +57,8 @@ pub(super) struct World {
     /// For random choices after the fault period.
     dice: SeededRng,
     pub(super) trace: Trace,
-    checks: Checks,
-    coverage: Coverage,
+    pub(super) checks: Checks,
+    pub(super) coverage: Coverage,
 }
 
 impl World {
@@ -155,7 +155,7 @@ impl World {
     }
 
     /// Advances by `time`, or until `enough` returns true. Returns whether it did.
-    fn pass(&mut self, time: Duration, mut enough: impl FnMut(&mut World) -> bool) -> bool {
+    pub(super) fn pass(&mut self, time: Duration, mut enough: impl FnMut(&mut World) -> bool) -> bool {
         let end = self.now() + time;
         loop {
             self.take_turns();

@@ -1,5 +1,6 @@
 //! Flow control of application sessions and their steps. `REKINDLE_SEEDS=N` runs more seeds; a failure names its seed.
 
+mod clock;
 pub(crate) mod cluster;
 mod limits;
 mod sessions;

@@ -56,6 +56,10 @@ impl Node {
         node
     }
 
+    fn app_time(&self) -> EntryTime {
+        self.machine.apps().clock().at(self.now)
+    }
+
     fn entry(&self, command: Command) -> Entry {
         Entry { time: self.now, proposer: NodeId(1), request: None, command, lookups: None }
     }
@@ -64,7 +68,7 @@ impl Node {
     fn propose(&self, command: Command, oldest: Option<u64>) -> (Entry, Option<u64>) {
         let Some(query) = self.machine.queries([&command]).remove(0) else { return (self.entry(command), None) };
         let sequence = query.sequence();
-        let Ok(lookups) = query.run(&self.records, self.now, oldest.unwrap_or(sequence));
+        let Ok(lookups) = query.run(&self.records, self.app_time(), oldest.unwrap_or(sequence));
         let entry = Entry { lookups: Some(lookups), ..self.entry(command) };
         (decode_entry(&encode_entry(&entry)).expect("its own encoding"), Some(sequence))
     }
@@ -94,7 +98,7 @@ impl Node {
     /// Proposes `Expire` for as long as the leader would.
     fn expire(&mut self) {
         for _ in 0..100 {
-            if self.machine.apps().history().next_expiry().is_none_or(|at| at > self.now) {
+            if self.machine.apps().history().next_expiry().is_none_or(|at| at > self.app_time()) {
                 return;
             }
             self.commit(AppCommand::Expire);
@@ -167,6 +171,23 @@ fn late_lookups_give_the_answers_of_an_index_in_the_state() {
         node.now.0 += 2 * KEEP_MS;
         node.expire();
         assert_eq!((node.totals(), node.records.0.len()), ((0, 0), 0), "seed {seed}");
+    }
+}
+
+#[test]
+fn the_first_correction_of_the_clock_expires_nothing_early() {
+    for level in [Level(5), Level(6)] {
+        let mut node = Node::new(level);
+        node.now = EntryTime(1_000);
+        node.run("before");
+        node.apply(&node.entry(Command::RaiseLevel { to: Level::HIGHEST }));
+        node.apply(&node.entry(Command::SetClock { offset_ms: 3_600_000 }));
+        node.run("after");
+        for (passed_ms, kept) in [(KEEP_MS - 1, 2), (1, 0)] {
+            node.now.0 += passed_ms;
+            node.expire();
+            assert_eq!(node.totals().0, kept, "level {level}");
+        }
     }
 }
 

@@ -98,7 +98,7 @@ impl Cluster {
         cluster
     }
 
-    fn commit(&mut self, command: Command) -> Reply {
+    pub(super) fn commit(&mut self, command: Command) -> Reply {
         self.entries += 1;
         self.machine
             .apply(self.entries, &Entry { time: self.now, proposer: NodeId(1), request: None, command, lookups: None })
