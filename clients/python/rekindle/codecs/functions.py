@@ -9,7 +9,7 @@ from __future__ import annotations
 import ast
 import linecache
 import warnings
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property, lru_cache, partial
 from hashlib import blake2b
@@ -178,7 +178,7 @@ def _choose(group: list[Definition], code: CodeType) -> Definition | None:
     """Tells the lambdas of one line apart."""
     if len(group) < 2:
         return group[0] if group else None
-    positions = getattr(code, "co_positions", tuple)()
+    positions: Iterable[Any] = getattr(code, "co_positions", tuple)()
     spans = [((line, column), (last, end)) for line, last, column, end in positions if column or end]
     for definition in reversed(group):
         node = definition.node

@@ -59,11 +59,11 @@ class Compensation(NamedTuple):
         """
         arguments = self._needed_arguments()
         if not run.has_ledger:
-            return undo.attach(outcome, exact.encode((undo.for_level_6(self.function), arguments, self.keywords)))
+            return undo.attach(outcome, self.function, arguments, self.keywords)
         packed = pack(run, self.function, arguments, self.keywords)
         if packed.has_residents:
-            return undo.attach(outcome, exact.encode((packed, (), {})))
-        return undo.attach(outcome, (packed.content_type, (packed.body,)))
+            return undo.attach_encoded(outcome, exact.encode((packed, (), {})))
+        return undo.attach_encoded(outcome, (packed.content_type, (packed.body,)))
 
     def recorded_arguments(self) -> tuple[Any, ...]:
         """Returns the positional arguments that undo the recorded result."""

@@ -12,6 +12,7 @@ import pytest
 
 import rekindle
 from rekindle import testing
+from rekindle.ai import steps as framework_steps
 from rekindle.worker.transport.link import Link
 from tools.cluster import TIMEOUT, until
 
@@ -164,6 +165,18 @@ def test_reads_and_labels_of_a_lost_run_leave_no_trace():
     report = testing.simulate(reading)
     assert (report.result, report.orphaned_steps, report.labels) == ("kept", [], {"run-2": "yes"})
     assert (passes["query"], provider.standing()) == (2, ["seat"])
+
+
+@nondeterministic
+async def assistant(ctx):
+    await framework_steps.run("model", lambda: query("plan"), framework_steps.READ, choose("one", "other"))
+    await framework_steps.run("tool", lambda: charge("ada"), {}, "ada")
+    crash_once()
+
+
+def test_a_frameworks_model_call_may_differ_and_its_tool_runs_once():
+    assert testing.simulate(assistant).orphaned_steps == []
+    assert (passes["query"], provider.standing()) == (2, ["ada"])
 
 
 def test_contradictory_options_are_refused():
