@@ -8,7 +8,7 @@ use rekindle_console::apps::app_file::is_app_file;
 use rekindle_console::deployment::{DeploymentFile, as_app};
 use rekindle_console::exit;
 use rekindle_console::protocols;
-use rekindle_protocol::image::Image;
+use rekindle_protocol::image::{Image, Machine};
 use rekindle_protocol::network::{declared_name, folded};
 use rekindle_protocol::program::Program;
 use rekindle_protocol::recovery::analysis::{Deployment, RoleDeployment};
@@ -94,7 +94,11 @@ fn from_module(path: &Path, args: &RecoveryOptions) -> Result<Subject> {
 fn of_app(program: &Program, name: Option<&str>, policies: BTreeMap<String, Policy>) -> Result<Subject> {
     match program.compile_for_analysis(name) {
         Ok(image) => {
-            let deployment = with_modes(&image, |role| Policy::of(&policies, role).mode());
+            let mut deployment = with_modes(&image, |role| Policy::of(&policies, role).mode());
+            // Without loops nearly every state is a border, but an app's roles checkpoint once in a round.
+            if !policies.is_empty() && !image.machines.iter().any(Machine::has_loop) {
+                deployment.checkpoint_every = u32::MAX.into();
+            }
             Ok(Subject::AppTable(image, deployment))
         }
         Err(reason) => {
