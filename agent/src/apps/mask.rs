@@ -100,6 +100,12 @@ impl Mask {
         frames: &mut Vec<Frame<FromWorker>>,
     ) -> Result<(), String> {
         if !self.patterns.is_empty() {
+            // A step must not be finished with asterisks in place of its argument. Without an intent, it stays in doubt.
+            if let FromWorker::Step { call: Some(call), .. } = &mut frame.header
+                && self.occurs_in(&call.intent)
+            {
+                call.intent.clear();
+            }
             let invalid = |_| "was stopped because it sent a secret in a place where it cannot be masked".to_owned();
             let mut header = serde_json::to_value(&frame.header).map_err(invalid)?;
             if let Some((body, variable)) = self.data(&frame.body, header["content_type"] == JSON) {
@@ -116,6 +122,12 @@ impl Mask {
         }
         frames.push(frame);
         Ok(())
+    }
+
+    /// Whether an intent contains a secret, as text or as bytes that are spelled in Latin-1.
+    fn occurs_in(&self, intent: &str) -> bool {
+        let bytes: Vec<u8> = intent.chars().filter_map(|character| u8::try_from(character).ok()).collect();
+        self.data(intent.as_bytes(), false).is_some() || self.data(&bytes, false).is_some()
     }
 
     /// Masks the value of a header's key. Returns whether that has changed it.
@@ -219,6 +231,17 @@ mod tests {
             let frames = masked(&mask(secret), json!({"type": "output", "content_type": JSON}), body.as_bytes());
             assert_eq!(frames[0].0["level"], "warning");
             assert_eq!(String::from_utf8_lossy(&frames[1].1), expected);
+        }
+    }
+
+    #[test]
+    fn an_intent_with_a_secret_is_dropped() {
+        for (intent, is_kept) in [("[\"pässword\"]", false), ("\0p\u{c3}\u{a4}ssword", false), ("[1]", true)] {
+            let step = json!({
+                "type": "step", "request": 1, "key": "k/1", "name": "pay", "attempt": 1, "begin": true, "call": {"intent": intent},
+            });
+            let frames = masked(&mask("pässword"), step, b"");
+            assert_eq!(frames[0].0["call"]["intent"].as_str(), is_kept.then_some(intent));
         }
     }
 
