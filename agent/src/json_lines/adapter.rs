@@ -90,6 +90,13 @@ impl Outbox {
     }
 }
 
+/// Whether the agent has the choices that a nondeterministic role has made up to its last border or checkpoint.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Choices {
+    Saved,
+    Unsaved,
+}
+
 /// One instance. Errors complete the sentence "the worker …".
 #[derive(Debug)]
 pub(super) struct Adapter {
@@ -104,6 +111,8 @@ pub(super) struct Adapter {
     frames_seen: u64,
     /// `Some` if a checkpoint is due; `true` if the instance stops after that checkpoint.
     due: Option<bool>,
+    /// `None` if the role can replay, or once the log has the warning.
+    choices: Option<Choices>,
     /// Set when the process has written its last line.
     exit: Option<Result<(), String>>,
 }
@@ -120,6 +129,7 @@ impl Adapter {
             out: Outbox::default(),
             frames_seen: 0,
             due: None,
+            choices: None,
             exit: None,
         }
     }
@@ -191,7 +201,8 @@ impl Adapter {
                 self.saved = saved.map_err(|_| "has a checkpoint of another kind of worker")?;
                 self.out.outputs.extend(parts.next().map(|content| Output::WriteFile(Bytes::copy_from_slice(content))));
             }
-            ToWorker::Start { session, generation, role, incarnation, content_type, families, .. } => {
+            ToWorker::Start { session, generation, role, incarnation, content_type, families, ledger, .. } => {
+                self.choices = ledger.is_some_and(|it| it.nondeterministic).then_some(Choices::Saved);
                 let input = json(&content_type, body, "an input")?;
                 self.out.outputs.push(Output::Spawn(variables(
                     (&session, generation),
@@ -208,6 +219,14 @@ impl Adapter {
                 self.count_event(Direction::Receive, &from, &label);
             }
             ToWorker::Run { unknown, .. } => {
+                if self.choices.take_if(|it| *it == Choices::Unsaved).is_some() {
+                    let text = "the checkpoint before a step is not stored, because none was due; after a failure, the role resumes \
+                                at an earlier one and may choose differently";
+                    self.out.frame(
+                        FromWorker::Log { level: "warning".to_owned(), text: text.to_owned(), undone: None },
+                        None,
+                    );
+                }
                 self.saved.steps.run(unknown, &mut self.out);
                 self.wait = Wait::Nothing;
             }
@@ -283,7 +302,7 @@ impl Adapter {
             |edge: &&Edge| edge.action.direction == direction && edge.action.label == label && self.peer(edge) == peer;
         if let Some(place) = self.state().and_then(|state| state.edges.iter().find(is_taken)).map(|edge| edge.to) {
             self.saved.place = Some(place);
-            self.saved.steps.end_round();
+            self.end_round();
             self.due.get_or_insert(false);
             self.save(None);
         }
@@ -351,17 +370,17 @@ impl Adapter {
                 self.saved.borders += 1;
                 let save = self.due.is_some() && !self.spec.fresh_at_borders;
                 self.out.line(&AgentLine::Border { number: self.saved.borders, save, again: false });
-                self.saved.steps.end_round();
+                self.end_round();
                 if self.spec.fresh_at_borders {
                     self.save(None);
                 }
             }
             WorkerLine::Checkpoint { state: OfferedState::Data(state) } => {
-                self.saved.steps.end_round();
+                self.end_round();
                 self.save(Some(state));
             }
             WorkerLine::Checkpoint { state: OfferedState::File(path) } => {
-                self.saved.steps.end_round();
+                self.end_round();
                 if self.due.is_some() {
                     self.out.outputs.push(Output::ReadFile(path.into()));
                     self.wait = Wait::File;
@@ -395,6 +414,11 @@ impl Adapter {
         Ok(())
     }
 
+    fn end_round(&mut self) {
+        self.saved.steps.end_round();
+        self.choices = self.choices.and(Some(Choices::Unsaved));
+    }
+
     /// Passes a checkpoint on if one is due.
     fn save(&mut self, state: Option<Box<RawValue>>) {
         if self.due.is_some() {
@@ -406,6 +430,7 @@ impl Adapter {
     }
 
     fn checkpoint(&mut self, content_type: &str, body: Bytes) {
+        self.choices = self.choices.and(Some(Choices::Saved));
         let stopped = self.due.take() == Some(true);
         let header = FromWorker::Checkpoint { content_type: Some(content_type.to_owned()), stopped, local: false };
         self.out.outputs.push(Output::Frame(header, body));

@@ -109,6 +109,9 @@ impl Steps {
         self.check_closed()?;
         let (request, name, begin) = (out.next_request(), excerpt(&key, limits::LABEL_BYTES / 2), !idempotent);
         let unique = format!("{}.{}/{}", self.round, self.taken, &blake3::hash(key.as_bytes()).to_hex()[..32]);
+        // The worker's key identifies the call, but only within its round, and the name may be cut short.
+        let call =
+            CallInfo { digest: Some(String::new()), request: Some(unique.clone()), idempotent, ..CallInfo::default() };
         out.frame(
             FromWorker::Step {
                 request,
@@ -119,8 +122,7 @@ impl Steps {
                 compensates: None,
                 grace_ms: None,
                 timeout_ms: None,
-                // The key alone identifies the call, so the digest is empty.
-                call: Some(Box::new(CallInfo { digest: Some(String::new()), idempotent, ..CallInfo::default() })),
+                call: Some(Box::new(call)),
                 preview: None,
                 limit: None,
             },

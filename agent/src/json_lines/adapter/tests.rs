@@ -14,7 +14,7 @@ impl Rig {
         }
         let start = json!({
             "type": "start", "session": "s", "generation": 1, "role": "a", "incarnation": 1, "seed": "", "now": 0,
-            "stopping": false, "content_type": JSON, "families": {"b": {"size": 2}},
+            "stopping": false, "content_type": JSON, "families": {"b": {"size": 2}}, "ledger": {"nondeterministic": true},
         });
         let line = rig.frame(start, "{\n\"n\": 1}").pop().expect("the start line");
         (rig, line)
@@ -149,4 +149,34 @@ fn lines_wait_for_credit_and_count_after_the_exit() {
     assert_eq!(described(rig.0.on_exit(Ok(())))[0]["frame"], "idle");
     let rest = rig.frame(json!({"type": "credit", "bytes": CREDIT_BYTES}), "");
     assert_eq!([&rest[0]["frame"], &rest[1]["frame"]], ["send", "done"]);
+}
+
+#[test]
+fn only_the_same_key_in_the_same_round_is_an_equal_request() {
+    let request =
+        |mut rig: Rig, key: &str| rig.line(&json!({"type": "step", "key": key})).remove(0)["call"]["request"].take();
+    let first = |key: &str| request(Rig::started(None).0, key);
+    assert_eq!(first("k"), first("k"));
+    let long = "x".repeat(500);
+    assert_ne!(first(&format!("{long}1")), first(&format!("{long}2")));
+
+    let (mut later, _) = Rig::started(None);
+    later.line(&json!({"type": "step", "key": "k"}));
+    later.result(r#"{"k":7}"#);
+    later.line(&json!({"type": "border"}));
+    assert_ne!(request(later, "k"), first("k"));
+}
+
+#[test]
+fn a_step_after_a_skipped_checkpoint_has_a_warning() {
+    for is_due in [false, true] {
+        let (mut rig, _) = Rig::started(None);
+        if is_due {
+            rig.frame(json!({"type": "due"}), "");
+        }
+        rig.line(&json!({"type": "checkpoint", "data": 1}));
+        rig.line(&json!({"type": "step", "key": "k"}));
+        let outputs = rig.frame(json!({"type": "run", "request": 1, "unknown": false}), "");
+        assert_eq!(outputs.iter().any(|it| it["level"] == "warning"), !is_due);
+    }
 }
