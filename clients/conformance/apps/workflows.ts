@@ -5,7 +5,13 @@ import { join } from "node:path";
 
 import { App, step } from "rekindle";
 
+import { play, undo } from "./ledger.js";
+
 export const app = new App("workflows-typescript", { evictAfter: 100 });
+
+app.compensation("undo", undo);
+app.workflow("reporting", play, { deterministic: false, checkpointEvery: 1000, claimTimeout: "10m" });
+app.workflow("pausing", play, { deterministic: false, onOrphan: "pause", claimTimeout: "10m" });
 
 function integer(value: unknown): number {
   if (Number.isInteger(value)) return value as number;

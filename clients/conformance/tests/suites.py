@@ -1,5 +1,6 @@
 """The apps of each language, and the sessions that play their scenarios."""
 
+import urllib.request
 from pathlib import Path
 
 from tools.cluster import TIMEOUT, binary, until
@@ -21,6 +22,10 @@ def reaches(handle, status):
 
 def result(handle):
     return handle.result(TIMEOUT, or_paused=True)
+
+
+def post(url, body):
+    urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, body).close()
 
 
 class Session:

@@ -3,11 +3,16 @@
 import pytest
 from suites import LANGUAGES, Session, result
 
+import rekindle
+
 
 @pytest.mark.parametrize("sdk", ["typescript", "rust"])
-def test_a_rollback_compensates_one_step_and_keeps_the_outcome_of_another(cluster, sdk, tmp_path):
+def test_a_step_whose_foundation_is_compensated_is_reported_and_not_repeated(cluster, sdk, tmp_path):
     session = Session(cluster, LANGUAGES[sdk].format("rollbacks"), tmp_path)
-    draws = result(session.start("draws"))
+    handle = session.start("draws")
+    with pytest.warns(rekindle.OrphanedStepsWarning):
+        draws = result(handle)
+    assert [step.name for step in handle.status().orphaned_steps] == ["mail"]
 
     effects = [line.split() for line in session.effects()]
     kinds = ["reserve", "mail", "reserve", "mail", "release", "reserve", "reserve", "mail"]

@@ -1,10 +1,9 @@
 """Workflows without a protocol, and the ways to talk to them. ../README.md describes the app."""
 
 import urllib.error
-import urllib.request
 
 import pytest
-from suites import LANGUAGES, reaches, result
+from suites import LANGUAGES, post, reaches, result
 
 import rekindle
 from tools.cluster import TIMEOUT, until
@@ -13,10 +12,6 @@ from tools.cluster import TIMEOUT, until
 @pytest.fixture
 def app(cluster, language):
     return cluster.deploy(LANGUAGES[language].format("workflows"))
-
-
-def post(url, body):
-    urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, body).close()
 
 
 def test_a_callback_a_child_and_an_approval_survive_a_crash(cluster, app, tmp_path):

@@ -1,5 +1,9 @@
 //! Workflows without a protocol. ../../README.md describes each.
 
+#[expect(dead_code, reason = "other apps use the rest")]
+mod job;
+mod ledger;
+
 use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -17,7 +21,7 @@ async fn main() -> ExitCode {
             counter,
             RoleSettings::default().checkpoint_every(1),
         ));
-    app.run().await
+    ledger::declare(app).run().await
 }
 
 async fn crash_once(marker: PathBuf) -> Result {

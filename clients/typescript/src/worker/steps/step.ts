@@ -36,7 +36,9 @@ export class Step {
 
   /** Asks the agent for the next attempt. */
   beginAttempt(): void {
-    const { key, name, idempotent, compensate, compensates, timeoutMs, digest } = this.plan;
+    const { key, name, idempotent, compensate, compensates, timeoutMs, ledger } = this.plan;
+    // Without a digest, the agent would describe a function of `step` as one whose arguments are not declared.
+    const digest = this.plan.digest ?? (ledger?.opaque ? undefined : ledger?.request);
     const { app } = this.instance;
     const attempt = (this.#attempt = this.plan.settles ?? this.#attempt + 1);
     const begin = !idempotent || compensate !== undefined;
@@ -52,7 +54,7 @@ export class Step {
       limit: this.plan.limit,
       grace_ms: compensate === undefined && compensates === undefined ? app.cancelGraceMs : undefined,
       timeout_ms: timeoutMs === undefined ? undefined : Math.min(Math.ceil(timeoutMs), 2 ** 50),
-      call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined, ...this.plan.ledger },
+      call: { digest, idempotent: idempotent === true, compensable: compensate !== undefined, ...ledger },
       preview: attempt === 1 ? this.plan.arguments : undefined,
     });
     this.pending.set(this.#request, this);
