@@ -106,7 +106,7 @@ impl CallLog {
             execution: self.execution(role),
             ..Call::default()
         };
-        let request = Request { role, key: key.to_owned(), call, has_waited: true };
+        let request = Request { role, key: key.to_owned(), call, sent: track.progress.sent.sum(), has_waited: true };
         let ruling = self.rule(&request, &env.network);
         self.enter(request, &ruling, env, reporter);
     }
@@ -121,7 +121,8 @@ impl CallLog {
     ) -> Option<(Request, Ruling)> {
         let earlier = contests.remove(key);
         let has_waited = earlier.as_ref().is_some_and(|it| it.request.has_waited);
-        let request = Request { role: track.role, key: key.to_owned(), call, has_waited };
+        let request =
+            Request { role: track.role, key: key.to_owned(), call, sent: track.progress.sent.sum(), has_waited };
         let ruling = self.rule(&request, &env.network);
         let is_effect = request.call.is_effect();
         let awaits_choices =
@@ -149,11 +150,8 @@ impl CallLog {
         let is_taken = matches!(ruling, Ruling::Take(_));
         let has_happened =
             is_taken || id.and_then(|id| self.state.leftover(id)).is_some_and(|it| it.class().is_effect());
-        if request.call.is_effect()
-            && !has_happened
-            && (self.index().has_loose_reads || self.index().undisturbed.contains(&role))
-        {
-            self.decide(Decision::Overtake(role), env, reporter);
+        if request.call.is_effect() && !has_happened {
+            self.overtake(&request, env, reporter);
         }
         if !is_taken {
             self.vacate(&request, env, reporter);
@@ -167,6 +165,19 @@ impl CallLog {
             request.call.name = shortened(format!("{}~r{}", request.call.name, self.execution(role))).0;
         }
         self.record(role, &request.key, request.call, reporter);
+    }
+
+    /// Records that a new effect outdates read-only leftovers, and comes before orphans that may yet be claimed.
+    fn overtake(&mut self, request: &Request, env: &Env, reporter: &mut Reporter) {
+        let (index, role) = (self.index(), request.role);
+        let followers =
+            index.followers(role, request.sent).map(|id| id.0).take_while(|_| !index.undisturbed.is_empty());
+        let mut overtaken: BTreeSet<RoleId> =
+            followers.chain([role]).filter(|it| index.undisturbed.contains(it)).collect();
+        overtaken.extend((index.has_loose_reads || index.readers.contains(&role)).then_some(role));
+        for role in overtaken {
+            self.decide(Decision::Overtake(role), env, reporter);
+        }
     }
 
     /// Clears what leftovers hold under the key of a request that is about to run: their streams, or a child that was rewound.

@@ -18,6 +18,8 @@ pub(crate) struct Request {
     pub(crate) role: RoleId,
     pub(crate) key: String,
     pub(crate) call: Call,
+    /// The number of messages that its role has sent.
+    pub(super) sent: u64,
     /// Its wait for other claims has ended.
     pub(crate) has_waited: bool,
 }
@@ -110,6 +112,11 @@ impl CallLog {
         let index = self.index();
         if let Some(leftover) = claim.and_then(|id| self.state.leftover(id)) {
             return Box::new(self.before(&index.owed, leftover));
+        }
+        // The role has no discrepancy of its own, but its new effect would precede kept ones in the run, and follow them in the world.
+        if !index.owed.contains_key(&request.role) && !index.orphans.contains_key(&request.role) {
+            let followers = index.followers(request.role, request.sent);
+            return Box::new(followers.filter(|id| self.state.leftover(id).is_some_and(Displaced::is_owed)));
         }
         let needs_consent = |it: &Displaced| {
             it.standing == Standing::Orphaned && it.consent != Consent::Given && request.may_repeat(request.role, it)

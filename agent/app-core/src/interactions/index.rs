@@ -26,6 +26,10 @@ pub(crate) struct Index {
     /// The kept effects. No set is empty.
     pub(super) owed: ByRole,
     pub(super) orphans: ByRole,
+    /// By sender, the effects of other roles that follow a rolled-back message, with the number of that message.
+    followers: ByRole,
+    /// The roles with a read-only leftover.
+    pub(super) readers: BTreeSet<RoleId>,
     /// The roles with an orphan whose report a claim would still remove.
     pub(super) undisturbed: BTreeSet<RoleId>,
     /// Whether a new effect would outdate a read-only leftover.
@@ -77,6 +81,10 @@ impl Index {
             self.undisturbed.extend((!it.is_disturbed).then_some(role));
         }
         self.by_request.entry(request_of(&it.call)).or_default().entry(role).or_default().insert(entry);
+        self.readers.extend((it.class() == Class::ReadOnly).then_some(role));
+        for (sender, number) in it.call.after.iter().filter(|_| it.class().is_effect()).flat_map(|after| &after.sends) {
+            self.followers.entry(*sender).or_default().insert((*number, id.clone()));
+        }
         self.by_key.entry((role, it.key.clone())).or_default().push(id);
     }
 
@@ -100,6 +108,12 @@ impl Index {
 
     pub(crate) fn owed(&self) -> impl DoubleEndedIterator<Item = &LeftoverId> {
         self.owed.values().flatten().map(|(_, id)| id)
+    }
+
+    /// The effects of other roles that follow a message which this role has yet to send again.
+    pub(super) fn followers(&self, role: RoleId, sent: u64) -> impl Iterator<Item = &LeftoverId> {
+        let latest_first = self.followers.get(&role).into_iter().flatten().rev();
+        latest_first.take_while(move |(number, _)| *number > sent).map(|(_, id)| id)
     }
 
     /// The leftovers that may equal a call.

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::apps::model::Rollbacks;
 
-/// A clock with more roles than this is reduced to its greatest rank, which orders more leftovers than necessary.
+/// A clock with more roles than this is reduced to its greatest rank, which orders more leftovers than necessary. It keeps the sends
+/// of the first roles only.
 const MAX_ROLES: usize = 16;
 
 /// A received message, with the positions of its send and its receive.
@@ -15,6 +16,8 @@ const MAX_ROLES: usize = 16;
 pub struct Link {
     pub from: RoleId,
     pub sent: u64,
+    /// Counts all of the sender's messages, from 1.
+    pub number: u64,
     pub to: RoleId,
     pub received: u64,
 }
@@ -28,6 +31,8 @@ pub struct Predecessors {
     ranks: BTreeMap<RoleId, u64>,
     /// Applies to every role.
     floor: u64,
+    /// For each role, the [`Link::number`] of its last preceding message that is rolled back.
+    pub sends: BTreeMap<RoleId, u64>,
 }
 
 impl Predecessors {
@@ -82,7 +87,9 @@ impl Rollbacks {
             while let Some((_, point)) = own.pop_if(|(position, _)| *position < end) {
                 self.pass(role, &point, clock, &mut in_transit);
             }
-            in_transit.insert(at, clock.clone());
+            let mut carried = clock.clone();
+            carried.sends.extend(links.get(at).map(|link| (role, link.number)));
+            in_transit.insert(at, carried);
         }
     }
 
@@ -97,7 +104,7 @@ impl Rollbacks {
         match point {
             Point::Request(id) => {
                 if let Some(leftover) = leftovers.get_mut(id) {
-                    leftover.call.after.get_or_insert_with(|| Box::new(clock.clone()));
+                    leftover.call.after.get_or_insert_with(|| Box::new(clock.clone())).sends.clone_from(&clock.sends);
                 }
             }
             Point::Outcome(id) => {
@@ -107,7 +114,15 @@ impl Rollbacks {
                 }
             }
             Point::Receive(link) => {
-                clock.merge(&in_transit.remove(link).unwrap_or_default());
+                let carried = in_transit.remove(link).unwrap_or_default();
+                clock.merge(&carried);
+                for (sender, number) in carried.sends.into_iter().filter(|(sender, _)| *sender != role) {
+                    let known = clock.sends.entry(sender).or_default();
+                    *known = number.max(*known);
+                }
+                while clock.sends.len() > MAX_ROLES {
+                    clock.sends.pop_last();
+                }
                 if clock.ranks.len() > MAX_ROLES {
                     clock.floor = std::mem::take(&mut clock.ranks).into_values().fold(clock.floor, u64::max);
                 }

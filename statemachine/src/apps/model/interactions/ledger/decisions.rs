@@ -63,7 +63,7 @@ impl Rollbacks {
                     leftover.is_disturbed |= leftover.standing == Standing::Orphaned;
                 }
                 let foundation = self.foundation();
-                self.select(|role, it| it.class() == Class::ReadOnly && !it.precedes(role, &foundation))
+                self.select(|its, it| it.class() == Class::ReadOnly && (its == *role || !it.precedes(its, &foundation)))
             }
             Decision::Cancel { leftover, .. } => vec![leftover.clone()],
             Decision::Sweep { .. } => Vec::new(),

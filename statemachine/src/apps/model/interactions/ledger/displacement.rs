@@ -24,16 +24,28 @@ impl Rollbacks {
         let origin = rollback.origin;
         self.begin_cut(origin);
         self.adopt_unsorted();
-        let is_cut = |role: RoleId| rollback.cuts.iter().any(|cut| cut.role == role);
+        // A role that is not cut may have leftovers of an earlier rollback, which follow a message past this line.
+        let is_past = |role: RoleId, it: &Displaced| {
+            let sends = |cut: &Cut| it.call.after.as_ref().and_then(|after| after.sends.get(&cut.role)).copied();
+            rollback.cuts.iter().any(|cut| cut.role == role || sends(cut) > Some(cut.sent.sum()))
+        };
         let mut withdrawn = Vec::new();
         if origin == Origin::Rewind {
             // The effects that earlier rollbacks have left are in no journal, so the rewind's preview does not show them.
-            let earlier = self
-                .select(|role, it| is_cut(role) && it.call.kind() == Kind::Step && it.class() == Class::Irreversible);
+            let earlier = self.select(|role, it| {
+                is_past(role, it) && it.call.kind() == Kind::Step && it.class() == Class::Irreversible
+            });
             for id in &earlier {
                 self.orphan(id);
             }
             withdrawn.extend(earlier.iter().filter_map(|id| self.withdraw(id)));
+            for id in
+                self.select(|role, it| is_past(role, it) && matches!(it.standing, Standing::Pending | Standing::Kept))
+            {
+                if let Some(leftover) = self.leftover_mut(&id) {
+                    (leftover.standing, leftover.is_discarded) = (Standing::Pending, true);
+                }
+            }
         }
         let mut points = Points::new();
         for cut in &rollback.cuts {
