@@ -22,7 +22,8 @@ pub(crate) struct Residence {
     waiting_since: Option<EntryTime>,
     /// Set once its agent is draining.
     pub(super) departure: Option<Departure>,
-    draining_since: Option<EntryTime>,
+    /// Since when a drain or a pause has been waiting.
+    leaving_since: Option<EntryTime>,
     /// Whether the session must leave this agent even if it is not paused.
     pub(super) is_draining: bool,
 }
@@ -55,9 +56,8 @@ impl Residence {
 
     /// Finishes, evicts or pauses the session if its roles cannot or need not continue here.
     pub(super) fn decide(&mut self, slots: &mut [Slot], env: &Env, stores: &mut Stores) {
-        if self.is_draining {
-            self.draining_since.get_or_insert(env.now);
-        }
+        let must_leave = self.is_draining || (env.has_ledger && stores.checkpointer.is_leaving);
+        self.leaving_since = must_leave.then(|| self.leaving_since.unwrap_or(env.now));
         let is_at_checkpoint = |slot| stability::is_at_checkpoint(slot, &stores.calls);
         let may_leave = stores.checkpointer.is_leaving && slots.iter().all(is_at_checkpoint);
         let is_rolling_back = || {
@@ -134,9 +134,9 @@ impl Residence {
         }
     }
 
-    /// When a draining agent stops waiting for the checkpoints of roles that only wait. They then roll back.
+    /// When a drain or a pause stops waiting for the checkpoints of roles that only wait. They then roll back.
     pub(super) fn drain_time(&self, env: &Env) -> Option<EntryTime> {
-        let since = self.waiting_since?.max(self.draining_since?);
+        let since = self.waiting_since?.max(self.leaving_since?);
         Some(EntryTime(since.0.saturating_add(env.spec.abort_timeout_ms)))
     }
 
