@@ -7,6 +7,7 @@ import os
 from dataclasses import dataclass
 from typing import Any
 
+from plans import add_workflows
 from world import TIMEOUT, Op, World, act, act_in_thread, look_up, undo
 
 import rekindle
@@ -196,3 +197,4 @@ if hasattr(app, "add_protocol"):
     app.limit("slot", concurrent=1)
     declare(app.add_protocol("nondeterministic", "program.scr"), deterministic=False)
     declare(app.add_protocol("divergent", "program.scr"), on_divergence="rollback")
+    add_workflows(app)

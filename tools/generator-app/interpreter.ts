@@ -5,6 +5,7 @@ import { basename } from "node:path";
 import { App, type Context, OutcomeUnknown, type RoleOptions } from "rekindle";
 import { SessionFailed, StepTimeout, TerminalError } from "rekindle";
 
+import { addWorkflows } from "./plans.js";
 import type { Job, Op, Round, Step } from "./program.js";
 import { Refused, TIMEOUT_MS, type World, act, isAmongFirst, lookUp, noise, note, undo } from "./world.js";
 
@@ -175,3 +176,4 @@ app.compensation("undo", undo);
 addRoles(app);
 addRoles(app.addProtocol("nondeterministic", { protocol }), { deterministic: false });
 addRoles(app.addProtocol("divergent", { protocol }), { onDivergence: "rollback" });
+addWorkflows(app);

@@ -36,7 +36,7 @@ export function note({ path, session, role }: World, event: string, id: number, 
   appendFileSync(path, `${JSON.stringify([event, id, session, role, value, PROCESS, Date.now() / 1000])}\n`);
 }
 
-function values({ path, session }: World, event: string, id: number): unknown[] {
+export function values({ path, session }: World, event: string, id: number): unknown[] {
   const prefix = `["${event}",${id},"${session}",`;
   const lines = readFileSync(path, "utf8").split("\n").slice(0, -1);
   return lines.filter((line) => line.startsWith(prefix)).map((line) => (JSON.parse(line) as unknown[])[4]);
@@ -54,7 +54,7 @@ export function noise(world: World, id: number): number {
   return values(world, "noise", id).length;
 }
 
-function requestKill({ path, role }: World): void {
+export function requestKill({ path, role }: World): void {
   const order = `${dirname(path)}/kill-${PROCESS}`;
   if (!isWatching) setInterval(() => existsSync(order) && process.kill(process.pid, "SIGKILL"), KILL_POLL_MS).unref();
   isWatching = true;

@@ -5,24 +5,31 @@ from __future__ import annotations
 import argparse
 import asyncio
 import json
+import logging
 import math
 import os
 import shutil
 import sys
 import tempfile
 import time
+import warnings
 from collections import Counter
-from dataclasses import asdict
+from collections.abc import Callable
 from pathlib import Path
 
 import rekindle
 
 from . import interpreters, programs
 from .driver import Run
-from .history import History
 from .kills import Killer
+from .oracle import plans
+from .oracle.client import Trial
+from .oracle.outages import Outages
 
-_COUNTED = ("kills", "restarts", "restores", "effects", "lookups", "undos", "resumes", "reruns after rollbacks")
+_PROGRESS_INTERVAL = 30
+
+Prepare = Callable[[rekindle.AsyncClient, int, Path], Run | Trial]
+"""Makes the run of a seed, given the file for its events."""
 
 
 def _parse(arguments: list[str] | None) -> argparse.Namespace:
@@ -32,7 +39,9 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     parser.add_argument("--programs", type=int, default=1000, help="how many consecutive seeds to run")
     parser.add_argument("--seeds", type=int, nargs="+", help="run these seeds in turn instead, until `--programs` have run")
     parser.add_argument("--seconds", type=float, default=math.inf, help="start no program after this time")
-    parser.add_argument("--concurrency", type=int, default=400, help="programs that run at once")
+    parser.add_argument("--concurrency", type=int, help="programs that run at once (default: 400, or 100 plans)")
+    parser.add_argument("--oracle", action="store_true", help="run the plans of the transparency oracle instead")
+    parser.add_argument("--nodes", type=int, default=3, help="the size of the oracle's cluster")
     parser.add_argument("--timeout", type=float, default=300, help="seconds after which a program counts as hanging")
     parser.add_argument("--language", choices=interpreters.LANGUAGES, default="python")
     parser.add_argument("--app", type=Path, help="the interpreter, if it is not in its usual place")
@@ -42,22 +51,10 @@ def _parse(arguments: list[str] | None) -> argparse.Namespace:
     return parser.parse_args(arguments)
 
 
-def _count(history: History, totals: Counter[str]) -> None:
-    starts = [event for event in history.events if event.event == "start"]
-    totals["programs"] += 1
-    totals["restarts"] += len(starts) - len({(event.session, event.role) for event in starts})
-    totals["restores"] += sum(event.value[0] for event in starts)
-    totals.update(f"{it.event}s" for it in history.events if it.event in ("effect", "lookup", "undo", "resume"))
-
-
-def _count_reruns(history: History) -> int:
-    effects = {(event.session, event.id, event.value) for event in history.events if event.event == "effect"}
-    return len(effects) - len({effect[:2] for effect in effects})
-
-
-async def _search(options: argparse.Namespace, endpoints: list[str], directory: Path) -> bool:
+async def _search(options: argparse.Namespace, endpoints: list[str], killer: Killer, prepare: Prepare) -> bool:
     """Runs the programs, and prints those that fail. Returns whether all passed."""
-    numbers, started, killer = iter(range(options.programs)), time.monotonic(), Killer(directory)
+    numbers, started = iter(range(options.programs)), time.monotonic()
+    verdicts: Counter[bool] = Counter()
     totals: Counter[str] = Counter()
     rules: Counter[str] = Counter()
 
@@ -65,48 +62,77 @@ async def _search(options: argparse.Namespace, endpoints: list[str], directory: 
         killer.running += 1
         while time.monotonic() - started < options.seconds and (number := next(numbers, None)) is not None:
             seed = options.seeds[number % len(options.seeds)] if options.seeds else options.seed + number
-            program, path = programs.generate(seed, options.basic), directory / f"seed-{seed}-{number}.jsonl"
-            run = Run(client, killer, program, path)
+            path = killer.directory / f"seed-{seed}-{number}.jsonl"
+            run = prepare(client, seed, path)
             violations = await run.play(f"generated-{options.language}", options.timeout)
-            _count(run.history, totals)
-            totals["reruns after rollbacks"] += _count_reruns(run.history) if program.rollback else 0
+            totals.update(run.counts())
+            verdicts[not violations] += 1
             if not violations:
                 path.unlink()
                 continue
-            totals["failed"] += 1
             rules.update({violation.rule for violation in violations})
-            await _report(client, run.history, program, path)
-            print(f"seed {seed}: " + "; ".join(it.detail for it in violations) + f"\n  events: {path}", flush=True)
+            path.with_suffix(".json").write_text(json.dumps(await run.report(), default=sorted))
+            details = "; ".join(f"[{it.rule}] {it.detail}" for it in violations)
+            print(f"seed {seed}: {details}\n  events: {path}", flush=True)
         killer.running -= 1
+
+    def progress() -> str:
+        seconds, done = time.monotonic() - started, verdicts.total()
+        return f"{done} programs in {seconds:.0f} s ({done / seconds:.1f}/s), {verdicts[False]} failed"
 
     async with rekindle.AsyncClient(endpoints, timeout=options.timeout) as client:
         kills = asyncio.create_task(killer.run())
-        await asyncio.gather(*(lane(client) for _ in range(options.concurrency)))
+        lanes = asyncio.gather(*(lane(client) for _ in range(options.concurrency or (100 if options.oracle else 400))))
+        while (await asyncio.wait([lanes], timeout=_PROGRESS_INTERVAL))[1]:
+            print(progress(), flush=True)
         kills.cancel()
-    totals["kills"] = len(killer.killed)
-    counts = ", ".join(f"{totals[name]} {name}" for name in _COUNTED)
-    print(f"{totals['programs']} programs in {time.monotonic() - started:.0f} s: {counts}")
-    print(f"{totals['failed']} failed" + "".join(f", {rule}: {count}" for rule, count in rules.most_common()))
-    return not totals["failed"]
+        await lanes
+    totals["worker kills"] = len(killer.killed)
+    print(progress() + "".join(f", {rule}: {count}" for rule, count in rules.most_common()))
+    _print_counts(totals)
+    return not verdicts[False]
 
 
-async def _report(client: rekindle.AsyncClient, history: History, program: programs.Program, path: Path) -> None:
-    """Writes the program, the rest of the history and the session's log beside the events."""
-    log = [f"{line.role}: {line.text}" for line in await client.session(history.session).logs()]
-    report = {**vars(history), "events": path.name, "program": asdict(program), "log": log}
-    path.with_suffix(".json").write_text(json.dumps(report, default=sorted))
+def _print_counts(counts: Counter[str]) -> None:
+    print(", ".join(f"{count} {name}" for name, count in counts.most_common()))
 
 
-def main(arguments: list[str] | None = None) -> int:
-    """Returns 1 if a program fails, and then keeps the events and the cluster's log."""
-    options = _parse(arguments)
-    binary, directory = options.binary.absolute(), Path(tempfile.mkdtemp(prefix="rekindle-generator-"))
-    app = options.app or interpreters.app_file(options.language, binary)
+def _run_programs(options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> bool:
+    warnings.filterwarnings("ignore", ".* has orphaned steps")
+    killer = Killer(directory, max_wait=10)
+
+    def prepare(client: rekindle.AsyncClient, seed: int, path: Path) -> Run:
+        return Run(client, killer, programs.generate(seed, options.basic), path)
+
     with interpreters.serve(binary, app, directory, options.python_sdk.absolute()) as endpoints:
-        has_passed = asyncio.run(_search(options, endpoints, directory))
+        has_passed = asyncio.run(_search(options, endpoints, killer, prepare))
     times = os.times()
     client, children = times.user + times.system, times.children_user + times.children_system
     print(f"CPU: {client:.0f} s for the clients and the model, {children:.0f} s for the cluster and its workers")
+    return has_passed
+
+
+def _run_plans(options: argparse.Namespace, binary: Path, app: Path, directory: Path) -> bool:
+    # An upgrade of a nondeterministic role warns that it cannot be replayed.
+    logging.getLogger("rekindle").setLevel(logging.ERROR)
+    with interpreters.serve_killable(binary, app, directory, options.python_sdk.absolute(), options.nodes) as cluster:
+        killer = Killer(directory, max_wait=20)
+        outages = Outages(cluster, app, killer)
+
+        def prepare(client: rekindle.AsyncClient, seed: int, path: Path) -> Trial:
+            return Trial(client, outages, plans.generate(seed), path)
+
+        has_passed = asyncio.run(_search(options, cluster.endpoints, killer, prepare))
+    _print_counts(outages.counts)
+    return has_passed
+
+
+def main(arguments: list[str] | None = None) -> int:
+    """Returns 1 if a program fails, and then keeps the events and the cluster's logs."""
+    options = _parse(arguments)
+    binary, directory = options.binary.absolute(), Path(tempfile.mkdtemp(prefix="rekindle-generator-"))
+    app = (options.app or interpreters.app_file(options.language, binary)).absolute()
+    has_passed = (_run_plans if options.oracle else _run_programs)(options, binary, app, directory)
     if has_passed:
         shutil.rmtree(directory)
     return 0 if has_passed else 1

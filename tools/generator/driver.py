@@ -6,13 +6,15 @@ import asyncio
 import contextlib
 import json
 import time
+from collections import Counter
 from dataclasses import asdict
 from pathlib import Path
+from typing import Any
 
 import rekindle
 
 from . import model
-from .history import Event, History, Violation
+from .history import History, Violation, read_events
 from .kills import Killer
 from .programs import Child, Op, Program, walk
 from .steps import PENDING
@@ -46,6 +48,8 @@ class Run:
         if any(isinstance(op, Child) for op in walk(program.ops)):
             inputs.append(asyncio.create_task(self._resume_children()))
         history.statuses[handle.id] = await self._finish(handle, deadline)
+        if program.rollback:
+            history.orphans = [(step.role, step.name) for step in (await handle.status()).orphaned_steps]
         if answers and history.statuses[handle.id] in ("completed", "failed", "cancelled"):
             await asyncio.wait(answers, timeout=max(0, deadline - time.monotonic()))
         for task in inputs + answers:
@@ -53,6 +57,23 @@ class Run:
             with contextlib.suppress(asyncio.CancelledError):
                 await task
         return await self._check(deadline)
+
+    def counts(self) -> Counter[str]:
+        """What has happened, for the summary."""
+        events = self.history.events
+        starts = [event for event in events if event.event == "start"]
+        counts = Counter(f"{it.event}s" for it in events if it.event in ("effect", "lookup", "undo", "resume"))
+        counts["restarts"] = len(starts) - len({(event.session, event.role) for event in starts})
+        counts["restores"] = sum(event.value[0] for event in starts)
+        if self._program.rollback:
+            effects = {(event.session, event.id, event.value) for event in events if event.event == "effect"}
+            counts["reruns after rollbacks"] = len(effects) - len({effect[:2] for effect in effects})
+        return counts
+
+    async def report(self) -> dict[str, Any]:
+        """The program, the history without its events, and the session's log."""
+        log = [f"{line.role}: {line.text}" for line in await self._client.session(self.history.session).logs()]
+        return {**vars(self.history), "events": self._path.name, "program": asdict(self._program), "log": log}
 
     async def _check(self, deadline: float) -> list[Violation]:
         violations = await self._check_now(deadline)
@@ -78,8 +99,7 @@ class Run:
 
     def _read(self) -> set[str]:
         """Reads the events, and returns their sessions."""
-        lines = self._path.read_text().split("\n")[:-1]
-        self.history.events = [Event(at, *fields) for at, fields in enumerate(json.loads(f"[{','.join(lines)}]"))]
+        self.history.events = read_events(self._path)
         return {event.session for event in self.history.events}
 
     async def _finish(self, handle: rekindle.AsyncHandle, deadline: float) -> str:

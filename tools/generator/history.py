@@ -16,8 +16,10 @@
 
 from __future__ import annotations
 
+import json
 from collections import defaultdict
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any, NamedTuple
 
 
@@ -34,6 +36,12 @@ class Event(NamedTuple):
     time: float
 
 
+def read_events(path: Path) -> list[Event]:
+    """Reads the complete lines of a program's file."""
+    lines = path.read_text().split("\n")[:-1]
+    return [Event(at, *fields) for at, fields in enumerate(json.loads(f"[{','.join(lines)}]"))]
+
+
 @dataclass
 class History:
     """The events of a program, and what its client saw.
@@ -42,6 +50,7 @@ class History:
         statuses: Of the session and its children, by id.
         outputs: As the client got them while the session ran.
         replies: By the id of the request.
+        orphans: The role and the name of each of the session's `orphaned_steps`.
         killed: The processes that were told to kill themselves.
         gone: The processes that have ended for any reason.
         struck: The roles of which any process was killed during the run. A kill can precede a role's first event.
@@ -53,6 +62,7 @@ class History:
     result: Any = None
     outputs: list[Any] = field(default_factory=list)
     replies: dict[int, Any] = field(default_factory=dict)
+    orphans: list[tuple[str, str]] = field(default_factory=list)
     killed: set[str] = field(default_factory=set)
     gone: set[str] = field(default_factory=set)
     struck: set[str] = field(default_factory=set)

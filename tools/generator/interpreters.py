@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 
-from tools.cluster import Dev
+from tools.cluster import Cluster, Dev
 
 LANGUAGES = ("python", "typescript", "rust")
 
@@ -23,6 +23,20 @@ def serve(binary: Path, app: Path, directory: Path, python_sdk: Path) -> Iterato
             yield dev.endpoints
     finally:
         (directory / "cluster.log").write_text("".join(dev.errors))
+
+
+@contextlib.contextmanager
+def serve_killable(binary: Path, app: Path, directory: Path, python_sdk: Path, nodes: int) -> Iterator[Cluster]:
+    """Like `serve`, with a process for each node and the agent."""
+    cluster = Cluster(directory, nodes=nodes, program=binary)
+    cluster.environment["PYTHONPATH"] = str(python_sdk)
+    # The client takes only the session and the token from a callback's URL.
+    cluster.node_flags = ["--public-url", f"http://{cluster.endpoints[0]}"]
+    compileall.compile_dir(python_sdk / "rekindle", quiet=2)
+    with cluster:
+        cluster.wait_for_agent()
+        cluster.deploy(app)
+        yield cluster
 
 
 def app_file(language: str, binary: Path) -> Path:

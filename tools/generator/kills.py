@@ -12,12 +12,11 @@ import time
 from pathlib import Path
 
 _POLL_INTERVAL = 0.05
-_MAX_WAIT = 10
 _WAITING_SHARE = 1 / 3
 
 
 class Killer:
-    """Orders kills once a share of the running programs waits for one.
+    """Orders kills once a share of the running programs waits for one, or after `max_wait` seconds.
 
     Attributes:
         running: The number of programs.
@@ -26,8 +25,9 @@ class Killer:
         recent: Where in `roles` the last kills begin. Those processes may still be alive.
     """
 
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
+    def __init__(self, directory: Path, max_wait: float) -> None:
+        self.directory = directory
+        self._max_wait = max_wait
         self.running = 0
         self.holds = 0
         self.killed: set[str] = set()
@@ -36,7 +36,7 @@ class Killer:
 
     async def run(self) -> None:
         """Serves requests until it is cancelled."""
-        path = self._directory / "kills"
+        path = self.directory / "kills"
         path.touch()
         requests: list[list[str]] = []
         rest, since = b"", time.monotonic()
@@ -46,7 +46,7 @@ class Killer:
                 since = since if requests else time.monotonic()
                 *lines, rest = (rest + file.read()).split(b"\n")
                 requests += [request for request in map(json.loads, lines) if request[0] not in self.killed]
-                is_due = len(requests) >= self.running * _WAITING_SHARE or time.monotonic() > since + _MAX_WAIT
+                is_due = len(requests) >= self.running * _WAITING_SHARE or time.monotonic() > since + self._max_wait
                 if requests and is_due and not self.holds:
                     self._kill({process: role for process, role in requests})
                     requests = []
@@ -60,4 +60,4 @@ class Killer:
         for process, role in roles.items():
             self.killed.add(process)
             self.roles.append(role)
-            (self._directory / f"kill-{process}").touch()
+            (self.directory / f"kill-{process}").touch()

@@ -153,7 +153,11 @@ class _Checker:
         for start in history.events:
             if start.event == "start" and start.id == op.id:
                 known = ids.setdefault(start.value[1], start.session)
-                self._require(known == start.session, "child", f"child {op.id} ran as {known} and {start.session}")
+                # Accepting a discrepancy cancels a child, and an equal request then starts another.
+                if ("main", known) in history.orphans:
+                    ids[start.value[1]] = start.session
+                elif ("main", start.session) not in history.orphans:
+                    self._require(known == start.session, "child", f"child {op.id} ran as {known} and {start.session}")
         return {token: Session(history, id, self._session.violations) for token, id in ids.items()}
 
     def _check_children(self, op: Child) -> None:
@@ -221,16 +225,14 @@ class _Rollbacks(_Checker):
                 self._require(surviving[op.id] in values, "result", f"{op.kind} {op.id} never gave its result")
                 self._check_value(op, surviving[op.id])
             if isinstance(op, Step):
-                round = self._rounds.get(op.id)
-                may_change_key = round is not None and round.kind == "helper" and self._may_fail(round)
-                self._executions(op, is_exposed=True).check_repeated(surviving.get(op.id), may_change_key)
+                self._executions(op, is_exposed=True).check_repeated(surviving.get(op.id))
         self._check_bounds()
 
     def _explains(self, pause: str) -> bool:
         for step in (op for op in walk(self._program.ops) if isinstance(op, Step)):
-            if re.search(rf"rolled back across step `{step.name}\b", pause):
-                tokens = {begin.value for begin in self._session.of("begin", step.id)}
-                return len(tokens) > 1 and (step.recovery != "idempotent" or step.compensate)
+            is_named = re.search(rf"rolled back across step `{step.name}\b", pause)
+            if is_named and self._session.of("begin", step.id) and (step.recovery != "idempotent" or step.compensate):
+                return True
         return super()._explains(pause)
 
     def _check_bounds(self) -> None:

@@ -147,7 +147,7 @@ class _Generator:
         if basic:
             self._omitted |= {"signal", "request"}
         if self._rollback:
-            # A rollback drops an external role's answers. A deadline can change the keys of all later steps at any time.
+            # A rollback drops an external role's answers. The model cannot tell which execution missed a deadline.
             self._omitted = self._omitted - {"helper", "raise"} | {"ask", "timed"}
 
     def program(self) -> Program:
@@ -176,10 +176,6 @@ class _Generator:
                     op.limited = True
 
     def _add_noise(self, program: Program) -> None:
-        for op in walk(program.setup + program.ops):
-            if isinstance(op, Step | Child):
-                # Concurrent calls with one name may swap their occurrences when they run again.
-                op.name = f"{op.kind}-{op.id}"
         for top in program.ops:
             # A replay compares only messages, so only those can diverge.
             if isinstance(top, Round) or self._rollback == "nondeterministic":

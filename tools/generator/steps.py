@@ -60,13 +60,8 @@ class Executions:
                 is_late = bool(step.timeout) and not self._was_seen(receipt)
                 self._require(is_late or self._lost_its_new_key(receipt), "undo", "was undone, but nothing failed")
 
-    def check_repeated(self, surviving: str | None, may_change_key: bool) -> None:
-        """Checks a step that rollbacks may have displaced.
-
-        Args:
-            surviving: Its value in the session's result, if it is there.
-            may_change_key: A lost round before it may have been rolled back, after which it counts as another step.
-        """
+    def check_repeated(self, surviving: str | None) -> None:
+        """Checks a step that rollbacks may have displaced. `surviving` is its value in the result, if it is there."""
         step = self._step
         self._check_values()
         self._check_undos()
@@ -76,9 +71,8 @@ class Executions:
             self._require(is_own, "arguments", f"was called with {asked}, and returned {value.value}")
         if step.recovery != "idempotent":
             self._require(len(self._effects) == len(self._effective), "effect", "had its effect twice under one key")
-        if not may_change_key:
-            for first, second in zip(self._effective, self._effective[1:]):
-                self._check_succession(first, next(call for call in self._calls if call.value == second))
+        for first, second in zip(self._effective, self._effective[1:]):
+            self._check_succession(first, next(call for call in self._calls if call.value == second))
         if not step.compensate:
             return
         live = [it for it in self._effective if not self._undone(it) and not self._may_stay(it)]
@@ -86,7 +80,7 @@ class Executions:
             for receipt in set(live) - {surviving}:
                 self._require_undone(receipt)
         else:
-            self._require(len(live) <= 1 or may_change_key, "undo", f"has the effects {live} in the end")
+            self._require(len(live) <= 1, "undo", f"has the effects {live} in the end")
         if surviving is not None and self._undone(surviving):
             self._require(self._lost_its_new_key(surviving), "undo", "is in the result, but was undone")
 
@@ -103,8 +97,7 @@ class Executions:
             return
         self._require(token(first) != token(second.value), "effect", "had its effect twice with the same arguments")
         # A timeout counts as an error, which has no effect to protect.
-        if step.recovery != "idempotent" and not step.timeout:
-            self._require(self._is_resumed(effect, second), "effect", "ran with other arguments without a pause")
+        self._require(step.timeout or self._is_reported(effect), "effect", "ran with other arguments without a report")
 
     def _check_values(self) -> None:
         """Each value needs its cause among the earlier events."""
@@ -158,15 +151,12 @@ class Executions:
             return False
         lookups = [lookup for lookup in self._lookups if lookup.value == receipt]
         is_unanswered = bool(lookups) and len(session.of("lookup error", step.id)) >= len(lookups)
-        return step.recovery == "none" or is_unanswered or self._is_orphaned(effects[-1], receipt)
+        if self._is_exposed:
+            return self._is_reported(effects[-1]) or self._was_seen("unknown")
+        return step.recovery == "none" or is_unanswered
 
-    def _is_orphaned(self, effect: Event, receipt: str) -> bool:
-        """Whether a rollback displaced an interrupted step, and no role came back to it with the same arguments."""
-        if not self._is_exposed:
-            return False
-        last = self._begins[-1]
-        returns = last.at > effect.at and last.process != effect.process and last.value == token(receipt)
-        return not returns or self._session.is_stopped or not self._values or self._values[-1] < last
+    def _is_reported(self, effect: Event) -> bool:
+        return (effect.role, self._step.name) in self._session.history.orphans
 
     def _lost_its_new_key(self, receipt: str) -> bool:
         """Whether a kill came between the compensation of a late success and the report of it."""

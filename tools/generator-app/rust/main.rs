@@ -1,5 +1,6 @@
 //! Runs a generated program with the Rust SDK, as `../interpreter.py` does with the Python SDK.
 
+mod plans;
 mod program;
 mod world;
 
@@ -235,7 +236,7 @@ fn declare(name: &str, main: RoleSettings) -> App {
 
 #[tokio::main]
 async fn main() -> ExitCode {
-    declare(NAME, RoleSettings::default())
+    plans::add_workflows(declare(NAME, RoleSettings::default()))
         .evict_after(Duration::from_millis(200))
         .max_restarts(5)
         .limit("slot", Limit::default().concurrent(1))

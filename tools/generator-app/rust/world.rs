@@ -45,7 +45,7 @@ impl World {
         append(&self.path, &json!([event, id, self.session, self.role, value, *PROCESS, time]))
     }
 
-    fn values(&self, event: &str, id: u32) -> Result<Vec<Value>> {
+    pub(crate) fn values(&self, event: &str, id: u32) -> Result<Vec<Value>> {
         let (text, prefix) = (std::fs::read_to_string(&self.path)?, format!(r#"["{event}",{id},"{}","#, self.session));
         let lines = text.split_inclusive('\n').filter(|line| line.starts_with(&prefix) && line.ends_with('\n'));
         lines.map(|line| Ok(serde_json::from_str::<Value>(line)?[4].take())).collect()
@@ -64,7 +64,7 @@ impl World {
         Ok(self.values("noise", id)?.len())
     }
 
-    fn request_kill(&self) -> Result {
+    pub(crate) fn request_kill(&self) -> Result {
         static WATCHER: Once = Once::new();
         let order = self.path.with_file_name(format!("kill-{}", *PROCESS));
         WATCHER.call_once(|| {

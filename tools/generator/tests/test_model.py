@@ -158,13 +158,22 @@ def test_a_rollback_compensates_a_step_before_it_runs_again_under_a_new_key():
     assert rolled_back(step("idempotent", compensate=True), A, undoes(A), A) == ["undo"]
 
 
-def test_another_step_runs_again_only_with_other_arguments_and_only_if_idempotent_or_resumed():
+def test_another_step_runs_again_only_with_other_arguments_and_a_report():
     resume = [("resume", 0, "role `main` was rolled back across step `step-1(1)`", "", "")]
-    assert rolled_back(step("idempotent"), NOISY_A, [], NOISY_B) == []
-    assert rolled_back(step("idempotent"), A, [], B) == ["effect"]
-    assert rolled_back(step(), NOISY_A, resume, NOISY_B) == []
-    assert rolled_back(step(), NOISY_A, [], NOISY_B) == ["effect"]
-    assert rolled_back(step("idempotent"), NOISY_A, resume, NOISY_B) == ["status"]
+    orphans = [("main", "step-1")]
+    assert rolled_back(step("idempotent"), NOISY_A, [], NOISY_B, orphans=orphans) == []
+    assert rolled_back(step("idempotent"), NOISY_A, [], NOISY_B) == ["effect"]
+    assert rolled_back(step("idempotent"), A, [], B, orphans=orphans) == ["effect"]
+    assert rolled_back(step(), NOISY_A, resume, NOISY_B, orphans=orphans) == []
+    assert rolled_back(step("idempotent"), NOISY_A, resume, NOISY_B, orphans=orphans) == ["status"]
+
+
+def test_an_interrupted_step_that_is_rolled_back_is_compensated_or_reported():
+    program = Program([step("idempotent", compensate=True)], rollback="nondeterministic")
+    rerun, facts = RESTART + returns(NOISY_B, "q"), {"result": [NOISY_B], "killed": {"p"}}
+    assert rules(program, runs(NOISY_A) + undoes(NOISY_A) + rerun, **facts) == []
+    assert rules(program, runs(NOISY_A) + rerun, orphans=[("main", "step-1")], **facts) == []
+    assert rules(program, runs(NOISY_A) + rerun, **facts) == ["undo"]
 
 
 def test_a_kept_outcome_answers_only_the_same_arguments():

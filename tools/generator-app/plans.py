@@ -1,0 +1,204 @@
+"""Runs the oracle's plans with the Python SDK. `../generator/oracle/` defines the actions and the ledger's events."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from dataclasses import dataclass, replace
+from typing import Any
+
+from world import Op, World
+
+import rekindle
+from rekindle import Context
+
+# Release 0.3.0 has neither these options nor read-only steps.
+_HAS_LEDGER = "on_orphan" in inspect.signature(rekindle.App).parameters
+_MODES: dict[str, dict[str, Any]] = {
+    "replay": {},
+    "patient": {"claim_timeout": "1h"},
+    "report": {"claim_timeout": "200ms"},
+    "pause": {"claim_timeout": "200ms", "on_orphan": "pause"},
+}
+
+
+async def _crash_once(world: World, id: int) -> None:
+    if world.is_among_first(1, "crash", id):
+        world.request_kill()
+        await asyncio.Event().wait()
+
+
+@dataclass(frozen=True)
+class Call:
+    """A request to the external system. Its methods are the functions of steps."""
+
+    request: str
+    world: World
+    id: int
+    crash: str | None
+
+    async def buy(self) -> str:
+        """Has an effect."""
+        return await self._perform("buy")
+
+    async def sell(self) -> str:
+        """Has another effect with the same arguments."""
+        return await self._perform("sell")
+
+    async def look_up(self) -> str:
+        """Finds an effect by its idempotency key."""
+        for receipt in self.world.values("effect", self.id):
+            if receipt.endswith(rekindle.idempotency_key()):
+                return str(receipt)
+        raise rekindle.NotExecuted
+
+    async def _perform(self, function: str) -> str:
+        receipt = f"{self.request}|{function}|{rekindle.idempotency_key()}"
+        if self.crash == "before":
+            await _crash_once(self.world, self.id)
+        self.world.note("effect", self.id, receipt)
+        if self.crash == "after":
+            await _crash_once(self.world, self.id)
+        return receipt
+
+    async def undo(self, receipt: str) -> None:
+        """Compensates an effect."""
+        self.world.note("undo", self.id, receipt)
+        if self.crash == "undo":
+            await _crash_once(self.world, self.id)
+
+
+async def undo(receipt: str, call: Call) -> None:
+    """The compensation of a step that has its call as an argument."""
+    await call.undo(receipt)
+
+
+@dataclass
+class Task:
+    """Runs actions in order. `basis` is the key in its last receipt."""
+
+    ctx: Context
+    world: World
+    basis: str = ""
+
+    async def run_all(self, actions: list[Op]) -> list[Any]:
+        """Returns the value of each action."""
+        return [await self._run(action) for action in actions]
+
+    async def _run(self, action: Op) -> Any:
+        ctx, world, id = self.ctx, self.world, action["id"]
+        subject = f"{id}|{action['argument']}"
+        match action["kind"]:
+            case "step" | "read":
+                return await self._step(action, "")
+            case "child":
+                job = {"path": world.path, "action": action | {"kind": "step"}, "basis": self._basis_of(action)}
+                return await ctx.call("generated-python.errand", job, key=action["name"])
+            case "callback":
+                callback = ctx.callback()
+                return [await self._step(action, callback.url), await callback]
+            case "question":
+                world.note("wait", id)
+                return await ctx.signal("answer", about=subject)
+            case "approval":
+                await ctx.publish(subject)
+                world.note("wait", id)
+                return await ctx.signal("answer")
+            case "publish":
+                await ctx.publish(subject)
+            case "label":
+                ctx.label("subject", subject)
+            case "output":
+                await ctx.output(subject)
+            case "race":
+                return await self._race(action["durations"])
+            case "gather":
+                return await asyncio.gather(*(replace(self).run_all(branch) for branch in action["branches"]))
+            case "exchange":
+                await ctx.send("helper[*]", "work", [action["branches"][0], self.basis])
+                own = await replace(self).run_all(action["branches"][1])
+                return [(await ctx.gather("helper"))[0].payload, own]
+            case "raise" if world.is_among_first(1, "raise", id):
+                raise RuntimeError("a planned failure")
+        return None
+
+    def _basis_of(self, action: Op) -> str:
+        return self.basis if action.get("dependent") else ""
+
+    async def _race(self, durations: list[int]) -> int:
+        tasks = [asyncio.ensure_future(self.ctx.sleep(ms / 1000) if ms else self.ctx.signal("never")) for ms in durations]
+        done, pending = await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED)
+        for task in pending:
+            task.cancel()
+        for task in done:
+            task.result()
+        return min(map(tasks.index, done))
+
+    async def _step(self, action: Op, url: str) -> str:
+        id, recovery, is_bound = action["id"], action["recovery"], action.get("bound")
+        call = Call(f"{id}|{action['argument']}|{self._basis_of(action)}|{url}", self.world, id, action.get("crash"))
+        owner = call if is_bound else Call
+        function, arguments = getattr(owner, action["function"]), [] if is_bound else [call]
+        options: dict[str, Any] = {"idempotent": recovery == "idempotent"}
+        if recovery == "lookup":
+            options["unknown"] = owner.look_up
+        if action.get("reversible"):
+            options["compensate"] = call.undo if is_bound else undo
+        try:
+            if action["kind"] == "read" and _HAS_LEDGER:
+                receipt: str = await rekindle.step(name=action["name"], readonly=True)(function)(*arguments)
+            else:
+                receipt = await self.ctx.step(action["name"], function, *arguments, **options)
+        except rekindle.OutcomeUnknown:
+            self.world.note("unknown", id, f"{call.request}|{action['function']}|")
+            return "unknown"
+        self.basis = receipt.rpartition("|")[2]
+        return receipt
+
+
+async def lead(ctx: Context, job: dict[str, Any]) -> list[Any]:
+    """Returns the variant that it has chosen in each round, with its values."""
+    world, plan = World(job["path"], "", "main"), job["plan"]
+    values, choice = ctx.restored or ([], 0)
+    for round in plan["rounds"][len(values) :]:
+        if round["saves"] == "choice":
+            choice = choice or world.noise(len(values))
+        if round["saves"] != "nothing":
+            await ctx.checkpoint([values, choice])
+        variant = min(choice or world.noise(len(values)), len(round["variants"])) - 1
+        values = [*values, [variant, await Task(ctx, world).run_all(round["variants"][variant])]]
+        choice = 0
+    if plan["ending"] == "fail" and not world.values("fork", 0):
+        raise rekindle.TerminalError("the planned ending")
+    if plan["shape"] == "pair":
+        await ctx.send("helper[*]", "stop")
+    return list(values)
+
+
+async def assist(ctx: Context, job: dict[str, Any]) -> None:
+    """The first member runs the actions that it receives."""
+    world = World(job["path"], "", "helper")
+    while True:
+        await ctx.checkpoint()
+        message = await ctx.receive("main")
+        if message.label == "stop":
+            return
+        actions, basis = message.payload
+        await ctx.send("main", "done", await Task(ctx, world, basis).run_all(actions if ctx.index == 1 else []))
+
+
+async def errand(ctx: Context, job: dict[str, Any]) -> Any:
+    """A child with one step."""
+    return (await Task(ctx, World(job["path"], ctx.session, "errand"), job["basis"]).run_all([job["action"]]))[0]
+
+
+def add_workflows(app: rekindle.App) -> None:
+    """Declares a workflow for each shape and mode. No number of kills pauses one."""
+    app.workflow(max_restarts=1000, processes=1)(errand)
+    for mode, settings in _MODES.items():
+        options: dict[str, Any] = {"max_restarts": 1000, "processes": 1, "abort_timeout": "5s"}
+        options |= settings if _HAS_LEDGER else {}
+        app.workflow(f"solo-{mode}", deterministic=mode == "replay", **options)(lead)
+        pair = app.add_protocol(f"pair-{mode}", "pair.scr", **options)
+        pair.role("main", deterministic=mode == "replay")(lead)
+        pair.role("helper", count=1)(assist)

@@ -1,0 +1,1 @@
+"""The transparency oracle: compares the outside world with one run without failures."""

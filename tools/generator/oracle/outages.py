@@ -1,0 +1,60 @@
+"""Kills the agent or the leader, or deploys a revision. Each affects all sessions, so one serves many requests."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections import Counter
+from pathlib import Path
+
+from tools.cluster import Cluster
+
+from ..kills import Killer
+
+_POLL_INTERVAL = 0.2
+_MAX_WAIT = 60
+_WAITING_SHARE = 1 / 3
+
+
+class Outages:
+    """Serves the oldest kind of request once a share of the running programs waits."""
+
+    def __init__(self, cluster: Cluster, app: Path, killer: Killer) -> None:
+        self._cluster, self._app, self._killer = cluster, app, killer
+        self._batches: dict[str, asyncio.Task[None]] = {}
+        self._turn = asyncio.Lock()
+        self._waiting = 0
+        self.counts: Counter[str] = Counter()
+
+    async def request(self, kind: str) -> None:
+        """Returns after the next outage of a kind: "agent", "leader" or "deploy"."""
+        if kind not in self._batches:
+            self._batches[kind] = asyncio.create_task(self._serve(kind))
+        self._waiting += 1
+        try:
+            await asyncio.shield(self._batches[kind])
+        finally:
+            self._waiting -= 1
+
+    async def _serve(self, kind: str) -> None:
+        deadline = time.monotonic() + _MAX_WAIT
+        async with self._turn:
+            await asyncio.sleep(_POLL_INTERVAL)
+            while self._waiting < self._killer.running * _WAITING_SHARE and time.monotonic() < deadline:
+                await asyncio.sleep(_POLL_INTERVAL)
+            del self._batches[kind]
+            self.counts["revisions" if kind == "deploy" else f"{kind} kills"] += 1
+            await asyncio.to_thread(self._cause, kind)
+
+    def _cause(self, kind: str) -> None:
+        cluster = self._cluster
+        if kind == "deploy":
+            cluster.cli("deploy", self._app, "--env", f"REVISION={self.counts['revisions']}")
+            return
+        name = "agent" if kind == "agent" else cluster.leader()
+        # A restart must not hide that the process has crashed by itself.
+        cluster.wait_for(name, lambda: True)
+        if isinstance(name, str):
+            cluster.restart_agent(name)
+        else:
+            cluster.restart_node(name)
