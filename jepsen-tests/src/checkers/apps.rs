@@ -11,8 +11,26 @@ use super::CheckResult;
 pub const ROUNDS: u64 = 3;
 /// The failure reason of an order that fails on purpose.
 pub const DECLINED: &str = "the order is declined";
-/// A substring of the only expected pause reason: a role was rolled back past a charge whose outcome is unknown.
+/// A substring of the reason why a discrepancy pauses a session. The call follows it.
+const ROLLED_BACK: &str = "was rolled back across";
+/// A substring of the only pause reason that an order without preparations may have: a role was rolled back past a charge whose outcome is unknown.
 const INTERRUPTED: &str = "which was interrupted";
+
+/// The steps that the `shop` of a varying order takes before it has an amount charged, each with its item. Two executions of a round may
+/// agree, share a prefix, or differ in their order, their functions or their arguments.
+pub const PREPARATIONS: [&[(Effect, u64)]; 6] = [
+    &[(Effect::Reserve, 1), (Effect::Reserve, 2)],
+    &[(Effect::Reserve, 1), (Effect::Ship, 1)],
+    &[(Effect::Reserve, 1), (Effect::Ship, 1), (Effect::Reserve, 2)],
+    &[(Effect::Reserve, 2), (Effect::Ship, 1)],
+    &[(Effect::Ship, 1), (Effect::Ship, 2)],
+    &[(Effect::Ship, 2), (Effect::Ship, 1), (Effect::Reserve, 1)],
+];
+
+/// The amount selects the preparations, so a round's output tells which effects belong to the run.
+pub fn preparations(amount: u64) -> &'static [(Effect, u64)] {
+    usize::try_from(amount).ok().and_then(|index| PREPARATIONS.get(index)).copied().unwrap_or_default()
+}
 
 /// The side effect of a step.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +42,10 @@ pub enum Effect {
     Refund,
     /// The step of a child session: not idempotent, and without a compensation.
     Receipt,
+    /// Like a charge, but made by the nondeterministic role itself.
+    Reserve,
+    /// The same, without a compensation.
+    Ship,
 }
 
 impl Effect {
@@ -33,7 +55,14 @@ impl Effect {
             Effect::Charge => "charge",
             Effect::Refund => "refund",
             Effect::Receipt => "receipt",
+            Effect::Reserve => "reserve",
+            Effect::Ship => "ship",
         }
+    }
+
+    /// Whether a refund compensates it.
+    pub fn is_reversible(self) -> bool {
+        matches!(self, Effect::Charge | Effect::Reserve)
     }
 }
 
@@ -44,9 +73,40 @@ pub struct Entry {
     /// The id of the order's session.
     pub order: String,
     pub round: u64,
+    /// The amount, or the item.
     pub amount: u64,
     /// The step's idempotency key. A refund uses the key of the charge that it compensates.
     pub key: String,
+}
+
+impl Entry {
+    /// The step's call, as a session shows it.
+    fn call(&self) -> String {
+        format!("{}([{},{}])", self.effect.name(), self.round, self.amount)
+    }
+}
+
+/// An effect that a session has reported.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Orphan {
+    pub key: String,
+    /// The step's name, followed by its arguments from feature level 7 on.
+    pub call: String,
+}
+
+impl Orphan {
+    fn names(&self, entry: &Entry) -> bool {
+        match entry.effect {
+            Effect::Receipt => self.key.contains(&receipt_key(entry.round)),
+            Effect::Charge if self.call == Effect::Charge.name() => true,
+            _ => self.call == entry.call(),
+        }
+    }
+}
+
+/// The key of the child that files a round's receipt.
+pub fn receipt_key(round: u64) -> String {
+    format!("receipt-{round}")
 }
 
 /// The planned outcome of an order.
@@ -69,8 +129,8 @@ pub struct View {
     pub result: Option<Vec<u64>>,
     /// The outputs, which the client reads after the status.
     pub outputs: Vec<u64>,
-    /// The number of steps that the session reports as rolled back but not compensated.
-    pub orphaned_steps: usize,
+    /// The effects that the session reports as not undone.
+    pub orphans: Vec<Orphan>,
     pub recoveries: usize,
 }
 
@@ -79,6 +139,8 @@ pub struct View {
 pub struct Order {
     pub plan: Plan,
     pub is_nondeterministic: bool,
+    /// Whether its rounds have [`PREPARATIONS`].
+    pub varies: bool,
     /// For each acknowledged start, whether it created the session.
     pub starts: Vec<bool>,
     /// Whether the cluster reported the session as unknown after acknowledging its start.
@@ -111,7 +173,20 @@ impl Order {
     /// The order's distinct pause reasons, split into expected and unexpected ones.
     fn pauses(&self) -> (BTreeSet<&str>, BTreeSet<&str>) {
         let pauses = self.views.iter().filter(|view| view.status == AppStatus::Paused);
-        pauses.map(|view| view.reason.as_str()).partition(|it| self.is_nondeterministic && it.contains(INTERRUPTED))
+        let expected = if self.varies { ROLLED_BACK } else { INTERRUPTED };
+        pauses.map(|view| view.reason.as_str()).partition(|it| self.is_nondeterministic && it.contains(expected))
+    }
+
+    /// The effects of a round in a run without failures, in order.
+    fn round(&self, amount: u64) -> Vec<(Effect, u64)> {
+        let own = if self.varies { preparations(amount) } else { &[] };
+        [own, &[(Effect::Charge, amount), (Effect::Receipt, 0)][..]].concat()
+    }
+
+    /// Whether a pause has named this effect. Only at feature level 6 is that its only report, and no varying order runs there.
+    fn has_paused_for(&self, entry: &Entry) -> bool {
+        let text = format!("{ROLLED_BACK} step `{}`", entry.call());
+        !self.varies && self.pauses().0.iter().any(|reason| reason.contains(&text))
     }
 }
 
@@ -131,10 +206,11 @@ impl Observations {
         let last = || self.orders.values().filter_map(|order| order.views.last());
         let completed = last().filter(|view| view.status == AppStatus::Completed).count();
         let recoveries: usize = last().map(|view| view.recoveries).sum();
+        let orphans: usize = last().map(|view| view.orphans.len()).sum();
         let nondeterministic = self.orders.values().filter(|order| order.is_nondeterministic).count();
         format!(
             "{} app sessions, {completed} of them completed and {nondeterministic} nondeterministic, with \
-             {recoveries} recoveries",
+             {recoveries} recoveries and {orphans} reported effects",
             self.orders.len()
         )
     }
@@ -147,7 +223,7 @@ impl Observations {
     }
 }
 
-/// Checks that each effect happens at most once, and that every charge is refunded unless it belongs to a completed order.
+/// Checks that each effect happens at most once, and that the effects which are neither refunded nor reported are those of one run.
 pub fn effects(observations: &Observations, ledger: &[Entry]) -> CheckResult {
     let mut by_order: BTreeMap<&str, Vec<&Entry>> = BTreeMap::new();
     for entry in ledger {
@@ -167,13 +243,13 @@ fn repeated_effects(order: &Order, entries: &[&Entry]) -> Vec<String> {
     for (at, Entry { effect, round, key, .. }) in entries.iter().copied().enumerate() {
         let mut earlier = entries[..at].iter();
         if *effect == Effect::Refund {
-            if !earlier.any(|it| it.effect == Effect::Charge && it.key == *key) {
+            if !earlier.any(|it| it.effect.is_reversible() && it.key == *key) {
                 findings.push(format!("refunds a charge of round {round} that was not made"));
             }
             continue;
         }
-        // After a rollback, a round is charged again under a new key.
-        let may_recur = order.is_nondeterministic && *effect == Effect::Charge;
+        // After a rollback, a round may have an effect again under a new key.
+        let may_recur = order.is_nondeterministic;
         if earlier.any(|it| it.effect == *effect && (it.key == *key || (it.round == *round && !may_recur))) {
             findings.push(format!("has the {} of round {round} twice", effect.name()));
         }
@@ -183,30 +259,52 @@ fn repeated_effects(order: &Order, entries: &[&Entry]) -> Vec<String> {
 
 fn remaining_effects(order: &Order, entries: &[&Entry]) -> Vec<String> {
     let Some(end) = order.views.last().filter(|view| view.has_ended()) else { return Vec::new() };
-    let of = |effect| entries.iter().copied().filter(move |entry| entry.effect == effect);
-    let mut kept: Vec<&Entry> =
-        of(Effect::Charge).filter(|it| !of(Effect::Refund).any(|by| by.key == it.key)).collect();
+    let is_refunded = |entry: &Entry| entries.iter().any(|by| by.effect == Effect::Refund && by.key == entry.key);
+    let standing: Vec<&Entry> = entries.iter().copied().filter(|entry| !is_refunded(entry)).collect();
+    let is_completed = end.status == AppStatus::Completed;
+    let mut surplus = standing.clone();
     let mut findings = Vec::new();
-    for (round, amount) in (0_u64..).zip(&end.outputs) {
-        let is_its = |charge: &Entry| (charge.round, charge.amount) == (round, *amount);
-        if !of(Effect::Charge).any(is_its) || !of(Effect::Receipt).any(|receipt| receipt.round == round) {
-            findings.push(format!("has the output {amount} in round {round}, without its charge or its receipt"));
-        } else if end.status == AppStatus::Completed {
-            match kept.iter().position(|charge| is_its(charge)) {
-                Some(at) => _ = kept.remove(at),
-                None => findings.push(format!("has completed, but the charge of round {round} was refunded")),
+    for (round, output) in (0_u64..).zip(&end.outputs) {
+        for (effect, amount) in order.round(*output) {
+            let is_its = |entry: &&Entry| (entry.effect, entry.round, entry.amount) == (effect, round, amount);
+            if !entries.iter().any(is_its) {
+                findings.push(format!("has the output {output} in round {round}, without its {}", effect.name()));
+            } else if (is_completed || !effect.is_reversible()) && !remove_first(&mut surplus, is_its) {
+                findings.push(format!("has completed, but the {} of round {round} was refunded", effect.name()));
             }
         }
+        if order.varies && is_completed {
+            findings.extend(misordered(&standing, round, *output, &end.orphans));
+        }
     }
-    // A rollback cannot compensate a step without an outcome. The session has to report each such step to its operator.
-    let reported = if order.is_nondeterministic { order.pauses().0.len() + end.orphaned_steps } else { 0 };
-    if kept.len() > reported {
-        let (status, rounds) = (end.status, kept.iter().map(|charge| charge.round).collect::<Vec<_>>());
-        findings.push(format!(
-            "is {status:?}, with charges of the rounds {rounds:?} that are not refunded; it reported {reported}"
-        ));
+    // A stop cannot undo the irreversible effects of the round that it interrupts.
+    for round in (end.outputs.len() as u64..ROUNDS).filter(|_| !is_completed) {
+        for (effect, amount) in [(Effect::Ship, 1), (Effect::Ship, 2), (Effect::Receipt, 0)] {
+            remove_first(&mut surplus, |entry| (entry.effect, entry.round, entry.amount) == (effect, round, amount));
+        }
+    }
+    // Each report excuses one effect. Without a rollback, a step with a lookup needs none.
+    let mut reports = if order.is_nondeterministic { end.orphans.clone() } else { Vec::new() };
+    surplus.retain(|entry| !order.has_paused_for(entry) && !remove_first(&mut reports, |orphan| orphan.names(entry)));
+    let silent = |entry: &&Entry| format!("is {:?}, and has neither undone nor reported {}", end.status, entry.call());
+    findings.extend(surplus.iter().map(silent));
+    if is_completed && !order.is_nondeterministic && !end.orphans.is_empty() {
+        findings.push(format!("reports {:?}, although it cannot roll back", end.orphans));
     }
     findings
+}
+
+/// Checks that the preparations of a round, except the reported ones, took place in the order of the run.
+fn misordered(standing: &[&Entry], round: u64, output: u64, orphans: &[Orphan]) -> Option<String> {
+    let unreported = standing.iter().filter(|entry| entry.round == round && !orphans.iter().any(|it| it.names(entry)));
+    let place = |entry: &&Entry| preparations(output).iter().position(|step| *step == (entry.effect, entry.amount));
+    let places: Vec<usize> = unreported.filter_map(place).collect();
+    (!places.is_sorted()).then(|| format!("has the steps of round {round} in the order {places:?}, without a report"))
+}
+
+/// Returns whether an item matched.
+fn remove_first<T>(items: &mut Vec<T>, matches: impl Fn(&T) -> bool) -> bool {
+    items.iter().position(matches).map(|at| items.remove(at)).is_some()
 }
 
 /// Checks that a session exists once its start is acknowledged, and that reusing its id does not start a second one.

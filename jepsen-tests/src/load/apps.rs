@@ -20,7 +20,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::{sleep, timeout};
 
 use self::revisions::{Input, Revision, Workers};
-use crate::checkers::apps::{Observations, Order, Plan, ROUNDS, View};
+use crate::checkers::apps::{Effect, Observations, Order, Orphan, Plan, ROUNDS, View};
 use crate::schedule::SeededRng;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -90,10 +90,11 @@ impl Orders {
             _ => Plan::Complete,
         };
         let fails_in = if let Plan::FailIn(round) = plan { Some(round) } else { None };
-        let input = serde_json::to_vec(&Input { order: id.clone(), ledger: self.ledger.clone(), fails_in })?;
+        let Revision { is_nondeterministic, varies, .. } = revision;
+        let input = serde_json::to_vec(&Input { order: id.clone(), ledger: self.ledger.clone(), fails_in, varies })?;
         let input = Some(v1::Payload { content_type: "application/json".to_owned(), data: input.into() });
         let start = v1::AppStartRequest { app: revision.app.to_owned(), id: id.clone(), input, ..Default::default() };
-        let order = Order { plan, is_nondeterministic: revision.is_nondeterministic, ..Order::default() };
+        let order = Order { plan, is_nondeterministic, varies, ..Order::default() };
         self.observations().orders.insert(id.clone(), order);
         self.start(&start).await;
         self.follow(&id, plan, &mut dice).await;
@@ -203,7 +204,7 @@ impl Orders {
                 reason: session.reason.clone(),
                 result: decode(session.result.as_ref()),
                 outputs: outputs.iter().map(|output| decode(output.payload.as_ref()).unwrap_or_default()).collect(),
-                orphaned_steps: session.orphaned_steps.iter().filter(|step| step.fate == "uncompensated").count(),
+                orphans: session.orphaned_steps.iter().filter(|step| has_effect(step)).map(orphan).collect(),
                 recoveries: session.recoveries.len(),
             };
             self.note(id, |order| order.views.push(view));
@@ -231,6 +232,15 @@ impl Orders {
     fn note<T>(&self, id: &str, change: impl FnOnce(&mut Order) -> T) -> T {
         change(self.observations().orders.entry(id.to_owned()).or_default())
     }
+}
+
+/// Feature level 6 also lists the charges that have failed.
+fn has_effect(step: &v1::AppAffectedStep) -> bool {
+    step.name != Effect::Charge.name() || step.fate == "uncompensated"
+}
+
+fn orphan(step: &v1::AppAffectedStep) -> Orphan {
+    Orphan { key: step.key.clone(), call: format!("{}{}", step.name, step.arguments) }
 }
 
 fn decode<T: DeserializeOwned>(payload: Option<&v1::Payload>) -> Option<T> {

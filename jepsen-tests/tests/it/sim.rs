@@ -36,18 +36,7 @@ fn every_mutant_is_caught() {
         Mutant::FencingOff => 500,
         Mutant::AcknowledgedBeforeHeld | Mutant::StepForgottenEarly | Mutant::EventBeforeOutput => 2_000,
         Mutant::AnswerToAnyQuestion | Mutant::NoCheckpointBeforeLimit => 1_000,
-        Mutant::AbortedInstanceHeard
-        | Mutant::TimerFiresTwice
-        | Mutant::IdRunsTwice
-        | Mutant::StandbyActsEarly
-        | Mutant::MinorityDelivered
-        | Mutant::InTransitNotStored
-        | Mutant::StoredDeletedEarly
-        | Mutant::StoredNeverDeleted
-        | Mutant::OrphanSurvives
-        | Mutant::SurvivorKeepsOrphan
-        | Mutant::OutputReleasedEarly
-        | Mutant::CompensationLost => unreachable!("not among these"),
+        other => panic!("{other:?} has no number of seeds"),
     };
     let missed: Vec<Mutant> = Mutant::ALL.into_iter().filter(|it| caught(*it, seeds(*it)).is_none()).collect();
     assert_eq!(missed, []);

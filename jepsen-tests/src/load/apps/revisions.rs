@@ -1,7 +1,8 @@
 //! The apps of the workload. Except for the nondeterministic ones, they use only features of the first release that supports apps.
 //!
 //! In each round, `shop` chooses an amount, waits for a timer, has `bank` charge it, runs a child that files a receipt, emits the
-//! amount as an output, and asks the external `manager` for approval. Its result is the list of amounts.
+//! amount as an output, and asks the external `manager` for approval. Its result is the list of amounts. In a varying order, `shop` also
+//! reserves and ships items before the charge.
 
 use std::path::PathBuf;
 
@@ -33,6 +34,7 @@ const RECEIPT_PROTOCOL: &str = "global protocol Receipt(role clerk, role archive
 /// The timer of each round. A session is evicted during the longest one.
 pub const TIMER_MS: [u64; 3] = [20, 300, 20];
 const EVICT_AFTER_MS: u64 = 150;
+const CLAIM_TIMEOUT_MS: u64 = 500;
 /// The retention time of finished sessions. It is longer than any run, including its clock jumps.
 const KEEP_MS: u64 = 100 * 365 * 24 * 3_600_000;
 
@@ -45,6 +47,8 @@ pub struct Input {
     pub ledger: PathBuf,
     /// The round in which `shop` fails the session, after the charge.
     pub fails_in: Option<u64>,
+    /// See [`Revision::varies`].
+    pub varies: bool,
 }
 
 /// One app.
@@ -54,17 +58,22 @@ pub struct Revision {
     pub app: &'static str,
     /// Whether `shop` draws its amounts outside a step, so that its failure rolls back the charges of `bank`.
     pub is_nondeterministic: bool,
+    /// Whether the amount also selects [steps](crate::checkers::apps::PREPARATIONS) of `shop`, which crashes in every other round.
+    pub varies: bool,
     is_spread: bool,
 }
 
 impl Revision {
     /// The app that the child sessions run.
-    pub const RECEIPTS: Revision = Revision { app: "receipts", is_nondeterministic: false, is_spread: false };
-    const ORDERS: [Revision; 4] = [
-        Revision { app: "orders", is_nondeterministic: false, is_spread: false },
-        Revision { app: "spread-orders", is_nondeterministic: false, is_spread: true },
-        Revision { app: "random-orders", is_nondeterministic: true, is_spread: false },
-        Revision { app: "spread-random-orders", is_nondeterministic: true, is_spread: true },
+    pub const RECEIPTS: Revision =
+        Revision { app: "receipts", is_nondeterministic: false, varies: false, is_spread: false };
+    const ORDERS: [Revision; 6] = [
+        Revision { app: "orders", is_nondeterministic: false, varies: false, is_spread: false },
+        Revision { app: "spread-orders", is_nondeterministic: false, varies: false, is_spread: true },
+        Revision { app: "random-orders", is_nondeterministic: true, varies: false, is_spread: false },
+        Revision { app: "spread-random-orders", is_nondeterministic: true, varies: false, is_spread: true },
+        Revision { app: "varying-orders", is_nondeterministic: true, varies: true, is_spread: false },
+        Revision { app: "spread-varying-orders", is_nondeterministic: true, varies: true, is_spread: true },
     ];
 }
 
@@ -88,7 +97,8 @@ impl Workers {
         match self {
             _ if !level.has(Feature::Applications) => &[],
             Workers::Models => &Revision::ORDERS[..1],
-            Workers::Processes { .. } if level.has(Feature::Extensions) => &Revision::ORDERS,
+            Workers::Processes { .. } if level.has(Feature::Ledger) => &Revision::ORDERS,
+            Workers::Processes { .. } if level.has(Feature::Extensions) => &Revision::ORDERS[..4],
             Workers::Processes { .. } => &Revision::ORDERS[..2],
         }
     }
@@ -107,7 +117,7 @@ impl Workers {
             let shop = if revision.is_nondeterministic { json!({"deterministic": false}) } else { json!({}) };
             (ORDER_PROTOCOL, json!({"shop": shop, "bank": {}, "manager": {"external": true}}))
         };
-        let manifest = json!({
+        let mut manifest = json!({
             "name": revision.app,
             "protocol": "app.scr",
             "command": command,
@@ -117,6 +127,10 @@ impl Workers {
             "evict_after_ms": EVICT_AFTER_MS,
             "keep_ms": KEEP_MS,
         });
+        if revision.varies {
+            manifest["claim_timeout_ms"] = CLAIM_TIMEOUT_MS.into();
+            manifest["on_orphan"] = json!(if revision.is_spread { "pause" } else { "report" });
+        }
         v1::DeployRequest {
             manifest: manifest.to_string(),
             sources: [("app.scr".to_owned(), protocol.to_owned())].into(),

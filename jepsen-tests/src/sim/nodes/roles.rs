@@ -146,7 +146,7 @@ impl Instance {
                 self.finish(None);
             }
             Some(Request::Filed) => self.finish(None),
-            None => {}
+            Some(Request::Book(Effect::Reserve | Effect::Ship)) | None => {}
         }
         Ok(())
     }

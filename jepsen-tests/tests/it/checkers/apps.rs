@@ -1,17 +1,18 @@
 //! Bad histories of app sessions, each of which a checker must reject.
 
 use rekindle_jepsen::checkers::apps::{
-    DECLINED, Effect, Entry, Observations, Order, Plan, View, effects, endings, results, starts,
+    DECLINED, Effect, Entry, Observations, Order, Orphan, Plan, View, effects, endings, results, starts,
 };
 use rekindle_proto::v1::AppStatus;
 
 use crate::{accepts, rejects};
 
 const AMOUNTS: [u64; 3] = [10, 20, 30];
-const INTERRUPTED: &str = "role `bank` was rolled back across step `charge[1,7]`, which was interrupted, and now calls";
+const INTERRUPTED: &str =
+    "role `bank` was rolled back across step `charge([1,7])`, which was interrupted, and now calls";
 
 fn entry(effect: Effect, round: u64, amount: u64) -> Entry {
-    let step = if effect == Effect::Receipt { "receipt" } else { "charge" };
+    let step = if effect == Effect::Refund { "charge" } else { effect.name() };
     Entry { effect, order: "o".to_owned(), round, amount, key: format!("{step} {round} {amount}") }
 }
 
@@ -68,11 +69,11 @@ fn an_effect_that_happens_twice_is_rejected() {
 
 #[test]
 fn a_missing_or_needless_effect_or_compensation_is_rejected() {
-    rejects(&effects(&cancelled(), &ledger(1, &[])), "charges of the rounds [0] that are not refunded");
+    rejects(&effects(&cancelled(), &ledger(1, &[])), "neither undone nor reported charge([0,10])");
     rejects(&effects(&completed(), &ledger(3, &[entry(Effect::Refund, 1, 20)])), "round 1 was refunded");
     rejects(&effects(&completed(), &ledger(3, &[entry(Effect::Refund, 1, 21)])), "that was not made");
     for only in [entry(Effect::Charge, 2, 30), entry(Effect::Receipt, 2, 0)] {
-        rejects(&effects(&completed(), &ledger(2, &[only])), "without its charge or its receipt");
+        rejects(&effects(&completed(), &ledger(2, &[only])), "has the output 30 in round 2, without its");
     }
 }
 
@@ -87,12 +88,62 @@ fn a_rollback_must_refund_a_displaced_charge_or_report_it() {
     let (first, second) = (entry(Effect::Charge, 1, 7), entry(Effect::Charge, 1, 8));
     accepts(&effects(&rolled_back(&[]), &ledger(3, &[first.clone(), entry(Effect::Refund, 1, 7)])));
     let one_left = ledger(3, std::slice::from_ref(&first));
-    rejects(&effects(&rolled_back(&[]), &one_left), "not refunded; it reported 0");
+    rejects(&effects(&rolled_back(&[]), &one_left), "neither undone nor reported charge([1,7])");
     let reported = rolled_back(&[paused(INTERRUPTED), paused(INTERRUPTED)]);
     accepts(&effects(&reported, &one_left));
     accepts(&endings(&reported));
-    rejects(&effects(&reported, &ledger(3, &[first, second])), "not refunded; it reported 1");
+    rejects(&effects(&reported, &ledger(3, &[first, second])), "neither undone nor reported charge([1,8])");
     rejects(&effects(&reported, &ledger(3, &[entry(Effect::Charge, 1, 20)])), "has the charge of round 1 twice");
+}
+
+/// A varying order that has completed with one round, in which it reserved and shipped item 1.
+fn varying(reported: &[&str]) -> Observations {
+    let orphans = reported.iter().map(|&call| Orphan { key: call.to_owned(), call: call.to_owned() }).collect();
+    observed(|order| {
+        (order.is_nondeterministic, order.varies) = (true, true);
+        order.views = vec![View { orphans, ..view(AppStatus::Completed, &[1]) }];
+    })
+}
+
+/// These effects, each under its own key, followed by the round's charge and receipt.
+fn prepared(steps: &[(Effect, u64)]) -> Vec<Entry> {
+    let all = steps.iter().chain(&[(Effect::Charge, 1), (Effect::Receipt, 0)]).enumerate();
+    all.map(|(key, &(effect, item))| Entry { key: key.to_string(), ..entry(effect, 0, item) }).collect()
+}
+
+#[test]
+fn only_a_report_that_names_an_effect_of_another_execution_excuses_it() {
+    let run = [(Effect::Reserve, 1), (Effect::Ship, 1)];
+    accepts(&effects(&varying(&[]), &prepared(&run)));
+    for (extra, report) in [
+        ((Effect::Ship, 2), "ship([0,2])"),
+        ((Effect::Reserve, 1), "reserve([0,1])"),
+        ((Effect::Receipt, 0), "0/receipt-0/0"),
+    ] {
+        let once = prepared(&[extra, run[0], run[1]]);
+        accepts(&effects(&varying(&[report]), &once));
+        rejects(&effects(&varying(&["ship([1,2])"]), &once), "neither undone nor reported");
+        rejects(
+            &effects(&varying(&[report]), &prepared(&[extra, extra, run[0], run[1]])),
+            "neither undone nor reported",
+        );
+    }
+}
+
+#[test]
+fn a_shipment_that_precedes_or_has_lost_its_reservation_is_rejected() {
+    let swapped = prepared(&[(Effect::Ship, 1), (Effect::Reserve, 1)]);
+    rejects(&effects(&varying(&[]), &swapped), "in the order [1, 0]");
+    accepts(&effects(&varying(&["ship([0,1])"]), &swapped));
+    let mut undone = prepared(&[(Effect::Reserve, 1), (Effect::Ship, 1)]);
+    undone.push(Entry { effect: Effect::Refund, ..undone[0].clone() });
+    rejects(&effects(&varying(&["ship([0,1])"]), &undone), "the reserve of round 0 was refunded");
+}
+
+#[test]
+fn a_report_without_a_rollback_is_rejected() {
+    let needless = observed(|order| order.views[2].orphans.push(Orphan::default()));
+    rejects(&effects(&needless, &ledger(3, &[])), "although it cannot roll back");
 }
 
 #[test]
