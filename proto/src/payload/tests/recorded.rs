@@ -2,7 +2,7 @@
 //! several crates include this file.
 //!
 //! `testdata/formats/NAME.VERSION.hex` was written by the release that introduced the version. A new version gets a new file beside the old
-//! one, and the old decoder stays; run `make bless` to record it.
+//! one, and the old decoder stays; run `make bless`, which records only missing files.
 
 use std::fmt::{Debug, Write};
 use std::path::{Path, PathBuf};
@@ -35,7 +35,7 @@ pub(crate) fn check<T: PartialEq + Debug>(
 ) {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("testdata/formats");
     let path = folder.join(format!("{name}.{}.hex", written[0]));
-    if std::env::var_os("REWRITE").is_some() {
+    if std::env::var_os("REWRITE").is_some() && !path.exists() {
         std::fs::write(&path, hex(written)).expect("the folder is writable");
     }
     let bytes = recorded(&path);
