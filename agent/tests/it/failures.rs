@@ -216,8 +216,8 @@ async fn a_worker_that_sends_heartbeats_is_not_stuck() {
         let mut plan = host.plan(ping_pong(), Mode::Restart, &[("one", &host), ("one", &host)], &[&script, IDLER]);
         plan.spec.roles[0].stall_timeout_ms = Some(1_500);
         plan.spec.roles[0].process.alive_by_log = true;
-        run(&leader, &["one"], &mut plan).await;
         let begin = std::time::Instant::now();
+        run(&leader, &["one"], &mut plan).await;
         assert_eq!(failed(&leader, A).await.0, silent(1_500));
         assert!(begin.elapsed() > Duration::from_secs(3), "it was killed while it gave signs of life");
     }

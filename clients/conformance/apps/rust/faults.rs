@@ -103,7 +103,8 @@ async fn blocks(ctx: &Context, job: &Job) -> String {
         });
         Ok((job.record("late")?, job))
     });
-    let outcome = ctx.step("block", block).timeout(Duration::from_millis(50)).compensate(undo).await;
+    // The function must begin before its timeout, also on a busy machine.
+    let outcome = ctx.step("block", block).timeout(Duration::from_secs(2)).compensate(undo).await;
     outcome.map_or_else(|error| error.code().to_owned(), |(line, _)| line)
 }
 

@@ -22,7 +22,7 @@ use rekindle_statemachine::limits;
 use tonic::Request;
 
 use crate::support::harness::{Cluster, TEST_TIMEOUT, ping, session, wait_until};
-use crate::support::stand_in::{Agent, speaker, west};
+use crate::support::stand_in::{Agent, long_leases, speaker, west};
 
 /// The leader's last log index.
 async fn log_end(cluster: &Cluster) -> u64 {
@@ -60,9 +60,9 @@ fn short_leases(config: NodeConfig) -> NodeConfig {
 
 #[tokio::test]
 async fn an_agent_receives_directives_and_sends_reports() {
-    let cluster = Cluster::start(3, |config| config);
+    let cluster = Cluster::start(3, long_leases);
     let (mut agent, granted) = Agent::attach(&cluster, 1).await;
-    assert_eq!((granted.number, granted.ttl_ms, granted.outstanding), (0, 3000, 0));
+    assert_eq!((granted.number, granted.ttl_ms, granted.outstanding), (0, 3_600_000, 0));
     start_session(&cluster).await;
     let launch = agent.order().await;
     assert_eq!(launch.session, SessionId("s".into()));
@@ -87,7 +87,7 @@ async fn an_agent_receives_directives_and_sends_reports() {
 
 #[tokio::test]
 async fn a_new_leader_resends_every_directive() {
-    let mut cluster = Cluster::start(3, |config| config);
+    let mut cluster = Cluster::start(3, long_leases);
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
     start_session(&cluster).await;
     let launch = agent.order().await;
@@ -131,7 +131,7 @@ async fn an_agent_that_is_silent_loses_its_lease() {
 
 #[tokio::test]
 async fn a_newer_agent_instance_supersedes_the_older() {
-    let cluster = Cluster::start(3, |config| config);
+    let cluster = Cluster::start(3, long_leases);
     let (mut older, _) = Agent::attach(&cluster, 1).await;
     let (_newer, _) = Agent::attach(&cluster, 2).await;
     older.is_superseded_by(2).await;
@@ -141,7 +141,7 @@ async fn a_newer_agent_instance_supersedes_the_older() {
 #[tokio::test]
 async fn a_newer_instance_of_a_busy_agent_takes_over_its_lease_and_sessions() {
     const SESSIONS: usize = limits::SESSIONS_AT_ONCE * 2 + 1;
-    let cluster = Cluster::start(1, |config| config);
+    let cluster = Cluster::start(1, long_leases);
     let (mut older, _) = Agent::attach(&cluster, 1).await;
     let client = cluster.client();
     let protocol = client.register_protocol(ping("Ping")).await.expect("registered");
@@ -187,7 +187,7 @@ async fn taking_over_a_lease_requires_the_holders_data_directory() {
 
 #[tokio::test]
 async fn a_new_leader_also_authenticates_the_lease_holder() {
-    let mut cluster = Cluster::start(3, |config| NodeConfig { lease_ttl: 2 * TEST_TIMEOUT, ..config });
+    let mut cluster = Cluster::start(3, long_leases);
     let holder = || v1::Hello { store: 7, ..west(1) };
     let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     Agent::greet(leader.channel, holder()).await.expect("a stream").granted().await;
@@ -209,7 +209,7 @@ async fn a_new_leader_also_authenticates_the_lease_holder() {
 
 #[tokio::test]
 async fn a_superseded_process_cannot_take_its_name_back() {
-    let cluster = Cluster::start(1, |config| config);
+    let cluster = Cluster::start(1, long_leases);
     drop(Agent::attach(&cluster, 1).await);
     let (_newer, _) = Agent::attach(&cluster, 2).await;
     let end = log_end(&cluster).await;
@@ -243,7 +243,7 @@ async fn a_rejected_agent_adds_nothing_to_the_log() {
 
 #[tokio::test]
 async fn an_agent_belongs_to_one_cluster() {
-    let cluster = Cluster::start(1, |config| config);
+    let cluster = Cluster::start(1, long_leases);
     let (_agent, granted) = Agent::attach(&cluster, 1).await;
     assert_eq!(granted.cluster.len(), 16);
     let (leader, end) =
@@ -257,7 +257,7 @@ async fn an_agent_belongs_to_one_cluster() {
 
 #[tokio::test]
 async fn lease_renewals_do_not_grow_the_log() {
-    let cluster = Cluster::start(1, |config| config);
+    let cluster = Cluster::start(1, long_leases);
     let (mut west, _) = Agent::attach(&cluster, 1).await;
     let leader = find_leader(&cluster.endpoints(), TEST_TIMEOUT).await.expect("a leader");
     let east = v1::Hello { agent: "east".into(), instance: 1, address: "127.0.0.1:8".into(), ..speaker() };
@@ -275,7 +275,7 @@ async fn lease_renewals_do_not_grow_the_log() {
 
 #[tokio::test]
 async fn agents_may_only_report() {
-    let cluster = Cluster::start(3, |config| config);
+    let cluster = Cluster::start(3, long_leases);
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
     agent.report(1, &Command::CancelSession { session: SessionId("s".into()), generation: Generation(1) }).await;
     let error = agent.hear().await.expect_err("not an agent's business");
@@ -337,7 +337,7 @@ async fn an_agent_that_never_answers_loses_its_roles_and_then_its_lease() {
 
 #[tokio::test]
 async fn a_report_without_a_generation_is_refused() {
-    let cluster = Cluster::start(1, |config| config);
+    let cluster = Cluster::start(1, long_leases);
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
     start_session(&cluster).await;
     let launch = agent.order().await;
@@ -368,7 +368,7 @@ fn finish(launch: &Order) -> Command {
 
 #[tokio::test]
 async fn a_lost_reply_is_repeated() {
-    let cluster = Cluster::start(3, |config| config);
+    let cluster = Cluster::start(3, long_leases);
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
     start_session(&cluster).await;
     let finish = finish(&agent.order().await);
@@ -403,14 +403,15 @@ async fn a_follower_redirects_agents_to_the_leader() {
 #[tokio::test]
 async fn a_cluster_of_one_grants_leases() {
     let cluster = Cluster::start(1, |config| config);
-    let (mut agent, _) = Agent::attach(&cluster, 1).await;
+    let (mut agent, granted) = Agent::attach(&cluster, 1).await;
+    assert_eq!(granted.ttl_ms, 3000);
     agent.say(Say::Renew(v1::Renew { number: 1, ..v1::Renew::default() })).await;
     assert_eq!(agent.granted().await.number, 1);
 }
 
 #[tokio::test]
 async fn agents_are_asked_for_worker_logs_until_the_session_is_deleted() {
-    let cluster = Cluster::start(1, |config| config);
+    let cluster = Cluster::start(1, long_leases);
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
     start_session(&cluster).await;
     let launch = agent.order().await;

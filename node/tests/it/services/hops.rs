@@ -13,11 +13,11 @@ use tonic::Request;
 
 use crate::network::relays::{channel, follower};
 use crate::support::harness::{Cluster, ping, session, wait_until};
-use crate::support::stand_in::Agent;
+use crate::support::stand_in::{Agent, long_leases};
 
 #[tokio::test]
 async fn a_request_keeps_its_deadline_and_its_id_at_each_hop() {
-    let cluster = Cluster::start(3, |config| config);
+    let cluster = Cluster::start(3, long_leases);
     let (mut agent, _) = Agent::attach(&cluster, 1).await;
     let follower = follower(&cluster).await;
     let mut node = ClusterClient::new(channel(&cluster, follower).await);

@@ -54,14 +54,15 @@ async fn a_node_whose_disk_stays_hung_exits() {
     let disks = Disks::default();
     let mounts = disks.clone();
     let soon = |config: NodeConfig| {
-        let disk_timeout = Duration::from_millis(300);
+        // A busy machine must not reach it before the disk hangs.
+        let disk_timeout = Duration::from_secs(3);
         NodeConfig { timings: Timings { disk_timeout, ..config.timings }, ..config }
     };
     let mut cluster = Cluster::start_in(1, soon, move |id, _| mounts.mount(id));
-    let client = cluster.client().with_timeout(Duration::from_secs(1));
+    let client = cluster.client();
     client.register_protocol(ping("Before")).await.expect("registered");
     disks.of(1).hold();
-    assert!(client.register_protocol(ping("Never")).await.is_err());
+    assert!(client.with_timeout(Duration::from_secs(3)).register_protocol(ping("Never")).await.is_err());
     let failure = cluster.failure(1);
     assert!(matches!(&failure, FailureCause::Disk(why) if why.contains("has not finished a write")), "{failure:?}");
     disks.of(1).go_on();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use rekindle_node::NodeConfig;
 use rekindle_proto::v1::agent_message::Kind as Say;
 use rekindle_proto::v1::agents_client::AgentsClient;
 use rekindle_proto::v1::node_message::Kind as Heard;
@@ -15,6 +16,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
 use crate::support::harness::{Cluster, TEST_TIMEOUT, wait_until};
+
+/// Leases that outlast a test, because an [`Agent`] does not renew its lease by itself.
+pub(crate) fn long_leases(config: NodeConfig) -> NodeConfig {
+    NodeConfig { lease_ttl: Duration::from_hours(1), ..config }
+}
 
 /// The agent's end of a stream.
 pub(crate) struct Agent {

@@ -164,7 +164,9 @@ def test_a_full_queue_says_when_to_retry(dev, api, tmp_path):
     file = write_app(tmp_path, "narrow")
     file.write_text(file.read_text().replace("max_restarts=1", "max_concurrent=1, max_queued=1"))
     dev.cli("deploy", file)
-    responses = [api.post("/apps/narrow/sessions", json={"input": {"review": True}}) for _ in range(3)]
+    first = api.post("/apps/narrow/sessions", json={"input": {"review": True}}).json()["id"]
+    until(lambda: api.get(f"/sessions/{first}").json()["status"] != "queued")
+    responses = [api.post("/apps/narrow/sessions", json={"input": {"review": True}}) for _ in range(2)]
     assert error(responses[-1]) == (429, "QUEUE_FULL") and responses[-1].headers["Retry-After"] == "1"
     assert api.delete("/apps/narrow").status_code == 204
     assert {app["name"]: app["deleted"] for app in api.get("/apps").json()["apps"]} == {"narrow": True, "shop": False}

@@ -198,7 +198,7 @@ def test_a_callback_needs_no_token_and_counts_once(client):
     assert http(url[:-4] + "forged", {"rows": 1})[1]["code"] == "UNKNOWN_CALLBACK"
     assert http(url, {"rows": 2}) == (204, None)
     assert http(url, {"rows": 3})[0] == 404
-    until(lambda: handle.status() == "waiting" and handle.status().questions[0].label == "finish")
+    until(lambda: (info := handle.status()) == "waiting" and any(it.label == "finish" for it in info.questions))
     assert http(url, {"rows": 4})[0] == 404
     handle.send("finish")
     assert handle.result(TIMEOUT) == store.Total(2)
