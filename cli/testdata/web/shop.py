@@ -1,5 +1,7 @@
 """An app for the web UI's tests. The input chooses what goes wrong, and its `note` appears in every kind of text."""
 
+import asyncio
+import contextlib
 import logging
 from typing import Any
 
@@ -18,8 +20,15 @@ def charge(order: dict[str, Any]) -> str:
     return "receipt"
 
 
+async def notify(text: str) -> None:
+    await asyncio.Event().wait()
+
+
 @app.role("shop")
 async def shop(ctx: rekindle.Context, order: dict[str, Any]) -> Any:
+    if order.get("doubt"):
+        with contextlib.suppress(rekindle.StepTimeout):
+            await ctx.step("notify", notify, order["note"], timeout=0.01, unknown=bool)
     if order.get("fail"):
         raise rekindle.TerminalError(f"out of stock: {order.get('note')}")
     logging.info("ordering %s", order.get("note"))

@@ -191,9 +191,13 @@ fn app_sessions_are_found_inspected_and_controlled() {
 fn the_page_of_a_failed_session_does_not_deny_the_failure() {
     let Some(mut browser) = Browser::start() else { return };
     let shop = Shop::start();
-    shop.order("failed", &json!({"fail": true}), true);
+    shop.order("failed", &json!({"fail": true, "doubt": true, "note": HOSTILE}), true);
     browser.open(&format!("http://127.0.0.1:{}/#/sessions/failed", shop.port));
     shop.log_in(&mut browser, "read");
     shows(&mut browser, ".title .phase", &["failed"]);
     assert_eq!(browser.value("document.querySelector('.recoveries p').textContent"), "No role has been restarted.");
+    browser.wait_for(&format!("document.querySelector('#orphans code')?.textContent.includes({})", json!(HOSTILE)));
+    check_page(&mut browser);
+    browser.value("location.hash = '#/sessions'");
+    browser.reads("orphaned steps: 1");
 }
