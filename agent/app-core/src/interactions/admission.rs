@@ -7,12 +7,12 @@ use rekindle_protocol::mutants::Mutant;
 use rekindle_statemachine::apps::journal::{StepOutcome, Verdict};
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::Change;
-use rekindle_statemachine::apps::rollback::effects::{Call, Displaced};
+use rekindle_statemachine::apps::rollback::effects::{Call, Displaced, Moment};
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind, LeftoverId};
 use rekindle_statemachine::ids::{EntryTime, SessionId};
 
 use super::calls::{Admission, Choices};
-use super::claims::{Likeness, Request, Ruling};
+use super::claims::{Likeness, Request, Ruling, pool_of};
 use super::instance::Step;
 use super::requests::shortened;
 use super::{CallLog, describe};
@@ -82,6 +82,9 @@ impl CallLog {
         let was_open = earlier.is_some_and(|it| it.open.is_some());
         if let (Ruling::Take(id), Some(outcome)) = (&ruling, earlier.and_then(|it| it.outcomes.last())) {
             let outcome = StepOutcome { attempt: step.attempt.clone(), ..outcome.clone() };
+            if request.call.is_effect() && self.may_be_retried(id) {
+                self.overtake(&request, env, reporter);
+            }
             return Admission::Answer(
                 Box::new(outcome),
                 self.claim(request, id, true, env, reporter).map(Change::Ledger),
@@ -116,13 +119,18 @@ impl CallLog {
         &mut self,
         (track, contests): (&Track, &mut Contests),
         key: &str,
-        call: Call,
+        mut call: Call,
         env: &Env,
     ) -> Option<(Request, Ruling)> {
         let earlier = contests.remove(key);
         let has_waited = earlier.as_ref().is_some_and(|it| it.request.has_waited);
-        let request =
-            Request { role: track.role, key: key.to_owned(), call, sent: track.progress.sent.sum(), has_waited };
+        let (sent, received) = (track.progress.sent.sum(), track.progress.received.sum());
+        if call.is_effect() && track.is_exposed {
+            // A member of a pool gets its work in any order, so its messages give a call no place.
+            let is_member = self.index().has_offers() && !pool_of(track.role, &env.network).is_empty();
+            call.moment = Some(Moment { cuts: self.state.count, sent, received: if is_member { 0 } else { received } });
+        }
+        let request = Request { role: track.role, key: key.to_owned(), call, sent, has_waited };
         let ruling = self.rule(&request, &env.network);
         let is_effect = request.call.is_effect();
         let awaits_choices =
@@ -220,8 +228,14 @@ impl CallLog {
             self.before(&index.orphans, leftover).take_while(|_| is_effect && !index.undisturbed.is_empty());
         let overtaken: BTreeSet<RoleId> =
             overtaken.map(|id| id.0).filter(|role| index.undisturbed.contains(role)).collect();
+        let has_happened = is_effect || (is_taken && !self.may_be_retried(id));
+        let keeps_report = is_unverified || leftover.is_disturbed || self.is_overtaken(&request, leftover);
         let Request { role, key, call, .. } = request;
-        let mut call = if role == id.0 { continuation(call, &key, leftover, is_taken || is_effect) } else { call };
+        let mut call = if role == id.0 { continuation(call, &key, leftover, has_happened) } else { call };
+        call.is_reported = is_effect && (keeps_report || leftover.call.is_reported);
+        if is_effect {
+            call.moment = leftover.call.moment;
+        }
         if is_taken && leftover.success().is_some() {
             call.intent = String::new();
         }

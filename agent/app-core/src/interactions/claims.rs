@@ -66,7 +66,12 @@ impl Request {
     /// Whether running it might repeat this leftover's effect with other arguments, which always needs an operator's consent.
     pub(crate) fn may_repeat(&self, role: RoleId, leftover: &Displaced) -> bool {
         let is_in_its_place = self.key == leftover.key || self.compare(leftover) != Likeness::Different;
-        role == self.role && is_in_its_place && leftover.has_effect() && leftover.class() == Class::Irreversible
+        let can_claim = self.call.request.is_some() && self.compare(leftover) == Likeness::Equal;
+        role == self.role
+            && is_in_its_place
+            && !can_claim
+            && leftover.has_effect()
+            && leftover.class() == Class::Irreversible
     }
 }
 
@@ -92,8 +97,12 @@ impl CallLog {
         };
         let (id, class) = (id.clone(), leftover.class());
         let is_elsewhere = id.0 != request.role && leftover.open.is_some();
-        if class != Class::Inert && (self.is_early(leftover) || is_elsewhere) {
+        if class != Class::Inert
+            && (self.is_early(leftover) || is_elsewhere || (leftover.is_owed() && self.is_overtaken(request, leftover)))
+        {
             Ruling::Contested(Some(id))
+        } else if self.may_be_retried(&id) && is_contested() {
+            Ruling::Contested(None)
         } else if self.has_answer(request, id.0, leftover) {
             Ruling::Take(id)
         } else if class == Class::Inert && is_contested() {
@@ -111,7 +120,9 @@ impl CallLog {
     ) -> Box<dyn Iterator<Item = &'a LeftoverId> + 'a> {
         let index = self.index();
         if let Some(leftover) = claim.and_then(|id| self.state.leftover(id)) {
-            return Box::new(self.before(&index.owed, leftover));
+            let is_overtaken = self.is_overtaken(request, leftover);
+            let itself = index.owed().take_while(|_| is_overtaken).find(|id| Some(*id) == claim);
+            return Box::new(self.before(&index.owed, leftover).chain(itself));
         }
         // The role has no discrepancy of its own, but its new effect would precede kept ones in the run, and follow them in the world.
         if !index.owed.contains_key(&request.role) && !index.orphans.contains_key(&request.role) {
@@ -141,6 +152,14 @@ impl CallLog {
         })
     }
 
+    /// Whether the role has postponed the call until after an exchange of messages, and another role has had a newer effect.
+    pub(super) fn is_overtaken(&self, request: &Request, leftover: &Displaced) -> bool {
+        let Some((now, then)) = request.call.moment.zip(leftover.call.moment) else { return false };
+        let others = self.state.effects.iter().filter(|(role, _)| **role != request.role);
+        let mut effects = others.flat_map(|(_, it)| it.calls.values()).filter_map(|call| call.moment);
+        now.sent > then.sent && now.received > then.received && effects.any(|it| it.cuts > then.cuts)
+    }
+
     fn is_early(&self, leftover: &Displaced) -> bool {
         self.before(&self.index().owed, leftover).next().is_some() && !Mutant::ClaimsInAnyOrder.is_injected()
     }
@@ -149,6 +168,16 @@ impl CallLog {
     fn is_needed(&self, role: RoleId, leftover: &Displaced) -> bool {
         let mut owed = self.index().owed().rev().filter_map(|id| self.state.leftover(id)?.call.after.as_deref());
         leftover.call.rank.is_some() && owed.any(|after| leftover.precedes(role, after))
+    }
+
+    /// Whether it is a failed attempt on which nothing rests. A role that claims it may retry, which is a new effect.
+    pub(super) fn may_be_retried(&self, id: &LeftoverId) -> bool {
+        self.state.leftover(id).is_some_and(|it| {
+            it.call.kind() == Kind::Step
+                && it.class() == Class::Inert
+                && it.success().is_none()
+                && !self.is_needed(id.0, it)
+        })
     }
 
     fn has_answer(&self, request: &Request, role: RoleId, leftover: &Displaced) -> bool {

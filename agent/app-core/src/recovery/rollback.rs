@@ -11,7 +11,7 @@ use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::Network;
 use rekindle_statemachine::apps::journal::{Attempt, Event, Record};
 use rekindle_statemachine::apps::rollback::effects::Call;
-use rekindle_statemachine::apps::rollback::ledger::Kind;
+use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind};
 use rekindle_statemachine::apps::rollback::plan::Bound;
 use rekindle_statemachine::apps::rollback::{
     Change, Cut, Origin, Reason, Rollback, Timeline, Trace, repeat_signals, withdraw_answers,
@@ -173,6 +173,9 @@ fn roll_back(
             format!("goes back from event {} to event {}: {why}", cut.from, cut.to),
             env,
         );
+    }
+    if env.has_ledger && env.stop.is_some() {
+        stores.calls.decide(Decision::Stop, env, &mut stores.reporter);
     }
     for change in unstarted {
         stores.calls.change(change, &mut stores.reporter);

@@ -182,6 +182,20 @@ pub struct Call {
     pub rank: Option<u64>,
     #[serde(skip_serializing_if = "is_default")]
     pub after: Option<Box<Predecessors>>,
+    /// When an effect that a failure can roll back was first requested.
+    #[serde(skip_serializing_if = "is_default")]
+    pub moment: Option<Moment>,
+    /// It has claimed an orphan whose report stays, so it is not listed again.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_reported: bool,
+}
+
+/// The numbers of a session's rollbacks and of a role's messages so far.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Moment {
+    pub cuts: u64,
+    pub sent: u64,
+    pub received: u64,
 }
 
 impl Call {
@@ -211,7 +225,7 @@ impl Call {
     pub fn describe(&self) -> String {
         match self.kind() {
             Kind::Step => format!("step `{}{}`", crate::printable::excerpt(&self.name, limits::NAME_BYTES), self.shown),
-            Kind::Child => format!("child `{}`", self.name),
+            Kind::Child => format!("child `{}{}`", self.name, self.shown),
             Kind::Timer => "a timer".to_owned(),
             Kind::Wait => "a wait".to_owned(),
             Kind::Callback => "a callback".to_owned(),
@@ -247,6 +261,9 @@ pub struct Displaced {
     /// How the child has ended, if its role had seen that.
     #[serde(skip_serializing_if = "is_default")]
     pub child_status: Option<Status>,
+    /// It belongs to the run that has stopped. It needs no report, and the cleanup may still claim it.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_final: bool,
 }
 
 impl Displaced {
@@ -276,6 +293,7 @@ impl Displaced {
     pub fn class(&self) -> Class {
         let can_undo = self.call.has_compensation && self.success().is_some_and(|it| it.value.describes_undo());
         match self.call.kind() {
+            _ if self.is_final => Class::Inert,
             Kind::Step if self.call.is_readonly => Class::ReadOnly,
             Kind::Step if self.call.compensates.is_some() || !self.may_have_run() => Class::Inert,
             Kind::Step if can_undo || self.needs_settling() => Class::Reversible,

@@ -83,13 +83,15 @@ pub enum Decision {
     Sweep { role: RoleId, kept: Vec<String> },
     /// The stable line has passed the return of a nondeterministic role.
     Return { role: RoleId, checkpoint: Box<Checkpoint> },
+    /// The last cut was made while the session was stopping, so its finished irreversible effects belong to the run that has stopped.
+    Stop,
 }
 
 impl Decision {
     /// The roles that it names.
     pub(crate) fn roles(&self) -> Vec<RoleId> {
         match self {
-            Decision::Pivot => Vec::new(),
+            Decision::Pivot | Decision::Stop => Vec::new(),
             Decision::Claim { role, leftover, .. } => vec![*role, leftover.0],
             Decision::Accept(leftovers) => leftovers.iter().map(|(role, _)| *role).collect(),
             Decision::Doubt((role, _))
@@ -107,7 +109,9 @@ impl Decision {
             Decision::Accept(leftovers) => leftovers.iter().map(|(_, id)| id.len()).sum(),
             Decision::Sweep { kept, .. } => kept.iter().map(String::len).sum(),
             Decision::Return { checkpoint, .. } => checkpoint.state.size(),
-            Decision::Doubt(_) | Decision::Pivot | Decision::Overtake(_) | Decision::Cancel { .. } => 0,
+            Decision::Doubt(_) | Decision::Pivot | Decision::Stop | Decision::Overtake(_) | Decision::Cancel { .. } => {
+                0
+            }
         }
     }
 }

@@ -51,7 +51,7 @@ impl Rollbacks {
                     self.orphan(leftover);
                 }
                 let claimed = self.of(leftover.0).displaced.remove(&leftover.1);
-                if let Some(claimed) = claimed.filter(|it| it.is_disturbed || *is_unverified) {
+                if let Some(claimed) = claimed.filter(|it| it.is_disturbed || *is_unverified || call.is_reported) {
                     self.report(leftover.0, &claimed);
                 }
                 self.of(*role).calls.insert(key.clone(), (**call).clone());
@@ -66,6 +66,14 @@ impl Rollbacks {
                 self.select(|its, it| it.class() == Class::ReadOnly && (its == *role || !it.precedes(its, &foundation)))
             }
             Decision::Cancel { leftover, .. } => vec![leftover.clone()],
+            Decision::Stop => {
+                let leftovers = self.effects.values_mut().flat_map(|effects| effects.displaced.values_mut());
+                for leftover in leftovers.filter(|it| it.cut == self.count && it.class() == Class::Irreversible) {
+                    leftover.is_final =
+                        leftover.call.is_child || (leftover.success().is_some() && !leftover.call.has_compensation);
+                }
+                Vec::new()
+            }
             Decision::Sweep { .. } => Vec::new(),
             Decision::Return { role, checkpoint } => {
                 self.of(*role).returned = Some(checkpoint.clone());

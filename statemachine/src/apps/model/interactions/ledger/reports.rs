@@ -18,7 +18,7 @@ impl Rollbacks {
             arguments: String::new(),
             ..entry(role, it)
         });
-        let orphans = self.leftovers().filter(|(.., it)| it.standing == Standing::Orphaned && it.class().is_effect());
+        let orphans = self.leftovers().filter(|(.., it)| it.standing == Standing::Orphaned && is_unlisted(it));
         self.reports
             .iter()
             .cloned()
@@ -30,7 +30,7 @@ impl Rollbacks {
     /// The further effects that would stay if the session were terminated now.
     pub(crate) fn unresolved(&self) -> impl Iterator<Item = AffectedStep> {
         let is_open =
-            |it: &Displaced| !matches!(it.standing, Standing::Unsorted | Standing::Orphaned) && it.class().is_effect();
+            |it: &Displaced| !matches!(it.standing, Standing::Unsorted | Standing::Orphaned) && is_unlisted(it);
         let open = self.leftovers().filter(move |(.., it)| is_open(it) && !Mutant::EndsWithLeftovers.is_injected());
         open.map(|(role, _, it)| entry(role, it))
     }
@@ -44,10 +44,14 @@ impl Rollbacks {
 
     /// Keeps the report of an orphan that leaves the ledger.
     pub(super) fn report(&mut self, role: RoleId, orphan: &Displaced) {
-        if self.reports.len() < limits::DISPLACED_CALLS && orphan.class().is_effect() {
+        if self.reports.len() < limits::DISPLACED_CALLS && is_unlisted(orphan) {
             self.reports.push(entry(role, orphan));
         }
     }
+}
+
+fn is_unlisted(leftover: &Displaced) -> bool {
+    leftover.class().is_effect() && !leftover.call.is_reported
 }
 
 fn entry(role: RoleId, it: &Displaced) -> AffectedStep {
