@@ -8,7 +8,7 @@ use rekindle_statemachine::apps::command::{AppCommand, Host};
 use rekindle_statemachine::apps::directive::{Assignment, ToAgent, ToLeader, relocation_directive};
 use rekindle_statemachine::apps::journal::Report;
 use rekindle_statemachine::apps::spread::{DelegationId, Stage};
-use rekindle_statemachine::ids::Generation;
+use rekindle_statemachine::ids::{EntryTime, Generation};
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker, VERSION};
 
 use crate::world::Cluster;
@@ -31,14 +31,16 @@ pub(crate) struct Agent<W> {
     pub(crate) requests: VecDeque<(DelegationId, Stage)>,
     /// If set, effects for other agents are collected here, and those agents run the remote workers.
     pub(crate) delegated: Option<Vec<Effect>>,
-    to_leader: VecDeque<Report>,
-    from_leader: VecDeque<ToAgent>,
+    /// When the engine has to be polled again.
+    pub(crate) deadline: Option<EntryTime>,
+    pub(crate) to_leader: VecDeque<Report>,
+    pub(crate) from_leader: VecDeque<ToAgent>,
 }
 
 impl<W: Workers> Agent<W> {
     pub(crate) fn new(host: Host) -> Self {
         let (engine, workers, remote, requests, to_leader, from_leader) = Default::default();
-        Agent { host, engine, workers, remote, requests, delegated: None, to_leader, from_leader }
+        Agent { host, engine, workers, remote, requests, delegated: None, deadline: None, to_leader, from_leader }
     }
 
     /// Restarts the agent, which loses its in-memory state and its workers.
@@ -94,7 +96,9 @@ impl<W: Workers> Agent<W> {
 
     pub(crate) fn poll(&mut self, cluster: &Cluster) {
         let mut killed = Vec::new();
-        for effect in self.engine.poll(cluster.now).0 {
+        let (effects, deadline) = self.engine.poll(cluster.now);
+        self.deadline = deadline;
+        for effect in effects {
             if let Effect::Spawn { process, remote: Some(remote), .. } | Effect::Attach { process, remote, .. } =
                 &effect
             {

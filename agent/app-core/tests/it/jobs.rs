@@ -2,6 +2,7 @@
 
 mod crashes;
 mod cuts;
+mod entries;
 mod failures;
 mod run;
 mod sdk;

@@ -19,6 +19,8 @@ use rekindle_statemachine::apps::revision::RevisionSpec;
 use rekindle_statemachine::apps::rollback::effects::Fate;
 use rekindle_statemachine::apps::rollback::{Policy, Rollback, Trace};
 use rekindle_statemachine::apps::summary::{Details, Status};
+use rekindle_statemachine::command::Command;
+use rekindle_statemachine::features::Level;
 use rekindle_testkit::seeds;
 use rekindle_wire::frames::{Frame, FromWorker, InstanceId, ToWorker};
 
@@ -30,6 +32,7 @@ use crate::world::{self, Cluster, spec_of};
 const SESSION: &str = "job";
 const FAULTY_STEPS: usize = 2_500;
 const STEPS: usize = 40_000;
+const BEFORE_LEDGER: Level = Level(6);
 
 const PIPELINE: &str = "global protocol Pipeline(role source, role filter, role sink) {
   rec Next {
@@ -132,6 +135,8 @@ struct World {
     agents: Vec<Agent<Processes>>,
     outside: Outside,
     searches: usize,
+    /// The feature level is raised once the session has leftovers.
+    awaits_upgrade: bool,
     /// Empty unless the session is spread.
     sites: Sites,
 }
@@ -149,7 +154,16 @@ fn specs() -> [RevisionSpec; 5] {
 
 impl World {
     fn new(seed: u64, spec: RevisionSpec) -> Self {
-        let mut cluster = Cluster::with(spec.clone());
+        World::at(Level::HIGHEST, seed, spec)
+    }
+
+    fn at(level: Level, seed: u64, spec: RevisionSpec) -> Self {
+        let mut cluster = Cluster::at(level);
+        // Computing the rows by state takes longer than a run, so most seeds use the coarse table.
+        let has_table = level == Level::HIGHEST && seed.is_multiple_of(4);
+        cluster
+            .deploy(if has_table { spec.clone().with_recovery_tables() } else { spec.clone() })
+            .expect("a valid revision");
         cluster.start(world::start(SESSION)).expect("started");
         let is_spread = spec.spread.is_some();
         let agent = |name: &&str| {
@@ -159,11 +173,16 @@ impl World {
         };
         let agents = ["east", "west", "north"][..2 + usize::from(is_spread)].iter().map(agent).collect();
         let (random, outside, sites) = (StdRng::seed_from_u64(seed), Outside::default(), Sites::default());
-        World { random, spec, cluster, agents, outside, searches: 0, sites }
+        World { random, spec, cluster, agents, outside, searches: 0, awaits_upgrade: false, sites }
     }
 
-    /// A world in which at least one role is nondeterministic.
+    /// A world in which at least one role is nondeterministic. Of five seeds, one stays at feature level 6 and one begins there.
     fn mixed(seed: u64, specs: &[RevisionSpec]) -> Self {
+        let level = if seed % 5 < 3 { Level::HIGHEST } else { BEFORE_LEDGER };
+        World { awaits_upgrade: seed % 5 == 4, ..World::mixed_at(level, seed, specs) }
+    }
+
+    fn mixed_at(level: Level, seed: u64, specs: &[RevisionSpec]) -> Self {
         let mut random = StdRng::seed_from_u64(!seed);
         let mut spec = specs[random.random_range(0..specs.len())].clone();
         let subset = random.random_range(1..1 << spec.roles.len());
@@ -171,7 +190,18 @@ impl World {
         spec.policies = chosen.map(|(_, role)| (role.name.clone(), Policy::Checkpoint)).collect();
         spec.durable_messages = random.random_bool(0.1);
         spec.spread = (seed % 3 == 2).then(|| "host".to_owned());
-        World::new(seed, spec)
+        World::at(level, seed, spec)
+    }
+
+    fn upgrade(&mut self) {
+        let session = self.cluster.machine.apps().find(&world::id(SESSION));
+        if session.and_then(|it| it.rollbacks.as_ref()?.leftovers().next()).is_some() && self.random.random_bool(0.02) {
+            self.awaits_upgrade = false;
+            self.cluster.commit(Command::RaiseLevel { to: Level::HIGHEST });
+            // A session keeps its level until its next assignment.
+            let at = self.random.random_range(0..self.agents.len());
+            self.restart(at, false);
+        }
     }
 
     fn step(&mut self, faults: Option<Faults>) {
@@ -274,6 +304,9 @@ impl World {
     /// Runs the session to its end, and returns its rollbacks.
     fn run(&mut self, faults: Faults) -> Result<Vec<Rollback>, String> {
         for step in 0..STEPS {
+            if self.awaits_upgrade {
+                self.upgrade();
+            }
             self.step((step < FAULTY_STEPS).then_some(faults));
             if let Some(complaint) = self.outside.complaints.pop() {
                 return Err(complaint);
@@ -332,7 +365,9 @@ fn no_orphan_survives_no_output_is_retracted_and_no_compensation_is_lost() {
 fn an_inherited_instance_does_not_continue_before_its_roles_compensation() {
     let specs = specs();
     for seed in [2_510, 6_524, 9_476, 11_066] {
-        World::mixed(seed, &specs).run(Faults::All).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
+        World::mixed_at(BEFORE_LEDGER, seed, &specs)
+            .run(Faults::All)
+            .unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
 }
 

@@ -97,8 +97,12 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     pub(crate) fn new() -> Self {
+        Cluster::at(Level::HIGHEST)
+    }
+
+    pub(crate) fn at(level: Level) -> Self {
         let mut cluster = Cluster { now: EntryTime(1_000_000), entries: 1, ..Cluster::default() };
-        cluster.commit(Command::RaiseLevel { to: Level::HIGHEST });
+        cluster.commit(Command::RaiseLevel { to: level });
         cluster
     }
 
@@ -136,7 +140,10 @@ impl Cluster {
     pub(crate) fn apply(&mut self, command: AppCommand) -> Result<AppReply, Refusal> {
         match self.commit(Command::App(command)) {
             Reply::App(reply) => Ok(reply),
-            Reply::Rejected(Rejection::App(refusal)) => Err(refusal),
+            Reply::Rejected(Rejection::App(refusal)) => {
+                assert!(!refusal.to_string().contains("refused a rollback"), "{refusal}");
+                Err(refusal)
+            }
             other => panic!("{other:?}"),
         }
     }

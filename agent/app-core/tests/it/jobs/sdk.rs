@@ -127,7 +127,7 @@ impl Ctx {
 
     pub(super) async fn sleep(&self, ms: u64) {
         let (request, key) = self.request();
-        self.emit(FromWorker::Sleep { request, key, ms }, &Value::Null);
+        self.emit(FromWorker::Sleep { request, key, ms, at: None }, &Value::Null);
         self.answer().await;
     }
 
@@ -135,6 +135,7 @@ impl Ctx {
     pub(super) async fn signal(&self, name: &str, about: Option<u64>, withdraws: bool) -> Option<Value> {
         let (request, key) = self.request();
         let listen = FromWorker::Listen {
+            saved: false,
             request,
             key: key.clone(),
             name: name.to_owned(),

@@ -1,4 +1,6 @@
 //! A worker that plays any role of any protocol. A nondeterministic one mixes noise into everything that it sends.
+//!
+//! It sends only the frames of feature level 6, as the workers of release 0.3.0 do.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -155,7 +157,12 @@ impl Instance {
     fn request(&mut self, step: Step, key: &str, argument: u64) {
         self.step = Some(step);
         let (idempotent, compensable) = (step != Step::Mail, step == Step::Reserve);
-        let call = Some(Box::new(CallInfo { digest: Some(argument.to_string()), idempotent, compensable }));
+        let call = Some(Box::new(CallInfo {
+            digest: Some(format!("{key} {argument}")),
+            idempotent,
+            compensable,
+            ..CallInfo::default()
+        }));
         let header = serde_json::json!({
             "type": "step", "request": self.seen, "key": format!("{key}/1"), "name": format!("{step:?}"), "attempt": 1,
             "begin": !idempotent || compensable, "call": call,

@@ -1,0 +1,126 @@
+//! Checks the promise of `docs/concepts/transparency.md` on the real state machine and engine: after any rollback, the outside world is
+//! that of one run.
+//!
+//! A failure prints its shortest trace. `REKINDLE_PROGRAM=Roles-Book` selects programs of the search by a part of their names, and
+//! `REKINDLE_SEEDS=N` sets the number of random ones. `REKINDLE_ALL_POINTS=1` puts both of two crashes at every point, for all programs.
+
+mod findings;
+mod judge;
+mod outside;
+mod program;
+mod random;
+mod run;
+mod search;
+mod worker;
+
+use rekindle_protocol::mutants::{self, Mutant};
+use rekindle_testkit::{by_tier, seeds};
+
+use self::findings::Findings;
+use self::program::Kind::{self, Book, Callback, Charge, Mail, Question};
+use self::program::Variation::{self, Changed, Dropped, Postponed, Reversed, Same};
+use self::search::Shape::{self, Moved, Retried, Roles, Saved, Tasks};
+use self::search::{Bounds, Search};
+
+fn pairs_of(kinds: &[Kind]) -> Vec<(Kind, Kind)> {
+    kinds.iter().flat_map(|one| kinds.iter().map(|other| (*one, *other))).collect()
+}
+
+#[expect(clippy::print_stdout, reason = "the size of the search is a result")]
+fn check(shapes: &[Shape], pairs: &[(Kind, Kind)], bounds: Bounds<'_>) {
+    let mut search = Search::default();
+    for shape in shapes {
+        for pair in pairs {
+            search.explore(*shape, *pair, bounds);
+        }
+    }
+    let Search { findings, programs, states } = search;
+    println!("{programs} programs of {shapes:?}, {bounds:?}: {} runs, {states} states", findings.runs);
+    findings.assert_none();
+}
+
+#[test]
+fn the_promise_holds_for_one_crash() {
+    let pairs = by_tier(vec![(Book, Charge), (Callback, Book)], pairs_of(&Kind::SEARCHED));
+    let executions: &[&[Variation]] =
+        &[&[Same], &[Same, Reversed], &[Same, Changed(0)], &[Same, Dropped(1)], &[Dropped(0), Same]];
+    check(&[Tasks, Roles], &pairs, Bounds { executions, crashes: 1, is_first_crash_late: false });
+}
+
+#[test]
+fn the_promise_holds_for_two_crashes() {
+    let pairs = by_tier(vec![(Book, Mail)], pairs_of(&Kind::SEARCHED));
+    let is_first_crash_late = std::env::var_os("REKINDLE_ALL_POINTS").is_none();
+    check(
+        &[Tasks, Roles],
+        &pairs,
+        Bounds { executions: &[&[Same], &[Same, Reversed, Same]], crashes: 2, is_first_crash_late },
+    );
+}
+
+#[test]
+fn the_pivot_holds_for_two_crashes_at_any_points() {
+    let bounds = Bounds { executions: &[&[Same, Changed(0), Same]], crashes: 2, is_first_crash_late: false };
+    check(&[Tasks, Roles, Saved], &[(Book, Charge)], bounds);
+}
+
+#[test]
+fn the_promise_holds_if_an_effect_moves_across_messages() {
+    let effects = [Book, Mail, Charge, Kind::Child];
+    let pairs = by_tier(vec![(Charge, Book)], pairs_of(&effects));
+    check(
+        &[Moved],
+        &pairs,
+        Bounds { executions: &[&[Same, Postponed], &[Postponed, Same]], crashes: 1, is_first_crash_late: false },
+    );
+}
+
+#[test]
+fn the_promise_holds_if_a_claimed_failure_is_retried() {
+    let bounds = Bounds { executions: &[&[Same, Reversed]], crashes: 1, is_first_crash_late: false };
+    check(&[Retried], &by_tier(vec![(Mail, Charge)], pairs_of(&Kind::STEPS)), bounds);
+}
+
+#[test]
+fn the_pivot_holds_for_two_crashes_at_any_points_of_a_retry() {
+    check(&[Retried], &[(Book, Charge)], Bounds { executions: &[&[Same]], crashes: 2, is_first_crash_late: false });
+}
+
+#[test]
+fn the_promise_holds_for_random_programs() {
+    let (templates, mut findings) = (random::templates(), Findings::default());
+    for seed in seeds(100, 2_000) {
+        let (program, scenario) = random::generate(seed, &templates);
+        findings.check(&format!("seed {seed}"), &program, &scenario);
+    }
+    findings.assert_none();
+}
+
+#[test]
+fn every_ledger_mutant_is_caught() {
+    let cases = [
+        (Mutant::ChoiceNotStored, Saved, (Mail, Mail), Reversed, "a checkpoint that preceded an effect is lost"),
+        (Mutant::NotSettled, Tasks, (Book, Mail), Same, "a compensation is lost"),
+        (Mutant::NoPivot, Roles, (Book, Mail), Same, "a pause is needless"),
+        (Mutant::OldestUndoneFirst, Roles, (Book, Book), Same, "an effect is compensated before a later one"),
+        (Mutant::ClaimsByKey, Tasks, (Mail, Mail), Changed(0), "a call has the outcome of another"),
+        (Mutant::ClaimsInAnyOrder, Tasks, (Mail, Mail), Reversed, "a Mail happened before its predecessor"),
+        (Mutant::EffectPassesLeftovers, Tasks, (Mail, Book), Reversed, "a Mail happened before its predecessor"),
+        (Mutant::EndsWithLeftovers, Tasks, (Mail, Mail), Dropped(1), "an effect stays without a report"),
+        (Mutant::CallbackSurvives, Tasks, (Callback, Book), Same, "a wait gets the answer to another"),
+        (Mutant::EvictedAfterShowing, Tasks, (Question, Mail), Changed(0), "an answer is dropped without a rollback"),
+    ];
+    let missed = cases.into_iter().filter_map(|(mutant, shape, pair, variation, class)| {
+        let mut search = Search::default();
+        mutants::with(mutant, || {
+            search.explore(
+                shape,
+                pair,
+                Bounds { executions: &[&[Same, variation]], crashes: 1, is_first_crash_late: false },
+            )
+        });
+        let classes = search.findings.classes();
+        (!classes.contains(&class)).then(|| format!("{mutant:?} causes only {classes:?}"))
+    });
+    assert_eq!(missed.collect::<Vec<_>>(), Vec::<String>::new());
+}

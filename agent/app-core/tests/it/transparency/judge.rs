@@ -1,0 +1,187 @@
+//! Compares the outside world, and what clients were told, with the promise. It reads none of the engine's state.
+//!
+//! The text of a violation begins with its class, which ends at the first colon.
+
+use std::collections::BTreeMap;
+
+use rekindle_protocol::image::RoleId;
+use rekindle_statemachine::apps::summary::{Details, Status};
+
+use super::outside::{Effect, Life, Outside};
+use super::program::{CLAIM_TIMEOUT_MS, Kind, Program};
+use super::worker::number;
+
+/// A part of the reason for a pause which warns that a callback may come from a call that is given up.
+const TOKEN_WARNING: &str = "URL of a callback";
+
+/// The actions and observations of the session's client.
+#[derive(Default)]
+pub(super) struct Client {
+    pub(super) pauses: Vec<String>,
+    pub(super) answers: Vec<usize>,
+    /// The number of signals that it has sent to each role. Their values count from 1.
+    pub(super) signals: BTreeMap<RoleId, usize>,
+    pub(super) has_rewound: bool,
+    /// The number of rollbacks when it cancelled the session.
+    pub(super) cancelled_after: Option<usize>,
+    pub(super) waited_ms: u64,
+}
+
+pub(super) struct Evidence<'a> {
+    pub(super) program: &'a Program,
+    pub(super) outside: &'a Outside,
+    pub(super) client: &'a Client,
+    pub(super) status: Status,
+    pub(super) details: &'a Details,
+    pub(super) pauses_on_orphan: bool,
+    /// Whether there was a fault before a role began its cleanup.
+    pub(super) has_faults: bool,
+}
+
+macro_rules! require {
+    ($condition:expr, $($violation:tt)+) => {
+        let holds: bool = $condition;
+        if !holds {
+            return Err(format!($($violation)+));
+        }
+    };
+}
+
+impl Evidence<'_> {
+    pub(super) fn judge(&self) -> Result<(), String> {
+        self.check_surplus()?;
+        self.check_discrepancies()?;
+        if self.status == Status::Cancelled && self.client.cancelled_after.is_some() {
+            return Ok(());
+        }
+        require!(self.status == Status::Completed, "the session does not complete: {:?}", self.status);
+        self.check_outcomes()?;
+        self.check_clients()
+    }
+
+    fn lives(&self) -> impl Iterator<Item = &Life> {
+        self.outside.ends.values().map(|state| &self.outside.states[*state])
+    }
+
+    /// How many calls of the final run have this effect as their outcome.
+    fn uses(&self, effect: usize) -> usize {
+        self.lives().flat_map(|life| &life.outcomes).filter(|(_, outcome)| *outcome == effect).count()
+    }
+
+    fn reports(&self, effect: &Effect) -> usize {
+        let arguments = format!("({})", effect.request.text);
+        self.details.orphaned.iter().filter(|it| it.arguments == arguments || it.name == effect.key).count()
+    }
+
+    /// Every effect belongs to the final run, or is compensated, or is reported.
+    fn check_surplus(&self) -> Result<(), String> {
+        let standing = || self.outside.effects.iter().enumerate().filter(|(_, effect)| !effect.is_undone);
+        let is_cancelled = self.status == Status::Cancelled;
+        // The effects that such a rollback displaces belong to the run that was cancelled, which no role remembers.
+        let is_run_unknown = is_cancelled && self.client.cancelled_after < Some(self.details.rollbacks.len());
+        for (at, effect) in standing() {
+            let action = effect.request.action;
+            match action.kind {
+                Kind::Book => {
+                    require!(!is_cancelled && self.uses(at) > 0, "a compensation is lost: {effect:?}");
+                }
+                // A rewind asks for irreversible effects to run again.
+                _ if self.client.has_rewound => {}
+                Kind::Child if !is_cancelled => {
+                    require!(self.uses(at) + self.reports(effect) > 0, "a child stays without a report: {effect:?}");
+                }
+                Kind::Mail | Kind::Charge => {
+                    let equal = || standing().filter(|(_, it)| it.request.text == effect.request.text);
+                    let surplus = equal().filter(|(at, _)| self.uses(*at) == 0).count();
+                    require!(
+                        is_run_unknown || surplus <= self.reports(effect),
+                        "an effect stays without a report: {effect:?}"
+                    );
+                    let calls = self.program.blocks.iter().flatten().flatten().filter(|it| it.number == action.number);
+                    let runs = equal().filter(|(_, it)| it.request.role == effect.request.role);
+                    require!(runs.count() <= calls.count(), "an equal effect runs twice: {effect:?}");
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    /// Every outcome of the final run is that of an equal effect, which stands, and which happened in the run's order.
+    fn check_outcomes(&self) -> Result<(), String> {
+        let effects = &self.outside.effects;
+        for (request, at) in self.lives().flat_map(|life| &life.outcomes) {
+            let effect = &effects[*at];
+            require!(effect.request.text == request.text, "a call has the outcome of another: {request:?}, {effect:?}");
+            require!(!effect.is_undone, "the run relies on a compensated effect: {effect:?}");
+            require!(self.uses(*at) == 1, "two calls share an effect: {effect:?}");
+            require!(request.after.iter().all(|it| self.uses(*it) == 1), "a call follows a lost run: {request:?}");
+            let kind = request.action.kind;
+            // A rewind runs only failed children again.
+            if self.reports(effect) > 0 || (kind == Kind::Child && self.client.has_rewound) {
+                continue;
+            }
+            let is_founded = effect.request.after.iter().all(|earlier| !effects[*earlier].is_undone);
+            require!(is_founded, "a {kind:?} rests on a compensated effect: {effect:?}");
+            // An effect that has taken the place of a reported one is part of that discrepancy, also for the roles that follow it.
+            let is_reported = |it: &Effect| {
+                let role = it.request.role;
+                self.reports(it) > 0
+                    || (role != request.role && self.details.orphaned.iter().any(|step| step.role.index() == role))
+            };
+            let is_in_order = request.after.iter().all(|earlier| earlier < at || is_reported(&effects[*earlier]));
+            require!(is_in_order, "a {kind:?} happened before its predecessor: {request:?}, {effect:?}");
+        }
+        Ok(())
+    }
+
+    fn check_discrepancies(&self) -> Result<(), String> {
+        let Evidence { outside, client, details, .. } = self;
+        for reason in &client.pauses {
+            require!(outside.has_deviated, "a pause is needless: {reason}");
+            let across = reason.split_once(", and ").map_or("", |(first, _)| first);
+            let needs_consent = across.contains("Charge(") || reason.contains(TOKEN_WARNING);
+            require!(self.pauses_on_orphan || needs_consent, "the session pauses where it has to report: {reason}");
+        }
+        require!(outside.has_deviated || client.waited_ms < CLAIM_TIMEOUT_MS, "a request waits for no reason");
+        for (request, at) in outside.states.iter().filter(|_| !self.has_faults).flat_map(|life| &life.outcomes) {
+            require!(self.reports(&outside.effects[*at]) == 0, "an effect of the only run is reported: {request:?}");
+        }
+        let is_operated = client.cancelled_after.is_some() || client.has_rewound;
+        for report in &details.orphaned {
+            let is_harmless = report.arguments.contains("Book") || report.arguments.contains("Read");
+            require!(!is_harmless && (outside.has_deviated || is_operated), "a report is needless: {report:?}");
+            let has_consent = !self.pauses_on_orphan || !client.pauses.is_empty() || is_operated;
+            require!(has_consent, "the session reports where it has to pause: {report:?}");
+        }
+        Ok(())
+    }
+
+    fn check_clients(&self) -> Result<(), String> {
+        let Evidence { outside, client, details, .. } = self;
+        let result =
+            details.result.as_ref().filter(|it| !it.data.is_empty()).map(|it| &outside.states[number(&it.data)].past);
+        require!(result == self.lives().next().map(|life| &life.past), "the result is that of another run: {result:?}");
+        let was_warned = client.pauses.iter().any(|reason| reason.contains(TOKEN_WARNING));
+        for (role, life) in (0..).map(RoleId).zip(self.lives()) {
+            require!(
+                life.signals.iter().copied().eq(1..=life.signals.len()),
+                "a signal is lost or repeated: {:?}",
+                life.signals
+            );
+            let published = details.published.get(&role).map(|it| number(&it.data));
+            require!(published == life.published, "a published value is that of another run: {published:?}");
+            require!(
+                life.wrong_answer.is_none() || was_warned,
+                "a wait gets the answer to another: {:?}",
+                life.wrong_answer
+            );
+        }
+        require!(self.has_faults || details.rollbacks.is_empty(), "a role rolls back without a fault");
+        for answer in client.answers.iter().filter(|_| details.rollbacks.is_empty()) {
+            let is_received = self.lives().any(|life| life.answers.contains(answer));
+            require!(is_received, "an answer is dropped without a rollback: {answer}");
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,155 @@
+//! The systems on which a session acts, and everything else that its workers and clients observe.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::program::{Action, Block, Kind, Variation};
+
+#[derive(Clone, Debug)]
+pub(super) struct Request {
+    pub(super) role: usize,
+    pub(super) action: Action,
+    /// The call as a report shows it.
+    pub(super) text: String,
+    pub(super) token: Option<String>,
+    /// The effects whose outcomes had reached the task.
+    pub(super) after: Vec<usize>,
+}
+
+/// One run of a step or child. Its index in [`Outside::effects`] is its result.
+#[derive(Debug)]
+pub(super) struct Effect {
+    pub(super) request: Request,
+    /// The idempotency key, or the child's id.
+    pub(super) key: String,
+    pub(super) is_undone: bool,
+}
+
+/// The calls of one task that have led to a request. If that request is irreversible, later executions have to repeat them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Path {
+    role: usize,
+    block: usize,
+    task: usize,
+    actions: Vec<Action>,
+    has_ended: bool,
+}
+
+impl Path {
+    pub(super) fn new((role, block, task): (usize, usize, usize), actions: &[Action], has_ended: bool) -> Self {
+        let shapes_effects =
+            |it: &Action| !matches!(it.kind, Kind::Timer | Kind::Question | Kind::Publish | Kind::Signal);
+        Path { role, block, task, actions: actions.iter().copied().filter(shapes_effects).collect(), has_ended }
+    }
+}
+
+/// A role's causal past, which its messages carry.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Past {
+    pub(super) variation: Variation,
+    pub(super) effects: Vec<usize>,
+    pub(super) paths: Vec<Path>,
+}
+
+/// A role's run as the role remembers it, which its checkpoints contain.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Life {
+    pub(super) stage: usize,
+    pub(super) round: usize,
+    pub(super) has_received: bool,
+    pub(super) past: Past,
+    pub(super) outcomes: Vec<(Request, usize)>,
+    pub(super) answers: Vec<usize>,
+    pub(super) signals: Vec<usize>,
+    pub(super) wrong_answer: Option<String>,
+    pub(super) published: Option<usize>,
+    /// The effects to compensate, by the `order` of their outcomes.
+    pub(super) compensations: BTreeMap<u64, usize>,
+}
+
+#[derive(Default)]
+pub(super) struct Outside {
+    pub(super) effects: Vec<Effect>,
+    /// Counts effects and compensations.
+    pub(super) changes: usize,
+    /// Counts the actions that tasks have begun.
+    pub(super) actions: usize,
+    /// The effects that have a token, and whose call has not been accepted yet.
+    pub(super) webhooks: Vec<usize>,
+    /// The flaky requests that have failed.
+    pub(super) failed: BTreeSet<String>,
+    /// Frames carry indexes into these three lists in place of encoded values.
+    pub(super) requests: Vec<Request>,
+    pub(super) messages: Vec<Past>,
+    pub(super) states: Vec<Life>,
+    /// For each role, the state in which it last returned or was cancelled.
+    pub(super) ends: BTreeMap<usize, usize>,
+    pub(super) executions: BTreeMap<usize, usize>,
+    /// For each role, the last checkpoint that preceded an effect and depends on no other role.
+    pub(super) chosen_rounds: BTreeMap<usize, usize>,
+    /// When each block first began.
+    pub(super) begun_at: BTreeMap<usize, u64>,
+    pub(super) binding_paths: Vec<Path>,
+    /// Whether an execution has left one of those paths. Nothing else justifies a discrepancy.
+    pub(super) has_deviated: bool,
+    /// Whether a fault may have left a pool member's step in doubt, which no other member can continue.
+    pub(super) has_lost_member: bool,
+    /// Whether a role has learned that the session is cancelled.
+    pub(super) is_stopping: bool,
+    pub(super) violations: Vec<String>,
+}
+
+impl Outside {
+    pub(super) fn look_up(&self, key: &str) -> Option<usize> {
+        self.effects.iter().position(|effect| effect.key == key)
+    }
+
+    pub(super) fn perform(&mut self, request: &Request, key: String, is_in_doubt: bool) -> usize {
+        if let Some(known) = self.look_up(&key).filter(|_| request.action.kind != Kind::Read) {
+            if self.effects[known].is_undone {
+                self.violations.push(format!("a key is used after its compensation: {key}"));
+            } else if self.effects[known].request.text != request.text {
+                self.violations.push(format!("a key is used for another request: {key}"));
+            } else if !request.action.is_idempotent() && !is_in_doubt {
+                self.violations.push(format!("a step that is not idempotent runs again without its lookup: {key}"));
+            }
+            return known;
+        }
+        self.webhooks.extend(request.token.is_some().then_some(self.effects.len()));
+        self.effects.push(Effect { request: request.clone(), key, is_undone: false });
+        self.changes += 1;
+        self.effects.len() - 1
+    }
+
+    pub(super) fn undo(&mut self, effect: usize) {
+        let rests_on_it =
+            |it: &&Effect| it.request.action.kind == Kind::Book && !it.is_undone && it.request.after.contains(&effect);
+        if let Some(later) = self.effects.iter().find(rests_on_it) {
+            self.violations.push(format!("an effect is compensated before a later one: {effect} before {later:?}"));
+        }
+        self.effects[effect].is_undone = true;
+        self.changes += 1;
+    }
+
+    pub(super) fn begin(&mut self, role: usize, block: usize, plan: &Block, now: u64) {
+        self.begun_at.entry(block).or_insert(now);
+        for path in self.binding_paths.iter().filter(|path| path.block == block) {
+            let actions = Path::new((role, block, path.task), &plan[path.task], true).actions;
+            let is_repeated = if path.has_ended { actions == path.actions } else { actions.starts_with(&path.actions) };
+            self.has_deviated |= !is_repeated || (path.role != role && self.has_lost_member);
+        }
+    }
+}
+
+/// Returns the index of an item, which is added unless the list has it.
+pub(super) fn intern<T: Clone + PartialEq>(list: &mut Vec<T>, item: &T) -> usize {
+    list.iter().position(|known| known == item).unwrap_or_else(|| {
+        list.push(item.clone());
+        list.len() - 1
+    })
+}
+
+pub(super) fn merge<T: Clone + PartialEq>(list: &mut Vec<T>, items: &[T]) {
+    for item in items {
+        intern(list, item);
+    }
+}

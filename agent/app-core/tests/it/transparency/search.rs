@@ -1,0 +1,135 @@
+//! Enumerates small programs, and the crashes and differing executions of each.
+//!
+//! The engine cannot be copied, so each branch of the search runs from the start. Equal states on different branches are not merged.
+
+use std::sync::LazyLock;
+
+use super::findings::Findings;
+use super::program::Stage::{Act, Checkpoint, Choose, Early, Late, Receive, Send};
+use super::program::{Action, EXCHANGE, Kind, Program, SOLO, Specs, Variation, specs};
+use super::run::{Course, Fault, Scenario};
+
+static ONE_ROLE: LazyLock<Specs> = LazyLock::new(|| specs(SOLO, &[], &["a"]));
+static TWO_ROLES: LazyLock<Specs> = LazyLock::new(|| specs(EXCHANGE, &[], &["a"]));
+
+/// How a program arranges its three interactions.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Shape {
+    /// One task has the first two, and another the third.
+    Tasks,
+    /// A nondeterministic role has the first, and sends a message. Its receiver has the other two, and replies.
+    Roles,
+    /// The role chooses and checkpoints after the first.
+    Saved,
+    /// As [`Shape::Roles`], but the first may be postponed until after the reply.
+    Moved,
+    /// One task has only the first two, and the second needs a retry.
+    Retried,
+}
+
+impl Shape {
+    fn program(self, one: Kind, other: Kind) -> Program {
+        let (first, second, third) = (Action::new(one, 0), Action::new(other, 1), Action::new(one, 2));
+        let split = vec![vec![vec![first]], vec![vec![second, third]]];
+        let (specs, scripts, blocks) = match self {
+            Shape::Tasks => (
+                &*ONE_ROLE,
+                vec![vec![Checkpoint, Choose, Act(0), Send("log", "stop")]],
+                vec![vec![vec![first, second], vec![third]]],
+            ),
+            Shape::Saved => {
+                (&*ONE_ROLE, vec![vec![Checkpoint, Act(0), Choose, Checkpoint, Act(1), Send("log", "stop")]], split)
+            }
+            Shape::Retried => {
+                let blocks = vec![vec![vec![first, Action { is_flaky: true, ..second }]]];
+                return Program { blocks, ..Shape::Tasks.program(one, other) };
+            }
+            Shape::Moved => {
+                let mut program = Shape::Roles.program(one, other);
+                program.scripts[0] =
+                    vec![Checkpoint, Choose, Early(0), Send("b", "go"), Receive("b"), Late(2), Send("b", "stop")];
+                program.blocks.push(vec![vec![first]]);
+                return program;
+            }
+            Shape::Roles => {
+                let sender = vec![Checkpoint, Choose, Act(0), Send("b", "go"), Receive("b"), Send("b", "stop")];
+                (&*TWO_ROLES, vec![sender, vec![Receive("a"), Act(1), Send("a", "back"), Receive("a")]], split)
+            }
+        };
+        Program { specs: specs.clone(), scripts, blocks }
+    }
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Bounds<'a> {
+    /// Each has the variations of a role's successive executions.
+    pub(super) executions: &'a [&'a [Variation]],
+    pub(super) crashes: usize,
+    /// The first crash, of the nondeterministic role or the agent, directly follows the last interaction, so all three are past the line.
+    /// Any other crash is at every point.
+    pub(super) is_first_crash_late: bool,
+}
+
+#[derive(Default)]
+pub(super) struct Search {
+    pub(super) findings: Findings,
+    pub(super) programs: usize,
+    /// The nodes of the search tree. A prefix that runs share counts once.
+    pub(super) states: usize,
+}
+
+impl Search {
+    pub(super) fn explore(&mut self, shape: Shape, (one, other): (Kind, Kind), bounds: Bounds<'_>) {
+        let (name, program) = (format!("{shape:?}-{one:?}-{other:?}"), shape.program(one, other));
+        if std::env::var("REKINDLE_PROGRAM").is_ok_and(|part| !name.contains(&part)) {
+            return;
+        }
+        self.programs += 1;
+        for (at, variations) in bounds.executions.iter().enumerate() {
+            let scenario = Scenario { pauses_on_orphan: true, variations: variations.to_vec(), ..Scenario::default() };
+            let is_first = bounds.executions[..at].iter().all(|earlier| earlier[0] != variations[0]);
+            let mut tree = Tree { search: self, name: &name, program: &program, bounds, is_first };
+            tree.visit(&scenario, 0);
+        }
+    }
+}
+
+/// The runs of one program with one sequence of executions.
+struct Tree<'a> {
+    search: &'a mut Search,
+    name: &'a str,
+    program: &'a Program,
+    bounds: Bounds<'a>,
+    /// Of the trees with the same first execution, only one counts the states before the second execution.
+    is_first: bool,
+}
+
+impl Tree<'_> {
+    /// Checks a scenario, and all that add crashes to it from the move `from` on.
+    fn visit(&mut self, scenario: &Scenario, from: usize) {
+        let Some(course) = self.search.findings.check(self.name, self.program, scenario) else { return };
+        let shared = if self.is_first { from } else { course.restarted_at.unwrap_or(course.moves).max(from) };
+        self.search.states += course.moves.saturating_sub(shared);
+        if let Some(at) = course.deviated_at.filter(|at| scenario.pauses_on_orphan && *at >= from) {
+            self.visit(&Scenario { pauses_on_orphan: false, ..scenario.clone() }, at + 1);
+        }
+        let points = match scenario.faults.len() {
+            crashes if crashes == self.bounds.crashes => return,
+            0 if self.bounds.is_first_crash_late => late_points(&course),
+            _ => course.crash_points,
+        };
+        for (at, fault) in points.into_iter().filter(|(at, _)| *at >= from) {
+            let mut next = scenario.clone();
+            next.faults.push((at, fault));
+            self.visit(&next, at + 1);
+        }
+    }
+}
+
+fn late_points(course: &Course) -> Vec<(usize, Fault)> {
+    let point = |fault: Fault| {
+        let own = || course.crash_points.iter().copied().filter(move |(_, its)| *its == fault);
+        own().find(|(at, _)| *at > course.acted_at).or_else(|| own().next_back())
+    };
+    [Fault::Worker(0), Fault::Agent].into_iter().filter_map(point).collect()
+}

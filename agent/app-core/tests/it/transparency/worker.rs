@@ -1,0 +1,503 @@
+//! A model of an SDK that runs one role of a [`Program`].
+
+use std::collections::{BTreeMap, VecDeque};
+
+use bytes::Bytes;
+use rekindle_statemachine::apps::journal::{BACKOFF_KEY, Verdict};
+use rekindle_statemachine::apps::payload::JSON;
+use rekindle_wire::frames::{CallInfo, FromWorker, LedgerInfo, Take, ToWorker, Undo};
+
+use super::outside::{Life, Outside, Path, Request, intern, merge};
+use super::program::{Action, Block, Kind, Program, Stage, Variation};
+use crate::world::APP;
+
+/// The name of the signals of [`Kind::Signal`].
+pub(super) const SIGNAL: &str = "add";
+
+pub(super) struct Context<'a> {
+    pub(super) program: &'a Program,
+    /// The variation of each execution of a role. The last one stays.
+    pub(super) variations: &'a [Variation],
+    pub(super) outside: &'a mut Outside,
+    pub(super) now: u64,
+}
+
+#[derive(Default)]
+struct Task {
+    actions: Vec<Action>,
+    next: usize,
+    after: Vec<usize>,
+    read: Option<usize>,
+    callbacks: Vec<Callback>,
+}
+
+struct Callback {
+    token: String,
+    argument: usize,
+    holder: Option<usize>,
+}
+
+struct Call {
+    task: usize,
+    key: String,
+    attempt: u32,
+    request: Request,
+}
+
+enum Pending {
+    Message,
+    Call(Call),
+    Backoff(Call),
+    Buffered { task: usize },
+    Timer { task: usize, not_before: u64 },
+    Signal { task: usize, expected: usize },
+    Undo(usize),
+}
+
+/// A step that has been told to run.
+pub(super) struct Running {
+    request: u64,
+    is_in_doubt: bool,
+    execution: String,
+    key: Option<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Instance {
+    pub(super) role: usize,
+    pub(super) out: VecDeque<(FromWorker, Bytes)>,
+    pub(super) running: Vec<Running>,
+    pub(super) is_gone: bool,
+    /// `None` if it does not call the role's function.
+    variation: Option<Variation>,
+    is_nondeterministic: bool,
+    ledger: LedgerInfo,
+    life: Life,
+    block: usize,
+    tasks: Vec<Task>,
+    occurrences: BTreeMap<Kind, usize>,
+    pending: BTreeMap<u64, Pending>,
+    requests: u64,
+    seen: u64,
+}
+
+pub(super) fn number(body: &[u8]) -> usize {
+    serde_json::from_slice(body).expect("a number")
+}
+
+fn content_type(describes_undo: bool) -> String {
+    if describes_undo { format!("{JSON};undo=0") } else { JSON.to_owned() }
+}
+
+impl Instance {
+    pub(super) fn take(&mut self, header: ToWorker, body: &[u8], context: &mut Context<'_>) {
+        self.seen += 1;
+        match header {
+            ToWorker::Abort { .. } => {
+                self.is_gone = true;
+                self.running.clear();
+                self.emit(FromWorker::Aborted, "");
+            }
+            _ if self.is_gone => {}
+            ToWorker::Restore { .. } => self.life = context.outside.states[number(body)].clone(),
+            ToWorker::Adopt { order, .. } => _ = self.life.compensations.insert(order, number(body)),
+            ToWorker::Start { role, undo, ledger, .. } => {
+                self.ledger = *ledger.expect("feature level 7");
+                self.start(&role, undo, context);
+            }
+            ToWorker::Run { request, unknown, execution, key, .. } => {
+                self.running.push(Running { request, is_in_doubt: unknown, execution, key });
+            }
+            ToWorker::Cancel { .. } => {
+                self.pending.clear();
+                context.outside.is_stopping |= self.variation.is_some();
+                self.note_end(context.outside);
+                self.emit(FromWorker::Cancelled, "");
+                self.compensate();
+            }
+            ToWorker::Child { status, reason, .. } if status != "completed" => {
+                context.outside.violations.push(format!("a role gets a child that has not completed: {reason}"));
+            }
+            ToWorker::Result { request, outcome: Verdict::Error, .. } => self.back_off(request),
+            ToWorker::Result { request, order, .. } => self.answer(request, order, body, context),
+            ToWorker::Message { request, .. }
+            | ToWorker::Signal { request, .. }
+            | ToWorker::Fired { request, .. }
+            | ToWorker::Child { request, .. } => self.answer(request, 0, body, context),
+            ToWorker::Due { .. } | ToWorker::Credit { .. } => {}
+        }
+        if !self.is_gone && !self.pending.is_empty() && self.running.is_empty() {
+            self.emit(FromWorker::Idle { seen: self.seen }, "");
+        }
+    }
+
+    /// Lets one of the running steps take effect.
+    pub(super) fn perform(&mut self, at: usize, outside: &mut Outside) {
+        let Running { request: id, is_in_doubt, execution, key: first_key } = self.running.remove(at);
+        let (value, has_undo) = match &self.pending[&id] {
+            Pending::Call(Call { key, request, .. }) => {
+                let key = format!("{}:{}@{execution}", self.role, first_key.as_ref().unwrap_or(key));
+                if request.action.kind != Kind::Read && self.is_nondeterministic && !self.life.has_received {
+                    outside.chosen_rounds.insert(self.role, self.life.round);
+                }
+                let only_looks = self.ledger.settle.is_some() && !request.action.is_idempotent();
+                let fails = request.action.is_flaky && outside.failed.insert(request.text.clone());
+                let value = if fails {
+                    None
+                } else if only_looks {
+                    outside.look_up(&key)
+                } else {
+                    Some(outside.perform(request, key, is_in_doubt))
+                };
+                (value, request.action.kind == Kind::Book && value.is_some())
+            }
+            Pending::Undo(effect) => {
+                outside.undo(*effect);
+                (Some(*effect), false)
+            }
+            _ => panic!("request {id} is not a step"),
+        };
+        let outcome = if value.is_some() { Verdict::Ok } else { Verdict::Error };
+        let content_type = Some(content_type(has_undo));
+        self.emit(
+            FromWorker::Complete { request: id, outcome, error: None, content_type, preview: None },
+            &value.unwrap_or(0),
+        );
+    }
+
+    fn start(&mut self, role: &str, undo: Option<Undo>, context: &mut Context<'_>) {
+        let (spec, outside) = (&context.program.specs[0], &mut *context.outside);
+        self.role = spec.network.role(role).expect("a role").index();
+        if let Some(settle) = self.ledger.settle.clone() {
+            let request = outside.requests[number(settle.intent.as_bytes())].clone();
+            return self.attempt(Call { task: 0, key: settle.key, attempt: settle.attempt, request }, outside);
+        }
+        if undo == Some(Undo::Only) {
+            return self.finish(outside);
+        }
+        if outside.chosen_rounds.get(&self.role).is_some_and(|round| self.life.round < *round) {
+            outside.violations.push(format!("a checkpoint that preceded an effect is lost: role {role}"));
+        }
+        let executions = outside.executions.entry(self.role).or_default();
+        self.variation = context.variations.get(*executions).or(context.variations.last()).copied();
+        *executions += 1;
+        self.is_nondeterministic = spec.policies.contains_key(role);
+        self.play(context);
+    }
+
+    fn answer(&mut self, id: u64, order: u64, body: &[u8], context: &mut Context<'_>) {
+        let outside = &mut *context.outside;
+        match self.pending.remove(&id).expect("a pending request") {
+            Pending::Undo(_) => return self.compensate(),
+            Pending::Message => {
+                let (own, its) = (&mut self.life.past, &outside.messages[number(body)]);
+                merge(&mut own.effects, &its.effects);
+                merge(&mut own.paths, &its.paths);
+                own.variation = its.variation;
+                self.life.has_received = true;
+            }
+            Pending::Backoff(call) => self.attempt(Call { attempt: call.attempt + 1, ..call }, outside),
+            Pending::Buffered { task } => {
+                self.life.signals.push(number(body));
+                self.advance(task, outside);
+            }
+            Pending::Call(Call { task, request, .. }) => {
+                let (own, effect) = (&mut self.tasks[task], number(body));
+                if request.action.kind == Kind::Read {
+                    own.read = Some(effect);
+                } else {
+                    own.after.push(effect);
+                }
+                if let Some(callback) = own.callbacks.last_mut().filter(|_| request.token.is_some()) {
+                    callback.holder = Some(effect);
+                }
+                self.life.compensations.extend((request.action.kind == Kind::Book).then_some((order, effect)));
+                self.life.outcomes.push((request, effect));
+                self.advance(task, outside);
+            }
+            Pending::Timer { task, not_before } => {
+                if context.now < not_before {
+                    outside.violations.push(format!("a timer fires early: by {} ms", not_before - context.now));
+                }
+                self.advance(task, outside);
+            }
+            Pending::Signal { task, expected } => {
+                if body != expected.to_string().as_bytes() {
+                    let answer = String::from_utf8_lossy(body);
+                    self.life.wrong_answer = Some(format!("{answer} in place of {expected}"));
+                }
+                self.life.answers.push(expected);
+                self.advance(task, outside);
+            }
+        }
+        self.play(context);
+    }
+
+    /// Follows the script until the role has to wait.
+    fn play(&mut self, context: &mut Context<'_>) {
+        while self.pending.is_empty() {
+            for (at, task) in self.tasks.drain(..).enumerate() {
+                merge(&mut self.life.past.effects, &task.after);
+                self.life.past.paths.push(Path::new((self.role, self.block, at), &task.actions, true));
+            }
+            let Some(stage) = context.program.scripts[self.role].get(self.life.stage).copied() else {
+                return self.finish(context.outside);
+            };
+            self.life.stage += 1;
+            match stage {
+                Stage::Choose if self.is_nondeterministic => {
+                    self.life.past.variation = self.variation.unwrap_or_default()
+                }
+                Stage::Choose => {}
+                Stage::Checkpoint => {
+                    self.life.round += 1;
+                    self.occurrences.clear();
+                    let content_type = Some(content_type(!self.life.compensations.is_empty()));
+                    self.emit(
+                        FromWorker::Checkpoint { content_type, stopped: false, local: false },
+                        &context.outside.states.len(),
+                    );
+                    context.outside.states.push(self.life.clone());
+                }
+                Stage::Share(_, block) if self.life.past.variation == Variation::Reassigned => {
+                    self.begin(block, context)
+                }
+                Stage::Act(block) | Stage::Share(block, _) => self.begin(block, context),
+                Stage::Early(block) | Stage::Late(block) => {
+                    let is_due = matches!(stage, Stage::Late(_)) == (self.life.past.variation == Variation::Postponed);
+                    let plan = if is_due { context.program.blocks[block].clone() } else { vec![Vec::new()] };
+                    self.follow(block, plan, context);
+                }
+                Stage::Send(to, label) => {
+                    let message = intern(&mut context.outside.messages, &self.life.past);
+                    self.emit(
+                        FromWorker::Send { to: to.into(), label: label.into(), content_type: None, place: None },
+                        &message,
+                    );
+                }
+                Stage::Receive(from) => {
+                    let request = self.await_answer(Pending::Message);
+                    self.emit(FromWorker::Receive { request, from: Some(from.into()), take: Take::One }, "");
+                }
+            }
+        }
+    }
+
+    fn begin(&mut self, block: usize, context: &mut Context<'_>) {
+        let plan = self.life.past.variation.apply(&context.program.blocks[block]);
+        self.follow(block, plan, context);
+    }
+
+    fn follow(&mut self, block: usize, plan: Block, context: &mut Context<'_>) {
+        context.outside.begin(self.role, block, &plan, context.now);
+        let task = |actions| Task { actions, after: self.life.past.effects.clone(), ..Task::default() };
+        self.tasks = plan.into_iter().map(task).collect();
+        self.block = block;
+        for task in 0..self.tasks.len() {
+            self.advance(task, context.outside);
+        }
+    }
+
+    /// Runs a task until it has to wait, or has ended.
+    fn advance(&mut self, task: usize, outside: &mut Outside) {
+        while let Some(action) = self.tasks[task].actions.get(self.tasks[task].next).copied() {
+            self.tasks[task].next += 1;
+            outside.actions += 1;
+            match action.kind {
+                Kind::Publish => {
+                    self.life.published = Some(action.argument());
+                    self.emit(FromWorker::Publish { content_type: None }, &action.argument());
+                }
+                Kind::Callback => {
+                    let key = format!(
+                        "{}/callback-{}-{task}/{}",
+                        self.life.round,
+                        self.block,
+                        self.tasks[task].callbacks.len()
+                    );
+                    let source = format!("{}:{key}@{:?}", self.role, self.ledger.callbacks.get(&key));
+                    let token = format!("{:.32}", blake3::hash(source.as_bytes()).to_hex());
+                    self.tasks[task].callbacks.push(Callback {
+                        token: token.clone(),
+                        argument: action.argument(),
+                        holder: None,
+                    });
+                    self.emit(
+                        FromWorker::Callback { token, key: Some(key), closed: false, public_url: String::new() },
+                        "",
+                    );
+                }
+                Kind::Timer => {
+                    let (key, ms) = (self.key(Kind::Timer), action.duration_ms());
+                    let request =
+                        self.await_answer(Pending::Timer { task, not_before: outside.begun_at[&self.block] + ms });
+                    return self.emit(FromWorker::Sleep { request, key, ms, at: None }, "");
+                }
+                Kind::Signal => {
+                    let (key, request) = (self.key(Kind::Signal), self.await_answer(Pending::Buffered { task }));
+                    let listen = serde_json::json!({"type": "listen", "request": request, "key": key, "name": SIGNAL});
+                    return self.emit(serde_json::from_value(listen).expect("a frame"), "");
+                }
+                Kind::Question => return self.listen(task, None, action.argument(), None),
+                Kind::Book | Kind::Mail | Kind::Charge | Kind::Read | Kind::Child => {
+                    return self.call(task, action, outside);
+                }
+            }
+        }
+        if let Some(Callback { token, argument, holder }) = self.tasks[task].callbacks.pop() {
+            self.listen(task, Some(token), argument, holder);
+        }
+    }
+
+    /// The holder of a token answers with its own number. Any other wait shows the client in `type_name` what to answer.
+    fn listen(&mut self, task: usize, token: Option<String>, argument: usize, holder: Option<usize>) {
+        let listen = FromWorker::Listen {
+            request: self.await_answer(Pending::Signal { task, expected: holder.unwrap_or(argument) }),
+            key: self.key(Kind::Question),
+            callback: token.is_some(),
+            exclusive: token.is_none(),
+            name: token.unwrap_or_else(|| "approve".to_owned()),
+            type_name: if holder.is_some() { String::new() } else { argument.to_string() },
+            timeout_ms: None,
+            saved: false,
+            content_type: None,
+        };
+        self.emit(listen, &argument);
+    }
+
+    fn call(&mut self, task: usize, action: Action, outside: &mut Outside) {
+        let (kind, key) = (action.kind, self.key(action.kind));
+        let own = &mut self.tasks[task];
+        let token =
+            own.callbacks.last().filter(|it| it.holder.is_none() && kind != Kind::Read).map(|it| it.token.clone());
+        let inputs = [Some(action.argument()), own.read.take()].into_iter().flatten().map(|it| it.to_string());
+        let text = format!("{kind:?}({})", inputs.chain(token.clone()).collect::<Vec<_>>().join(", "));
+        if kind.is_irreversible() {
+            merge(&mut outside.binding_paths, &self.life.past.paths);
+            intern(
+                &mut outside.binding_paths,
+                &Path::new((self.role, self.block, task), &own.actions[..own.next], false),
+            );
+        }
+        let request = Request { role: self.role, action, text: text.clone(), token, after: own.after.clone() };
+        let call = Call { task, key: key.clone(), attempt: 1, request };
+        if kind == Kind::Child {
+            outside.requests.push(call.request.clone());
+            let call = FromWorker::Call {
+                started: None,
+                request: Some(self.await_answer(Pending::Call(call))),
+                name: key.replace('/', "-"),
+                key,
+                app: APP.to_owned(),
+                timeout_ms: None,
+                sizes: BTreeMap::new(),
+                trace: None,
+                flow: <_>::default(),
+                content_type: None,
+            };
+            return self.emit(call, &text);
+        }
+        self.attempt(call, outside);
+    }
+
+    fn attempt(&mut self, call: Call, outside: &mut Outside) {
+        let Request { action, text, token, .. } = &call.request;
+        let info = CallInfo {
+            digest: Some(text.clone()),
+            request: Some(text.clone()),
+            idempotent: action.is_idempotent(),
+            compensable: action.kind == Kind::Book,
+            readonly: action.kind == Kind::Read,
+            intent: outside.requests.len().to_string(),
+            tokens: token.iter().cloned().collect(),
+            ..CallInfo::default()
+        };
+        outside.requests.push(call.request.clone());
+        let (key, attempt) = (call.key.clone(), call.attempt);
+        self.step(Pending::Call(call), (&key, attempt), Some(info), None);
+    }
+
+    fn back_off(&mut self, id: u64) {
+        let Some(Pending::Call(call)) = self.pending.remove(&id) else { panic!("request {id} cannot fail") };
+        let key = format!("{}/{}{BACKOFF_KEY}", call.key, call.attempt);
+        let request = self.await_answer(Pending::Backoff(call));
+        self.emit(FromWorker::Sleep { request, key, ms: 30, at: None }, "");
+    }
+
+    /// The role raises an exception, if it is running its function and no step.
+    pub(super) fn raise(&mut self) {
+        if self.variation.is_some() && self.running.is_empty() && !self.pending.is_empty() {
+            self.is_gone = true;
+            self.emit(
+                FromWorker::Failed { error: "ValueError".to_owned(), traceback: None, crashed: false, diverged: false },
+                "",
+            );
+        }
+    }
+
+    /// All steps have the same name.
+    fn step(
+        &mut self,
+        pending: Pending,
+        (key, attempt): (&str, u32),
+        call: Option<CallInfo>,
+        compensates: Option<u64>,
+    ) {
+        let step = FromWorker::Step {
+            request: self.await_answer(pending),
+            key: format!("{key}/{attempt}"),
+            name: "step".to_owned(),
+            attempt,
+            begin: call.as_ref().is_some_and(|call| call.compensable || !call.idempotent),
+            preview: call.as_ref().and_then(|call| call.request.clone()),
+            call: call.map(Box::new),
+            compensates,
+            grace_ms: None,
+            timeout_ms: None,
+            limit: None,
+        };
+        self.emit(step, "");
+    }
+
+    fn compensate(&mut self) {
+        if let Some((order, effect)) = self.life.compensations.pop_last() {
+            return self.step(Pending::Undo(effect), (&format!("undo/{effect}"), 1), None, Some(order));
+        }
+        self.is_gone = true;
+        self.emit(FromWorker::Done { content_type: None, compensations: false, error: None }, "");
+    }
+
+    fn finish(&mut self, outside: &mut Outside) {
+        self.is_gone = self.life.compensations.is_empty();
+        self.emit(
+            FromWorker::Done { content_type: None, compensations: !self.is_gone, error: None },
+            &outside.states.len(),
+        );
+        self.note_end(outside);
+    }
+
+    fn note_end(&self, outside: &mut Outside) {
+        if self.variation.is_some() {
+            outside.ends.insert(self.role, outside.states.len());
+            outside.states.push(self.life.clone());
+        }
+    }
+
+    fn key(&mut self, kind: Kind) -> String {
+        let is_step = Kind::STEPS.contains(&kind);
+        let count = self.occurrences.entry(if is_step { Kind::Book } else { kind }).or_default();
+        *count += 1;
+        let round = self.life.round;
+        if is_step { format!("{round}/step/{count}") } else { format!("{round}/{kind:?}/{count}") }
+    }
+
+    fn await_answer(&mut self, pending: Pending) -> u64 {
+        self.requests += 1;
+        self.pending.insert(self.requests, pending);
+        self.requests
+    }
+
+    fn emit(&mut self, header: FromWorker, body: &(impl ToString + ?Sized)) {
+        self.out.push_back((header, body.to_string().into()));
+    }
+}
