@@ -27,6 +27,15 @@ async def double(ctx: rekindle.Context, number: int) -> int:
 
 
 @app.workflow
+async def named(ctx: rekindle.Context) -> list[str]:
+    before = ctx.session
+    await ctx.step("one", int, idempotent=True)
+    after = ctx.session
+    await ctx.step("two", int, idempotent=True)
+    return [before, after, ctx.callback().url]
+
+
+@app.workflow
 async def refund(ctx: rekindle.Context, directory: str) -> list[object]:
     ctx.label("kind", "refund")
     callback = ctx.callback(int)

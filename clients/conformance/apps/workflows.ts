@@ -41,6 +41,14 @@ app.workflow("refund", async (ctx, directory: string) => {
   return [amount, approved, (await ctx.signal("late", { timeout: 10 })) ?? null];
 });
 
+app.workflow("named", async (ctx) => {
+  const before = ctx.session;
+  await ctx.step("one", () => 0, { idempotent: true });
+  const after = ctx.session;
+  await ctx.step("two", () => 0, { idempotent: true });
+  return [before, after, ctx.callback().url];
+});
+
 app.workflow(
   "counter",
   async (ctx) => {

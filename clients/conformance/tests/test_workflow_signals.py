@@ -38,3 +38,12 @@ def test_an_entity_replies_once_across_an_eviction(cluster, app):
     assert handle.request("add", 4, timeout=TIMEOUT) == 7
     handle.send("stop")
     assert result(handle) == 7
+
+
+def test_a_fork_has_its_own_id_and_callbacks_only_past_its_line(cluster, app):
+    original = cluster.admin.start(f"{app}.named")
+    token = result(original)[2].rpartition("/")[2]
+    fork = original.fork(step="two")
+    before, after, url = result(fork)
+    assert (before, after) == (original.id, fork.id)
+    assert f"/{fork.id}/" in url and token not in url

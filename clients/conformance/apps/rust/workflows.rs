@@ -16,6 +16,7 @@ async fn main() -> ExitCode {
         .evict_after(Duration::from_millis(100))
         .workflow("double", |_: Context, number: i64| async move { Ok(2 * number) })
         .workflow("refund", refund)
+        .workflow("named", named)
         .add_workflow(App::without_protocol("counter").role_with(
             "counter",
             counter,
@@ -39,6 +40,14 @@ async fn refund(ctx: Context, directory: PathBuf) -> Result<(i64, bool, Option<i
     let approved = ctx.signal("approve").about(&amount).receive().await?;
     ctx.step("crash_once", move || crash_once(directory.join("crashed"))).idempotent().await?;
     Ok((amount, approved, ctx.signal("late").receive_within(Duration::from_millis(10)).await?))
+}
+
+async fn named(ctx: Context) -> Result<Vec<String>> {
+    let before = ctx.session().to_owned();
+    ctx.step("one", || async { Ok(0) }).idempotent().await?;
+    let after = ctx.session().to_owned();
+    ctx.step("two", || async { Ok(0) }).idempotent().await?;
+    Ok(vec![before, after, ctx.callback::<i64>()?.url()?])
 }
 
 async fn counter(ctx: Context) -> Result<i64> {

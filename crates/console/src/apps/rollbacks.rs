@@ -34,6 +34,9 @@ pub fn lines(it: &v1::AppRollback) -> Vec<String> {
     let steps = it.steps.iter().chain(&it.borrowed).map(|step| {
         let fate = match step.fate.as_str() {
             "compensated" => "is compensated",
+            "kept" if it.origin == "rewind" => {
+                "is a child: the same call reuses it, and otherwise its effects may stay"
+            }
             "kept" => "keeps its outcome for the same call",
             "repeated" => "runs again",
             "borrowed" => "is borrowed",

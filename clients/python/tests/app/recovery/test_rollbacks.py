@@ -87,8 +87,9 @@ def test_only_the_dependant_of_a_nondeterministic_role_rolls_back(cluster, clien
     plans = handle.result(TIMEOUT, or_paused=True)
 
     assert list(handle.outputs("planner")) == plans
+    # The mail rests on the reservation, so that is kept until the coder asks for another, and then restarts to undo it.
     assert sorted(map(tuple, effects(tmp_path, "start"))) == [
-        ("auditor",), ("coder",), ("coder",), ("planner", "0"), ("planner", "1"),
+        ("auditor",), ("coder",), ("coder",), ("coder",), ("planner", "0"), ("planner", "1"),
     ]  # fmt: skip
     reserved, [[released]] = effects(tmp_path, "reserve"), effects(tmp_path, "release")
     assert [int(plan) for plan, _ in reserved if plan != released] == plans
@@ -96,7 +97,8 @@ def test_only_the_dependant_of_a_nondeterministic_role_rolls_back(cluster, clien
     assert effects(tmp_path, "mail") == [["0"], ["1"], ["2"]]
     [rollback], [recovery] = handle.status().rollbacks, handle.status().recoveries
     assert (recovery.restarted, recovery.unaffected) == (["planner", "coder"], ["auditor"])
-    assert {step.name: step.fate for step in rollback.steps} == {"wait": "kept", "reserve": "compensated", "mail": "kept"}
+    assert {step.name: step.fate for step in rollback.steps} == {"wait": "kept", "reserve": "kept", "mail": "kept"}
+    assert {step.name for step in handle.status().orphaned_steps} == {"wait", "mail"}
     assert "coder goes back from event" in cluster.cli("recovery", "explain", handle.id, "1").stdout
 
 
@@ -139,7 +141,7 @@ def test_a_failed_order_is_forked_at_its_failed_step_onto_a_fixed_revision(clust
         original.fork("retry", step="ship")
     fork = original.fork("retry", "shop", step="ship", upgrade=True)
     assert fork.created and answer(fork) == "done"
-    assert [name for name in effects(tmp_path)[len(before) :] if name != "prepare"] == ["ship", "mail"]
+    assert [name for name in effects(tmp_path)[len(before) :] if name != "prepare"] == ["charge", "ship", "mail"]
     assert effects(tmp_path).count("prepare") == 1
     assert not original.fork("retry", step="ship", upgrade=True).created
     assert original.status() == status
@@ -149,7 +151,7 @@ def test_a_failed_order_is_forked_at_its_failed_step_onto_a_fixed_revision(clust
     cancelled.cancel()
     with pytest.raises(rekindle.SessionCancelled):
         cancelled.result(TIMEOUT)
-    assert effects(tmp_path).count("refund") == 1
+    assert effects(tmp_path).count("refund") == 2
 
 
 @pytest.mark.parametrize("upgrade", [False, True])

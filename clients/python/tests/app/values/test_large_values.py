@@ -68,9 +68,30 @@ def test_values_come_back_equal_after_the_loss_of_the_agent_and_are_deleted(clus
     # The peer changed each array in place and crashed once, so the retained messages must have stayed as they were.
     assert handle.result(TIMEOUT, or_paused=True) == expected(TEXT + TEXT[::-1], 3)
     assert (tmp_path / "crashed").exists() and (tmp_path / "fetches").read_text() == "x"
-    until(lambda: not blobs(cluster, "journal-*"))
     assert handle.status().input["text"] == TEXT and list(handle.outputs()) == [DATA]
     delete(cluster, handle)
+
+
+@pytest.mark.slow
+def test_a_value_stays_as_long_as_a_finished_session_refers_to_it(cluster, client):
+    def family():
+        parent = client.start("trips.bulky", SIZE)
+        assert parent.result(TIMEOUT) == SIZE + 1
+        [child] = client.list(labels={"parent": parent.id})
+        return parent, client.session(child.id)
+
+    cluster.deploy(APPS / "forks" / "trips.py")
+    parent, deleted_child = family()
+    deleted_parent, child = family()
+    deleted_child.delete()
+    deleted_parent.delete()
+    until(lambda: len(blobs(cluster, "journal-*")) == 1)
+    assert len(child.status().input) == SIZE
+    fork = parent.fork(step="measure")
+    parent.delete()
+    assert fork.result(TIMEOUT) == SIZE + 1
+    fork.delete()
+    delete(cluster, child)
 
 
 def test_a_damaged_value_pauses_its_session_until_it_is_repaired(cluster, client, tmp_path):

@@ -189,6 +189,7 @@ impl Saved {
             .filter_map(|(position, event)| Some((position, &event.outcome()?.attempt, event.outcome())));
         let open = journal.begun.iter().filter(|_| is_live).map(|attempt| (journal.end(), attempt, None));
         let mut items = BTreeMap::<&str, Item>::new();
+        let mut failures = BTreeMap::new();
         for (position, attempt, outcome) in ended.chain(open) {
             let key = attempt.step();
             let call = effects.and_then(|it| it.calls.get(key));
@@ -203,7 +204,7 @@ impl Saved {
                 }
                 Some(_) => Footprint::Lasting,
             };
-            let item = Item {
+            let mut item = Item {
                 role,
                 key: key.to_owned(),
                 name: attempt.name.clone(),
@@ -214,6 +215,14 @@ impl Saved {
                 is_plain: !has_compensation && call.is_none_or(|it| it.is_idempotent),
                 missed_outcome: None,
             };
+            match (outcome.map(|it| it.verdict), call) {
+                (Some(Verdict::Error), _) => _ = failures.insert(position, item.first),
+                // A step that has failed while this one ran is likely the reason why it was undone, and goes back with it.
+                (_, Some(call)) if item.is_undone() => {
+                    item.first = failures.range(call.position..).map(|(_, first)| *first).fold(item.first, u64::min);
+                }
+                _ => {}
+            }
             items.insert(key, item);
         }
         items.into_values().collect()

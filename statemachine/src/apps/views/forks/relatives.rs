@@ -15,7 +15,7 @@ pub struct Relative {
     pub(super) result: Payload,
     /// The ids that its unfinished children, other than detached ones, have asked for.
     pub(super) children: BTreeSet<String>,
-    /// The effects that it leaves behind if it has stopped, as far as [`Relative::inspect`] has ruled them out.
+    /// Whether it leaves effects behind after its cleanup. True unless [`Relative::inspect`] rules that out.
     pub(super) has_lasting_effects: bool,
     pub(super) has_compensations: bool,
 }

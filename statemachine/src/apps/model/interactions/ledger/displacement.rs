@@ -78,11 +78,14 @@ impl Rollbacks {
     fn fates(&self) -> Vec<AffectedStep> {
         let foundation = self.foundation();
         let mut steps: Vec<_> =
-            self.leftovers().filter(|(.., it)| it.cut == self.count && it.call.kind() == Kind::Step).collect();
-        steps.retain(|(.., it)| it.open.is_some() || !it.outcomes.is_empty());
+            self.leftovers().filter(|(.., it)| it.cut == self.count || (it.call.is_child && it.is_discarded)).collect();
+        // A rewind reports no child as an orphan, so its plan names them.
+        steps.retain(|(.., it)| it.open.is_some() || !it.outcomes.is_empty() || (it.call.is_child && it.is_discarded));
         steps.sort_by_key(|(role, _, it)| (*role, it.call.rank.unwrap_or(u64::MAX)));
         let affected = |(role, _, it): (RoleId, &String, &Displaced)| {
             let fate = match it.class() {
+                _ if it.call.is_child && it.is_void() => Fate::Uncompensated,
+                _ if it.call.is_child => Fate::Kept,
                 Class::Reversible if it.is_discarded || !it.precedes(role, &foundation) => Fate::Compensated,
                 _ if !it.is_discarded && it.call.arguments.is_some() && it.success().is_some() => Fate::Kept,
                 Class::Irreversible if it.has_effect() => Fate::Uncompensated,
