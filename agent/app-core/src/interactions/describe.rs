@@ -6,11 +6,12 @@ use rekindle_statemachine::apps::limits;
 use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::effects::Call;
 use rekindle_statemachine::apps::rollback::ledger::Kind;
+use rekindle_statemachine::apps::timeline::preview;
 use rekindle_statemachine::printable::excerpt;
 use rekindle_wire::frames::INTENT_BYTES;
 
 use super::instance::{Cause, Step};
-use crate::journal::{Track, digest};
+use crate::journal::{Recorder, Track, digest};
 
 /// The maximum length of a call's arguments in the reason for a pause.
 const SHOWN_BYTES: usize = 256;
@@ -58,7 +59,13 @@ pub(super) fn released_child(track: &Track, request: &ChildRequest) -> Call {
 }
 
 /// `is_callback` returns whether the session has a callback of this name.
-pub(super) fn sleep(track: &Track, key: &str, cause: &Cause, is_callback: Option<impl Fn(&str) -> bool>) -> Call {
+pub(super) fn sleep(
+    track: &Track,
+    key: &str,
+    cause: &Cause,
+    timeline: &Recorder,
+    is_callback: Option<impl Fn(&str) -> bool>,
+) -> Call {
     let own = |kind, name: &str, arguments| Call {
         kind: Some(kind),
         name: name.to_owned(),
@@ -78,8 +85,11 @@ pub(super) fn sleep(track: &Track, key: &str, cause: &Cause, is_callback: Option
             let words =
                 request.input.data.split(|byte| !byte.is_ascii_hexdigit()).filter(|it| it.len() == TOKEN_CHARACTERS);
             let names = words.map(|word| callback_name(&String::from_utf8_lossy(word)));
+            // Only a child that a failure can roll back is shown in a discrepancy.
+            let shown = track.is_exposed.then(|| format!("{}, {}", request.app, preview(&request.input, SHOWN_BYTES)));
             Call {
                 kind: Some(Kind::Child),
+                shown: excerpt(&timeline.arguments(shown.as_deref()), SHOWN_BYTES),
                 request: Some(digest_of(format!(
                     "{:?}",
                     (named, &request.flow.key, request.detached, request.on_start.is_some())

@@ -48,7 +48,7 @@ pub(crate) fn admit(
         }
         if let Some(cause) = &sleep.cause {
             let is_callback = calls.has_callbacks.then_some(|name: &str| calls.has_callback(name));
-            let mut call = describe::sleep(track, &sleep.call, cause, is_callback);
+            let mut call = describe::sleep(track, &sleep.call, cause, &reporter.timeline, is_callback);
             match calls.call(role, &sleep.call) {
                 None => {
                     if calls.was_cut(role) {

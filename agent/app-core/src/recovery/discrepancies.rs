@@ -169,13 +169,14 @@ fn accept(leftovers: Vec<LeftoverId>, cause: &str, env: &Env, stores: &mut Store
     calls.decide(Decision::Accept(leftovers), env, reporter);
     for id in affected {
         let Some(orphan) = calls.state.leftover(&id).filter(|it| it.standing == Standing::Orphaned) else { continue };
-        let text =
-            format!("{} is orphaned: it ran before a rollback and is not undone, and {cause}", orphan.call.describe());
-        reporter.log(id.0, "warning", text, env);
-        calls.retract_stream(id.0, orphan, env, reporter);
         let has_ended =
             orphan.child_status.is_some() || inbox.fired.iter().any(|(role, it)| (*role, &it.key) == (id.0, &id.1));
-        if orphan.call.is_child && !has_ended {
+        let is_cancelled = orphan.call.is_child && !has_ended;
+        let fate = if is_cancelled { "is cancelled unless it has finished" } else { "is not undone" };
+        let text = format!("{} is orphaned: it ran before a rollback and {fate}, and {cause}", orphan.call.describe());
+        reporter.log(id.0, "warning", text, env);
+        calls.retract_stream(id.0, orphan, env, reporter);
+        if is_cancelled {
             calls.decide(Decision::Cancel { child: SessionId(orphan.call.name.clone()), leftover: id }, env, reporter);
         }
     }

@@ -125,6 +125,28 @@ def test_another_function_under_the_same_name_pauses_before_it_runs():
     assert provider.standing() == ["ada"]
 
 
+@app.workflow
+async def billing(ctx, customer: str):
+    await charge(customer)
+
+
+async def other_child(ctx):
+    await ctx.call(billing, choose("alice", "bob"), key="bill")
+    crash_once()
+
+
+app.workflow("candid", deterministic=False)(other_child)
+app.workflow("discreet", deterministic=False, record_arguments=False)(other_child)
+
+
+@pytest.mark.parametrize(("workflow", "is_shown"), [("candid", True), ("discreet", False)])
+def test_a_pause_shows_the_inputs_of_both_children_if_arguments_are_recorded(workflow, is_shown):
+    with pytest.raises(rekindle.SessionPaused, match="rolled back across child") as pause:
+        testing.run(app.workflows[workflow])
+    assert [name in pause.value.reason for name in ("alice", "bob")] == [is_shown, is_shown]
+    assert provider.standing() == ["alice"]
+
+
 def test_a_test_sees_the_orphans():
     assert testing.simulate(app.workflows["reporting"]).orphaned_steps == ["charge"]
     assert provider.standing() == ["ada", "bob"]
