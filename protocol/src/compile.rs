@@ -21,8 +21,9 @@ const MAX_INTERLEAVED: usize = 20_000;
 
 const USE_AN_APP_HINT: &str =
     "only an app can run this protocol; `rekindle run` and `deploy` run a deployment file as one";
-const NO_TABLE: &str = "a protocol with `crash` branches, `reliable` roles or on-demand roles has no recovery table";
-const APPS_REPLAY: &str = "it runs as an app, where a crash restarts only the crashed role";
+const NO_TABLE: &str =
+    "a protocol with `crash` branches, `reliable` roles or on-demand roles has no recovery table of its own";
+const APPS_REPLAY: &str = "it runs as an app; pass the app's file to see the table for its roles";
 
 impl Program {
     /// Checks and compiles the protocol of that name, or the only one that is not `aux`.

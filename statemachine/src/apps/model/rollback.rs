@@ -21,7 +21,7 @@ use super::{
     Attempt, Call, Checkpoint, Consent, Decision, Effects, Event, Fate, Original, Payload, RevisionId, StepOutcome,
 };
 use crate::encoding::is_default;
-use crate::ids::EntryTime;
+use crate::ids::{EntryTime, Generation};
 use crate::shared::Shared;
 
 /// A session's rollback state.
@@ -62,6 +62,12 @@ pub struct Rollbacks {
     /// The sessions from which it was forked, oldest first.
     #[serde(skip_serializing_if = "is_default")]
     pub originals: Vec<Original>,
+    /// The borrowed steps that an original may still compensate. An empty key stands for those in a checkpoint.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) revocable: Vec<AffectedStep>,
+    /// The forks that borrow such steps from this session.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) forks: Vec<Generation>,
 }
 
 impl Rollbacks {

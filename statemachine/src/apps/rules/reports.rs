@@ -9,7 +9,7 @@ use super::lifecycle::scheduling::finish;
 use super::lifecycle::{reshaping, revisions};
 use super::placement::end_delegations;
 use super::recovery::journals::{append, release_output, release_outputs, retract, store_checkpoint};
-use super::recovery::{cuts, earlier, rewind, verification};
+use super::recovery::{cuts, earlier, revocations, rewind, verification};
 use super::signals::waits::{apply_note, prune_waits};
 use super::timeline::note_record;
 use super::{flow, observations};
@@ -215,4 +215,5 @@ fn follow_report(context: &mut ApplyContext<'_>, report: &Report) {
     }
     children::cancel_dropped(context, report.session);
     children::cancel_orphans(context, report);
+    revocations::follow(context, report);
 }

@@ -84,10 +84,16 @@ impl Source {
         let steps = plan.steps[plan.steps.len().saturating_sub(limits::SUMMARY_ENTRIES)..].to_vec();
         session.rollbacks_mut().history = vec![Rollback { steps, ..plan.clone() }];
 
+        let borrowed = borrowed.iter().map(|it| (it.repetition(), it.footprint == Footprint::Revocable));
+        let borrowed: Vec<_> =
+            self.saved.revocable_checkpoints(relatives).map(|it| (it, true)).chain(borrowed).collect();
+        let revocable = borrowed.iter().filter(|(_, is_revocable)| *is_revocable).map(|(step, _)| step.clone());
+        session.rollbacks_mut().revocable = revocable.take(limits::DISPLACED_CALLS).collect();
+        session.rollbacks_mut().forks.clear();
+
         let Saved { roles, timers, signals, inbox, rollbacks, .. } = Saved::copy(&session, spec);
         let saved = Saved { roles, timers, signals, inbox, rollbacks, starts_fork: true, ..saved };
-        let borrowed = borrowed.iter().map(|it| (it.repetition(), it.footprint == Footprint::Revocable));
-        let borrowed = self.saved.revocable_checkpoints(relatives).map(|it| (it, true)).chain(borrowed).collect();
+
         Ok(Fork { saved, labels: session.labels, plan, borrowed })
     }
 }

@@ -97,6 +97,19 @@ def test_a_fork_undoes_nothing_of_its_original_but_notices_what_that_has_undone(
     assert [result(second)] == booked(tmp_path)
 
 
+def test_a_fork_reports_a_borrowed_step_that_its_original_undoes(client, tmp_path):
+    original = client.start("trips.hotel", str(tmp_path))
+    first = question(original)
+    fork = original.fork(step="look")
+    question(fork, first.number)
+    assert not fork.status().orphaned_steps
+    original.cancel()
+    assert end(original) == "cancelled" and not booked(tmp_path)
+    assert [(step.name, step.fate) for step in fork.status().orphaned_steps] == [("book", "compensated")]
+    fork.cancel()
+    assert end(fork) == "cancelled"
+
+
 def test_a_fork_that_is_cancelled_while_queued_runs_no_cleanup(client, tmp_path):
     original = client.start("trips.suite", str(tmp_path))
     question(original)

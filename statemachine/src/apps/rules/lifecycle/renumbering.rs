@@ -71,6 +71,8 @@ pub(super) fn renumbered(session: &AppSession, old: &Network, new: &Network) -> 
             reports: _,
             discrepancies: _,
             originals: _,
+            revocable: _,
+            forks: _,
         } = &mut **rollbacks;
         if let Some(target) = request.as_mut().and_then(|rewind| rewind.target.as_mut()) {
             target.role = require(target.role, "a pending rewind")?;

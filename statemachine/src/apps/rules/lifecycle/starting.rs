@@ -14,6 +14,7 @@ use crate::apps::model::{
     effect, limits,
 };
 use crate::apps::rules::context::ApplyContext;
+use crate::apps::rules::recovery::revocations;
 use crate::apps::rules::recovery::rewind;
 use crate::apps::rules::{flow, observations, signals};
 use crate::cluster::features::Feature;
@@ -212,7 +213,11 @@ pub(crate) fn restore(context: &mut ApplyContext<'_>, restore: &Restore) -> Resu
         apps: saved.apps.clone(),
         ..Start::default()
     };
-    start_from(context, &start, Some(saved))
+    let reply = start_from(context, &start, Some(saved))?;
+    if saved.starts_fork {
+        revocations::register(context, Generation(context.entry));
+    }
+    Ok(reply)
 }
 
 fn new_session(
