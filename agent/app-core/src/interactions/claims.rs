@@ -124,11 +124,9 @@ impl CallLog {
             let itself = index.owed().take_while(|_| is_overtaken).find(|id| Some(*id) == claim);
             return Box::new(self.before(&index.owed, leftover).chain(itself));
         }
-        // The role has no discrepancy of its own, but its new effect would precede kept ones in the run, and follow them in the world.
-        if !index.owed.contains_key(&request.role) && !index.orphans.contains_key(&request.role) {
-            let followers = index.followers(request.role, request.sent);
-            return Box::new(followers.filter(|id| self.state.leftover(id).is_some_and(Displaced::is_owed)));
-        }
+        // A new effect would precede these kept ones in the run, and follow them in the world.
+        let followers = index.followers(request.role, request.sent);
+        let followers = followers.filter(|id| self.state.leftover(id).is_some_and(Displaced::is_owed));
         let needs_consent = |it: &Displaced| {
             it.standing == Standing::Orphaned && it.consent != Consent::Given && request.may_repeat(request.role, it)
         };
@@ -136,7 +134,7 @@ impl CallLog {
             .at_key(request.role, &request.key)
             .iter()
             .filter(move |id| self.state.leftover(id).is_some_and(needs_consent));
-        Box::new(index.owed.get(&request.role).into_iter().flatten().map(|(_, id)| id).chain(orphans))
+        Box::new(index.owed.get(&request.role).into_iter().flatten().map(|(_, id)| id).chain(orphans).chain(followers))
     }
 
     /// The members of these sets that precede a leftover.
