@@ -107,7 +107,8 @@ class _Judge:
         for receipt in run.receipts:
             self._require(receipt in self._effects, "missing", f"{receipt} is in the result, but never happened")
             self._require(receipt not in undone, "undone", f"{receipt} is in the result, but was undone")
-        for receipt in self._unreported([it for it in self._live if it not in run.receipts], run.unknown):
+        surplus = [it for it in self._live if it not in run.receipts and not self._is_repeated_on_request(it)]
+        for receipt in self._unreported(surplus, run.unknown):
             self._require(False, "surplus", f"{self._actions[receipt.id].kind} {receipt} stays, and is not reported")
         is_warned = any("URL of a callback" in pause for pause in self._evidence.pauses + self._original.pauses)
         for receipt, posted in run.posts:
@@ -115,6 +116,12 @@ class _Judge:
         if run.receipts.keys() <= self._effects.keys():
             self._check_order(run)
         self._check_shown(run)
+
+    def _is_repeated_on_request(self, receipt: Receipt) -> bool:
+        """A deterministic role stores no start of a plain idempotent step, so a rewind repeats it without listing it."""
+        action = self._actions[receipt.id]
+        is_plain = action.kind != "child" and action.recovery == "idempotent" and not action.reversible
+        return is_plain and self._is_rewound and self._plan.mode == "replay"
 
     def _check_order(self, run: ClaimedRun) -> None:
         commuting = _commuting(self._plan)

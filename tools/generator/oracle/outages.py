@@ -17,34 +17,30 @@ _WAITING_SHARE = 1 / 3
 
 
 class Outages:
-    """Serves the oldest kind of request once a share of the running programs waits."""
+    """Serves the requests once a share of the running programs waits."""
 
     def __init__(self, cluster: Cluster, app: Path, killer: Killer) -> None:
         self._cluster, self._app, self._killer = cluster, app, killer
-        self._batches: dict[str, asyncio.Task[None]] = {}
+        self._batch: asyncio.Task[None] | None = None
+        self._requests: list[str] = []
         self._turn = asyncio.Lock()
-        self._waiting = 0
         self.counts: Counter[str] = Counter()
 
     async def request(self, kind: str) -> None:
         """Returns after the next outage of a kind: "agent", "leader" or "deploy"."""
-        if kind not in self._batches:
-            self._batches[kind] = asyncio.create_task(self._serve(kind))
-        self._waiting += 1
-        try:
-            await asyncio.shield(self._batches[kind])
-        finally:
-            self._waiting -= 1
+        self._requests.append(kind)
+        self._batch = self._batch or asyncio.create_task(self._serve())
+        await asyncio.shield(self._batch)
 
-    async def _serve(self, kind: str) -> None:
+    async def _serve(self) -> None:
         deadline = time.monotonic() + _MAX_WAIT
         async with self._turn:
-            await asyncio.sleep(_POLL_INTERVAL)
-            while self._waiting < self._killer.running * _WAITING_SHARE and time.monotonic() < deadline:
+            while len(self._requests) < self._killer.running * _WAITING_SHARE and time.monotonic() < deadline:
                 await asyncio.sleep(_POLL_INTERVAL)
-            del self._batches[kind]
-            self.counts["revisions" if kind == "deploy" else f"{kind} kills"] += 1
-            await asyncio.to_thread(self._cause, kind)
+            kinds, self._requests, self._batch = dict.fromkeys(self._requests), [], None
+            for kind in kinds:
+                self.counts["revisions" if kind == "deploy" else f"{kind} kills"] += 1
+                await asyncio.to_thread(self._cause, kind)
 
     def _cause(self, kind: str) -> None:
         cluster = self._cluster

@@ -14,9 +14,9 @@ REGRESSIONS = (907, 3734, 3279, 101459)
 pytestmark = [pytest.mark.independent, pytest.mark.timeout(400)]
 
 
-def run(language, seeds):
+def run(language, seeds, *flags):
     programs = ["--programs", str(len(seeds)), "--seeds", *map(str, seeds)]
-    return main([str(binary()), "--language", language, *programs])
+    return main([str(binary()), "--language", language, *programs, *flags])
 
 
 @pytest.mark.parametrize("language", LANGUAGES)
@@ -28,3 +28,17 @@ def test_the_programs_that_found_faults_keep_the_guarantees(language):
 @pytest.mark.parametrize("language", LANGUAGES)
 def test_generated_programs_keep_the_guarantees(language):
     assert run(language, range(1, 26)) == 0
+
+
+# Deploying the TypeScript interpreter takes several seconds.
+@pytest.mark.parametrize("language", ["python", pytest.param("typescript", marks=pytest.mark.slow), "rust"])
+def test_rollbacks_rewinds_and_forks_are_transparent(language):
+    assert run(language, (7, 13, 18, 23, 24, 38, 40, 315, 460), "--oracle", "--nodes", "1") == 0
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("language", LANGUAGES)
+def test_kills_of_workers_agents_and_leaders_are_transparent(language):
+    # The last two delete a session, and pause a waiting role to upgrade it.
+    seeds = [*range(1, 10), 15, 20, 43, 48, *((56, 472) if language == "python" else ())]
+    assert run(language, seeds, "--oracle") == 0
