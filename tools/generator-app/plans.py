@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -138,7 +139,8 @@ class Task:
         id, recovery, is_bound = action["id"], action["recovery"], action.get("bound")
         call = Call(f"{id}|{action['argument']}|{self._basis_of(action)}|{url}", self.world, id, action.get("crash"))
         owner = call if is_bound else Call
-        function, arguments = getattr(owner, action["function"]), [] if is_bound else [call]
+        function: Callable[..., Awaitable[str]] = getattr(owner, action["function"])
+        arguments = [] if is_bound else [call]
         options: dict[str, Any] = {"idempotent": recovery == "idempotent"}
         if recovery == "lookup":
             options["unknown"] = owner.look_up
