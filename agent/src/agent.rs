@@ -45,7 +45,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::Server;
 
 use crate::apps::{Apps, Inventory, WorkerService};
-use crate::dispatch::Engines;
+use crate::dispatch::{Engines, Uplink};
 use crate::error::{AgentError, StartError};
 use crate::link::{ClusterIdentity, Link, LinkSetup};
 
@@ -215,12 +215,11 @@ impl Agent {
             dialer,
             client: cluster,
             token,
-            store,
             identity,
             labels: config.labels,
             capacity: config.capacity,
             engines: engines.clone(),
-            reports: reported,
+            uplink: Uplink::new(store, reported),
             leader,
             hook,
             keeper: keeper.clone(),

@@ -18,34 +18,28 @@ use std::num::NonZeroU32;
 use std::time::Duration;
 
 use rekindle_blobs::Blobs;
-use rekindle_deployment::{OwnStore, Pending, Store};
-use rekindle_deployment_core::Report;
 use rekindle_net::secret::ClusterSecret;
 use rekindle_net::transport::Dialer;
 use rekindle_os::load::Load;
 use rekindle_processes::launcher::keeper::Keeper;
 use rekindle_processes::local_event::{EventHook, LocalEvent};
-use rekindle_proto::payload::{decode_order, decode_reply};
+use rekindle_proto::payload::decode_order;
 use rekindle_proto::v1;
 use rekindle_proto::v1::agent_message::Kind as AgentMessageKind;
 use rekindle_proto::v1::node_message::Kind as NodeMessageKind;
 use rekindle_rpc::Client;
 use rekindle_statemachine::apps::command::Host;
-use rekindle_statemachine::command::{Rejection, Reply};
 use rekindle_statemachine::effect::Order;
 use rekindle_statemachine::features::Level;
 use rekindle_statemachine::ids::{AgentId, AgentInstance, Generation, NodeId, SessionId, SessionKey};
 use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::dispatch::Engines;
+use crate::dispatch::{Engines, Uplink};
 use crate::error::AgentError;
 pub(crate) use cluster_identity::ClusterIdentity;
 use endpoints::{Attached, Endpoints};
 use lease::{Lease, Moment};
-
-/// Maximum number of reports that await a reply. Further ones stay queued in their sessions.
-const MAX_PENDING_REPORTS: usize = 4096;
 
 pub(crate) struct Link {
     agent: AgentId,
@@ -54,7 +48,7 @@ pub(crate) struct Link {
     held: Option<AgentInstance>,
     address: String,
     token: ClusterSecret,
-    store: OwnStore,
+    uplink: Uplink,
     identity: ClusterIdentity,
     labels: Vec<String>,
     capacity: Option<NonZeroU32>,
@@ -62,11 +56,9 @@ pub(crate) struct Link {
     /// The client that the agent's other parts use. The link keeps its member list up to date.
     client: Client,
     engines: Engines,
-    reports: mpsc::Receiver<Report>,
     leader: watch::Sender<Option<NodeId>>,
     hook: EventHook,
     lease: Lease,
-    pending: Pending,
     initial_sync: Option<InitialSync>,
     /// The bytes received so far of a directive that spans several messages.
     partial: Vec<u8>,
@@ -103,14 +95,12 @@ pub(crate) struct LinkSetup {
     pub(crate) dialer: Dialer,
     pub(crate) client: Client,
     pub(crate) token: ClusterSecret,
-    /// The agent's on-disk store.
-    pub(crate) store: Option<Store>,
+    pub(crate) uplink: Uplink,
     /// The cluster that the agent belongs to.
     pub(crate) identity: ClusterIdentity,
     pub(crate) labels: Vec<String>,
     pub(crate) capacity: Option<NonZeroU32>,
     pub(crate) engines: Engines,
-    pub(crate) reports: mpsc::Receiver<Report>,
     pub(crate) leader: watch::Sender<Option<NodeId>>,
     pub(crate) hook: EventHook,
     pub(crate) keeper: Keeper,
@@ -144,18 +134,16 @@ impl Link {
             held: None,
             address: setup.address,
             token: setup.token,
-            store: OwnStore::new(setup.store),
+            uplink: setup.uplink,
             identity: setup.identity,
             labels: setup.labels,
             capacity: setup.capacity,
             endpoints,
             client: setup.client,
             engines: setup.engines,
-            reports: setup.reports,
             leader: setup.leader,
             hook: setup.hook,
             lease: Lease::default(),
-            pending: Pending::default(),
             initial_sync: None,
             partial: Vec::new(),
             keeper: setup.keeper,
@@ -188,7 +176,7 @@ impl Link {
                         "the session data on disk is an outdated copy: it is discarded, and its roles roll back as \
                          if the disk were lost"
                     );
-                    self.store.start_over().await;
+                    self.uplink.store.start_over().await;
                     self.endpoints.back_off().await;
                 }
                 StreamEnd::Superseded(address) => return AgentError::Superseded { agent: self.agent.clone(), address },
@@ -214,7 +202,7 @@ impl Link {
             address: self.address.clone(),
             held_instance: self.held.map_or(0, |held| held.0),
             token: self.token.digits().to_vec(),
-            store: self.store.id().0,
+            store: self.uplink.store.id().0,
             labels: self.labels.clone(),
             capacity: self.capacity.map_or(0, NonZeroU32::get),
             cluster: self.identity.cluster().to_vec(),
@@ -223,7 +211,7 @@ impl Link {
             blobs: self.blobs.as_ref().map(Blobs::url).unwrap_or_default().to_owned(),
             exiting: false,
             // A process that has held a lease has already had its disk checked.
-            on_disk: if self.held.is_none() { self.store.reached().await } else { None },
+            on_disk: if self.held.is_none() { self.uplink.store.reached().await } else { None },
         }
     }
 
@@ -279,8 +267,7 @@ impl Link {
         tracing::warn!(agent = %self.agent, why, "the lease expired: all workers are killed");
         self.engines.clear().await;
         self.engines.change_mode(|mode| mode.suspended = false).await;
-        while self.reports.try_recv().is_ok() {}
-        self.pending = Pending::default();
+        self.uplink.clear();
         self.lease = Lease::default();
         self.instance = new_instance();
         (self.hook)(&LocalEvent::LeaseLost { why: why.to_owned() });
@@ -289,7 +276,7 @@ impl Link {
     async fn serve(&mut self, attached: Attached) -> StreamEnd {
         let Attached { sender, mut receiver, first, hello_at, route } = attached;
         self.lease.attached(hello_at);
-        self.pending.start_over();
+        self.uplink.pending.start_over();
         self.initial_sync = None;
         self.partial.clear();
         // This agent may have missed the end of its drain. If it is still being drained, the leader resends the directive.
@@ -303,7 +290,7 @@ impl Link {
         loop {
             let renew_at = self.lease.renew_at(self.engines.runs_any());
             let renew = renew_at.is_some_and(|at| at <= Instant::now());
-            let has_outgoing = renew || (self.lease.is_granted() && self.pending.has_unsent());
+            let has_outgoing = renew || (self.lease.is_granted() && self.uplink.pending.has_unsent());
             tokio::select! {
                 biased;
                 () = at(self.lapses_at()) => {
@@ -333,7 +320,7 @@ impl Link {
                     // Drop the response if the stream is full: renewals and reports matter more.
                     let _ = sender.try_send(v1::AgentMessage { kind: Some(answer) });
                 }
-                Some(report) = self.reports.recv(), if self.pending.count() < MAX_PENDING_REPORTS => self.pending.push(report),
+                Some(()) = self.uplink.accept() => {}
                 () = at(renew_at), if !renew => {}
                 () = at(self.lease.overdue_at()) => {
                     tracing::debug!(agent = %self.agent, "the leader does not respond");
@@ -358,7 +345,7 @@ impl Link {
                 load: self.measure_load(),
             }))
         } else {
-            self.pending.send_next(now.into_std()).map(AgentMessageKind::Command)
+            self.uplink.pending.send_next(now.into_std()).map(AgentMessageKind::Command)
         };
         if kind.is_some() {
             place.send(v1::AgentMessage { kind });
@@ -410,7 +397,7 @@ impl Link {
                     Err(error) => tracing::error!(%error, "cannot decode a directive"),
                 }
             }
-            Some(NodeMessageKind::Reply(reply)) => self.answered(&reply).await,
+            Some(NodeMessageKind::Reply(reply)) => self.uplink.answered(&reply, &self.engines, &self.hook).await,
             Some(NodeMessageKind::Dismissed(dismissed)) => {
                 return Some(match dismissed.superseded_by {
                     Some(newer) => StreamEnd::Superseded(newer.address),
@@ -467,33 +454,6 @@ impl Link {
             self.engines.deployment.keep(&initial_sync.active, initial_sync.settled).await;
             self.resume().await;
         }
-    }
-
-    async fn answered(&mut self, reply: &v1::AgentReply) {
-        let Some(report) = self.pending.answered(&reply.request_id) else { return };
-        let answer = match decode_reply(&reply.reply) {
-            Ok(answer) => answer,
-            Err(error) => {
-                tracing::error!(%error, "cannot decode a reply");
-                return;
-            }
-        };
-        if let Reply::Rejected(rejection) = &answer {
-            self.log_rejection(&report, rejection);
-        }
-        self.engines.deployment.answer(report, answer).await;
-    }
-
-    /// A report that became stale in flight is logged only at debug level. Any other rejection is a warning and a local
-    /// event.
-    fn log_rejection(&self, report: &Report, rejection: &Rejection) {
-        let (session, role) = (&report.session, report.role.0);
-        if rejection.is_stale() {
-            tracing::debug!(%session, role, %rejection, "a report came too late");
-            return;
-        }
-        tracing::warn!(%session, role, %rejection, "the cluster rejected a report");
-        (self.hook)(&LocalEvent::ReportRefused { session: session.clone(), reason: rejection.to_string() });
     }
 
     fn set_leader(&self, node: NodeId) {

@@ -143,6 +143,6 @@ fn only_dispatch_and_codecs_import_the_deployment_engine() {
     }
     // The agent starts both engines, and passes the leader's messages to them.
     for (file, _) in sources("agent").iter().filter(|(_, text)| text.contains("rekindle_deployment")) {
-        assert!(["lib.rs", "agent.rs", "dispatch.rs", "link/mod.rs"].contains(&file.as_str()), "agent: {file}");
+        assert!(["lib.rs", "agent.rs", "dispatch.rs"].contains(&file.as_str()), "agent: {file}");
     }
 }
