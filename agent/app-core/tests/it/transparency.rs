@@ -117,7 +117,7 @@ fn every_ledger_mutant_is_caught() {
                 shape,
                 pair,
                 Bounds { executions: &[&[Same, variation]], crashes: 1, is_first_crash_late: false },
-            )
+            );
         });
         let classes = search.findings.classes();
         (!classes.contains(&class)).then(|| format!("{mutant:?} causes only {classes:?}"))

@@ -123,13 +123,7 @@ impl Evidence<'_> {
             }
             let is_founded = effect.request.after.iter().all(|earlier| !effects[*earlier].is_undone);
             require!(is_founded, "a {kind:?} rests on a compensated effect: {effect:?}");
-            // An effect that has taken the place of a reported one is part of that discrepancy, also for the roles that follow it.
-            let is_reported = |it: &Effect| {
-                let role = it.request.role;
-                self.reports(it) > 0
-                    || (role != request.role && self.details.orphaned.iter().any(|step| step.role.index() == role))
-            };
-            let is_in_order = request.after.iter().all(|earlier| earlier < at || is_reported(&effects[*earlier]));
+            let is_in_order = request.after.iter().all(|earlier| earlier < at || self.reports(&effects[*earlier]) > 0);
             require!(is_in_order, "a {kind:?} happened before its predecessor: {request:?}, {effect:?}");
         }
         Ok(())

@@ -246,7 +246,7 @@ impl Instance {
             self.life.stage += 1;
             match stage {
                 Stage::Choose if self.is_nondeterministic => {
-                    self.life.past.variation = self.variation.unwrap_or_default()
+                    self.life.past.variation = self.variation.unwrap_or_default();
                 }
                 Stage::Choose => {}
                 Stage::Checkpoint => {
@@ -260,7 +260,7 @@ impl Instance {
                     context.outside.states.push(self.life.clone());
                 }
                 Stage::Share(_, block) if self.life.past.variation == Variation::Reassigned => {
-                    self.begin(block, context)
+                    self.begin(block, context);
                 }
                 Stage::Act(block) | Stage::Share(block, _) => self.begin(block, context),
                 Stage::Early(block) | Stage::Late(block) => {
