@@ -1,6 +1,6 @@
 //! Enters a live instance's requests into the ledger, as new interactions or as claims.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
@@ -9,23 +9,14 @@ use rekindle_statemachine::apps::payload::Payload;
 use rekindle_statemachine::apps::rollback::Change;
 use rekindle_statemachine::apps::rollback::effects::{Call, Displaced, Moment};
 use rekindle_statemachine::apps::rollback::ledger::{Decision, Kind, LeftoverId};
-use rekindle_statemachine::ids::{EntryTime, SessionId};
+use rekindle_statemachine::ids::SessionId;
 
 use super::calls::{Admission, Choices};
-use super::claims::{Likeness, Request, Ruling, pool_of};
+use super::claims::{Contest, Contests, Likeness, Request, Ruling, pool_of};
 use super::instance::Step;
 use super::requests::shortened;
 use super::{CallLog, describe};
 use crate::journal::{Env, Reporter, Track};
-
-/// An instance's requests that wait for the ledger, by key.
-pub(crate) type Contests = BTreeMap<String, Contest>;
-
-#[derive(Debug)]
-pub(crate) struct Contest {
-    pub(crate) request: Request,
-    pub(crate) since: EntryTime,
-}
 
 impl CallLog {
     /// `acquire` returns whether the step has its permit. It is called only for a step that is about to run.
@@ -87,7 +78,7 @@ impl CallLog {
             }
             return Admission::Answer(
                 Box::new(outcome),
-                self.claim(request, id, true, env, reporter).map(Change::Ledger),
+                self.claim(request, id, true, env, reporter).map(Change::Ledger).map(Box::new),
             );
         }
         if !acquire(step, reporter) {

@@ -18,7 +18,7 @@ pub(crate) enum Admission {
     /// Run the attempt. `was_open` is set if it began before a rollback and has no outcome.
     Run { execution: String, key: Option<String>, was_open: bool },
     /// The attempt already has an outcome. The change is recorded after the event, so that a large value is never left unreferenced.
-    Answer(Box<StepOutcome>, Option<Change>),
+    Answer(Box<StepOutcome>, Option<Box<Change>>),
     /// The session pauses.
     Blocked,
     /// The attempt waits, and is ruled on again.
@@ -66,7 +66,7 @@ impl CallLog {
         let last_request = state.request.as_ref().map_or(0, |rewind| rewind.number);
         let has_callbacks =
             state.effects.values().flat_map(|it| it.calls.values()).any(|it| it.kind() == Kind::Callback);
-        CallLog { has_callbacks, state, requested, outcomes, last_request, ..CallLog::default() }
+        CallLog { state, requested, has_callbacks, outcomes, last_request, ..CallLog::default() }
     }
 
     /// Takes the pending rewind from a repeated assignment.

@@ -1,10 +1,13 @@
 //! Decides whether a request claims a leftover, runs as a new interaction, or is a discrepancy. Nothing here changes the ledger.
 
+use std::collections::BTreeMap;
+
 use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 use rekindle_protocol::network::{Network, declared_name};
 use rekindle_statemachine::apps::rollback::effects::{Call, Consent, Displaced};
 use rekindle_statemachine::apps::rollback::ledger::{Class, Kind, LeftoverId, Standing, round_of};
+use rekindle_statemachine::ids::EntryTime;
 
 use super::CallLog;
 use super::index::{ByRole, rank};
@@ -22,6 +25,15 @@ pub(crate) struct Request {
     pub(super) sent: u64,
     /// Its wait for other claims has ended.
     pub(crate) has_waited: bool,
+}
+
+/// An instance's requests that wait for the ledger, by key.
+pub(crate) type Contests = BTreeMap<String, Contest>;
+
+#[derive(Debug)]
+pub(crate) struct Contest {
+    pub(crate) request: Request,
+    pub(crate) since: EntryTime,
 }
 
 #[derive(Debug)]

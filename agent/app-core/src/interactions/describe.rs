@@ -81,7 +81,7 @@ pub(super) fn sleep(
         Cause::Signal(_) => own(Kind::Wait, "", 0),
         Cause::Child(request, _) => {
             // The SDKs put the child's own key between the round and the occurrence.
-            let named = key.split_once('/').and_then(|(_, rest)| rest.rsplit_once('/')).map_or(key, |(name, _)| name);
+            let own_key = key.split_once('/').and_then(|(_, rest)| rest.rsplit_once('/')).map_or(key, |(name, _)| name);
             let words =
                 request.input.data.split(|byte| !byte.is_ascii_hexdigit()).filter(|it| it.len() == TOKEN_CHARACTERS);
             let names = words.map(|word| callback_name(&String::from_utf8_lossy(word)));
@@ -90,10 +90,10 @@ pub(super) fn sleep(
             Call {
                 kind: Some(Kind::Child),
                 shown: excerpt(&timeline.arguments(shown.as_deref()), SHOWN_BYTES),
-                request: Some(digest_of(format!(
-                    "{:?}",
-                    (named, &request.flow.key, request.detached, request.on_start.is_some())
-                ))),
+                request: Some(digest_of(
+                    serde_json::json!([own_key, request.flow.key, request.detached, request.on_start.is_some()])
+                        .to_string(),
+                )),
                 callbacks: is_callback
                     .map(|is_callback| names.filter(|name| is_callback(name)).take(limits::CALLBACKS).collect())
                     .unwrap_or_default(),

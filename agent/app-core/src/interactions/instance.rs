@@ -9,7 +9,7 @@ use rekindle_statemachine::apps::trace::TraceContext;
 use rekindle_statemachine::ids::EntryTime;
 use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, Restart, ToWorker};
 
-use super::admission::Contests;
+use super::claims::Contests;
 use super::permits::Limited;
 use crate::channels::Receive;
 use crate::journal::{Marks, Outbox};

@@ -38,7 +38,7 @@ impl CallLog {
                     let change = note(call, &outcome.attempt.key);
                     return Admission::Answer(
                         Box::new(StepOutcome { attempt: step.attempt.clone(), ..outcome.clone() }),
-                        Some(change),
+                        Some(Box::new(change)),
                     );
                 }
                 was_open = earlier.open.as_ref() == Some(&step.attempt.key);

@@ -128,7 +128,7 @@ impl StepLog {
                     Admission::Answer(outcome, change) => {
                         at -= 1;
                         let step = instance.steps.remove(at);
-                        self.reuse((track, instance), reporter, calls, &step, (*outcome, change));
+                        self.reuse((track, instance), reporter, calls, &step, (*outcome, change.map(|it| *it)));
                         continue;
                     }
                 };

@@ -20,7 +20,7 @@ pub(crate) fn recall(track: &Track, instance: &mut Instance, env: &Env, calls: &
             // A role that no failure can roll back records no call for a timer or a wait.
             None => {
                 sleep.is_admitted =
-                    !track.is_exposed && !sleep.is_child && calls.last_displaced(track.role, &sleep.call).is_none()
+                    !track.is_exposed && !sleep.is_child && calls.last_displaced(track.role, &sleep.call).is_none();
             }
         }
     }

@@ -201,12 +201,12 @@ impl Signal<'_> {
         let mut listening = {
             let state = &mut *self.context.enter_signals("signal")?;
             instance.store_choices(state, false);
-            let saves = self.state.is_some() && state.choices.are_guarded;
-            if let Some(omission) = state.choices.omission.filter(|_| saves) {
+            let has_state = self.state.is_some() && state.choices.are_guarded;
+            if let Some(omission) = state.choices.omission.filter(|_| has_state) {
                 instance.log("warning", &format!("the state of a wait is not saved, because {omission}"));
             }
             let saved =
-                saves && state.choices.omission.is_none() && state.choices.calls == state.requests.progress.calls();
+                has_state && state.choices.omission.is_none() && state.choices.calls == state.requests.progress.calls();
             let shared_name = (!exclusive).then(|| self.name.clone());
             if let Some(received) = shared_name.as_ref().and_then(|name| state.inbox.take(name)) {
                 return Ok(Some(received));

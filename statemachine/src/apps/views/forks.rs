@@ -109,7 +109,7 @@ fn separate(session: &mut AppSession, original: &Relative, execution: String, no
         for (key, call) in &mut effects.calls {
             match call.kind() {
                 Kind::Step if !successes.contains(key.as_str()) => {
-                    (call.execution, call.origin) = (execution.clone(), None)
+                    (call.execution, call.origin) = (execution.clone(), None);
                 }
                 Kind::Callback if rollbacks.originals.iter().all(|it| !it.callbacks.contains(&call.name)) => {
                     callbacks.insert(call.name.clone());

@@ -99,7 +99,7 @@ impl Voter {
             ToWorker::Adopt { .. } => self.transcript.base.adopted.push((header, body)),
             ToWorker::Start { .. } => self.start = Some((header, body)),
             ToWorker::Run { request, unknown, execution, key, .. } => {
-                self.steps.grant(request, unknown, (execution, key))
+                self.steps.grant(request, unknown, (execution, key));
             }
             ToWorker::Credit { bytes } => self.return_credit(bytes),
             ToWorker::Abort { .. } => {

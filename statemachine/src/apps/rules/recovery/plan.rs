@@ -95,13 +95,13 @@ impl Trace<'_> {
     /// The received messages whose sends these cuts undo, in causal order.
     pub fn links(&self, cuts: &[Cut]) -> Vec<Link> {
         let mut line: BTreeMap<_, _> = cuts.iter().map(|cut| (cut.role, (cut.to, cut.sent.sum()))).collect();
-        let link = |it: &Exchange<'_>| {
+        let undone = |it: &Exchange<'_>| {
             let (end, sends) = line.get_mut(&it.from)?;
             let sent = it.sent.filter(|sent| *sent >= *end)?;
             *sends += 1;
             Some(Link { from: it.from, sent, number: *sends, to: it.to, received: it.received? })
         };
-        self.exchanges.iter().filter_map(link).collect()
+        self.exchanges.iter().filter_map(undone).collect()
     }
 
     fn check_reach(&self, cut: &Cut) -> Result<(), OutOfReach> {

@@ -71,7 +71,7 @@ impl Source {
                     let is_new = !bounds.iter().any(|it| it.role == role && it.position <= call.position);
                     match saved.treatment(role, call, &plan) {
                         Treatment::GoBack if is_new => {
-                            bounds.push(Bound { role, position: call.position, reason: Reason::Callback })
+                            bounds.push(Bound { role, position: call.position, reason: Reason::Callback });
                         }
                         Treatment::Renew => renewed.push((role, key.clone())),
                         Treatment::Borrow | Treatment::GoBack => {}
