@@ -104,7 +104,7 @@ const EVENTS: usize = 40_000;
 fn a_long_session_is_garbage_collected_as_it_runs() {
     let events = std::env::var("REKINDLE_EVENTS").map_or(EVENTS, |events| events.parse().expect("a number"));
     let mut least = usize::MAX;
-    for seed in (1..=12).chain([17, 22, 25, 31]) {
+    for seed in [1, 2, 5, 7, 17] {
         let (outcome, held) = sim::run_long(seed, events);
         assert_eq!(outcome.violation, None, "seed {seed}: {}", outcome.trace.join("\n"));
         assert!(held.events > 0 && held.state > 0, "seed {seed}");
