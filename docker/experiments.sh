@@ -16,8 +16,11 @@ cleanup() {
 }
 trap cleanup EXIT
 say() { echo "== $*"; }
+# A command of Compose takes seconds on a busy machine, and a fault has to meet a running crawl. Those commands use the engine directly.
+container() { docker ps -aq --filter label=com.docker.compose.project=rekindle-experiments --filter label=com.docker.compose.oneoff=False --filter "label=com.docker.compose.service=$1"; }
+crash() { local id; id=$(container "$1") && docker kill "$id" && docker wait "$id"; }
 # `rekindle` inside the container of `east`, which reaches all nodes.
-rekindle() { compose exec -T east rekindle "$@"; }
+rekindle() { docker exec "$(container east)" rekindle "$@"; }
 within() { local output end=$((SECONDS + $1)); shift; until output=$("$@" 2>&1); do [ $SECONDS -lt $end ] || { echo "timed out waiting for: $*"; echo "$output"; exit 1; }; sleep 0.5; done; }
 field() { python3 -c 'import json,sys; print(json.load(sys.stdin)[sys.argv[1]])' "$1"; }
 leader() { rekindle cluster status -o json | field leader_id; }
@@ -58,19 +61,19 @@ echo "a new leader was elected; node $lead is back"
 say "a crawl while the leader is killed"
 crawl one
 lead=$(leader)
-quietly compose kill -s SIGKILL "node$lead"
+quietly crash "node$lead"
 lasted one
 within 120 completed one
-quietly compose start "node$lead"
+quietly docker start "$(container "node$lead")"
 within 60 compose exec -T "node$lead" rekindle health
 echo "completed; node $lead is back"
 
 say "a crawl while one node is disconnected and another is killed"
 crawl two
 lead=$(leader); other=$((lead % 3 + 1))
-docker network disconnect rekindle-experiments_default "$(compose ps -q "node$other")"
-quietly compose kill -s SIGKILL "node$lead"
-quietly compose start "node$lead"
+docker network disconnect rekindle-experiments_default "$(container "node$other")"
+quietly crash "node$lead"
+quietly docker start "$(container "node$lead")"
 lasted two
 within 120 completed two
 docker network connect --alias "node$other" rekindle-experiments_default "$(compose ps -q "node$other")"
@@ -86,7 +89,7 @@ echo "completed"
 
 say "an agent is killed"
 crawl four
-quietly compose kill -s SIGKILL west
+quietly crash west
 quietly compose start west
 within 120 completed four
 recovered four 'supervisor|host'
@@ -94,14 +97,14 @@ echo "completed after a recovery"
 
 say "a worker is killed"
 crawl five
-compose exec -T west sh -c 'kill -9 $(pidof -s rekindle-crawler)'
+docker exec "$(container west)" sh -c 'kill -9 $(pidof -s rekindle-crawler)'
 within 120 completed five
 recovered five worker
 echo "completed after a recovery"
 
 say "an agent is isolated from the network"
 crawl six
-docker network disconnect rekindle-experiments_default "$(compose ps -q west)"
+docker network disconnect rekindle-experiments_default "$(container west)"
 within 120 completed six
 recovered six 'supervisor|host'
 docker network connect --alias west rekindle-experiments_default "$(compose ps -q west)"
