@@ -44,7 +44,8 @@ def serve(file: str, module: str | None = None, variable: str | None = None) -> 
     connection.listen(host.receive)
     connection.write(0, json.dumps({"type": "hello", "protocol": 2, "shared_memory": buffers.AVAILABLE}))
     watchdog.start(loop, selector)
-    os.register_at_fork(after_in_child=connection.disown)
+    if hasattr(os, "register_at_fork"):
+        os.register_at_fork(after_in_child=connection.disown)
     # Modules live as long as the process, so the collector need not traverse them again.
     gc.freeze()
     loop.run_until_complete(connection.closed)

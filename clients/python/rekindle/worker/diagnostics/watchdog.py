@@ -23,7 +23,6 @@ _PROBE_INTERVAL = 0.25
 _PROBES_PER_STALL = 4
 _LINE_BYTES = 3500
 _MAX_WAIT = 3600.0
-_READABLE = select.POLLIN
 
 
 class WatchedSelector(selectors.DefaultSelector):
@@ -35,7 +34,7 @@ class WatchedSelector(selectors.DefaultSelector):
         self.is_waiting = False
         self._is_awaited = False
         self._working = threading.Event()
-        self._epoll = select.epoll.fromfd(os.dup(self.fileno()))
+        self._epoll = select.epoll.fromfd(os.dup(self.fileno())) if hasattr(select, "epoll") else None
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
         """Waits for I/O."""
@@ -47,10 +46,12 @@ class WatchedSelector(selectors.DefaultSelector):
 
     def wait_for_input(self, descriptor: int, timeout: float | None) -> bool:
         """Waits like `select`, and returns whether only this descriptor is readable. Other events remain for `select`."""
+        if self._epoll is None:
+            return False
         self.is_waiting = True
         try:
             events = self._epoll.poll(None if timeout is None else min(timeout, _MAX_WAIT), 2)
-            return events == [(descriptor, _READABLE)]
+            return events == [(descriptor, select.EPOLLIN)]
         finally:
             self._end_wait()
 

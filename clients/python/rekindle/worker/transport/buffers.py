@@ -7,16 +7,19 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-import fcntl
 import mmap
 import os
 from collections.abc import Sequence
 
 from ...codecs.envelope import Part
 
-AVAILABLE = (
-    hasattr(os, "memfd_create") and hasattr(fcntl, "F_ADD_SEALS") and os.environ.get("REKINDLE_SHARED_MEMORY") != "0"
-)
+try:
+    import fcntl
+except ImportError:
+    AVAILABLE = False
+else:
+    AVAILABLE = hasattr(os, "memfd_create") and hasattr(fcntl, "F_ADD_SEALS")
+    AVAILABLE &= os.environ.get("REKINDLE_SHARED_MEMORY") != "0"
 
 _MAX_BUFFERS = 32
 _MAX_BYTES = 256 << 20

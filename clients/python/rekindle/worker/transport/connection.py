@@ -9,7 +9,7 @@ import asyncio
 import contextlib
 import contextvars
 import os
-import select
+import selectors
 import socket
 import struct
 import time
@@ -28,7 +28,7 @@ PREFIX = struct.Struct(">QII")
 _READ_BYTES = 256 << 10
 _LARGE_BYTES = 64 << 10
 _SHARED_BYTES = 256 << 10
-_STALL_MS = 20
+_STALL_SECONDS = 0.02
 _MAX_BATCH_SECONDS = 0.005
 _NO_CONTEXT = contextvars.Context()
 
@@ -148,11 +148,11 @@ class Connection:
         """Sends from the caller's memory while the agent keeps reading, and copies only what is left if it stalls."""
         self._close_batch()
         self._unsent.extend(map(memoryview, parts))
-        stalled = self._blocked
-        poller = select.poll()
-        poller.register(self._socket, select.POLLOUT)
-        while not self._send() and not stalled and poller.poll(_STALL_MS):
-            pass
+        if not self._send() and not self._blocked:
+            with selectors.DefaultSelector() as selector:
+                selector.register(self._socket, selectors.EVENT_WRITE)
+                while selector.select(_STALL_SECONDS) and not self._send():
+                    pass
         self._unsent = deque(part if type(part.obj) is bytes else memoryview(bytes(part)) for part in self._unsent)
         self._drain()
 
