@@ -426,6 +426,9 @@ pub struct CallInfo {
     /// The callback tokens in the request.
     #[serde(skip_serializing_if = "is_default")]
     pub tokens: Vec<String>,
+    /// A replay may make this call under another key.
+    #[serde(skip_serializing_if = "is_default")]
+    pub unordered: bool,
 }
 
 /// What an instance needs to know of its session's ledger.

@@ -104,7 +104,7 @@ def request(
             header[field] = number = run.link.next_request()
             run.timers[number] = answer
     run.tasks.is_concurrent = True
-    run.link.write(json.dumps({**header, **flow_fields, "content_type": content_type}), parts)
+    run.link.write_effect(json.dumps({**header, **flow_fields, "content_type": content_type}), parts)
     return answers[0], answers[1]
 
 

@@ -33,7 +33,7 @@ def test_generated_programs_keep_the_guarantees(language):
 # Deploying the TypeScript interpreter takes several seconds.
 @pytest.mark.parametrize("language", ["python", pytest.param("typescript", marks=pytest.mark.slow), "rust"])
 def test_rollbacks_rewinds_and_forks_are_transparent(language):
-    assert run(language, (7, 13, 18, 23, 24, 38, 40, 315, 460), "--oracle", "--nodes", "1") == 0
+    assert run(language, (7, 13, 18, 23, 24, 38, 40, 315, 460, 5206, 8437), "--oracle", "--nodes", "1") == 0
 
 
 @pytest.mark.slow

@@ -53,7 +53,7 @@ impl CallLog {
         let known = self.call(role, key);
         let is_recorded = step.begin
             || track.is_exposed
-            || step.call.as_ref().is_some_and(|it| it.readonly || !it.tokens.is_empty())
+            || step.call.as_ref().is_some_and(|it| it.readonly || it.unordered || !it.tokens.is_empty())
             || self.state.effects_of(role).is_some_and(|it| !it.displaced.is_empty());
         if known.is_some() || !is_recorded {
             if !acquire(step, reporter) {

@@ -11,6 +11,7 @@ use rekindle_wire::frames::{CREDIT_BYTES, CallInfo, Restart, ToWorker};
 
 use super::claims::Contests;
 use super::permits::Limited;
+use super::swaps::Swaps;
 use crate::channels::Receive;
 use crate::journal::{Marks, Outbox};
 
@@ -26,6 +27,7 @@ pub(crate) struct Instance {
     pub(crate) sleeps: Vec<Sleep>,
     pub(crate) steps: Vec<Step>,
     pub(crate) contests: Contests,
+    pub(crate) swaps: Swaps,
     /// The cluster may have timers and waits of earlier instances that this one does not request.
     pub(crate) needs_sweep: bool,
     /// It has shown something or run a step, so it does not continue the timers and waits of an earlier instance.

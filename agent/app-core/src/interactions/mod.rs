@@ -13,6 +13,7 @@ pub(crate) mod prompts;
 pub(crate) mod requests;
 pub(crate) mod signals;
 mod steps;
+mod swaps;
 pub(crate) mod timers;
 
 pub(crate) use self::calls::{CallLog, Choices};

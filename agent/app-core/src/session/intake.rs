@@ -103,6 +103,11 @@ pub(super) fn accept(
             role.steps.mark((track, instance), env, reporter, calls);
             return Ok(());
         }
+        FromWorker::Step { call: Some(ref call), ref key, ref name, .. } => {
+            let recorded = key.rsplit_once('/').and_then(|(step, _)| calls.call(track.role, step));
+            instance.swaps.check(name, call, recorded)?;
+            return requests::accept((track, instance), env, &reporter.timeline, header, Payload::default());
+        }
         request => return requests::accept((track, instance), env, &reporter.timeline, request, Payload::default()),
     };
     role.instance.actions.push_back(action);

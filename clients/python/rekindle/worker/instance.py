@@ -207,6 +207,9 @@ class Instance:
         terminal = None if failure is None else terminal_error(failure)
         # A replay does not repeat a crash, so cleanup that the crash triggers must have no recorded effects.
         self.link.is_closed = self._has_crashed = failure is not None and terminal is None and not self._stopping()
+        if self._has_crashed and self.link.holdback is not None:
+            for request in self.link.holdback.withdraw():
+                self.steps.pending.pop(request, None)
         if self._cancellation is not None:
             await self._finish_cleanup(self._cancellation)
         elif self.run.tasks.running and failure is None:
@@ -311,6 +314,8 @@ class Instance:
         self._abort(is_abandoned=True, failure=header)
 
     def _leave(self, failure: str | None = None) -> None:
+        if self.link.holdback is not None:
+            self.link.holdback.flush()
         self.link.is_closed = self.link.is_gone = True
         self._answers.clear()
         self._host.remove(self, failure)

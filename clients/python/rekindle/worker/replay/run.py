@@ -75,7 +75,8 @@ class RoleRun:
         """Sends a request and returns its number. `fields` is empty or starts with a comma."""
         self.progress.note_call()
         request = self.link.next_request()
-        self.link.write(f'{{"type":"{kind}","request":{request}{fields}}}', parts)
+        write = self.link.write_effect if kind == "step" else self.link.write
+        write(f'{{"type":"{kind}","request":{request}{fields}}}', parts)
         return request
 
     def note_effect(self, name: str) -> None:

@@ -42,6 +42,8 @@ class Tasks:
         self.running: set[RoleTask] = set()
         self.is_concurrent = False
         """Several requests may be pending, even if the role has only one task."""
+        self.is_unordered = False
+        """A replay may make its calls in another order, as it does if a task's exception does not recur."""
         self.awaits_foreign_futures = False
         """It has passed `asyncio.as_completed` a future that is not a task, and that a thread may resolve."""
         self.framework_waits = 0
@@ -57,6 +59,7 @@ class Tasks:
         """Tracks a task that the role's code created."""
         if not self._link.is_gone:
             self.is_concurrent = True
+            self._link.hold_effects()
             self.running.add(task)
             task.add_done_callback(self._on_task_done)
 
@@ -86,6 +89,10 @@ class Tasks:
         self.running.discard(task)
         if self._link.is_aborted and not task.cancelled():
             task.exception()
+        # Unlike `exception()`, this keeps asyncio's warning about an exception that nobody retrieves.
+        if not self._link.is_closed and getattr(task, "_exception", None) is not None:
+            self.is_unordered = True
+            self._link.hold_effects().note_failure()
         if not self._link.is_gone:
             self._link.note_activity(self._link.id)
             self.notify()

@@ -15,6 +15,8 @@ from .compensations import Compensation
 from .packing import Packed, pack
 
 _MAX_BYTES = 768 << 10
+_MAX_UNEXPOSED_BYTES = 16 << 10
+"""In a role that only a rewind rolls back. The rewind's plan names an interrupted step that has no intent."""
 
 
 def describe(call: Call) -> str | None:
@@ -24,13 +26,17 @@ def describe(call: Call) -> str | None:
     if undo is None or function is None:
         return None
     options = (call.idempotent, call.timeout, undo.function, undo.keywords)
+    is_exposed = "exposed" in call.run.start
+    limit = _MAX_BYTES if is_exposed else _MAX_UNEXPOSED_BYTES
     try:
         packed = pack(call.run, function, call.arguments, call.keywords, *options)
-        codecs.check_size((packed.content_type, (packed.body,)), "it", _MAX_BYTES)
+        codecs.check_size((packed.content_type, (packed.body,)), "it", limit)
         # Unlike Base64, Latin-1 lets the agent find a role's secrets in it.
         text = json.dumps(f"{packed.content_type} {packed.body.decode('latin-1')}")
-        codecs.check_size((codecs.JSON, (text.encode(),)), "it", _MAX_BYTES)
+        codecs.check_size((codecs.JSON, (text.encode(),)), "it", limit)
     except PayloadError as refusal:
+        if not is_exposed:
+            return None
         call.run.link.warn_once(
             f"{call.place}: step `{call.name}` cannot be compensated after a rollback that interrupts it, because "
             f"its call or its compensation cannot be saved: {refusal}"

@@ -134,7 +134,9 @@ class Step:
         elif call.compensation is None:
             fields += f',"grace_ms":{self._table.attempts.grace_ms}'
         if self._number == 1 and "undo" in start and not call.settles:
-            has_digest = begin == "true" or "exposed" in start
+            tasks = call.run.tasks
+            may_swap = tasks.is_unordered or (tasks.is_concurrent and bool(start.get("replay") or "recovery" in start))
+            has_digest = begin == "true" or "exposed" in start or (may_swap and call.run.has_ledger)
             if has_digest or call.readonly or call.run.checkpoint.holds:
                 self._description = self._describe_call(has_digest)
         fields += self._description
@@ -160,6 +162,9 @@ class Step:
     def _ledger_fields(self) -> str:
         call, run = self.call, self.call.run
         fields = ',"readonly":true' * call.readonly + ',"marker":true' * call.is_marker
+        fields += ',"unordered":true' * run.tasks.is_unordered
+        if intent := intents.describe(call):
+            fields += f',"intent":{intent}'
         is_exposed = "exposed" in run.start
         # A role that no failure rolls back pays for the digest only while it has a callback to hand out.
         if not (is_exposed or (run.checkpoint.holds and run.tokens)):
@@ -171,8 +176,6 @@ class Step:
             fields += f',"request":"{request.digest}"' + ',"opaque":true' * request.is_opaque
         if request.tokens:
             fields += f',"tokens":{json.dumps(sorted(request.tokens))}'
-        if is_exposed and (intent := intents.describe(call)):
-            fields += f',"intent":{intent}'
         return fields
 
     def _conclude(self, header: Header, body: Body) -> None:

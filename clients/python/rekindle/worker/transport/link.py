@@ -6,11 +6,13 @@ import asyncio
 import sys
 import time
 from collections.abc import Callable, Sequence
+from functools import partial
 from json.encoder import encode_basestring_ascii as quote
 
 from ... import codecs
 from ...codecs.envelope import Encoded, Part
 from . import Header
+from .holdback import Holdback
 from .introspection import Answer
 
 Write = Callable[[int, str, Sequence[Part]], None]
@@ -32,6 +34,8 @@ class Link:
         """The role's code may no longer call the agent, because the instance has failed or ended."""
         self.is_aborted = False
         self.is_gone = False
+        self.holdback: Holdback | None = None
+        """Exists once the role has created a task."""
         self._start = start
         self._write = write
         self._requests = 0
@@ -40,7 +44,22 @@ class Link:
     def write(self, header: str, parts: Sequence[Part] = (), always: bool = False) -> None:
         """Sends a frame. Without `always`, drops it if the agent has given up on the instance."""
         if always or not (self.is_aborted or self.is_gone):
-            self._write(self.id, header, parts)
+            if self.holdback is not None and self.holdback.frames:
+                self.holdback.add(None, header, parts)
+            else:
+                self._write(self.id, header, parts)
+
+    def write_effect(self, header: str, parts: Sequence[Part] = ()) -> None:
+        """Sends the latest request, which is for a step or a child."""
+        if self.holdback is None or self.is_closed:
+            self.write(header, parts)
+        else:
+            self.holdback.add(self._requests, header, parts)
+
+    def hold_effects(self) -> Holdback:
+        """Passes all further requests for effects through the holdback."""
+        self.holdback = self.holdback or Holdback(partial(self._write, self.id))
+        return self.holdback
 
     def next_request(self) -> int:
         """Returns the number of a request that the caller is about to send."""

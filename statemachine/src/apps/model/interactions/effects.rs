@@ -127,6 +127,14 @@ impl Effects {
         self.calls.insert(key.to_owned(), call.clone());
     }
 
+    /// Notes that a child has started under another id than the requested one.
+    pub(crate) fn rename_child(&mut self, requested: &str, id: &str) {
+        let mut calls = self.calls.values_mut().chain(self.displaced.values_mut().map(|it| &mut it.call));
+        if let Some(call) = calls.find(|it| it.kind == Some(Kind::Child) && it.name == requested) {
+            call.started_as = Some(id.to_owned());
+        }
+    }
+
     pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Payload> {
         self.displaced.values_mut().flat_map(|step| &mut step.outcomes).map(|outcome| &mut outcome.value)
     }
@@ -188,6 +196,12 @@ pub struct Call {
     /// It has claimed an orphan whose report stays, so it is not listed again.
     #[serde(skip_serializing_if = "is_default")]
     pub is_reported: bool,
+    /// A replay may make this call under another key, and is stopped if it does.
+    #[serde(skip_serializing_if = "is_default")]
+    pub is_unordered: bool,
+    /// The id that the child got, if an earlier session with its parent's id had taken the requested one.
+    #[serde(skip_serializing_if = "is_default")]
+    pub started_as: Option<String>,
 }
 
 /// The numbers of a session's rollbacks and of a role's messages so far.
@@ -221,11 +235,16 @@ impl Call {
         }
     }
 
+    /// The name under which reports list it.
+    pub fn listed_name(&self) -> &str {
+        self.started_as.as_deref().unwrap_or(&self.name)
+    }
+
     /// The call for display.
     pub fn describe(&self) -> String {
         match self.kind() {
             Kind::Step => format!("step `{}{}`", crate::printable::excerpt(&self.name, limits::NAME_BYTES), self.shown),
-            Kind::Child => format!("child `{}{}`", self.name, self.shown),
+            Kind::Child => format!("child `{}{}`", self.listed_name(), self.shown),
             Kind::Timer => "a timer".to_owned(),
             Kind::Wait => "a wait".to_owned(),
             Kind::Callback => "a callback".to_owned(),

@@ -1,0 +1,63 @@
+"""Delays the effects that a role's tasks request, until it is known that no failed task is about to crash the role.
+
+A task that raises skips its next calls, so a sibling's call may get the key of one of them. A replay in which the
+exception does not recur would give the sibling's outcome to the wrong call.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import Callable, Sequence
+
+from ...codecs.envelope import Part
+
+_PROPAGATION_ITERATIONS = 20
+"""The iterations of the event loop that an exception gets to reach the role's function."""
+
+
+class Holdback:
+    """The delayed requests of an instance, and the frames behind them."""
+
+    def __init__(self, write: Callable[[str, Sequence[Part]], None]) -> None:
+        self.frames: deque[tuple[int | None, str, Sequence[Part]]] = deque()
+        self._write = write
+        self._loop = asyncio.get_running_loop()
+        self._remaining = 0
+
+    def add(self, request: int | None, header: str, parts: Sequence[Part]) -> None:
+        """Queues a frame. The done callback of a task that has already failed runs before a request is released."""
+        self.frames.append((request, header, [bytes(part) for part in parts]))
+        if request is not None:
+            self._loop.call_soon(self._release, request)
+
+    def note_failure(self) -> None:
+        """Notes that a task has raised."""
+        if not self._remaining:
+            self._loop.call_soon(self._count_down)
+        self._remaining = _PROPAGATION_ITERATIONS
+
+    def withdraw(self) -> list[int]:
+        """Drops the requests that were made after a task had raised, and returns their numbers."""
+        if not self._remaining:
+            return []
+        dropped = [request for request, *_ in self.frames if request is not None]
+        self.frames = deque(frame for frame in self.frames if frame[0] is None)
+        self.flush()
+        return dropped
+
+    def flush(self) -> None:
+        """Sends all frames."""
+        while self.frames:
+            self._write(*self.frames.popleft()[1:])
+
+    def _release(self, request: int) -> None:
+        while self.frames and not self._remaining and (self.frames[0][0] or 0) <= request:
+            self._write(*self.frames.popleft()[1:])
+
+    def _count_down(self) -> None:
+        self._remaining -= 1
+        if self._remaining:
+            self._loop.call_soon(self._count_down)
+        else:
+            self.flush()
