@@ -147,6 +147,10 @@ fn start_child(
         let child = &mut parent.children.unfinished[at];
         (child.generation, child.request.input) = (started.as_ref().ok().copied(), Payload::default());
         let (role, on_start, detached) = (child.role, child.request.on_start.take(), child.request.detached);
+        let ledger = parent.rollbacks.as_mut().filter(|_| start.id != child.request.id);
+        if let Some(calls) = ledger.and_then(|it| it.effects.get_mut(&role)) {
+            calls.rename_child(&child.request.id.0, &start.id.0);
+        }
         let (status, reason) = match &started {
             Ok(_) => (Status::Queued, String::new()),
             Err(refusal) => (Status::Failed, truncated(format!("it could not start: {refusal}"))),

@@ -6,7 +6,7 @@ use rekindle_protocol::image::RoleId;
 use rekindle_protocol::mutants::Mutant;
 
 use super::{Class, Decision, Kind, LeftoverId, Predecessors, Standing, Withdrawn, round_of};
-use crate::apps::model::interactions::effects::Displaced;
+use crate::apps::model::interactions::effects::{Call, Displaced};
 use crate::apps::model::{Checkpoint, Consent, Rollbacks};
 
 impl Rollbacks {
@@ -51,10 +51,12 @@ impl Rollbacks {
                     self.orphan(leftover);
                 }
                 let claimed = self.of(leftover.0).displaced.remove(&leftover.1);
+                // The agent may not know it.
+                let started_as = claimed.as_ref().and_then(|it| it.call.started_as.clone());
                 if let Some(claimed) = claimed.filter(|it| it.is_disturbed || *is_unverified || call.is_reported) {
                     self.report(leftover.0, &claimed);
                 }
-                self.of(*role).calls.insert(key.clone(), (**call).clone());
+                self.of(*role).calls.insert(key.clone(), Call { started_as, ..(**call).clone() });
                 Vec::new()
             }
             Decision::Accept(leftovers) => self.accept(leftovers),

@@ -91,7 +91,13 @@ impl Rollbacks {
                 Class::Irreversible if it.has_effect() => Fate::Uncompensated,
                 _ => Fate::Repeated,
             };
-            AffectedStep { role, key: it.key.clone(), name: it.call.name.clone(), fate, arguments: String::new() }
+            AffectedStep {
+                role,
+                key: it.key.clone(),
+                name: it.call.listed_name().to_owned(),
+                fate,
+                arguments: String::new(),
+            }
         };
         steps.into_iter().map(affected).collect()
     }

@@ -56,5 +56,11 @@ fn is_unlisted(leftover: &Displaced) -> bool {
 
 fn entry(role: RoleId, it: &Displaced) -> AffectedStep {
     let fate = if it.has_effect() { Fate::Uncompensated } else { Fate::Kept };
-    AffectedStep { role, key: it.key.clone(), name: it.call.name.clone(), fate, arguments: it.call.shown.clone() }
+    AffectedStep {
+        role,
+        key: it.key.clone(),
+        name: it.call.listed_name().to_owned(),
+        fate,
+        arguments: it.call.shown.clone(),
+    }
 }
