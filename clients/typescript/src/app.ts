@@ -3,6 +3,7 @@
 import { JSON_TYPE } from "./codecs/envelope.js";
 import { BUILT_IN_ERRORS } from "./codecs/failures.js";
 import { encode } from "./codecs/plain.js";
+import { recogniseSubclasses } from "./codecs/subclasses.js";
 import { type ConfinementOptions, splitConfinement } from "./confinement.js";
 import type { Compensate, Context } from "./context.js";
 import { type Duration, milliseconds } from "./durations.js";
@@ -40,7 +41,7 @@ export interface AppOptions extends HostingOptions {
   protocol?: string | Protocol;
   /** Which global protocol of that file, if it has several. */
   globalProtocol?: string;
-  /** The error classes that steps throw and roles catch. An error of another class comes back as `StepError`. */
+  /** The error classes that steps throw and roles catch, or their base classes. Any other error comes back as `StepError`. */
   errors?: readonly ErrorClass[];
   /** Cancels a session that has not finished in this time. */
   timeout?: Duration;
@@ -213,6 +214,7 @@ export class App {
         throw new AppError(`\`errors\` takes subclasses of Error with distinct names, but has ${String(type?.name)}`);
       }
       this.errors.set(type.name, type);
+      recogniseSubclasses(type);
     }
   }
 

@@ -5,9 +5,12 @@ import { inspect } from "node:util";
 const SUMMARY_CHARACTERS = 1000;
 const STACK_CHARACTERS = 8000;
 
+/** For a recorded error that has come back as an ancestor of its class: the names of its classes, the most derived first. */
+export const originalClasses = new WeakMap<object, readonly string[]>();
+
 /** The name of an error's class. A subclass that does not set `name` inherits "Error". */
 export function errorType(error: Error): string {
-  const type = error.constructor.name;
+  const type = originalClasses.get(error)?.[0] ?? error.constructor.name;
   return type === "" || type === "Error" || type === "DOMException" ? error.name : type;
 }
 

@@ -52,7 +52,7 @@ export class Timeout extends RekindleError {
   override readonly code: string = "TIMEOUT";
 }
 
-/** Replaces an error of a step whose class is neither built in nor listed in the app's `errors`. */
+/** Replaces an error of a step whose class is not built in, and has no ancestor in the app's `errors`. */
 export class StepError extends RekindleError {
   override readonly code: string = "STEP";
   /** The name of the original class. */

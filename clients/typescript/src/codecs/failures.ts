@@ -1,15 +1,24 @@
 /** Records the error of a step attempt, so that the first run and a replay throw the same. */
 
-import { errorType, summary } from "../describe.js";
+import { types } from "node:util";
+
+import { errorType, originalClasses, summary } from "../describe.js";
 import * as errors from "../errors.js";
 import { type ErrorClass, isErrorClass } from "../retry.js";
-import type { Payload } from "./envelope.js";
+import { type Payload, typeName } from "./envelope.js";
 import * as exact from "./exact.js";
+import { classNames, prototypeChain } from "./subclasses.js";
 
 const TEXT_CHARACTERS = 8000;
 const PROPERTY_BYTES = 16 << 10;
 const PROPERTIES = 64;
-const CAUSES = 4;
+/** Once a record has this size, it takes no further nested errors or objects. */
+const RECORD_BYTES = 256 << 10;
+const PART_COST_BYTES = 256;
+const MAX_DEPTH = 16;
+const NOT_PROPERTIES = ["constructor", "message", "stack"];
+/** HTTP libraries keep the request there, with its credentials. */
+const REQUEST_KEYS = ["config", "options", "req", "request"];
 
 /** The classes that come back as themselves, by name. */
 export type ErrorClasses = ReadonlyMap<string, ErrorClass>;
@@ -19,18 +28,36 @@ export const BUILT_IN_ERRORS: readonly ErrorClass[] = [
   ...(Object.values(errors) as unknown[]).filter(isErrorClass),
 ];
 
+/** These come back as themselves too, but count as unlisted: an app may list a class of the same name. */
+const PLATFORM_ERRORS: ErrorClasses = new Map(
+  ["AggregateError", "DOMException"].map((name) => [name, Reflect.get(globalThis, name) as ErrorClass]),
+);
+
+/** A property's value, or as much of it as can be saved. */
+type Part =
+  | { value: unknown }
+  | { error: Recorded }
+  | { items: (Part | undefined)[] }
+  | { entries: [string, Part][] }
+  | { headers: [string, string][] };
+
 interface Recorded {
   type: string;
   name: string;
   message: string;
   stack: string | undefined;
   properties: Record<string, unknown>;
-  cause: Recorded | undefined;
+  /** Only in the records of release 0.3 and earlier, which lack the keys below. */
+  cause?: Recorded;
+  /** These take precedence over `properties`. */
+  parts?: [key: string, part: Part, enumerable: boolean][];
+  /** The error's classes, if `type` stands in for them. */
+  classes?: readonly string[];
 }
 
 /** The decision to `retry` is recorded too, because a substitute would not match the policy. */
-export function encode(error: unknown, retry: boolean, classes: ErrorClasses): Payload {
-  return exact.encode({ error: record(error, classes, CAUSES), retry });
+export function encode(thrown: unknown, retry: boolean, classes: ErrorClasses): Payload {
+  return exact.encode({ error: new Recorder(classes).root(thrown), retry });
 }
 
 export function decode(payload: Payload, classes: ErrorClasses): { error: Error; retry: boolean } {
@@ -38,43 +65,136 @@ export function decode(payload: Payload, classes: ErrorClasses): { error: Error;
   return { error: revive(error, classes), retry };
 }
 
-function record(thrown: unknown, classes: ErrorClasses, causes: number): Recorded {
-  const error = thrown instanceof Error ? thrown : new errors.StepError(summary(thrown));
-  const type = error.constructor.name;
-  const recorded: Recorded = {
-    type,
-    name: String(error.name),
-    message: String(error.message).slice(0, TEXT_CHARACTERS),
-    stack: error.stack?.slice(0, TEXT_CHARACTERS),
-    properties: Object.fromEntries(
-      Object.entries(error)
-        .slice(0, PROPERTIES)
-        .filter(([, value]) => isSmall(value)),
-    ),
-    cause: causes > 0 && error.cause instanceof Error ? record(error.cause, classes, causes - 1) : undefined,
-  };
-  if (classes.get(type) === error.constructor) return recorded;
-  const substitute = error instanceof errors.TerminalError ? "TerminalError" : "StepError";
-  const properties = { code: "STEP", ...recorded.properties, type: errorType(error) };
-  return { ...recorded, type: substitute, name: substitute, message: summary(error), properties };
+/** The name of the class for which `instanceof` fails on this recorded error, if there is one. */
+export function lostClass(error: unknown): string | undefined {
+  if (!(error instanceof errors.StepError)) return undefined;
+  const [original] = originalClasses.get(error) ?? [];
+  if (original === undefined) return error.constructor === errors.StepError ? error.type : undefined;
+  const { name } = error.constructor;
+  return name !== original && Reflect.get(globalThis, name) === error.constructor ? original : undefined;
 }
 
-function isSmall(value: unknown): boolean {
-  try {
-    return exact.encode(value).body.length <= PROPERTY_BYTES;
-  } catch {
-    return false;
+class Recorder {
+  #bytes = 0;
+  readonly #ancestors = new Set<object>();
+
+  constructor(private readonly classes: ErrorClasses) {}
+
+  root(thrown: unknown): Recorded {
+    if (isError(thrown)) return this.#error(thrown, true);
+    const recorded = this.#error(new errors.StepError(summary(thrown)), true);
+    // Some libraries throw plain objects.
+    if (isPlain(thrown)) recorded.parts?.push(...this.#properties(thrown));
+    return recorded;
   }
+
+  #error(error: Error, isRoot: boolean): Recorded {
+    const name = String(error.name);
+    const message = String(error.message).slice(0, TEXT_CHARACTERS);
+    const stack = typeof error.stack === "string" ? error.stack.slice(0, TEXT_CHARACTERS) : undefined;
+    this.#bytes += message.length + (stack?.length ?? 0);
+    this.#ancestors.add(error);
+    const parts = this.#properties(error);
+    const recorded: Recorded = { type: error.constructor.name, name, message, stack, properties: {}, parts };
+    if (this.classes.get(recorded.type) === error.constructor && !originalClasses.has(error)) return recorded;
+
+    const prototype = Object.getPrototypeOf(error) as object;
+    const ancestor = prototypeChain(prototype)
+      .map(({ constructor }) => constructor)
+      .find((type) => type !== Error && findClass(type.name, this.classes) === type);
+    const type = errorType(error);
+    if (ancestor !== undefined) {
+      const classes = originalClasses.get(error) ?? classNames(prototype);
+      return { ...recorded, type: ancestor.name, properties: { type }, classes };
+    }
+    if (!isRoot) return { ...recorded, type: "StepError", properties: { type } };
+    parts.push(["type", { value: type }, true]);
+    const substitute = { name: name === "Error" ? "StepError" : name, message: summary(error) };
+    return { ...recorded, ...substitute, type: "StepError", properties: { code: "STEP" } };
+  }
+
+  /** Includes inherited values and the results of getters, which may depend on private fields. */
+  #properties(owner: object): [string, Part, boolean][] {
+    const keys = new Set(prototypeChain(owner).flatMap((it) => Object.getOwnPropertyNames(it)));
+    if (isError(owner)) for (const key of NOT_PROPERTIES) keys.delete(key);
+    return [...keys].slice(0, PROPERTIES).flatMap((key): [string, Part, boolean][] => {
+      try {
+        const part = this.#part(Reflect.get(owner, key), !REQUEST_KEYS.includes(key));
+        return part === undefined ? [] : [[key, part, Object.prototype.propertyIsEnumerable.call(owner, key)]];
+      } catch {
+        // The getter would throw for a handler too.
+        return [];
+      }
+    });
+  }
+
+  #part(value: unknown, maySplit: boolean): Part | undefined {
+    const bytes = encodedBytes(value);
+    if (bytes <= PROPERTY_BYTES) {
+      this.#bytes += bytes;
+      return { value };
+    }
+    if (!maySplit || typeof value !== "object" || value === null || this.#ancestors.has(value)) return undefined;
+    if (this.#bytes > RECORD_BYTES || this.#ancestors.size >= MAX_DEPTH) return undefined;
+    this.#bytes += PART_COST_BYTES;
+    this.#ancestors.add(value);
+    try {
+      return this.#split(value);
+    } finally {
+      this.#ancestors.delete(value);
+    }
+  }
+
+  #split(value: object): Part | undefined {
+    if (isError(value)) return { error: this.#error(value, false) };
+    if (Array.isArray(value)) return { items: value.slice(0, PROPERTIES).map((item) => this.#part(item, true)) };
+    if (Reflect.get(value, Symbol.toStringTag) === "Headers") {
+      return { headers: [...(value as Iterable<[string, string]>)].filter(([name]) => !/cookie|authorization/.test(name)) };
+    }
+    if (!isPlain(value) && !/(Response|Headers)$/.test(typeName(value))) return undefined;
+    return { entries: this.#properties(value).map(([key, part]) => [key, part]) };
+  }
+}
+
+/** Also true for the errors of another realm, as under Jest. */
+function isError(value: unknown): value is Error {
+  return value instanceof Error || types.isNativeError(value);
+}
+
+function isPlain(value: unknown): value is object {
+  return typeof value === "object" && value !== null && typeName(value) === "Object";
+}
+
+function encodedBytes(value: unknown): number {
+  try {
+    return typeof value === "function" || isError(value) ? Infinity : exact.encode(value).body.length;
+  } catch {
+    return Infinity;
+  }
+}
+
+function findClass(name: string, classes: ErrorClasses): ErrorClass | undefined {
+  return classes.get(name) ?? PLATFORM_ERRORS.get(name);
 }
 
 /** The class's constructor does not run, because its parameters are unknown. */
 function revive(recorded: Recorded, classes: ErrorClasses): Error {
   const error = new Error(recorded.message, recorded.cause && { cause: revive(recorded.cause, classes) });
-  Object.setPrototypeOf(error, (classes.get(recorded.type) ?? errors.StepError).prototype as object);
   const define = (key: string, value: unknown, enumerable: boolean): unknown =>
     Object.defineProperty(error, key, { value, enumerable, configurable: true, writable: true });
   define("name", recorded.name, false);
   define("stack", recorded.stack, false);
+  Object.setPrototypeOf(error, (findClass(recorded.type, classes) ?? errors.StepError).prototype as object);
   for (const [key, value] of Object.entries(recorded.properties)) define(key, value, true);
+  for (const [key, part, enumerable] of recorded.parts ?? []) define(key, assemble(part, classes), enumerable);
+  if (recorded.classes !== undefined) originalClasses.set(error, recorded.classes);
   return error;
+}
+
+function assemble(part: Part, classes: ErrorClasses): unknown {
+  if ("value" in part) return part.value;
+  if ("error" in part) return revive(part.error, classes);
+  if ("items" in part) return part.items.map((item) => item && assemble(item, classes));
+  if ("headers" in part) return Reflect.construct(Reflect.get(globalThis, "Headers") as new () => object, [part.headers]);
+  return Object.fromEntries(part.entries.map(([key, item]) => [key, assemble(item, classes)]));
 }

@@ -2,9 +2,10 @@
 
 import type { App } from "../app.js";
 import { NO_VALUE, type Payload, checkSize } from "../codecs/envelope.js";
+import { lostClass } from "../codecs/failures.js";
 import * as plain from "../codecs/plain.js";
 import { summary, traceback } from "../describe.js";
-import { AppError, ReplayDiffers, StepError, TerminalError } from "../errors.js";
+import { AppError, ReplayDiffers, TerminalError } from "../errors.js";
 import { openTelemetry } from "../tracing.js";
 import type { Caller } from "./calls/caller.js";
 import { Checkpoints } from "./calls/checkpoints.js";
@@ -213,7 +214,7 @@ export class Instance implements Caller {
 
   #fail(error: unknown): void {
     if (this.#phase !== "live") return;
-    const type = error instanceof StepError ? error.type : undefined;
+    const type = lostClass(error);
     const hint = type === undefined ? "" : ` (to catch it by class, list ${type} in the app's \`errors\`)`;
     const failure: FromWorker = { type: "failed", error: summary(error) + hint, traceback: traceback(error) };
     if (error instanceof ReplayDiffers) failure.diverged = true;

@@ -111,12 +111,23 @@ export class Step {
   #failed({ error, retry }: { error: Error; retry: boolean }): void {
     // A compensation makes one new attempt per incarnation, so the agent's restarts provide the backoff and the limit.
     if (this.plan.compensates !== undefined && !this.#hasRun) return this.beginAttempt();
-    if (!retry || this.answer.done || this.plan.retry === undefined) return this.answer.reject(error);
+    if (!retry || this.answer.done || this.plan.retry === undefined) return this.#reject(error);
     const ms = this.plan.retry.delayMs(this.#attempt);
     if (ms === 0) return this.beginAttempt();
     this.#backingOff = true;
     this.#request = this.instance.requests.send({ type: "sleep", key: `${this.plan.key}/${this.#attempt}/wait`, ms });
     this.pending.set(this.#request, this);
+  }
+
+  #reject(error: Error): void {
+    const type = this.#hasRun ? failures.lostClass(error) : undefined;
+    if (type !== undefined) {
+      this.instance.link.warnOnce(
+        `\`instanceof ${type}\` is false for the recorded error of step \`${this.plan.name}\`; ` +
+          "list that class or a base class in the app's `errors`",
+      );
+    }
+    this.answer.reject(error);
   }
 
   #run(frame: RunFrame): void {
