@@ -27,6 +27,8 @@ export class Agent {
   async send(...frames: (ToWorker & { payload?: Payload })[]): Promise<Frame[]> {
     for (const frame of frames) this.#host.receive(1n, frame, frame.payload ?? NO_VALUE);
     await setImmediate();
+    // Requests are held back until the end of the iteration in which the role made them.
+    await setImmediate();
     return this.#frames.splice(0);
   }
 

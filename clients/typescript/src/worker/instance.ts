@@ -113,6 +113,7 @@ export class Instance implements Caller {
     if (header.type !== "run" && header.type !== "due") this.gate.beginTurn();
     this.spans?.noteFrame(header.type);
     this.lineage.noteFrame(header.type);
+    this.requests.noteFrame();
     if ("now" in header) this.progress.advanceClock(header.now);
     this.waits.deliver(header, payload);
     switch (header.type) {
@@ -173,6 +174,9 @@ export class Instance implements Caller {
     this.gate.close();
     for (const answer of this.#answers()) answer.abandon();
     const isTerminal = ending.status === "rejected" && ending.reason instanceof TerminalError;
+    if (ending.status === "rejected" && !isTerminal && !this.gate.cancellation && !this.start.stopping) {
+      for (const request of this.link.holdback.withdraw()) this.#steps.delete(request);
+    }
     for (const step of this.#steps.values()) {
       step.abandon();
       // The agent cannot apply the grace period, because it learns of the error only after the steps.

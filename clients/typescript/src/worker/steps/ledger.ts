@@ -12,6 +12,8 @@ import { bind, bindLookup, boundCall, findDeclaration, idOf, sourceDigest } from
 import type { StepPlan } from "./plan.js";
 
 const INTENT_BYTES = 768 << 10;
+/** For a role that only a rewind can roll back. */
+const REWIND_INTENT_BYTES = 16 << 10;
 const MAX_TOKENS = 1024;
 
 /** The first line of an intent. The arguments follow as they are, so that the agent recognises a secret in them. */
@@ -22,7 +24,7 @@ interface Intent {
 
 /** @param ownTokens Those of the instance's open callbacks. */
 export function describeCall<T>(
-  { start, compensations }: StepOwner,
+  { start, compensations, requests }: StepOwner,
   fn: object,
   { args, readonly, idempotent, unknown, compensate }: StepOptions<T>,
   ownTokens: ReadonlySet<string>,
@@ -30,7 +32,7 @@ export function describeCall<T>(
   if (start.ledger === undefined) return undefined;
   const isRecorded = start.exposed || ownTokens.size > 0 || compensate !== undefined || !(idempotent || readonly);
   const call: LedgerCall = readonly ? { readonly: true } : {};
-  if (!isRecorded) return call;
+  if (!isRecorded && !requests.isConcurrent && !start.replay && !start.recovery) return call;
   const bound = boundCall(fn);
   const id = bound && idOf(bound.declaration);
   const identity = id ?? sourceDigest(bound?.declaration.run ?? fn);
@@ -41,9 +43,12 @@ export function describeCall<T>(
     // The part that cannot be seen may hold any of them.
     for (const token of ownTokens) tokens.add(token);
   }
+  // The error of a task cannot be observed if the role handles it, so any call may have taken the key of a skipped one.
+  if (!call.opaque && (isRecorded || requests.isConcurrent)) call.unordered = true;
   if (tokens.size > 0) call.tokens = [...tokens].slice(0, MAX_TOKENS);
   const canSettle = (idempotent || unknown) && compensate && compensations.describe(compensate);
-  if (start.exposed && canSettle && id !== undefined) call.intent = encodeIntent(id, bound?.values);
+  const limitBytes = start.exposed ? INTENT_BYTES : REWIND_INTENT_BYTES;
+  if (canSettle && id !== undefined) call.intent = encodeIntent(id, bound?.values, limitBytes);
   return call;
 }
 
@@ -62,14 +67,14 @@ export function settlingStep({ key, name, attempt, intent }: Settle): StepPlan {
   return { key, name, run, idempotent, unknown, compensate, timeoutMs, settles: attempt };
 }
 
-function encodeIntent(step: string, values: unknown): string | undefined {
+function encodeIntent(step: string, values: unknown, limitBytes: number): string | undefined {
   try {
     const { contentType, body } = exact.encode(values);
-    if (body.length > INTENT_BYTES) return undefined;
+    if (body.length > limitBytes) return undefined;
     const intent: Intent = { step, contentType };
     const text = `${JSON.stringify(intent)}\n${body.toString(textEncoding(contentType))}`;
     // The frame's header escapes it once more.
-    return Buffer.byteLength(JSON.stringify(text)) <= INTENT_BYTES ? text : undefined;
+    return Buffer.byteLength(JSON.stringify(text)) <= limitBytes ? text : undefined;
   } catch {
     return undefined;
   }

@@ -43,6 +43,7 @@ export interface LedgerCall {
   readonly?: boolean;
   tokens?: string[];
   intent?: string;
+  unordered?: boolean;
 }
 
 export interface Start {

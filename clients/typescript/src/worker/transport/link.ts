@@ -1,11 +1,13 @@
 import type { Payload } from "../../codecs/envelope.js";
 import { whenBlocked } from "./answer.js";
 import type { FromWorker, Write } from "./frames.js";
+import { Holdback } from "./holdback.js";
 
 const LOG_CHARACTERS = 16_000;
 
 /** The frames that one instance sends to the agent. */
 export class Link {
+  readonly holdback = new Holdback((header, payload) => this.send(this.id, header, payload));
   #isOpen = true;
   /** Sends the checkpoint that the role has saved last. */
   #unsentCheckpoint: (() => void) | undefined;
@@ -20,7 +22,7 @@ export class Link {
   /** Sends a frame, unless the agent has given up on the instance. */
   write(header: FromWorker, payload?: Payload): void {
     if (header.type !== "log") this.#sendCheckpoint();
-    if (this.#isOpen) this.send(this.id, header, payload);
+    if (this.#isOpen) this.holdback.write(header, payload);
   }
 
   /** Sends a checkpoint once the role makes a call or blocks. */
@@ -38,7 +40,7 @@ export class Link {
 
   /** Sends a frame that the agent accepts even from an aborted instance. */
   writeAlways(header: FromWorker): void {
-    this.send(this.id, header);
+    this.holdback.write(header, undefined);
   }
 
   /** Adds a line to the session's log, or to the agent's if the instance has ended. */
@@ -54,6 +56,7 @@ export class Link {
   }
 
   close(): void {
+    this.holdback.flush();
     this.#isOpen = false;
   }
 }
