@@ -13,9 +13,9 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from enum import Enum
-from functools import lru_cache, partial
+from functools import lru_cache, partial, reduce
 from itertools import chain, islice
-from operator import is_
+from operator import iadd, is_
 from types import BuiltinMethodType, CellType, FunctionType, MethodType, ModuleType, SimpleNamespace
 from typing import Any, NamedTuple
 from zlib import crc32
@@ -32,7 +32,6 @@ _SCALARS = frozenset({type(None), bool, int, float, str, bytes})
 _LIBRARIES = (os.path.dirname(os.__file__) + os.sep, PACKAGE_DIRECTORY)
 _MAX_PROCESS_OBJECTS = 5000
 _MAX_PROCESS_MEMBERS = 500
-_MIN_TABLE_ROWS = 32
 _MAX_SMALL_ITEMS = 256
 _FIRST_ARGUMENT = 2
 """A step's function and its lookup precede the arguments."""
@@ -63,54 +62,92 @@ class _Change(NamedTuple):
     """Those of them that are objects which the role had before."""
 
 
-class _Table:
-    """Many dicts of scalars, which are read at once because that is several times faster."""
+class _Group:
+    """The contents of objects of one type. Lists and dicts are read at once, which is many times faster."""
 
-    def __init__(self, rows: list[dict[Any, Any]]) -> None:
-        self._rows = rows
-        self._lengths, self.cells = self._read()
+    def __init__(self, kind: _Kind, objects: list[Any]) -> None:
+        self._kind, self._objects = kind, objects
+        self._lengths, self.keys, self.items = self._read()
 
-    def changed_rows(self) -> Iterator[tuple[Any, _Kind, list[Any]]]:
-        """Yields every row with its earlier contents, unless all are unchanged."""
-        lengths, cells = self._read()
-        if lengths != self._lengths or not all(map(is_, cells, self.cells)):
-            before = iter(self.cells)
-            for row, length in zip(self._rows, self._lengths):
-                yield row, _MAPPING, list(islice(before, 2 * length))
+    def has_changed(self) -> bool:
+        if self._kind.write is None:
+            return False
+        lengths, keys, items = self._read()
+        is_same = lengths == self._lengths and keys == self.keys
+        return not is_same or _common_prefix(self.items, items) < len(items)
 
-    def _read(self) -> tuple[list[int], list[Any]]:
-        return list(map(len, self._rows)), list(chain.from_iterable(chain.from_iterable(map(dict.items, self._rows))))
+    def contents(self) -> Iterator[tuple[int, list[Any]]]:
+        """Yields the id of each object, with what `_Kind.read` would have returned."""
+        width = 2 if self.keys else 1
+        items = chain.from_iterable(zip(self.keys, self.items)) if self.keys else iter(self.items)
+        return ((id(it), list(islice(items, width * length))) for it, length in zip(self._objects, self._lengths))
+
+    def _read(self) -> tuple[list[int], list[Any], list[Any]]:
+        rows, cls = self._objects, type(self._objects[0])
+        if cls is dict:
+            # `gc.get_referents` would be faster, but does not keep the order of an object's `__dict__`.
+            values = chain.from_iterable(map(dict.values, rows))
+            return list(map(len, rows)), list(chain.from_iterable(rows)), list(values)
+        if cls is not list and cls is not tuple:
+            rows = list(map(self._kind.read, rows))
+        return list(map(len, rows)), [], reduce(iadd, rows, [])
 
 
 class Watch:
-    """The contents of a step's objects at the start of an attempt."""
+    """The contents of a step's objects at the start of an attempt, read level by level."""
 
-    def __init__(self, roots: tuple[Any, ...], process_state: dict[int, Any], copies: dict[int, Any]) -> None:
-        """`copies` has, by id, the earlier contents of objects that may have changed already."""
+    def __init__(self, roots: tuple[Any, ...], process_state: dict[int, Any]) -> None:
+        self._roots, self._process_state = roots, process_state
+        self._groups: list[_Group] = []
+        seen, levels = set(process_state), [list(roots)]
+        for level in levels:
+            for cls in set(map(type, level)) - _SCALARS:
+                if (kind := _kind(cls)) is None:
+                    continue
+                found = _by_id([it for it in level if type(it) is cls])
+                for known in seen.intersection(found):
+                    del found[known]
+                seen.update(found)
+                objects = [it for it in found.values() if kind is not _OBJECT or not _holds_resource(kind.read(it))]
+                if objects:
+                    self._groups.append(group := _Group(kind, objects))
+                    levels += (group.keys, group.items)
+
+    def changes(self, is_shared: bool) -> list[_Change]:
+        """See `_Comparison.changes`. Few steps change anything, so paths are built only if one has."""
+        if not any(group.has_changed() for group in self._groups):
+            return []
+        earlier = dict(chain.from_iterable(group.contents() for group in self._groups))
+        return _Comparison(self._roots, self._process_state, earlier).changes(is_shared)
+
+
+class _Comparison:
+    """The paths that led to a step's objects at the start of an attempt."""
+
+    def __init__(self, roots: tuple[Any, ...], process_state: dict[int, Any], earlier: dict[int, list[Any]]) -> None:
+        """`earlier` has, by id, the contents that objects had then."""
         self._process_state = process_state
         self._paths: dict[int, Path] = {}
         self._objects: list[tuple[Any, _Kind, list[Any]]] = []
-        self._tables: list[_Table] = []
         pending: list[tuple[Any, Path]] = [(roots, ())]
         while pending:
             value, path = pending.pop()
             kind = _kind_of(value)
             if kind is None or id(value) in self._paths or id(value) in process_state:
                 continue
-            items = kind.read(copies.get(id(value), value))
+            items = earlier[id(value)] if id(value) in earlier else kind.read(value)
             if kind is _OBJECT and _holds_resource(items):
                 continue
             self._paths[id(value)] = path
             self._objects.append((value, kind, items))
-            # A table reads the current contents of its rows.
-            if not _SCALARS.issuperset(map(type, items)) and (copies or not self._add_table(items, path)):
+            if not _SCALARS.issuperset(map(type, items)):
                 pending += [(item, (*path, at)) for at, item in enumerate(items) if type(item) not in _SCALARS]
 
     def changes(self, is_shared: bool) -> list[_Change]:
         """With `is_shared`, other tasks of the role ran meanwhile, and it is they who assign to its variables."""
         changed = []
         of_process: set[int] | None = None
-        for value, kind, before in chain(self._objects, *(table.changed_rows() for table in self._tables)):
+        for value, kind, before in self._objects:
             if kind.write is None or (is_shared and kind is _CELL):
                 continue
             after = kind.read(value)
@@ -131,23 +168,12 @@ class Watch:
             changes.append(_Change(self._paths[id(value)], *digests, kept, items if _encodes(items) else None, moved))
         return changes
 
-    def _add_table(self, items: list[Any], path: Path) -> bool:
-        if len(items) < _MIN_TABLE_ROWS or set(map(type, items)) != {dict}:
-            return False
-        table, paths = _Table(items), {id(row): (*path, at) for at, row in enumerate(items)}
-        is_new = paths.keys().isdisjoint(self._paths.keys()) and paths.keys().isdisjoint(self._process_state.keys())
-        if not (is_new and len(paths) == len(items) and _SCALARS.issuperset(map(type, table.cells))):
-            return False
-        self._paths.update(paths)
-        self._tables.append(table)
-        return True
-
     def _reaches(self, items: list[Any], ids: set[int]) -> bool:
-        return not ids.isdisjoint(Watch(tuple(items), self._process_state, {})._paths)
+        return not ids.isdisjoint(_Comparison(tuple(items), self._process_state, {})._paths)
 
 
 class SmallWatch:
-    """Copies of a few small lists and dicts. Few steps change them, so it builds a `Watch` only if one has."""
+    """Copies of a few small lists and dicts. For those, it is cheaper than a `Watch`."""
 
     __slots__ = ("_copies", "_outliving", "_roots")
 
@@ -159,15 +185,15 @@ class SmallWatch:
         for value, copy in self._copies:
             is_same = len(value) == len(copy) and all(map(is_, value, copy))
             if not is_same or (type(copy) is dict and not all(map(is_, value.values(), copy.values()))):
-                copies = {id(value): copy for value, copy in self._copies}
-                return Watch(self._roots, _by_id(self._outliving), copies).changes(is_shared)
+                earlier = {id(it): _MAPPING.read(old) if type(old) is dict else old for it, old in self._copies}
+                return _Comparison(self._roots, _by_id(self._outliving), earlier).changes(is_shared)
         return []
 
 
 def watch(roots: tuple[Any, ...], outliving: list[Any]) -> Watch | SmallWatch:
     """Starts to watch a step's function, lookup and arguments, except for the result of `process_state`."""
     copies = _small_copies(roots)
-    return Watch(roots, _by_id(outliving), {}) if copies is None else SmallWatch(roots, outliving, copies)
+    return Watch(roots, _by_id(outliving)) if copies is None else SmallWatch(roots, outliving, copies)
 
 
 def _small_copies(roots: tuple[Any, ...]) -> list[tuple[Any, Any]] | None:
